@@ -126,14 +126,14 @@ impl Admin {
     /// # Errors
     /// If no broker responds in time.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription> {
-        let described = self.cluster.retry("describing the cluster", || self.cluster.ask_nodes(false));
-        let answer = match described.await {
+        let described = self.cluster.retry("describing the cluster", || self.cluster.describe_nodes(false));
+        let response = match described.await {
             Err(Error::Unsupported(_)) => return self.cluster_from_metadata().await,
-            answer => answer?,
+            response => response?,
         };
-        let brokers = answer.brokers.into_iter().map(|row| endpoint(row).node).collect();
-        let controller = (answer.controller_id >= 0).then_some(NodeId(answer.controller_id));
-        Ok(ClusterDescription { cluster_id: answer.cluster_id, controller, brokers })
+        let brokers = response.brokers.into_iter().map(|row| endpoint(row).node).collect();
+        let controller = (response.controller_id >= 0).then_some(NodeId(response.controller_id));
+        Ok(ClusterDescription { cluster_id: response.cluster_id, controller, brokers })
     }
 
     /// Returns the brokers' endpoints sorted by ID, or the controllers' if the client is connected to
@@ -142,8 +142,8 @@ impl Admin {
     /// # Errors
     /// If no node responds in time.
     pub async fn list_endpoints(&self, with_fenced: bool) -> Result<Vec<Endpoint>> {
-        let answer = self.cluster.retry("listing endpoints", || self.cluster.ask_nodes(with_fenced)).await?;
-        Ok(answer.brokers.into_iter().map(endpoint).collect())
+        let response = self.cluster.retry("listing endpoints", || self.cluster.describe_nodes(with_fenced)).await?;
+        Ok(response.brokers.into_iter().map(endpoint).collect())
     }
 
     /// Describes the cluster from a Metadata response, for brokers without DescribeCluster.
@@ -183,11 +183,11 @@ impl Admin {
     /// # Errors
     /// If no broker responds in time.
     pub async fn list_topics(&self, internal: bool) -> Result<Vec<Arc<str>>> {
-        let answer = self
+        let response = self
             .cluster
             .retry("listing topics", || async { self.cluster.ask_metadata(None, false).await })
             .await?;
-        let topics = answer.topics.into_iter().filter(|topic| internal || !topic.is_internal);
+        let topics = response.topics.into_iter().filter(|topic| internal || !topic.is_internal);
         let mut names: Vec<Arc<str>> = topics.filter_map(|topic| topic.name.map(Into::into)).collect();
         names.sort_unstable();
         Ok(names)

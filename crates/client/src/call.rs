@@ -16,9 +16,9 @@ pub trait Call: Message + Sync {
 }
 
 macro_rules! calls {
-    ($($module:ident::$request:ident => $answer:ident::$response:ident,)*) => {
+    ($($module:ident::$request:ident => $response:ident::$response:ident,)*) => {
         $(impl Call for $module::$request {
-            type Response = $answer::$response;
+            type Response = $response::$response;
         })*
     };
 }

@@ -29,7 +29,7 @@ use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::options::ClientOptions;
 use crate::record::TopicPartition;
-use pool::{Peer, Pool};
+use pool::{ConnectionKey, Pool};
 
 /// A handle to a Kafka cluster. Clones are cheap and share their metadata and connections.
 #[derive(Clone, Debug)]
@@ -49,7 +49,7 @@ struct Inner {
     endpoint_type: EndpointType,
     options: Secured,
     pool: Pool,
-    metadata: RwLock<Known>,
+    metadata: RwLock<CachedMetadata>,
     /// The topics that every metadata refresh requests.
     topics: Mutex<BTreeSet<Arc<str>>>,
     /// Held during a metadata refresh.
@@ -59,7 +59,7 @@ struct Inner {
 }
 
 #[derive(Debug)]
-struct Known {
+struct CachedMetadata {
     metadata: Arc<Metadata>,
     at: Instant,
 }
@@ -95,13 +95,13 @@ impl Cluster {
                 return Err(Error::Invalid(format!("Invalid url in bootstrap.servers: {server}")));
             }
         }
-        let known = Known { metadata: Arc::default(), at: Instant::now() };
+        let cached = CachedMetadata { metadata: Arc::default(), at: Instant::now() };
         let cluster = Self {
             inner: Arc::new(Inner {
                 endpoint_type,
                 pool: Pool::new(&options, options.security.connector()?),
                 options,
-                metadata: RwLock::new(known),
+                metadata: RwLock::new(cached),
                 topics: Mutex::default(),
                 refreshing: tokio::sync::Mutex::default(),
                 changes: watch::Sender::default(),
@@ -181,7 +181,7 @@ impl Cluster {
     }
 
     async fn refresh_after(&self, seen: u64, create: bool) -> Result<()> {
-        let _turn = self.inner.refreshing.lock().await;
+        let _guard = self.inner.refreshing.lock().await;
         if self.metadata().version != seen && !create {
             return Ok(());
         }
@@ -189,13 +189,13 @@ impl Cluster {
             let topics = self.inner.topics.lock().unwrap_or_else(PoisonError::into_inner);
             topics.iter().cloned().collect()
         };
-        let answer = match self.inner.endpoint_type {
+        let response = match self.inner.endpoint_type {
             EndpointType::Broker => self.ask_metadata(Some(&topics), create).await?,
-            EndpointType::Controller => without_topics(self.ask_nodes(false).await?),
+            EndpointType::Controller => to_metadata_response(self.describe_nodes(false).await?),
         };
-        let mut known = self.inner.metadata.write().unwrap_or_else(PoisonError::into_inner);
-        *known = Known { metadata: Arc::new(known.metadata.with(answer)), at: Instant::now() };
-        drop(known);
+        let mut cached = self.inner.metadata.write().unwrap_or_else(PoisonError::into_inner);
+        *cached = CachedMetadata { metadata: Arc::new(cached.metadata.with(response)), at: Instant::now() };
+        drop(cached);
         self.inner.changes.send_replace(());
         Ok(())
     }
@@ -219,20 +219,20 @@ impl Cluster {
         });
         let request =
             MetadataRequest { topics, allow_auto_topic_creation: create, ..MetadataRequest::default() };
-        let answer = self.call_any(&request).await?;
-        Error::check(answer.error_code, None)?;
-        Ok(answer)
+        let response = self.call_any(&request).await?;
+        Error::check(response.error_code, None)?;
+        Ok(response)
     }
 
     /// Sends DescribeCluster to any node, and returns the nodes of the client's endpoint type sorted by ID.
-    pub(crate) async fn ask_nodes(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse> {
+    pub(crate) async fn describe_nodes(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse> {
         let endpoint_type = self.inner.endpoint_type as i8;
         let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
-        let mut answer =
+        let mut response =
             self.any_connection().await?.call(&request, self.inner.options.request_timeout).await?;
-        Error::check(answer.error_code, answer.error_message.take())?;
-        answer.brokers.sort_by_key(|row| row.broker_id);
-        Ok(answer)
+        Error::check(response.error_code, response.error_message.take())?;
+        response.brokers.sort_by_key(|row| row.broker_id);
+        Ok(response)
     }
 
     /// Applies a leader hint from a response (KIP-951). Returns whether the metadata changed.
@@ -243,9 +243,9 @@ impl Cluster {
         epoch: LeaderEpoch,
         endpoint: Option<Broker>,
     ) -> bool {
-        let mut known = self.inner.metadata.write().unwrap_or_else(PoisonError::into_inner);
-        let Some(next) = known.metadata.with_leader(partition, leader, epoch, endpoint) else { return false };
-        known.metadata = Arc::new(next);
+        let mut cached = self.inner.metadata.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(next) = cached.metadata.with_leader(partition, leader, epoch, endpoint) else { return false };
+        cached.metadata = Arc::new(next);
         true
     }
 
@@ -255,22 +255,22 @@ impl Cluster {
     /// # Errors
     /// [`Error::Unavailable`] if the broker is unknown or cannot be reached.
     pub async fn connection(&self, node: NodeId) -> Result<Connection> {
-        self.connection_to(node, Peer::Broker(node)).await
+        self.connection_to(node, ConnectionKey::Broker(node)).await
     }
 
     /// Returns the broker's connection for fetches. A broker serves a connection's requests in order, so
     /// other requests must not queue behind a fetch that waits for data.
     pub(crate) async fn fetch_connection(&self, node: NodeId) -> Result<Connection> {
-        self.connection_to(node, Peer::Fetch(node)).await
+        self.connection_to(node, ConnectionKey::Fetch(node)).await
     }
 
     /// Returns the broker's connection for group membership, where a JoinGroup response can take minutes.
     pub(crate) async fn membership_connection(&self, node: NodeId) -> Result<Connection> {
-        self.connection_to(node, Peer::Membership(node)).await
+        self.connection_to(node, ConnectionKey::Membership(node)).await
     }
 
-    async fn connection_to(&self, node: NodeId, peer: Peer) -> Result<Connection> {
-        self.inner.pool.connection(peer, &self.address(node)?, &self.inner.options).await
+    async fn connection_to(&self, node: NodeId, key: ConnectionKey) -> Result<Connection> {
+        self.inner.pool.connection(key, &self.address(node)?, &self.inner.options).await
     }
 
     fn address(&self, node: NodeId) -> Result<String> {
@@ -287,7 +287,7 @@ impl Cluster {
     /// # Errors
     /// The last broker's connection error, or else the bootstrap error, if no connection can be opened.
     pub async fn any_connection(&self) -> Result<Connection> {
-        if let Some(open) = self.inner.pool.open_one() {
+        if let Some(open) = self.inner.pool.any_open() {
             return Ok(open);
         }
         let mut last = None;
@@ -374,8 +374,8 @@ impl Cluster {
 }
 
 /// Converts a DescribeCluster response into a Metadata response without topics.
-fn without_topics(answer: DescribeClusterResponse) -> MetadataResponse {
-    let brokers = answer.brokers.into_iter().map(|row| MetadataResponseBroker {
+fn to_metadata_response(response: DescribeClusterResponse) -> MetadataResponse {
+    let brokers = response.brokers.into_iter().map(|row| MetadataResponseBroker {
         node_id: row.broker_id,
         host: row.host,
         port: row.port,
@@ -383,8 +383,8 @@ fn without_topics(answer: DescribeClusterResponse) -> MetadataResponse {
     });
     MetadataResponse {
         brokers: brokers.collect(),
-        cluster_id: Some(answer.cluster_id),
-        controller_id: answer.controller_id,
+        cluster_id: Some(response.cluster_id),
+        controller_id: response.controller_id,
         ..MetadataResponse::default()
     }
 }

@@ -61,21 +61,21 @@ struct Inner {
 #[derive(Debug)]
 struct Outgoing {
     pieces: Vec<Bytes>,
-    then: Then,
+    completion: Completion,
 }
 
 /// When a request counts as complete.
 #[derive(Debug)]
-enum Then {
+enum Completion {
     /// When its response arrives.
-    Answer(Pending),
+    Answer(InFlightRequest),
     /// When it has been written to the socket, since it gets no response.
     Written(oneshot::Sender<Result<()>>),
 }
 
 /// An in-flight request.
 #[derive(Debug)]
-struct Pending {
+struct InFlightRequest {
     correlation_id: i32,
     api_key: ApiKey,
     version: i16,
@@ -85,17 +85,17 @@ struct Pending {
 /// State shared by the read task, the write task and the handles.
 #[derive(Debug, Default)]
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<ConnectionState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    pending: VecDeque<Pending>,
+struct ConnectionState {
+    pending: VecDeque<InFlightRequest>,
     broken: Option<Error>,
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ConnectionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -142,7 +142,7 @@ impl Connection {
         let mut connection = Self::start(
             address,
             transport,
-            tasks::Renewal { connector: connector.clone(), at: renew_at },
+            tasks::Reauthentication { connector: connector.clone(), at: renew_at },
             options,
         );
         let versions = connection.negotiate(options.request_timeout).await?;
@@ -150,12 +150,12 @@ impl Connection {
         Ok(connection)
     }
 
-    fn start(address: &str, transport: Transport, renewal: tasks::Renewal, options: &ClientOptions) -> Self {
+    fn start(address: &str, transport: Transport, reauthentication: tasks::Reauthentication, options: &ClientOptions) -> Self {
         let (read, write) = transport.split();
         let (outgoing, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared::default());
         let tasks = [
-            tokio::spawn(tasks::write(write, queue, renewal, shared.clone(), address.to_owned()))
+            tokio::spawn(tasks::write(write, queue, reauthentication, shared.clone(), address.to_owned()))
                 .abort_handle(),
             tokio::spawn(tasks::read(read, shared.clone(), address.to_owned())).abort_handle(),
         ];
@@ -181,23 +181,23 @@ impl Connection {
         };
         let latest = ApiKey::API_VERSIONS.api().map_or(0, |api| api.max);
         let mut reader = self.exchange(latest, &request, time).await?;
-        let mut answer = match ApiVersionsResponse::decode(&mut reader.clone(), 0) {
+        let mut response = match ApiVersionsResponse::decode(&mut reader.clone(), 0) {
             Ok(old) if old.error_code == ErrorCode::UNSUPPORTED_VERSION => old,
             _ => ApiVersionsResponse::decode(&mut reader, latest)?,
         };
-        if answer.error_code == ErrorCode::UNSUPPORTED_VERSION {
-            let named = answer.api_keys.iter().find(|api| api.api_key == ApiKey::API_VERSIONS.0);
+        if response.error_code == ErrorCode::UNSUPPORTED_VERSION {
+            let named = response.api_keys.iter().find(|api| api.api_key == ApiKey::API_VERSIONS.0);
             let version = named.map_or(0, |api| api.max_version.clamp(0, latest));
             let mut reader = self.exchange(version, &request, time).await?;
-            answer = ApiVersionsResponse::decode(&mut reader, version)?;
+            response = ApiVersionsResponse::decode(&mut reader, version)?;
         }
-        Error::check(answer.error_code, None)?;
+        Error::check(response.error_code, None)?;
         Ok(ServerVersions::new(
-            answer
+            response
                 .api_keys
                 .iter()
                 .map(|api| (api.api_key, VersionRange { min: api.min_version, max: api.max_version })),
-            answer.finalized_features.iter().map(|feature| (feature.name.clone(), feature.max_version_level)),
+            response.finalized_features.iter().map(|feature| (feature.name.clone(), feature.max_version_level)),
         ))
     }
 
@@ -260,7 +260,7 @@ impl Connection {
     pub fn begin_unanswered<R: Call>(&self, version: i16, request: &R) -> Result<Written> {
         let (pieces, _) = self.frame(version, request)?;
         let (done, written) = oneshot::channel();
-        self.queue(Outgoing { pieces, then: Then::Written(done) })?;
+        self.queue(Outgoing { pieces, completion: Completion::Written(done) })?;
         Ok(Written { connection: self.clone(), written })
     }
 
@@ -270,10 +270,10 @@ impl Connection {
     /// If the connection is broken or the request cannot be encoded.
     pub fn begin<R: Call>(&self, version: i16, request: &R) -> Result<Answer<R>> {
         let (pieces, correlation_id) = self.frame(version, request)?;
-        let (reply, answer) = oneshot::channel();
-        let pending = Pending { correlation_id, api_key: R::api_key(), version, reply };
-        self.queue(Outgoing { pieces, then: Then::Answer(pending) })?;
-        Ok(Answer { connection: self.clone(), version, answer, request: PhantomData })
+        let (reply, response) = oneshot::channel();
+        let pending = InFlightRequest { correlation_id, api_key: R::api_key(), version, reply };
+        self.queue(Outgoing { pieces, completion: Completion::Response(pending) })?;
+        Ok(Answer { connection: self.clone(), version, response, request: PhantomData })
     }
 
     async fn exchange<R: Call>(&self, version: i16, request: &R, time: Duration) -> Result<Reader> {
@@ -284,10 +284,10 @@ impl Connection {
         if let Some(error) = &self.inner.shared.state().broken {
             return Err(error.clone());
         }
-        self.inner.outgoing.send(outgoing).map_err(|_| self.lost())
+        self.inner.outgoing.send(outgoing).map_err(|_| self.connection_lost())
     }
 
-    fn lost(&self) -> Error {
+    fn connection_lost(&self) -> Error {
         let broken = self.inner.shared.state().broken.clone();
         broken.unwrap_or_else(|| Error::Unavailable(format!("Connection to {} was lost", self.address())))
     }
@@ -327,7 +327,7 @@ impl Connection {
 pub struct Answer<R> {
     connection: Connection,
     version: i16,
-    answer: oneshot::Receiver<Result<Reader>>,
+    response: oneshot::Receiver<Result<Reader>>,
     request: PhantomData<fn() -> R>,
 }
 
@@ -342,9 +342,9 @@ impl<R: Call> Answer<R> {
     }
 
     async fn bytes(self, time: Duration) -> Result<Reader> {
-        match timeout(time, self.answer).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(self.connection.lost()),
+        match timeout(time, self.response).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(_)) => Err(self.connection.connection_lost()),
             Err(_) => {
                 let error = Error::Unavailable(format!(
                     "{} did not answer {} within {} ms",
@@ -372,7 +372,7 @@ impl Written {
     /// # Errors
     /// If the connection failed first.
     pub async fn wait(self) -> Result<()> {
-        self.written.await.unwrap_or_else(|_| Err(self.connection.lost()))
+        self.written.await.unwrap_or_else(|_| Err(self.connection.connection_lost()))
     }
 }
 
@@ -385,7 +385,7 @@ impl Drop for Inner {
 }
 
 /// Completes the oldest pending request with a response frame, after checking its correlation ID.
-fn deliver(shared: &Shared, frame: Bytes) -> Result<()> {
+fn complete_request(shared: &Shared, frame: Bytes) -> Result<()> {
     let mut reader = Reader::new(frame);
     let Some(pending) = shared.state().pending.pop_front() else {
         return Err(Error::Corrupt("the server sent an answer that nobody asked for".to_owned()));

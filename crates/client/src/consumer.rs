@@ -56,8 +56,8 @@ use crate::error::{Error, Result};
 use crate::record::{ConsumerRecord, TopicPartition};
 use fetcher::Fetcher;
 use group::Group;
-use state::{Assigned, Position, State, no_position};
-use subscribed::{Side, mixed};
+use state::{TopicPartitionState, Position, SubscriptionState, no_position};
+use subscribed::{GroupRuntime, mixed_subscription_error};
 
 /// A Kafka consumer. A background task prefetches records for [`Consumer::poll`] until the consumer is
 /// dropped.
@@ -66,25 +66,25 @@ pub struct Consumer {
     options: ConsumerOptions,
     shared: Arc<Shared>,
     task: AbortHandle,
-    side: Option<Side>,
+    group_runtime: Option<GroupRuntime>,
 }
 
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<SubscriptionState>,
     /// Wakes the fetcher after a change to the assignment, a position or the free buffer space.
-    news: Notify,
+    wakeup: Notify,
     /// Wakes the application when records, positions, errors or rebalance events arrive.
-    arrived: Notify,
+    application_wakeup: Notify,
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SubscriptionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Upper bound on a poll timeout, so that adding it to an `Instant` cannot overflow.
-pub(crate) const LONGEST_POLL: Duration = Duration::from_secs(365 * 24 * 3600);
+pub(crate) const MAX_POLL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Consumer {
     /// Returns options with Kafka's defaults. Call [`ConsumerOptions::build`] to connect.
@@ -99,12 +99,12 @@ impl Consumer {
         let cluster = security.attach(options.client.clone()).connect().await?;
         let group = Group::new(&cluster, &options).await?.map(Arc::new);
         let shared =
-            Arc::new(Shared { state: Mutex::default(), news: Notify::new(), arrived: Notify::new() });
+            Arc::new(Shared { state: Mutex::default(), wakeup: Notify::new(), application_wakeup: Notify::new() });
         let fetcher = Fetcher::new(cluster.clone(), options.clone(), shared.clone(), group.clone());
         let task = tokio::spawn(fetcher.run()).abort_handle();
         let interval = options.group.auto_commit_interval;
-        let side = group.map(|group| Side::start(&cluster, group, &shared, interval));
-        Ok(Self { cluster, options, shared, task, side })
+        let group_runtime = group.map(|group| GroupRuntime::start(&cluster, group, &shared, interval));
+        Ok(Self { cluster, options, shared, task, group_runtime })
     }
 
     /// Returns the cluster handle that this consumer uses.
@@ -130,8 +130,8 @@ impl Consumer {
     /// # Errors
     /// [`Error::Invalid`] for an empty topic name, and after [`Consumer::subscribe`].
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) -> Result<()> {
-        if self.side.as_ref().is_some_and(|side| side.subscribed) {
-            return Err(mixed());
+        if self.group_runtime.as_ref().is_some_and(|group_runtime| group_runtime.subscribed) {
+            return Err(mixed_subscription_error());
         }
         let partitions: Vec<_> = partitions.into_iter().collect();
         for partition in &partitions {
@@ -143,12 +143,12 @@ impl Consumer {
             self.cluster.track(&partition.topic);
         }
         let position = match self.options.auto_offset_reset.spec() {
-            _ if self.side.is_some() => Position::Committed,
+            _ if self.group_runtime.is_some() => Position::Committed,
             Some(spec) => Position::Unresolved(spec),
             None => Position::Missing,
         };
         self.shared.state().assign(partitions, position);
-        self.shared.news.notify_one();
+        self.shared.wakeup.notify_one();
         Ok(())
     }
 
@@ -166,7 +166,7 @@ impl Consumer {
             return Err(Error::Invalid("seek offset must not be a negative number".to_owned()));
         }
         self.shared.state().seek(partition, Position::At(offset))?;
-        self.shared.news.notify_one();
+        self.shared.wakeup.notify_one();
         Ok(())
     }
 
@@ -195,7 +195,7 @@ impl Consumer {
             state.seek(partition, Position::Unresolved(spec))?;
         }
         drop(state);
-        self.shared.news.notify_one();
+        self.shared.wakeup.notify_one();
         Ok(())
     }
 
@@ -218,7 +218,7 @@ impl Consumer {
             .iter()
             .try_for_each(|partition| state.assigned(partition).map(|one| one.paused = false))?;
         drop(state);
-        self.shared.news.notify_one();
+        self.shared.wakeup.notify_one();
         Ok(())
     }
 
@@ -232,7 +232,7 @@ impl Consumer {
         let time = self.options.client.api_timeout;
         let deadline = Instant::now() + time;
         loop {
-            let arrived = self.shared.arrived.notified();
+            let application_wakeup = self.shared.application_wakeup.notified();
             {
                 let mut state = self.shared.state();
                 let assigned = state.assigned(partition)?;
@@ -243,7 +243,7 @@ impl Consumer {
                     (Position::Unresolved(_) | Position::Committed, None) => {}
                 }
             }
-            if timeout_at(deadline, arrived).await.is_err() {
+            if timeout_at(deadline, application_wakeup).await.is_err() {
                 return Err(Error::TimedOut(format!(
                     "Timeout of {} ms expired before the position for partition {partition} could be determined",
                     time.as_millis()
@@ -284,23 +284,23 @@ impl Consumer {
     /// - A fatal group error. It is returned again until the next [`Consumer::subscribe`].
     /// - An error from the [`RebalanceListener`].
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>> {
-        let deadline = Instant::now() + timeout.min(LONGEST_POLL);
+        let deadline = Instant::now() + timeout.min(MAX_POLL_TIMEOUT);
         let shared = self.shared.clone();
         let _polling = self.enter_poll();
         loop {
-            let arrived = shared.arrived.notified();
-            if !self.follow_group(deadline).await? {
+            let application_wakeup = shared.application_wakeup.notified();
+            if !self.run_rebalance_events(deadline).await? {
                 return Ok(Vec::new());
             }
-            let commit_at = self.commit_automatically();
+            let commit_at = self.maybe_auto_commit();
             let records = shared.state().take(self.options.max_poll_records)?;
             if !records.is_empty() {
                 // Buffer space may have been freed.
-                shared.news.notify_one();
+                shared.wakeup.notify_one();
                 return Ok(records);
             }
             let wake = commit_at.map_or(deadline, |at| at.min(deadline));
-            if timeout_at(wake, arrived).await.is_err() && Instant::now() >= deadline {
+            if timeout_at(wake, application_wakeup).await.is_err() && Instant::now() >= deadline {
                 return Ok(Vec::new());
             }
         }
@@ -310,7 +310,7 @@ impl Consumer {
     /// Seek past a corrupt record to continue.
     pub fn failures(&self) -> Vec<(TopicPartition, Offset, Error)> {
         let state = self.shared.state();
-        let failed = |(partition, assigned): (&TopicPartition, &Assigned)| {
+        let failed = |(partition, assigned): (&TopicPartition, &TopicPartitionState)| {
             assigned.error.clone().map(|error| (partition.clone(), assigned.offset(), error))
         };
         state.partitions.iter().filter_map(failed).collect()
@@ -325,9 +325,9 @@ impl Consumer {
         &self,
         times: &[(TopicPartition, i64)],
     ) -> Result<HashMap<TopicPartition, Option<ListedOffset>>> {
-        let asked: Vec<_> =
+        let requested: Vec<_> =
             times.iter().map(|(partition, time)| (partition.clone(), OffsetSpec::Timestamp(*time))).collect();
-        let listed = self.list(&asked).await?;
+        let listed = self.list(&requested).await?;
         Ok(listed.into_iter().map(|(key, one)| (key, (one.offset != Offset::NONE).then_some(one))).collect())
     }
 
@@ -358,15 +358,15 @@ impl Consumer {
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> Result<HashMap<TopicPartition, Offset>> {
-        let asked: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-        Ok(self.list(&asked).await?.into_iter().map(|(partition, one)| (partition, one.offset)).collect())
+        let requested: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+        Ok(self.list(&requested).await?.into_iter().map(|(partition, one)| (partition, one.offset)).collect())
     }
 
     async fn list(
         &self,
-        asked: &[(TopicPartition, OffsetSpec)],
+        requested: &[(TopicPartition, OffsetSpec)],
     ) -> Result<HashMap<TopicPartition, ListedOffset>> {
-        let listed = list_offsets(&self.cluster, asked, self.options.isolation_level.code()).await?;
+        let listed = list_offsets(&self.cluster, requested, self.options.isolation_level.code()).await?;
         listed.into_iter().map(|(partition, one)| one.map(|one| (partition, one))).collect()
     }
 }

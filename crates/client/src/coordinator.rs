@@ -25,7 +25,7 @@ pub(crate) enum CoordinatorType {
 }
 
 /// The first FindCoordinator version that accepts several keys (KIP-699).
-const FIRST_BATCHED: i16 = 4;
+const FIRST_BATCHED_VERSION: i16 = 4;
 
 /// Looks up the coordinators of these keys on any broker, without retries. Returns a result per key.
 ///
@@ -40,7 +40,7 @@ pub(crate) async fn find_coordinators(
     let version = connection.version_of::<FindCoordinatorRequest>()?;
     let time = cluster.options().request_timeout;
     let mut found = HashMap::new();
-    if version >= FIRST_BATCHED {
+    if version >= FIRST_BATCHED_VERSION {
         let request = FindCoordinatorRequest {
             key_type: coordinator_type as i8,
             coordinator_keys: keys.to_vec(),
@@ -58,8 +58,8 @@ pub(crate) async fn find_coordinators(
             key_type: coordinator_type as i8,
             ..Default::default()
         };
-        let answer = connection.call_as(version, &request, time).await?;
-        let result = Error::check(answer.error_code, answer.error_message).map(|()| NodeId(answer.node_id));
+        let response = connection.call_as(version, &request, time).await?;
+        let result = Error::check(response.error_code, response.error_message).map(|()| NodeId(response.node_id));
         found.insert(key.clone(), result);
     }
     Ok(found)
@@ -76,9 +76,9 @@ pub(crate) struct Coordinator {
     cluster: Cluster,
     coordinator_type: CoordinatorType,
     key: String,
-    known: Mutex<Option<NodeId>>,
+    cached: Mutex<Option<NodeId>>,
     /// Held during a FindCoordinator lookup.
-    looking: tokio::sync::Mutex<()>,
+    lookup_lock: tokio::sync::Mutex<()>,
 }
 
 impl Coordinator {
@@ -87,8 +87,8 @@ impl Coordinator {
             cluster,
             coordinator_type,
             key,
-            known: Mutex::default(),
-            looking: tokio::sync::Mutex::default(),
+            cached: Mutex::default(),
+            lookup_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -97,22 +97,22 @@ impl Coordinator {
     /// # Errors
     /// If no broker responds, or the coordinator is not available.
     pub(crate) async fn node(&self) -> Result<NodeId> {
-        if let Some(node) = self.known() {
+        if let Some(node) = self.cached() {
             return Ok(node);
         }
-        let _turn = self.looking.lock().await;
-        if let Some(node) = self.known() {
+        let _guard = self.lookup_lock.lock().await;
+        if let Some(node) = self.cached() {
             return Ok(node);
         }
         let keys = [self.key.clone()];
         let mut found = find_coordinators(&self.cluster, self.coordinator_type, &keys).await?;
-        let nobody = || Err(Error::refused(ErrorCode::COORDINATOR_NOT_AVAILABLE, None));
-        let node = found.remove(&self.key).unwrap_or_else(nobody)?;
+        let not_available = || Err(Error::refused(ErrorCode::COORDINATOR_NOT_AVAILABLE, None));
+        let node = found.remove(&self.key).unwrap_or_else(not_available)?;
         if !self.cluster.metadata().brokers.contains_key(&node) {
             self.cluster.refresh().await?;
         }
         tracing::info!(key = self.key, %node, "found the coordinator");
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some(node);
+        *self.cached.lock().unwrap_or_else(PoisonError::into_inner) = Some(node);
         Ok(node)
     }
 
@@ -125,7 +125,7 @@ impl Coordinator {
         match self.cluster.connection(node).await {
             Ok(connection) => Ok((node, connection)),
             Err(error) => {
-                self.lost(node);
+                self.mark_unknown(node);
                 Err(error)
             }
         }
@@ -141,7 +141,7 @@ impl Coordinator {
         match self.cluster.membership_connection(node).await {
             Ok(connection) => Ok((node, connection)),
             Err(error) => {
-                self.lost(node);
+                self.mark_unknown(node);
                 Err(error)
             }
         }
@@ -153,15 +153,15 @@ impl Coordinator {
     }
 
     /// Clears the cached coordinator if it is still `node`, so that the next call looks it up again.
-    pub(crate) fn lost(&self, node: NodeId) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if *known == Some(node) {
+    pub(crate) fn mark_unknown(&self, node: NodeId) {
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        if *cached == Some(node) {
             tracing::info!(key = self.key, %node, "the coordinator has to be found again");
-            *known = None;
+            *cached = None;
         }
     }
 
-    fn known(&self) -> Option<NodeId> {
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cached(&self) -> Option<NodeId> {
+        *self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

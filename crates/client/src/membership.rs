@@ -63,10 +63,10 @@ pub struct Joined {
 }
 
 /// The first LeaveGroup version with a `members` list.
-const FIRST_WITH_MEMBERS: i16 = 3;
+const FIRST_VERSION_WITH_MEMBERS: i16 = 3;
 
 /// Margin added to the rebalance timeout when waiting for a JoinGroup response.
-const JOIN_LAPSE: Duration = Duration::from_secs(5);
+const JOIN_GROUP_TIMEOUT_LAPSE: Duration = Duration::from_secs(5);
 
 impl GroupMember {
     /// Returns a member that has not joined yet.
@@ -126,21 +126,21 @@ impl GroupMember {
                 protocols: protocols.iter().map(protocol).collect(),
                 ..Default::default()
             };
-            let time = self.options.rebalance_timeout + JOIN_LAPSE;
-            let answer = self.ask(&request, time, |answer| answer.error_code).await?;
-            if answer.error_code == ErrorCode::MEMBER_ID_REQUIRED {
-                self.member_id = answer.member_id;
+            let time = self.options.rebalance_timeout + JOIN_GROUP_TIMEOUT_LAPSE;
+            let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
+            if response.error_code == ErrorCode::MEMBER_ID_REQUIRED {
+                self.member_id = response.member_id;
                 continue;
             }
-            Error::check(answer.error_code, None)?;
-            self.member_id = answer.member_id;
-            self.generation = answer.generation_id;
-            self.protocol = answer.protocol_name.unwrap_or_default();
+            Error::check(response.error_code, None)?;
+            self.member_id = response.member_id;
+            self.generation = response.generation_id;
+            self.protocol = response.protocol_name.unwrap_or_default();
             return Ok(Joined {
                 generation: self.generation,
                 protocol: self.protocol.clone(),
-                leader: answer.leader,
-                members: answer
+                leader: response.leader,
+                members: response
                     .members
                     .into_iter()
                     .map(|member| (member.member_id, member.metadata))
@@ -166,9 +166,9 @@ impl GroupMember {
             ..Default::default()
         };
         let time = self.cluster.options().request_timeout;
-        let answer = self.ask(&request, time, |answer| answer.error_code).await?;
-        Error::check(answer.error_code, None)?;
-        Ok(answer.assignment)
+        let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
+        Error::check(response.error_code, None)?;
+        Ok(response.assignment)
     }
 
     /// Sends one heartbeat.
@@ -184,8 +184,8 @@ impl GroupMember {
             ..Default::default()
         };
         let time = self.options.session_timeout;
-        let answer = self.ask(&request, time, |answer| answer.error_code).await?;
-        Error::check(answer.error_code, None)
+        let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
+        Error::check(response.error_code, None)
     }
 
     /// Leaves the group, so that it rebalances without waiting for the session timeout.
@@ -206,14 +206,14 @@ impl GroupMember {
         let (node, connection) = self.coordinator.connection().await?;
         let version = connection.version_of::<LeaveGroupRequest>()?;
         let mut request = LeaveGroupRequest { group_id: self.options.group_id.clone(), ..Default::default() };
-        if version < FIRST_WITH_MEMBERS {
+        if version < FIRST_VERSION_WITH_MEMBERS {
             request.member_id = member_id.to_owned();
         } else {
             request.members = vec![MemberIdentity { member_id: member_id.to_owned(), ..Default::default() }];
         }
-        let answer = connection.call_as(version, &request, self.cluster.options().request_timeout).await;
-        let answer = self.told(node, answer, |answer| answer.error_code)?;
-        Error::check(answer.error_code, None)
+        let response = connection.call_as(version, &request, self.cluster.options().request_timeout).await;
+        let response = self.check_coordinator(node, response, |response| response.error_code)?;
+        Error::check(response.error_code, None)
     }
 
     /// Returns the ID and JoinGroup metadata of every member. The metadata is empty during a rebalance.
@@ -224,11 +224,11 @@ impl GroupMember {
         let request =
             DescribeGroupsRequest { groups: vec![self.options.group_id.clone()], ..Default::default() };
         let (node, connection) = self.coordinator.connection().await?;
-        let answer = connection.call(&request, self.cluster.options().request_timeout).await;
+        let response = connection.call(&request, self.cluster.options().request_timeout).await;
         let code = |group: Option<&DescribedGroup>| group.map_or(ErrorCode::NONE, |group| group.error_code);
-        let mut answer = self.told(node, answer, |answer| code(answer.groups.first()))?;
-        Error::check(code(answer.groups.first()), None)?;
-        let members = answer.groups.pop().map(|group| group.members).unwrap_or_default();
+        let mut response = self.check_coordinator(node, response, |response| code(response.groups.first()))?;
+        Error::check(code(response.groups.first()), None)?;
+        let members = response.groups.pop().map(|group| group.members).unwrap_or_default();
         Ok(members.into_iter().map(|member| (member.member_id, member.member_metadata)).collect())
     }
 
@@ -238,27 +238,27 @@ impl GroupMember {
         self.generation = -1;
     }
 
-    async fn ask<R: Call>(
+    async fn call_coordinator<R: Call>(
         &self,
         request: &R,
         time: Duration,
         code: impl Fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response> {
         let (node, connection) = self.coordinator.membership_connection().await?;
-        let answer = connection.call(request, time).await;
-        self.told(node, answer, code)
+        let response = connection.call(request, time).await;
+        self.check_coordinator(node, response, code)
     }
 
     /// Passes a response through, marking the coordinator unknown if it has moved or is unreachable.
-    fn told<T>(&self, node: NodeId, answer: Result<T>, code: impl Fn(&T) -> ErrorCode) -> Result<T> {
-        let lost = match &answer {
-            Ok(answer) => is_coordinator_lost(code(answer)),
+    fn check_coordinator<T>(&self, node: NodeId, response: Result<T>, code: impl Fn(&T) -> ErrorCode) -> Result<T> {
+        let lost = match &response {
+            Ok(response) => is_coordinator_lost(code(response)),
             Err(error) => error.retriable(),
         };
         if lost {
-            self.coordinator.lost(node);
+            self.coordinator.mark_unknown(node);
         }
-        answer
+        response
     }
 }
 

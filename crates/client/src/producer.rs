@@ -23,7 +23,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) use batch::Identity;
+pub(crate) use batch::ProducerIdAndEpoch;
 pub use delivery::Delivery;
 pub use options::{Acks, ProducerOptions};
 pub use partitioner::{murmur2, partition_of_key};
@@ -32,7 +32,7 @@ use crate::cluster::{Cluster, Topic};
 use crate::error::{Error, Result};
 use crate::random::Random;
 use crate::record::{Record, RecordMetadata};
-use accumulator::{Accumulator, Settings};
+use accumulator::{RecordAccumulator, AccumulatorSettings};
 use batch::Callback;
 use sender::Sender;
 
@@ -56,27 +56,27 @@ struct Inner {
 /// State shared by the producer handles and the sender task.
 #[derive(Debug)]
 struct Shared {
-    accumulator: Mutex<Accumulator>,
+    accumulator: Mutex<RecordAccumulator>,
     /// One permit for each free byte of `buffer_memory`.
     memory: Semaphore,
     /// Number of `send` calls waiting for memory. While it is positive, batches do not linger.
-    waiting: AtomicUsize,
+    memory_waiters: AtomicUsize,
     /// Wakes the sender task after a change to the accumulator.
-    news: Notify,
+    sender_wakeup: Notify,
     /// The sender has removed a batch from the accumulator.
     batch_finished: Notify,
     transactional_id: Option<String>,
     /// First delivery error of the current transaction.
-    lost: Mutex<Option<Error>>,
+    delivery_error: Mutex<Option<Error>>,
 }
 
 impl Shared {
-    fn accumulator(&self) -> MutexGuard<'_, Accumulator> {
+    fn accumulator(&self) -> MutexGuard<'_, RecordAccumulator> {
         self.accumulator.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lost(&self) -> MutexGuard<'_, Option<Error>> {
-        self.lost.lock().unwrap_or_else(PoisonError::into_inner)
+    fn delivery_error(&self) -> MutexGuard<'_, Option<Error>> {
+        self.delivery_error.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -98,7 +98,7 @@ impl Producer {
     ) -> Result<Self> {
         let idempotent = options.validated()?;
         let cluster = security.attach(options.client.clone()).connect().await?;
-        let settings = Settings {
+        let settings = AccumulatorSettings {
             batch_size: options.batch_size,
             linger: options.linger,
             compression: options.compression,
@@ -108,17 +108,17 @@ impl Producer {
             transactional: transactional_id.is_some(),
         };
         let shared = Arc::new(Shared {
-            accumulator: Mutex::new(Accumulator::new(settings, Random::new())),
+            accumulator: Mutex::new(RecordAccumulator::new(settings, Random::new())),
             memory: Semaphore::new(options.buffer_memory.min(Semaphore::MAX_PERMITS)),
-            waiting: AtomicUsize::new(0),
-            news: Notify::new(),
+            memory_waiters: AtomicUsize::new(0),
+            sender_wakeup: Notify::new(),
             batch_finished: Notify::new(),
             transactional_id,
-            lost: Mutex::default(),
+            delivery_error: Mutex::default(),
         });
         let (done, finished) = watch::channel(false);
         let sender = Sender::new(cluster.clone(), options.clone(), shared.clone());
-        let end = EndGuard { shared: shared.clone(), done };
+        let end = SenderExitGuard { shared: shared.clone(), done };
         tokio::spawn(async move {
             let _end = end;
             sender.run().await;
@@ -167,7 +167,7 @@ impl Producer {
         match appended {
             Ok(appended) => {
                 if appended.wake {
-                    inner.shared.news.notify_one();
+                    inner.shared.sender_wakeup.notify_one();
                 }
                 Ok(appended.delivery)
             }
@@ -204,12 +204,12 @@ impl Producer {
             permit.forget();
             return Ok(());
         }
-        shared.waiting.fetch_add(1, Ordering::Relaxed);
-        let waiting = WaitGuard(shared);
-        shared.news.notify_one();
+        shared.memory_waiters.fetch_add(1, Ordering::Relaxed);
+        let memory_waiters = WaitGuard(shared);
+        shared.sender_wakeup.notify_one();
         let time = self.inner.options.max_block;
         let permit = Box::pin(timeout_at(now + time, shared.memory.acquire_many(permits))).await;
-        drop(waiting);
+        drop(memory_waiters);
         match permit {
             Ok(Ok(permit)) => {
                 permit.forget();
@@ -229,21 +229,21 @@ impl Producer {
     }
 
     /// Installs the producer ID and epoch for the next transaction, and clears the last delivery error.
-    pub(crate) fn begin_epoch(&self, identity: Identity) {
-        self.inner.shared.accumulator().begin_epoch(identity);
-        *self.inner.shared.lost() = None;
+    pub(crate) fn begin_epoch(&self, producer: ProducerIdAndEpoch) {
+        self.inner.shared.accumulator().begin_epoch(producer);
+        *self.inner.shared.delivery_error() = None;
     }
 
     /// Returns the first delivery error of the current transaction, if any.
-    pub(crate) fn lost(&self) -> Option<Error> {
-        self.inner.shared.lost().clone()
+    pub(crate) fn delivery_error(&self) -> Option<Error> {
+        self.inner.shared.delivery_error().clone()
     }
 
     /// Fails all queued batches because their transaction is being aborted.
-    pub(crate) fn give_up(&self) {
+    pub(crate) fn abort_queued_batches(&self) {
         let shared = &self.inner.shared;
-        let given_up = shared.accumulator().give_up();
-        for mut batch in given_up {
+        let aborted = shared.accumulator().abort_queued_batches();
+        for mut batch in aborted {
             batch.complete(Err(Error::Invalid("The transaction was aborted.".to_owned())));
             shared.accumulator().finish(&batch, false);
             shared.memory.add_permits(self.permits(batch.reserved));
@@ -256,10 +256,10 @@ impl Producer {
         let shared = &self.inner.shared;
         let last = shared.accumulator().begin_flush();
         let _end = FlushGuard(shared);
-        shared.news.notify_one();
+        shared.sender_wakeup.notify_one();
         loop {
             let batch_finished = shared.batch_finished.notified();
-            let oldest = shared.accumulator().unfinished_up_to(last);
+            let oldest = shared.accumulator().oldest_incomplete_up_to(last);
             match oldest {
                 Some(outcome) => outcome.wait().await,
                 None => return,
@@ -279,7 +279,7 @@ impl Producer {
     /// Currently never fails. Each [`Delivery`] reports the result of its own record.
     pub async fn close(self) -> Result<()> {
         self.inner.shared.accumulator().close();
-        self.inner.shared.news.notify_one();
+        self.inner.shared.sender_wakeup.notify_one();
         let mut finished = self.inner.finished.clone();
         let _ = finished.wait_for(|done| *done).await;
         Ok(())
@@ -291,7 +291,7 @@ struct WaitGuard<'a>(&'a Shared);
 
 impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+        self.0.memory_waiters.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -307,17 +307,17 @@ impl Drop for FlushGuard<'_> {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.shared.accumulator().close();
-        self.shared.news.notify_one();
+        self.shared.sender_wakeup.notify_one();
     }
 }
 
 /// Fails the queued batches and signals termination when the sender task ends, panics or is cancelled.
-struct EndGuard {
+struct SenderExitGuard {
     shared: Arc<Shared>,
     done: watch::Sender<bool>,
 }
 
-impl Drop for EndGuard {
+impl Drop for SenderExitGuard {
     fn drop(&mut self) {
         let batches = self.shared.accumulator().fail(&Error::Closed);
         drop(batches);

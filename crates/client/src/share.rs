@@ -55,14 +55,14 @@ pub use options::{AcknowledgementMode, AcquireMode, ShareConsumerOptions};
 
 use crate::Secured;
 use crate::cluster::Cluster;
-use crate::consumer::LONGEST_POLL;
+use crate::consumer::MAX_POLL_TIMEOUT;
 use crate::error::{Error, Result};
 use crate::random::Random;
 use crate::record::{ConsumerRecord, TopicPartition};
 use delivery::Delivery;
-use driver::Driver;
-use membership::Member;
-use state::State;
+use driver::ShareFetchDriver;
+use membership::ShareMember;
+use state::ShareConsumeState;
 
 /// A record that a share consumer has acquired. Dereferences to the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +97,7 @@ pub struct ShareConsumer {
 }
 
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<ShareConsumeState>,
     /// Wakes the driver: the assignment, the demand for records or the queued acknowledgements changed.
     work: Notify,
     /// Wakes a poll: records or an error arrived.
@@ -105,15 +105,15 @@ struct Shared {
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ShareConsumeState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Stops fetching when a poll returns or is cancelled.
-struct Polling<'a>(&'a Shared);
+struct PollGuard<'a>(&'a Shared);
 
-impl Drop for Polling<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
         self.0.state().end_poll();
     }
@@ -129,13 +129,13 @@ impl ShareConsumer {
         options.validate()?;
         let cluster = security.attach(options.client.clone()).connect().await?;
         let member_id = Random::new().uuid().to_string();
-        let state = Mutex::new(State::new(options.clone(), member_id.clone(), cluster.backoff()));
+        let state = Mutex::new(ShareConsumeState::new(options.clone(), member_id.clone(), cluster.backoff()));
         let shared = Arc::new(Shared { state, work: Notify::new(), arrived: Notify::new() });
         let (subscription, topics) = watch::channel(BTreeSet::new());
         let (mut driver, mut membership) = (JoinSet::new(), JoinSet::new());
-        driver.spawn(Driver::new(cluster.clone(), &options, shared.clone()).run());
+        driver.spawn(ShareFetchDriver::new(cluster.clone(), &options, shared.clone()).run());
         membership
-            .spawn(Member::new(cluster.clone(), &options, member_id.clone(), shared.clone()).run(topics));
+            .spawn(ShareMember::new(cluster.clone(), &options, member_id.clone(), shared.clone()).run(topics));
         Ok(Self { cluster, options, member_id, shared, subscription, delivery: None, driver, membership })
     }
 
@@ -194,7 +194,7 @@ impl ShareConsumer {
         if self.subscription.borrow().is_empty() {
             return Err(Error::Invalid("Consumer is not subscribed to any topics.".to_owned()));
         }
-        let deadline = Instant::now() + time.min(LONGEST_POLL);
+        let deadline = Instant::now() + time.min(MAX_POLL_TIMEOUT);
         self.accept_implicitly();
         if let Some(delivery) = &self.delivery {
             if delivery.has_unacknowledged() {
@@ -210,7 +210,7 @@ impl ShareConsumer {
             return Ok(renewed);
         }
         let shared = self.shared.clone();
-        let _polling = Polling(&shared);
+        let _polling = PollGuard(&shared);
         loop {
             let arrived = shared.arrived.notified();
             // One critical section, so that the acknowledgements are piggybacked on the next fetch.

@@ -36,9 +36,9 @@ use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use crate::consumer::{Consumer, GroupMetadata, OffsetAndMetadata};
 use crate::coordinator::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
-use crate::producer::{Delivery, Identity, Producer, ProducerOptions};
+use crate::producer::{Delivery, ProducerIdAndEpoch, Producer, ProducerOptions};
 use crate::record::{ConsumerRecord, Record, RecordMetadata, TopicPartition};
-use state::{Operation, State};
+use state::{Operation, TransactionState};
 
 /// The feature and minimum level at which every transaction has its own producer epoch (KIP-890).
 const FEATURE: (&str, i16) = ("transaction.version", 2);
@@ -83,7 +83,7 @@ fn is_fatal(code: ErrorCode) -> bool {
     )
 }
 
-type Outcome<T> = std::result::Result<T, TransactionError>;
+type TransactionResult<T> = std::result::Result<T, TransactionError>;
 
 /// A transactional producer. Creating one fences all earlier producers with the same transactional ID.
 #[derive(Debug)]
@@ -91,9 +91,9 @@ pub struct TransactionalProducer {
     producer: Producer,
     coordinator: Coordinator,
     id: String,
-    identity: Identity,
+    producer_id_and_epoch: ProducerIdAndEpoch,
     groups: HashMap<String, Coordinator>,
-    state: State,
+    state: TransactionState,
     /// Where the consumer of `process` continues if the current transaction commits.
     pending_positions: HashMap<TopicPartition, Offset>,
     /// Positions that were committed after their `process` call had been cancelled and had rewound the consumer.
@@ -114,14 +114,14 @@ impl ProducerOptions {
     /// # Errors
     /// If the options conflict, no broker responds in time, or the cluster's `transaction.version` is below
     /// 2.
-    pub async fn transactional(self, id: impl Into<String>) -> Outcome<TransactionalProducer> {
+    pub async fn transactional(self, id: impl Into<String>) -> TransactionResult<TransactionalProducer> {
         crate::Secured::from(self).transactional(id).await
     }
 }
 
 impl crate::Secured<ProducerOptions> {
     /// Like [`ProducerOptions::transactional`].
-    pub async fn transactional(mut self, id: impl Into<String>) -> Outcome<TransactionalProducer> {
+    pub async fn transactional(mut self, id: impl Into<String>) -> TransactionResult<TransactionalProducer> {
         let id = id.into();
         if id.is_empty() {
             return Err(TransactionError::Fatal(Error::Invalid("transactional.id is empty".to_owned())));
@@ -138,19 +138,19 @@ impl crate::Secured<ProducerOptions> {
             ))));
         }
         let coordinator = Coordinator::new(cluster, CoordinatorType::Transaction, id.clone());
-        let none = Identity { id: ProducerId::NONE, epoch: ProducerEpoch::NONE };
+        let none = ProducerIdAndEpoch { id: ProducerId::NONE, epoch: ProducerEpoch::NONE };
         let groups = HashMap::new();
         let mut own = TransactionalProducer {
             producer,
             coordinator,
             id,
-            identity: none,
+            producer_id_and_epoch: none,
             groups,
-            state: State::Ready,
+            state: TransactionState::Ready,
             pending_positions: HashMap::new(),
             committed_positions: HashMap::new(),
         };
-        own.begin_epoch(timeout_ms).await?;
+        own.init_producer_id(timeout_ms).await?;
         Ok(own)
     }
 }
@@ -168,16 +168,16 @@ impl TransactionalProducer {
 
     /// Returns the open transaction, if any, so that a caller need not hold a [`Transaction`] between sends.
     pub fn current(&mut self) -> Option<Transaction<'_>> {
-        (self.state != State::Ready).then_some(Transaction { producer: self })
+        (self.state != TransactionState::Ready).then_some(Transaction { producer: self })
     }
 
     /// Begins a transaction. No request is sent before its first record or offsets.
     ///
     /// # Errors
     /// The same as [`Transaction::abort`], if the previous transaction was left open.
-    pub async fn begin(&mut self) -> Outcome<Transaction<'_>> {
+    pub async fn begin(&mut self) -> TransactionResult<Transaction<'_>> {
         self.finish_previous().await?;
-        self.state = State::Empty;
+        self.state = TransactionState::Empty;
         Ok(Transaction { producer: self })
     }
 
@@ -196,14 +196,14 @@ impl TransactionalProducer {
         consumer: &mut Consumer,
         timeout: Duration,
         mut transform: impl FnMut(&ConsumerRecord) -> Vec<Record>,
-    ) -> Outcome<usize> {
+    ) -> TransactionResult<usize> {
         self.finish_previous().await?;
         seek_all(consumer, &mut self.committed_positions);
         let records = consumer.poll(timeout).await?;
         if records.is_empty() {
             return Ok(0);
         }
-        let mut rewind = Rewind { consumer, positions: firsts(&records) };
+        let mut rewind = Rewind { consumer, positions: first_offsets(&records) };
         let written = self.begin().await?.write(rewind.consumer, &records, &mut transform).await;
         match written {
             Ok(()) => {
@@ -224,8 +224,8 @@ impl TransactionalProducer {
     }
 
     /// Completes a commit whose outcome is unknown, and aborts any other open transaction.
-    async fn finish_previous(&mut self) -> Outcome<()> {
-        if self.state == State::Committing {
+    async fn finish_previous(&mut self) -> TransactionResult<()> {
+        if self.state == TransactionState::Committing {
             match self.end(true).await {
                 Err(TransactionError::Abortable(_)) => {}
                 result => return result,
@@ -235,13 +235,13 @@ impl TransactionalProducer {
     }
 
     /// Moves to the failed state after a delivery error, then checks that the operation is valid.
-    fn permit(&mut self, operation: Operation) -> Outcome<()> {
-        if self.state == State::Open
-            && let Some(error) = self.producer.lost()
+    fn check_operation(&mut self, operation: Operation) -> TransactionResult<()> {
+        if self.state == TransactionState::Open
+            && let Some(error) = self.producer.delivery_error()
         {
-            self.state = State::Failed(error);
+            self.state = TransactionState::Failed(error);
         }
-        self.state.permit(operation)
+        self.state.check_operation(operation)
     }
 
     /// Closes the producer. First completes a commit whose outcome is unknown, or aborts any other open
@@ -249,67 +249,67 @@ impl TransactionalProducer {
     ///
     /// # Errors
     /// The same as [`Transaction::abort`].
-    pub async fn close(mut self) -> Outcome<()> {
+    pub async fn close(mut self) -> TransactionResult<()> {
         self.finish_previous().await?;
         self.producer.close().await.map_err(TransactionError::from)
     }
 
-    async fn begin_epoch(&mut self, timeout_ms: i32) -> Outcome<()> {
+    async fn init_producer_id(&mut self, timeout_ms: i32) -> TransactionResult<()> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
             transaction_timeout_ms: timeout_ms,
             ..InitProducerIdRequest::default()
         };
         let coordinator = &self.coordinator;
-        let answer = self.producer.cluster().retry("asking for a producer id", || async {
-            ask(coordinator, &request, |answer| answer.error_code).await
+        let response = self.producer.cluster().retry("asking for a producer id", || async {
+            call_coordinator(coordinator, &request, |response| response.error_code).await
         });
-        let answer = answer.await?;
-        self.identify(answer.producer_id, answer.producer_epoch);
+        let response = response.await?;
+        self.set_producer_id(response.producer_id, response.producer_epoch);
         Ok(())
     }
 
-    fn identify(&mut self, id: i64, epoch: i16) {
-        self.identity = Identity { id: ProducerId(id), epoch: ProducerEpoch(epoch) };
-        self.producer.begin_epoch(self.identity);
+    fn set_producer_id(&mut self, id: i64, epoch: i16) {
+        self.producer_id_and_epoch = ProducerIdAndEpoch { id: ProducerId(id), epoch: ProducerEpoch(epoch) };
+        self.producer.begin_epoch(self.producer_id_and_epoch);
     }
 
     /// Commits or aborts with EndTxn. The response carries the producer epoch for the next transaction.
-    async fn end(&mut self, committed: bool) -> Outcome<()> {
+    async fn end(&mut self, committed: bool) -> TransactionResult<()> {
         let operation = if committed { Operation::Commit } else { Operation::Abort };
-        self.permit(operation)?;
-        if matches!(self.state, State::Ready | State::Empty) {
+        self.check_operation(operation)?;
+        if matches!(self.state, TransactionState::Ready | TransactionState::Empty) {
             self.ended(committed);
             return Ok(());
         }
         if !committed {
-            self.state = State::Aborting;
-            self.producer.give_up();
+            self.state = TransactionState::Aborting;
+            self.producer.abort_queued_batches();
         }
         self.producer.flush().await;
         if committed {
-            self.permit(operation)?;
-            self.state = State::Committing;
+            self.check_operation(operation)?;
+            self.state = TransactionState::Committing;
         }
         let request = EndTxnRequest {
             transactional_id: self.id.clone(),
-            producer_id: self.identity.id.0,
-            producer_epoch: self.identity.epoch.0,
+            producer_id: self.producer_id_and_epoch.id.0,
+            producer_epoch: self.producer_id_and_epoch.epoch.0,
             committed,
         };
-        let (coordinator, doing) = (&self.coordinator, if committed { "committing" } else { "aborting" });
-        let answer = self
+        let (coordinator, action) = (&self.coordinator, if committed { "committing" } else { "aborting" });
+        let response = self
             .producer
             .cluster()
-            .retry(doing, || async { ask(coordinator, &request, |answer| answer.error_code).await });
-        let response = answer.await.map_err(|error| self.state.fail(error))?;
+            .retry(action, || async { call_coordinator(coordinator, &request, |response| response.error_code).await });
+        let response = response.await.map_err(|error| self.state.fail(error))?;
         self.ended(committed);
-        self.identify(response.producer_id, response.producer_epoch);
+        self.set_producer_id(response.producer_id, response.producer_epoch);
         Ok(())
     }
 
     fn ended(&mut self, committed: bool) {
-        self.state = State::Ready;
+        self.state = TransactionState::Ready;
         let positions = std::mem::take(&mut self.pending_positions);
         if committed {
             self.committed_positions.extend(positions);
@@ -322,8 +322,8 @@ impl Transaction<'_> {
     ///
     /// # Errors
     /// The same as [`Producer::send`]. After any error the transaction must be aborted.
-    pub async fn send(&mut self, record: Record) -> Outcome<Delivery> {
-        self.producer.permit(Operation::Send)?;
+    pub async fn send(&mut self, record: Record) -> TransactionResult<Delivery> {
+        self.producer.check_operation(Operation::Send)?;
         self.producer.state.sent(self.producer.producer.send(record).await)
     }
 
@@ -335,8 +335,8 @@ impl Transaction<'_> {
         &mut self,
         record: Record,
         delivered: impl FnOnce(Result<RecordMetadata>) + Send + 'static,
-    ) -> Outcome<()> {
-        self.producer.permit(Operation::Send)?;
+    ) -> TransactionResult<()> {
+        self.producer.check_operation(Operation::Send)?;
         self.producer.state.sent(self.producer.producer.send_then(record, delivered).await)
     }
 
@@ -348,23 +348,23 @@ impl Transaction<'_> {
         &mut self,
         offsets: HashMap<TopicPartition, OffsetAndMetadata>,
         group: &GroupMetadata,
-    ) -> Outcome<()> {
+    ) -> TransactionResult<()> {
         let own = &mut *self.producer;
-        own.permit(Operation::SendOffsets)?;
+        own.check_operation(Operation::SendOffsets)?;
         if offsets.is_empty() {
             return Ok(());
         }
-        own.state = State::SendingOffsets;
+        own.state = TransactionState::SendingOffsets;
         let cluster = own.producer.cluster().clone();
         let coordinator = own.groups.entry(group.group_id.clone()).or_insert_with(|| {
             Coordinator::new(cluster.clone(), CoordinatorType::Group, group.group_id.clone())
         });
-        let request = offsets::request(&own.id, own.identity, group, offsets);
+        let request = offsets::request(&own.id, own.producer_id_and_epoch, group, offsets);
         let sent = cluster.retry("sending offsets to a transaction", || async {
-            ask(coordinator, &request, offsets::first_error).await
+            call_coordinator(coordinator, &request, offsets::first_error).await
         });
         sent.await.map_err(|error| own.state.fail(error))?;
-        own.state = State::Open;
+        own.state = TransactionState::Open;
         Ok(())
     }
 
@@ -373,7 +373,7 @@ impl Transaction<'_> {
     ///
     /// # Errors
     /// [`TransactionError::Abortable`] if a record could not be delivered.
-    pub async fn commit(&mut self) -> Outcome<()> {
+    pub async fn commit(&mut self) -> TransactionResult<()> {
         self.producer.end(true).await
     }
 
@@ -381,7 +381,7 @@ impl Transaction<'_> {
     ///
     /// # Errors
     /// [`TransactionError::Fatal`] if the producer was fenced, which has already aborted the transaction.
-    pub async fn abort(&mut self) -> Outcome<()> {
+    pub async fn abort(&mut self) -> TransactionResult<()> {
         self.producer.end(false).await
     }
 
@@ -390,11 +390,11 @@ impl Transaction<'_> {
         consumer: &Consumer,
         records: &[ConsumerRecord],
         transform: &mut impl FnMut(&ConsumerRecord) -> Vec<Record>,
-    ) -> Outcome<()> {
+    ) -> TransactionResult<()> {
         let mut read = HashMap::new();
         for record in records {
-            for made in transform(record) {
-                self.send(made).await?;
+            for output in transform(record) {
+                self.send(output).await?;
             }
             let partition = TopicPartition { topic: record.topic.clone(), partition: record.partition };
             let next = OffsetAndMetadata {
@@ -450,29 +450,29 @@ fn is_transient(error: &Error) -> bool {
 }
 
 /// Returns the first offset of each partition.
-fn firsts(records: &[ConsumerRecord]) -> HashMap<TopicPartition, Offset> {
-    let mut firsts = HashMap::new();
+fn first_offsets(records: &[ConsumerRecord]) -> HashMap<TopicPartition, Offset> {
+    let mut first_offsets = HashMap::new();
     for record in records {
         let partition = TopicPartition { topic: record.topic.clone(), partition: record.partition };
-        firsts.entry(partition).or_insert(record.offset);
+        first_offsets.entry(partition).or_insert(record.offset);
     }
-    firsts
+    first_offsets
 }
 
 /// Sends one request to a coordinator. Marks the coordinator unknown if the response says that it has moved.
-pub(crate) async fn ask<R: crate::Call>(
+pub(crate) async fn call_coordinator<R: crate::Call>(
     coordinator: &Coordinator,
     request: &R,
     code_of: impl Fn(&R::Response) -> ErrorCode,
 ) -> Result<R::Response> {
     let (node, connection) = coordinator.connection().await?;
-    let answer = connection.call(request, coordinator.request_timeout()).await?;
-    let code = code_of(&answer);
+    let response = connection.call(request, coordinator.request_timeout()).await?;
+    let code = code_of(&response);
     if is_coordinator_lost(code) {
-        coordinator.lost(node);
+        coordinator.mark_unknown(node);
     }
     Error::check(code, None)?;
-    Ok(answer)
+    Ok(response)
 }
 
 #[cfg(test)]

@@ -27,9 +27,9 @@ use crate::session::{Close, Frame, Session};
 use crate::transport::Transport;
 
 /// Bytes of queued responses at which the connection stops taking requests.
-const SENDING_LIMIT: usize = 256 * 1024;
+const SEND_QUEUE_LIMIT: usize = 256 * 1024;
 /// Read and write iterations per poll before the task yields to other connections.
-const TURNS: usize = 32;
+const MAX_ITERATIONS: usize = 32;
 
 /// The limits that a listener applies to its connections.
 #[derive(Clone, Debug)]
@@ -112,7 +112,7 @@ async fn drive<S: Session>(
         limits,
         clock,
     };
-    connection.follow_login();
+    connection.apply_login_limit();
     std::future::poll_fn(|cx| connection.poll(cx)).await
 }
 
@@ -133,12 +133,12 @@ struct Connection<S> {
 
 /// The work that remains after one iteration.
 #[derive(Clone, Copy, PartialEq)]
-enum Left {
+enum Remaining {
     Nothing,
     /// Another iteration may make progress.
     More,
     /// The connection is sending from disk and has used its share, so it must yield.
-    Much,
+    Yield,
 }
 
 impl<S: Session> Connection<S> {
@@ -147,12 +147,12 @@ impl<S: Session> Connection<S> {
             return Poll::Ready(Closed::Idle);
         }
         let start = self.session.is_timed().then(|| self.clock.now().mono);
-        let turns = self.take_turns(cx);
+        let result = self.run_until_idle(cx);
         if let Some(start) = start {
             let now = self.clock.now();
             self.session.charge(now.mono.since(start), now);
         }
-        match turns {
+        match result {
             Ok(Some(now)) => self.poll_timer(cx, now),
             Ok(None) => {
                 // `yield_now` defers the wakeup until the runtime has polled the I/O driver for other
@@ -166,21 +166,21 @@ impl<S: Session> Connection<S> {
 
     /// Runs until no work is left and returns the current time, or returns `None` if the task must yield
     /// first.
-    fn take_turns(&mut self, cx: &mut Context<'_>) -> Result<Option<Now>, Closed> {
+    fn run_until_idle(&mut self, cx: &mut Context<'_>) -> Result<Option<Now>, Closed> {
         let mut now = self.clock.now();
         // The reason for the wakeup is unknown, so the first iteration does every step.
-        let mut left = Left::More;
-        for turn in 0..TURNS {
+        let mut remaining = Remaining::More;
+        for iteration in 0..MAX_ITERATIONS {
             let read = self.read(cx, now)?;
-            if !read && left == Left::Nothing {
+            if !read && remaining == Remaining::Nothing {
                 // A read that finds no data has registered the waker for the socket.
                 return Ok(Some(now));
             }
-            if turn > 0 {
+            if iteration > 0 {
                 now = self.clock.now();
             }
-            left = self.turn(cx, now)?;
-            if left == Left::Much {
+            remaining = self.run_iteration(cx, now)?;
+            if remaining == Remaining::Yield {
                 break;
             }
         }
@@ -188,9 +188,9 @@ impl<S: Session> Connection<S> {
     }
 
     /// Passes complete frames to the session, then queues and writes its responses.
-    fn turn(&mut self, cx: &mut Context<'_>, now: Now) -> Result<Left, Closed> {
+    fn run_iteration(&mut self, cx: &mut Context<'_>, now: Now) -> Result<Remaining, Closed> {
         self.session.advance(now)?;
-        self.hand_over(now)?;
+        self.dispatch_frames(now)?;
         self.session.end_of_input(now);
         while let Some(output) = self.session.next_output() {
             match output {
@@ -204,7 +204,7 @@ impl<S: Session> Connection<S> {
     }
 
     /// Applies the frame limit of the session's state.
-    fn follow_login(&mut self) {
+    fn apply_login_limit(&mut self) {
         if !self.is_logging_in {
             return;
         }
@@ -217,43 +217,43 @@ impl<S: Session> Connection<S> {
     }
 
     fn ready_for_input(&self) -> bool {
-        self.session.accepts() && self.sending.len() < SENDING_LIMIT
+        self.session.accepts() && self.sending.len() < SEND_QUEUE_LIMIT
     }
 
-    fn hand_over(&mut self, now: Now) -> Result<(), Closed> {
+    fn dispatch_frames(&mut self, now: Now) -> Result<(), Closed> {
         while self.ready_for_input() {
             let Next::Complete { size } = self.framing.next()? else { return Ok(()) };
             let frame = Frame { bytes: self.framing.take(size), permit: self.permit.take() };
             self.activity.at.store(now.mono.0, Ordering::Relaxed);
             self.session.on_frame(frame, now)?;
-            self.follow_login();
+            self.apply_login_limit();
         }
         Ok(())
     }
 
-    fn write(&mut self, cx: &mut Context<'_>, now: Now) -> Result<Left, Closed> {
+    fn write(&mut self, cx: &mut Context<'_>, now: Now) -> Result<Remaining, Closed> {
         if self.sending.is_empty() {
-            return Ok(Left::Nothing);
+            return Ok(Remaining::Nothing);
         }
-        let held_back = self.sending.len() >= SENDING_LIMIT;
+        let was_backpressured = self.sending.len() >= SEND_QUEUE_LIMIT;
         self.last_activity = now.mono;
         let sent = match self.stream.plain() {
             Some(socket) => self.sending.send(socket, cx.waker())?,
             None => match self.sending.poll_encrypt(Pin::new(&mut self.stream), cx)? {
                 Poll::Ready(sent) => sent,
-                Poll::Pending => return Ok(Left::Nothing),
+                Poll::Pending => return Ok(Remaining::Nothing),
             },
         };
         match sent {
             // The send queue has drained, so the session can take requests again.
-            Sent::All if held_back => Ok(Left::More),
-            Sent::All | Sent::Loading => Ok(Left::Nothing),
-            Sent::Some if self.sending.is_behind() => Ok(Left::Much),
-            Sent::Some => Ok(Left::More),
+            Sent::All if was_backpressured => Ok(Remaining::More),
+            Sent::All | Sent::Loading => Ok(Remaining::Nothing),
+            Sent::Some if self.sending.is_behind() => Ok(Remaining::Yield),
+            Sent::Some => Ok(Remaining::More),
             // Registers the waker for the socket. Ready only if the socket drained in the meantime.
             Sent::Blocked => match self.stream.plain().map(|socket| socket.poll_write_ready(cx)) {
-                Some(Poll::Ready(Ok(()))) => Ok(Left::More),
-                _ => Ok(Left::Nothing),
+                Some(Poll::Ready(Ok(()))) => Ok(Remaining::More),
+                _ => Ok(Remaining::Nothing),
             },
         }
     }
@@ -279,7 +279,7 @@ impl<S: Session> Connection<S> {
             tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), cx, &mut buffer.limit(wanted))
         };
         let read = if self.is_logging_in {
-            self.framing.read_sparingly(fill)
+            self.framing.read_incrementally(fill)
         } else {
             self.framing.read(next, fill)
         };

@@ -18,12 +18,12 @@ pub const SHARED_BUFFER: usize = 64 * 1024;
 /// Buffers larger than this are not reused; they are freed with their frame.
 const REUSED_MAX: usize = 1024 * 1024;
 
-const SIZE: usize = 4;
+const SIZE_PREFIX: usize = 4;
 
 thread_local! {
     /// A buffer that a connection released when it became empty. The next connection that reads on this
     /// thread reuses it, unless frames in it are still referenced.
-    static SPARE: Cell<Buffer> = Cell::default();
+    static SPARE: Cell<ReadBuffer> = Cell::default();
 }
 
 /// An invalid frame size.
@@ -62,13 +62,13 @@ pub enum Next {
 /// A connection's read buffer, which splits the byte stream into frames.
 #[derive(Debug)]
 pub struct Framing {
-    buffer: Buffer,
+    buffer: ReadBuffer,
     limit: usize,
 }
 
 /// The unconsumed tail of an allocation. Frames may still reference its earlier bytes.
 #[derive(Debug, Default)]
-struct Buffer {
+struct ReadBuffer {
     bytes: BytesMut,
     /// Size of the whole allocation, in bytes.
     allocated: usize,
@@ -77,7 +77,7 @@ struct Buffer {
 impl Framing {
     /// Returns an empty buffer that rejects frames larger than `limit` bytes. Allocates nothing.
     pub fn new(limit: usize) -> Self {
-        Self { buffer: Buffer::default(), limit }
+        Self { buffer: ReadBuffer::default(), limit }
     }
 
     /// Returns the state of the next frame.
@@ -85,7 +85,7 @@ impl Framing {
     /// # Errors
     /// If the size is negative or exceeds the limit.
     pub fn next(&self) -> Result<Next, FrameError> {
-        let Some(size) = self.buffer.bytes.first_chunk::<SIZE>() else {
+        let Some(size) = self.buffer.bytes.first_chunk::<SIZE_PREFIX>() else {
             return Ok(Next::Nothing);
         };
         let size = i32::from_be_bytes(*size);
@@ -93,21 +93,21 @@ impl Framing {
         if size > self.limit {
             return Err(FrameError::TooLarge { size, limit: self.limit });
         }
-        let there = self.buffer.bytes.len() >= SIZE + size;
-        Ok(if there { Next::Complete { size } } else { Next::Begun { size } })
+        let is_complete = self.buffer.bytes.len() >= SIZE_PREFIX + size;
+        Ok(if is_complete { Next::Complete { size } } else { Next::Begun { size } })
     }
 
     /// Takes the complete frame of `size` bytes that [`Framing::next`] reported.
     pub fn take(&mut self, size: usize) -> Bytes {
-        let mut frame = self.buffer.bytes.split_to(SIZE + size);
-        let _size = frame.split_to(SIZE);
+        let mut frame = self.buffer.bytes.split_to(SIZE_PREFIX + size);
+        let _size = frame.split_to(SIZE_PREFIX);
         if self.buffer.allocated > REUSED_MAX {
             // Copy the start of the next frame, so that it does not pin the large allocation.
-            let mut small = Buffer::of(SHARED_BUFFER);
+            let mut small = ReadBuffer::with_capacity(SHARED_BUFFER);
             small.bytes.extend_from_slice(&self.buffer.bytes);
             self.buffer = small;
         }
-        self.give_back_empty();
+        self.release_if_empty();
         frame.freeze()
     }
 
@@ -116,35 +116,35 @@ impl Framing {
     /// released.
     pub fn read<R>(&mut self, next: Next, read: impl FnOnce(&mut BytesMut, usize) -> R) -> R {
         let wanted = match next {
-            Next::Begun { size } if size + SIZE > SHARED_BUFFER => {
-                let whole = SIZE + size + SIZE;
+            Next::Begun { size } if size + SIZE_PREFIX > SHARED_BUFFER => {
+                let whole = SIZE_PREFIX + size + SIZE_PREFIX;
                 self.grow(whole);
                 whole - self.buffer.bytes.len()
             }
             Next::Begun { size } => {
-                self.grow(SIZE + size);
-                self.buffer.room()
+                self.grow(SIZE_PREFIX + size);
+                self.buffer.spare_capacity()
             }
             Next::Nothing | Next::Complete { .. } => {
-                self.grow(self.buffer.bytes.len() + SIZE);
-                self.buffer.room()
+                self.grow(self.buffer.bytes.len() + SIZE_PREFIX);
+                self.buffer.spare_capacity()
             }
         };
         let result = read(&mut self.buffer.bytes, wanted);
-        self.give_back_empty();
+        self.release_if_empty();
         result
     }
 
     /// Like [`Framing::read`], but memory grows only with the bytes that arrive, whatever size a frame claims.
-    pub(crate) fn read_sparingly<R>(&mut self, read: impl FnOnce(&mut BytesMut, usize) -> R) -> R {
+    pub(crate) fn read_incrementally<R>(&mut self, read: impl FnOnce(&mut BytesMut, usize) -> R) -> R {
         const STEP: usize = 1024;
-        if self.buffer.room() == 0 {
+        if self.buffer.spare_capacity() == 0 {
             let length = self.buffer.bytes.len();
-            let mut larger = Buffer::of(length + STEP.max(length / 4));
+            let mut larger = ReadBuffer::with_capacity(length + STEP.max(length / 4));
             larger.bytes.extend_from_slice(&self.buffer.bytes);
             self.buffer = larger;
         }
-        let wanted = self.buffer.room();
+        let wanted = self.buffer.spare_capacity();
         read(&mut self.buffer.bytes, wanted)
     }
 
@@ -153,7 +153,7 @@ impl Framing {
     }
 
     /// Releases an empty buffer, so that an idle connection holds no memory.
-    fn give_back_empty(&mut self) {
+    fn release_if_empty(&mut self) {
         if self.buffer.bytes.is_empty() {
             SPARE.set(std::mem::take(&mut self.buffer));
         }
@@ -162,32 +162,32 @@ impl Framing {
     /// Ensures capacity for `whole` bytes, by reclaiming this allocation if no frame references it, or else
     /// by moving to another.
     fn grow(&mut self, whole: usize) {
-        if self.buffer.has_room(whole) {
+        if self.buffer.try_reserve(whole) {
             return;
         }
         let mut larger = SPARE.take();
-        if !larger.has_room(whole.max(SHARED_BUFFER)) {
-            larger = Buffer::of(whole.max(SHARED_BUFFER));
+        if !larger.try_reserve(whole.max(SHARED_BUFFER)) {
+            larger = ReadBuffer::with_capacity(whole.max(SHARED_BUFFER));
         }
         larger.bytes.extend_from_slice(&self.buffer.bytes);
         self.buffer = larger;
     }
 }
 
-impl Buffer {
+impl ReadBuffer {
     /// Allocates an empty buffer.
-    fn of(allocated: usize) -> Self {
+    fn with_capacity(allocated: usize) -> Self {
         Self { bytes: BytesMut::with_capacity(allocated), allocated }
     }
 
     /// Returns whether the capacity is at least `whole` bytes, reclaiming the start of the allocation if
     /// needed.
-    fn has_room(&mut self, whole: usize) -> bool {
+    fn try_reserve(&mut self, whole: usize) -> bool {
         self.bytes.capacity() >= whole || self.bytes.try_reclaim(whole - self.bytes.len())
     }
 
     /// Returns the free capacity in bytes.
-    fn room(&self) -> usize {
+    fn spare_capacity(&self) -> usize {
         self.bytes.capacity() - self.bytes.len()
     }
 }

@@ -38,13 +38,13 @@ pub struct ConnectionLimits {
 /// A node's open connection counts, shared by its listeners, like Kafka's `ConnectionQuotas`.
 #[derive(Clone, Debug)]
 pub struct Connections {
-    open: Arc<Mutex<Open>>,
+    open: Arc<Mutex<ConnectionCounts>>,
     /// Notified when a connection closes or the limits change.
     freed: Arc<Notify>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct ConnectionCounts {
     limits: ConnectionLimits,
     total: usize,
     by_listener: HashMap<String, usize>,
@@ -53,7 +53,7 @@ struct Open {
     descriptor_budget: usize,
     /// The connections that have not been evicted, in accept order.
     activity: BTreeMap<u64, Arc<Activity>>,
-    next_number: u64,
+    next_id: u64,
     evictions: u64,
 }
 
@@ -72,17 +72,17 @@ pub struct Counted {
     connections: Connections,
     listener: String,
     ip: IpAddr,
-    number: u64,
+    id: u64,
     pub(crate) activity: Arc<Activity>,
 }
 
 /// The limit that prevents a connection from being admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Full {
+enum LimitReached {
     /// The node or listener is at `max.connections`. The connection waits.
-    Here,
+    MaxConnections,
     /// The client's address is at its per-IP limit. The connection is closed.
-    Address,
+    PerIp,
     /// The file descriptor budget is exhausted. The connection waits until an evicted one has closed.
     Descriptors,
 }
@@ -91,14 +91,14 @@ impl Connections {
     /// Returns counts with no open connections.
     pub fn new(limits: ConnectionLimits) -> Self {
         let (by_listener, by_ip) = Default::default();
-        let open = Open {
+        let open = ConnectionCounts {
             limits,
             total: 0,
             by_listener,
             by_ip,
             descriptor_budget: usize::MAX,
             activity: BTreeMap::new(),
-            next_number: 0,
+            next_id: 0,
             evictions: 0,
         };
         Self { open: Arc::new(Mutex::new(open)), freed: Arc::default() }
@@ -121,7 +121,7 @@ impl Connections {
         self.try_admit("", ip).ok()
     }
 
-    fn open(&self) -> MutexGuard<'_, Open> {
+    fn open(&self) -> MutexGuard<'_, ConnectionCounts> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -133,48 +133,48 @@ impl Connections {
     /// Counts a connection from `ip` on `listener`, waiting while the node or listener is full. Returns
     /// `None` if the address is at its per-IP limit.
     pub async fn admit(&self, listener: &str, ip: IpAddr) -> Option<Counted> {
-        let mut waits = false;
+        let mut has_warned = false;
         loop {
             // Created before the check, so that a slot freed in between is not missed.
             let freed = self.freed.notified();
             match self.try_admit(listener, ip) {
                 Ok(counted) => return Some(counted),
-                Err(Full::Address) => return None,
-                Err(Full::Here) if !waits => {
-                    waits = true;
+                Err(LimitReached::PerIp) => return None,
+                Err(LimitReached::MaxConnections) if !has_warned => {
+                    has_warned = true;
                     tracing::warn!(listener, "max.connections is reached: others wait until one closes");
                 }
-                Err(Full::Here | Full::Descriptors) => {}
+                Err(LimitReached::MaxConnections | LimitReached::Descriptors) => {}
             }
             freed.await;
         }
     }
 
-    fn try_admit(&self, listener: &str, ip: IpAddr) -> Result<Counted, Full> {
+    fn try_admit(&self, listener: &str, ip: IpAddr) -> Result<Counted, LimitReached> {
         let mut open = self.open();
         if !open.has_room(listener) {
-            return Err(Full::Here);
+            return Err(LimitReached::MaxConnections);
         }
         let from_ip = open.by_ip.get(&ip).copied().unwrap_or(0);
         let own_limit = open.limits.per_ip_overrides.get(&ip.to_canonical()).copied();
         if from_ip >= own_limit.unwrap_or(open.limits.max_connections_per_ip) {
-            return Err(Full::Address);
+            return Err(LimitReached::PerIp);
         }
         if open.total >= open.descriptor_budget {
             open.evict();
-            return Err(Full::Descriptors);
+            return Err(LimitReached::Descriptors);
         }
-        let (number, activity) = (open.next_number, Arc::<Activity>::default());
-        open.next_number += 1;
-        open.activity.insert(number, activity.clone());
+        let (id, activity) = (open.next_id, Arc::<Activity>::default());
+        open.next_id += 1;
+        open.activity.insert(id, activity.clone());
         open.total += 1;
         open.by_ip.insert(ip, from_ip + 1);
         *open.by_listener.entry(listener.to_owned()).or_default() += 1;
-        Ok(Counted { connections: self.clone(), listener: listener.to_owned(), ip, number, activity })
+        Ok(Counted { connections: self.clone(), listener: listener.to_owned(), ip, id, activity })
     }
 }
 
-impl Open {
+impl ConnectionCounts {
     /// Evicts the longest idle connection, unless an evicted one is still closing. The newest quarter is
     /// exempt, so that new connections have time for a first request.
     fn evict(&mut self) {
@@ -182,9 +182,9 @@ impl Open {
             return;
         }
         let older = self.activity.iter().take(self.total - self.total / 4);
-        let idlest =
-            older.min_by_key(|(_, activity)| activity.at.load(Ordering::Relaxed)).map(|(number, _)| *number);
-        let Some(activity) = idlest.and_then(|number| self.activity.remove(&number)) else { return };
+        let longest_idle =
+            older.min_by_key(|(_, activity)| activity.at.load(Ordering::Relaxed)).map(|(id, _)| *id);
+        let Some(activity) = longest_idle.and_then(|id| self.activity.remove(&id)) else { return };
         activity.is_evicted.store(true, Ordering::SeqCst);
         activity.waker.get().map(Waker::wake_by_ref);
         if self.evictions.is_multiple_of(1000) {
@@ -200,7 +200,7 @@ impl Open {
         let limits = &self.limits;
         let own = self.by_listener.get(listener).copied().unwrap_or(0);
         let is_protected = limits.protected_listener.as_deref() == Some(listener);
-        limits.per_listener.get(listener).is_none_or(|most| own < *most)
+        limits.per_listener.get(listener).is_none_or(|limit| own < *limit)
             && (is_protected || self.total < limits.max_connections)
     }
 }
@@ -220,7 +220,7 @@ impl Drop for Counted {
     fn drop(&mut self) {
         let mut open = self.connections.open();
         open.total -= 1;
-        open.activity.remove(&self.number);
+        open.activity.remove(&self.id);
         if let Some(own) = open.by_listener.get_mut(&self.listener) {
             *own -= 1;
         }
@@ -244,8 +244,8 @@ pub fn bind(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     if !address.ip().is_unspecified() {
         return listen(address, backlog);
     }
-    let of_both = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
-    match listen(of_both, backlog) {
+    let dual_stack = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
+    match listen(dual_stack, backlog) {
         // Without IPv6, the address family or the address is unavailable.
         Err(error) if !matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::PermissionDenied) => {
             listen(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port()), backlog)
@@ -333,37 +333,37 @@ mod tests {
         let count = |ip| connections.try_admit("L", ip);
         let first = count(A).expect("room");
         let _second = count(A).expect("room");
-        assert_eq!(count(A).err(), Some(Full::Address));
+        assert_eq!(count(A).err(), Some(LimitReached::PerIp));
         let _third = count(B).expect("room");
-        assert_eq!(count(B).err(), Some(Full::Here));
+        assert_eq!(count(B).err(), Some(LimitReached::MaxConnections));
         drop(first);
         let _fourth = count(B).expect("room");
         let per_ip_overrides = HashMap::from([(A, 1), (B, 3)]);
         connections.set_limits(ConnectionLimits { per_ip_overrides, ..limits(9, 2) });
-        assert_eq!(count(A).err(), Some(Full::Address), "its own limit");
+        assert_eq!(count(A).err(), Some(LimitReached::PerIp), "its own limit");
         let _fifth = count(B).expect("its own limit");
         assert_eq!(connections.total(), 4);
     }
 
     #[test]
-    fn a_listener_has_a_limit_of_its_own_and_that_between_brokers_is_served_beyond_the_nodes() {
+    fn listeners_have_own_limits_and_the_protected_one_may_exceed_the_nodes() {
         let per_listener = HashMap::from([("CLIENTS".to_owned(), 1), ("BROKERS".to_owned(), 2)]);
         let protected_listener = Some("BROKERS".to_owned());
         let connections =
             Connections::new(ConnectionLimits { per_listener, protected_listener, ..limits(2, 9) });
         let _first = connections.try_admit("CLIENTS", A).expect("room");
-        assert_eq!(connections.try_admit("CLIENTS", A).err(), Some(Full::Here));
+        assert_eq!(connections.try_admit("CLIENTS", A).err(), Some(LimitReached::MaxConnections));
         let _second = connections.try_admit("OTHERS", A).expect("room");
-        assert_eq!(connections.try_admit("OTHERS", A).err(), Some(Full::Here));
+        assert_eq!(connections.try_admit("OTHERS", A).err(), Some(LimitReached::MaxConnections));
         let _beyond = [
             connections.try_admit("BROKERS", A).expect("room"),
             connections.try_admit("BROKERS", A).expect("room"),
         ];
-        assert_eq!(connections.try_admit("BROKERS", A).err(), Some(Full::Here));
+        assert_eq!(connections.try_admit("BROKERS", A).err(), Some(LimitReached::MaxConnections));
     }
 
     #[test]
-    fn who_finds_no_room_is_let_in_when_there_is_some() {
+    fn admission_waits_until_a_connection_closes() {
         let connections = Connections::new(limits(1, 9));
         let first = connections.try_admit("L", A).expect("room");
         let mut second = pin!(connections.admit("L", B));
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_address_is_that_of_both_families() {
+    async fn a_wildcard_address_binds_ipv4_and_ipv6() {
         for any in ["0.0.0.0:0", "[::]:0"] {
             let listener = bind(any.parse().unwrap(), 5).unwrap();
             let port = listener.local_addr().unwrap().port();

@@ -37,9 +37,9 @@ const BACKOFF_MS: i64 = 20;
 /// Upper bound of the reconnect backoff.
 const BACKOFF_MS_MAX: i64 = 1_000;
 /// Maximum number of in-flight requests per connection. Kafka processes them one at a time.
-const PIPELINE: usize = 5;
+const MAX_IN_FLIGHT: usize = 5;
 /// Timeout of the initial ApiVersions request.
-const GREETING_MS: i64 = 5_000;
+const HANDSHAKE_TIMEOUT_MS: i64 = 5_000;
 
 /// Minimum interval between warnings about the same peer.
 const LOG_INTERVAL_MS: i64 = 30_000;
@@ -88,11 +88,11 @@ pub struct Peer {
     route: Route,
     address: String,
     client_id: String,
-    state: Mutex<State>,
+    state: Mutex<PeerState>,
 }
 
 #[derive(Default)]
-struct State {
+struct PeerState {
     queued: VecDeque<Call>,
     is_connected: bool,
     /// The node that should be at the address, if that is known.
@@ -112,13 +112,13 @@ pub struct PeerSession {
     peer: Arc<Peer>,
     /// The peer's version range for each API key, once ApiVersions has completed.
     versions: Option<BTreeMap<i16, (i16, i16)>>,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<InFlightRequest>,
     next_correlation_id: i32,
     outputs: VecDeque<Output>,
     /// Deadline of the ApiVersions handshake, while it is in progress.
-    greeted_until: Option<MonoTime>,
+    handshake_deadline: Option<MonoTime>,
     now: MonoTime,
-    why_closed: Option<String>,
+    close_reason: Option<String>,
     /// When the login is about to expire. Requests in flight complete, and later ones use a new connection.
     pub(crate) retire_at: Option<MonoTime>,
     /// The node that responded, if it identified itself.
@@ -126,7 +126,7 @@ pub struct PeerSession {
 }
 
 /// An in-flight request.
-struct Pending {
+struct InFlightRequest {
     key: ApiKey,
     version: i16,
     correlation_id: i32,
@@ -203,15 +203,15 @@ impl Peer {
 
     /// Reports a failed connection attempt: fails all queued calls and starts the backoff. `is_certain` means
     /// that the host refused the connection.
-    pub fn refused(&self, is_certain: bool, why: &dyn fmt::Display, now: Now) {
+    pub fn refused(&self, is_certain: bool, reason: &dyn fmt::Display, now: Now) {
         let failed = {
             let mut state = self.state();
             state.fail(now.mono);
             std::mem::take(&mut state.queued)
         };
-        let why = format!("{} cannot be reached: {why}", self.address);
-        self.warn(&why, now.mono);
-        let error = if is_certain { PeerError::Refused(why) } else { PeerError::Unreachable(why) };
+        let reason = format!("{} cannot be reached: {reason}", self.address);
+        self.warn(&reason, now.mono);
+        let error = if is_certain { PeerError::Refused(reason) } else { PeerError::Unreachable(reason) };
         failed.into_iter().for_each(|call| (call.on_answer)(Err(error.clone())));
     }
 
@@ -228,41 +228,41 @@ impl Peer {
             pending: VecDeque::new(),
             next_correlation_id: 0,
             outputs: VecDeque::new(),
-            greeted_until: Some(now.mono.plus_ms(GREETING_MS)),
+            handshake_deadline: Some(now.mono.plus_ms(HANDSHAKE_TIMEOUT_MS)),
             now: now.mono,
-            why_closed: None,
+            close_reason: None,
             retire_at: None,
             node: None,
         };
         let latest = ApiKey::API_VERSIONS.api().map_or(0, |api| api.max);
-        session.greet(latest);
+        session.send_api_versions(latest);
         session
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PeerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl PeerState {
     fn fail(&mut self, now: MonoTime) {
-        let pause_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
+        let backoff_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
         self.failures += 1;
-        self.dial_at = now.plus_ms(pause_ms);
+        self.dial_at = now.plus_ms(backoff_ms);
     }
 }
 
 impl fmt::Display for PeerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(why) | Self::Unreachable(why) | Self::Lost(why) => f.write_str(why),
+            Self::Refused(reason) | Self::Unreachable(reason) | Self::Lost(reason) => f.write_str(reason),
             Self::Unsupported(key) => write!(f, "the other node has no version of {key} that is known here"),
         }
     }
 }
 
 impl PeerSession {
-    fn greet(&mut self, version: i16) {
+    fn send_api_versions(&mut self, version: i16) {
         let request = Request::ApiVersions(Identity::request());
         let output = self.frame(&request, version).expect("every version of ApiVersions can be said");
         self.send(output, ApiKey::API_VERSIONS, version, None);
@@ -273,7 +273,7 @@ impl PeerSession {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id = (correlation_id + 1) & i32::MAX;
         self.outputs.push_back(output);
-        self.pending.push_back(Pending { key, version, correlation_id, call });
+        self.pending.push_back(InFlightRequest { key, version, correlation_id, call });
     }
 
     /// Encodes a request with the next correlation ID.
@@ -293,7 +293,7 @@ impl PeerSession {
 
     fn send_or_retire(&mut self) -> Result<(), Close> {
         if !self.is_retired() {
-            self.take_queued();
+            self.send_queued();
         } else if self.pending.is_empty() {
             return self.close("the login is about to expire".to_owned());
         }
@@ -301,8 +301,8 @@ impl PeerSession {
     }
 
     /// Sends queued calls up to the in-flight limit, once versions are negotiated.
-    fn take_queued(&mut self) {
-        while self.versions.is_some() && self.pending.len() < PIPELINE {
+    fn send_queued(&mut self) {
+        while self.versions.is_some() && self.pending.len() < MAX_IN_FLIGHT {
             let Some(Call { request, deadline, on_answer }) = self.peer.state().queued.pop_front() else {
                 return;
             };
@@ -313,8 +313,8 @@ impl PeerSession {
             };
             match self.frame(&request, version) {
                 Ok(output) => self.send(output, key, version, Some((deadline, on_answer))),
-                Err(why) => {
-                    tracing::debug!(%key, why, "the other node has no version that says so");
+                Err(reason) => {
+                    tracing::debug!(%key, reason, "the other node has no version that says so");
                     on_answer(Err(PeerError::Unsupported(key)));
                 }
             }
@@ -328,40 +328,40 @@ impl PeerSession {
         (version >= api.min.max(*min)).then_some(version)
     }
 
-    fn on_greeting(&mut self, version: i16, mut body: Reader) -> Result<(), String> {
+    fn on_api_versions(&mut self, version: i16, mut body: Reader) -> Result<(), String> {
         // A node that lacks the version responds in version 0 with its own range (KIP-511).
-        let answer = match greeting(&mut body.clone(), 0) {
+        let response = match decode_api_versions(&mut body.clone(), 0) {
             Ok(old) if old.error_code == ErrorCode::UNSUPPORTED_VERSION => old,
-            _ => greeting(&mut body, version)?,
+            _ => decode_api_versions(&mut body, version)?,
         };
-        if answer.error_code == ErrorCode::UNSUPPORTED_VERSION && version > 0 {
-            let named = answer.api_keys.iter().find(|api| api.api_key == ApiKey::API_VERSIONS.0);
-            self.greet(named.map_or(0, |api| api.max_version.clamp(0, version - 1)));
+        if response.error_code == ErrorCode::UNSUPPORTED_VERSION && version > 0 {
+            let named = response.api_keys.iter().find(|api| api.api_key == ApiKey::API_VERSIONS.0);
+            self.send_api_versions(named.map_or(0, |api| api.max_version.clamp(0, version - 1)));
             return Ok(());
         }
-        if answer.error_code != ErrorCode::NONE {
-            return Err(format!("it refused to say which versions it has: {}", answer.error_code));
+        if response.error_code != ErrorCode::NONE {
+            return Err(format!("it refused to say which versions it has: {}", response.error_code));
         }
-        let rows = answer.api_keys.iter();
+        let rows = response.api_keys.iter();
         self.versions = Some(rows.map(|api| (api.api_key, (api.min_version, api.max_version))).collect());
-        self.greeted_until = None;
-        self.node = Identity::read(&answer).map(|identity| identity.node);
+        self.handshake_deadline = None;
+        self.node = Identity::read(&response).map(|identity| identity.node);
         Ok(())
     }
 
-    fn take_answer(&mut self, frame: Frame) -> Result<(), String> {
+    fn handle_response(&mut self, frame: Frame) -> Result<(), String> {
         let mut body = Reader::new(frame.bytes);
         let Some(pending) = self.pending.pop_front() else {
             return Err("it sent an answer that nobody asked for".to_owned());
         };
-        let Pending { key, version, correlation_id, call } = pending;
+        let InFlightRequest { key, version, correlation_id, call } = pending;
         let id = decode_response_header(key, version, &mut body).map_err(|error| error.to_string());
         let checked = id.and_then(|id| match id == correlation_id {
             true => Ok(()),
             false => Err(format!("it answered {id} where {correlation_id} was asked")),
         });
         let Some((_, on_answer)) = call else {
-            return checked.and_then(|()| self.on_greeting(version, body));
+            return checked.and_then(|()| self.on_api_versions(version, body));
         };
         let response = checked.and_then(|()| {
             Response::decode(key, version, &mut body).map_err(|error| format!("unreadable {key}: {error}"))
@@ -371,9 +371,9 @@ impl PeerSession {
                 on_answer(Ok(response));
                 self.check_node()
             }
-            Err(why) => {
-                on_answer(Err(PeerError::Lost(format!("{}: {why}", self.peer.address))));
-                Err(why)
+            Err(reason) => {
+                on_answer(Err(PeerError::Lost(format!("{}: {reason}", self.peer.address))));
+                Err(reason)
             }
         }
     }
@@ -395,14 +395,14 @@ impl PeerSession {
 
     /// Returns the earliest deadline of the in-flight requests and the handshake.
     fn deadline(&self) -> Option<MonoTime> {
-        let asked = self.pending.iter().filter_map(|pending| pending.call.as_ref().map(|(at, _)| *at));
-        asked.chain(self.greeted_until).min()
+        let deadlines = self.pending.iter().filter_map(|pending| pending.call.as_ref().map(|(at, _)| *at));
+        deadlines.chain(self.handshake_deadline).min()
     }
 
-    fn close<T>(&mut self, why: String) -> Result<T, Close> {
-        let why = format!("{}: {why}", self.peer.address);
-        self.why_closed = Some(why.clone());
-        Err(Close(why))
+    fn close<T>(&mut self, reason: String) -> Result<T, Close> {
+        let reason = format!("{}: {reason}", self.peer.address);
+        self.close_reason = Some(reason.clone());
+        Err(Close(reason))
     }
 }
 
@@ -417,9 +417,9 @@ pub(crate) fn request_frame(header: &RequestHeader, request: &Request) -> Result
     Ok(output)
 }
 
-fn greeting(body: &mut Reader, version: i16) -> Result<ApiVersionsResponse, String> {
-    let answer = ApiVersionsResponse::decode(body, version);
-    answer.map_err(|error| format!("it does not speak Kafka's protocol: {error}"))
+fn decode_api_versions(body: &mut Reader, version: i16) -> Result<ApiVersionsResponse, String> {
+    let response = ApiVersionsResponse::decode(body, version);
+    response.map_err(|error| format!("it does not speak Kafka's protocol: {error}"))
 }
 
 impl Session for PeerSession {
@@ -429,8 +429,8 @@ impl Session for PeerSession {
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
         self.now = now.mono;
-        if let Err(why) = self.take_answer(frame) {
-            return self.close(why);
+        if let Err(reason) = self.handle_response(frame) {
+            return self.close(reason);
         }
         self.send_or_retire()
     }
@@ -456,7 +456,7 @@ impl Session for PeerSession {
 
 impl Drop for PeerSession {
     fn drop(&mut self) {
-        let unheard = {
+        let unsent = {
             let mut state = self.peer.state();
             state.is_connected = false;
             if self.versions.is_none() || !self.pending.is_empty() {
@@ -465,12 +465,12 @@ impl Drop for PeerSession {
             // If the ApiVersions handshake never completed, the queued calls fail as unreachable too.
             if self.versions.is_none() { std::mem::take(&mut state.queued) } else { VecDeque::new() }
         };
-        let why = self.why_closed.take();
-        let why = why.unwrap_or_else(|| format!("{} closed the connection", self.peer.address));
+        let reason = self.close_reason.take();
+        let reason = reason.unwrap_or_else(|| format!("{} closed the connection", self.peer.address));
         for (_, on_answer) in self.pending.drain(..).filter_map(|pending| pending.call) {
-            on_answer(Err(PeerError::Lost(why.clone())));
+            on_answer(Err(PeerError::Lost(reason.clone())));
         }
-        unheard.into_iter().for_each(|call| (call.on_answer)(Err(PeerError::Unreachable(why.clone()))));
+        unsent.into_iter().for_each(|call| (call.on_answer)(Err(PeerError::Unreachable(reason.clone()))));
     }
 }
 

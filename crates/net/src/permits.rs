@@ -20,11 +20,11 @@ pub struct Permits {
 #[derive(Debug)]
 struct Shared {
     budget: usize,
-    state: Mutex<State>,
+    state: Mutex<PoolState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct PoolState {
     taken: usize,
     waiters: VecDeque<Waker>,
 }
@@ -62,7 +62,7 @@ impl Permits {
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PoolState> {
         // No critical section can panic halfway through an update, so a poisoned lock still has consistent
         // state.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)

@@ -32,7 +32,7 @@ const BLOCK: u64 = 128 * 1024;
 /// The read-ahead state of one connection.
 #[derive(Default)]
 pub struct ReadAhead {
-    window: Option<Window>,
+    window: Option<PrefetchWindow>,
     /// The load that the next chunk is waiting for. The flag is set when it completes.
     load: Option<Arc<AtomicBool>>,
     /// The file position up to which the first queued range is known to be cached.
@@ -40,7 +40,7 @@ pub struct ReadAhead {
 }
 
 /// The prefetch window of a sequential reader of cold data.
-struct Window {
+struct PrefetchWindow {
     file: Arc<dyn RangeFile>,
     /// Start position of the last chunk.
     from: u64,
@@ -66,8 +66,8 @@ impl ReadAhead {
         // A chunk that was just loaded is not checked again, or a small page cache could stall the reader
         // forever.
         if self.load.take().is_none() {
-            self.follow(&chunk, end);
-            if !is_in_memory(&chunk) || (self.window.is_some() && !has_come(&chunk)) {
+            self.advance_window(&chunk, end);
+            if !is_in_memory(&chunk) || (self.window.is_some() && !is_fully_cached(&chunk)) {
                 self.load(chunk, end, waker);
                 return false;
             }
@@ -87,10 +87,10 @@ impl ReadAhead {
     }
 
     /// Extends the prefetch window ahead of a sequential reader, or drops it after a seek.
-    fn follow(&mut self, chunk: &FileRange, end: u64) {
+    fn advance_window(&mut self, chunk: &FileRange, end: u64) {
         let Some(window) = &mut self.window else { return };
-        let goes_on = (window.from..=window.until).contains(&chunk.position);
-        if !goes_on || !Arc::ptr_eq(&window.file, &chunk.file) {
+        let is_sequential = (window.from..=window.until).contains(&chunk.position);
+        if !is_sequential || !Arc::ptr_eq(&window.file, &chunk.file) {
             self.window = None;
             return;
         }
@@ -109,19 +109,19 @@ impl ReadAhead {
             return;
         }
         (window.step, window.until) = (step, from + step);
-        tokio::task::spawn_blocking(move || ask_for(&*file, from, step));
+        tokio::task::spawn_blocking(move || prefetch(&*file, from, step));
     }
 
     fn load(&mut self, chunk: FileRange, end: u64, waker: &Waker) {
         if self.window.is_none() {
             let (file, from) = (chunk.file.clone(), chunk.position);
-            self.window = Some(Window { file, from, until: end, step: WINDOW_MIN });
+            self.window = Some(PrefetchWindow { file, from, until: end, step: WINDOW_MIN });
         }
         let done = Arc::new(AtomicBool::new(false));
         self.load = Some(done.clone());
         let waker = waker.clone();
         tokio::task::spawn_blocking(move || {
-            read_in(&chunk);
+            load_into_cache(&chunk);
             done.store(true, Ordering::Release);
             waker.wake();
         });
@@ -137,7 +137,7 @@ pub fn is_in_memory(range: &FileRange) -> bool {
 }
 
 /// Returns whether every block of a prefetched range is cached. Blocks can complete in any order.
-fn has_come(range: &FileRange) -> bool {
+fn is_fully_cached(range: &FileRange) -> bool {
     let Some(descriptor) = range.file.descriptor() else { return true };
     let end = range.position + range.length as u64;
     (range.position..end)
@@ -154,7 +154,7 @@ fn has_page(descriptor: BorrowedFd<'_>, position: u64) -> bool {
 
 /// Asks the kernel to prefetch a range, without waiting for the I/O. Submitting 8 MB at once occupies the CPU
 /// for 2 ms, so this submits one block at a time and yields in between.
-fn ask_for(file: &dyn RangeFile, position: u64, length: u64) {
+fn prefetch(file: &dyn RangeFile, position: u64, length: u64) {
     let Some(descriptor) = file.descriptor() else { return };
     let end = position + length;
     for from in (position..end).step_by(BLOCK as usize) {
@@ -166,9 +166,9 @@ fn ask_for(file: &dyn RangeFile, position: u64, length: u64) {
 }
 
 /// Reads the range into the page cache. I/O errors are ignored here; the send encounters and reports them.
-fn read_in(range: &FileRange) {
+fn load_into_cache(range: &FileRange) {
     let end = range.position + range.length as u64;
-    ask_for(&*range.file, range.position, range.length as u64);
+    prefetch(&*range.file, range.position, range.length as u64);
     let mut block_end = range.position;
     while block_end < end {
         block_end = (block_end + BLOCK).min(end);
@@ -218,14 +218,14 @@ mod tests {
 
     /// Waits until a chunk is ready, and returns whether it had to wait.
     async fn wait(ahead: &mut ReadAhead, range: &FileRange) -> bool {
-        let mut looks = 0;
+        let mut polls = 0;
         std::future::poll_fn(|cx| {
-            looks += 1;
+            polls += 1;
             if ahead.is_ready(range, CHUNK, cx.waker()) { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
         ahead.sent();
-        looks > 1
+        polls > 1
     }
 
     /// Runs the test on a new cold file. A non-blocking read of a cold page starts its I/O, so a thread that is preempted
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_in_memory_is_there_when_it_is_ready() {
+    fn a_cold_range_is_cached_once_it_is_ready() {
         run(4, async |file| {
             let mut ahead = ReadAhead::default();
             for chunk in [3, 0] {
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_just_written_is_sent_at_once() {
+    fn cached_data_is_ready_without_a_window() {
         run(1, async |file| {
             let mut ahead = ReadAhead::default();
             file.read_at(&mut vec![0; CHUNK], 0).expect("read");
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_has_caught_up_is_one_like_others() {
+    fn read_ahead_stops_when_the_reader_reaches_cached_data() {
         run(8, async |file| {
             let mut ahead = ReadAhead::default();
             file.read_at(&mut vec![0; 4 * CHUNK], 4 * CHUNK as u64).expect("read");
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_grows_with_a_reader_that_goes_on_and_ends_with_a_jump() {
+    fn the_window_grows_for_sequential_reads_and_resets_after_a_seek() {
         run(16, async |file| {
             let mut ahead = ReadAhead::default();
             let mut steps = Vec::new();

@@ -23,11 +23,11 @@ use crate::read_ahead::{ReadAhead, is_in_memory};
 
 /// Cached ranges below this size are copied and written with the preceding bytes, in one system call and
 /// packet.
-const SENDFILE_FROM: usize = 16 * 1024;
+const SENDFILE_MIN_BYTES: usize = 16 * 1024;
 /// Maximum bytes per sendfile call, so that one connection does not occupy its thread for long.
-const SENDFILE_AT_MOST: usize = 1024 * 1024;
+const SENDFILE_MAX_BYTES: usize = 1024 * 1024;
 /// The same limit while reading from disk, where sending a page takes several times as long.
-const SENDFILE_AT_MOST_BEHIND: usize = 128 * 1024;
+const SENDFILE_MAX_COLD_BYTES: usize = 128 * 1024;
 const SLICES: usize = 64;
 /// The plaintext that is encrypted in one step: four full TLS records.
 const TLS_CHUNK: usize = 64 * 1024;
@@ -41,7 +41,7 @@ thread_local! {
 pub struct Sending {
     pieces: VecDeque<Piece>,
     length: usize,
-    ahead: ReadAhead,
+    read_ahead: ReadAhead,
     /// TLS holds ciphertext that the socket has not taken yet.
     is_unflushed: bool,
 }
@@ -72,7 +72,7 @@ impl Sending {
 
     /// Returns whether the connection is sending cold data from disk.
     pub fn is_behind(&self) -> bool {
-        self.ahead.is_reading()
+        self.read_ahead.is_reading()
     }
 
     /// Queues one response. Small cached file ranges, and files without a descriptor, are copied into memory
@@ -97,20 +97,20 @@ impl Sending {
     /// An I/O error on the socket or a file.
     pub fn send(&mut self, stream: &TcpStream, waker: &Waker) -> io::Result<Sent> {
         while let Some(first) = self.pieces.front() {
-            let at_most = if self.is_behind() { SENDFILE_AT_MOST_BEHIND } else { SENDFILE_AT_MOST };
+            let max_bytes = if self.is_behind() { SENDFILE_MAX_COLD_BYTES } else { SENDFILE_MAX_BYTES };
             let result = match first {
                 Piece::Memory(_) => self.send_memory(stream),
-                Piece::File(range) if !self.ahead.is_ready(range, SENDFILE_AT_MOST, waker) => {
+                Piece::File(range) if !self.read_ahead.is_ready(range, SENDFILE_MAX_BYTES, waker) => {
                     return Ok(Sent::Loading);
                 }
-                Piece::File(range) => send_range(range, at_most, stream),
+                Piece::File(range) => send_range(range, max_bytes, stream),
             };
             match result {
                 Ok(count) => self.advance(count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Sent::Blocked),
                 Err(error) => return Err(error),
             }
-            if matches!(self.pieces.front(), Some(Piece::File(_))) && self.length > at_most {
+            if matches!(self.pieces.front(), Some(Piece::File(_))) && self.length > max_bytes {
                 return Ok(Sent::Some);
             }
         }
@@ -123,7 +123,7 @@ impl Sending {
         mut tls: Pin<&mut impl AsyncWrite>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<Sent>> {
-        let mut left = SENDFILE_AT_MOST_BEHIND;
+        let mut left = SENDFILE_MAX_COLD_BYTES;
         loop {
             ready!(tls.as_mut().poll_flush(cx))?;
             self.is_unflushed = false;
@@ -135,7 +135,7 @@ impl Sending {
                     let count = self.gather(&mut slices);
                     tls.as_mut().poll_write_vectored(cx, &slices[..count])
                 }
-                Some(Piece::File(range)) if !self.ahead.is_ready(range, SENDFILE_AT_MOST, cx.waker()) =>
+                Some(Piece::File(range)) if !self.read_ahead.is_ready(range, SENDFILE_MAX_BYTES, cx.waker()) =>
                     return Poll::Ready(Ok(Sent::Loading)),
                 Some(Piece::File(range)) => PLAINTEXT.with_borrow_mut(|chunk| {
                     match range.file.read_at(&mut chunk[..range.length.min(TLS_CHUNK)], range.position)? {
@@ -193,21 +193,21 @@ impl Sending {
             }
             if first.is_empty() {
                 self.pieces.pop_front();
-                self.ahead.sent();
+                self.read_ahead.sent();
             }
         }
     }
 }
 
 fn is_copied(range: &FileRange) -> bool {
-    range.file.descriptor().is_none() || (range.length < SENDFILE_FROM && is_in_memory(range))
+    range.file.descriptor().is_none() || (range.length < SENDFILE_MIN_BYTES && is_in_memory(range))
 }
 
-fn send_range(range: &FileRange, at_most: usize, stream: &TcpStream) -> io::Result<usize> {
+fn send_range(range: &FileRange, max_bytes: usize, stream: &TcpStream) -> io::Result<usize> {
     let descriptor: BorrowedFd<'_> = range.file.descriptor().expect("others were read when queued");
     let count = stream.try_io(Interest::WRITABLE, || {
         let mut position = range.position;
-        rustix::fs::sendfile(stream, descriptor, Some(&mut position), range.length.min(at_most))
+        rustix::fs::sendfile(stream, descriptor, Some(&mut position), range.length.min(max_bytes))
             .map_err(io::Error::from)
     })?;
     if count == 0 { Err(truncated()) } else { Ok(count) }

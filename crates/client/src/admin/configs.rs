@@ -105,8 +105,8 @@ impl Admin {
         resource_type: ResourceType,
         names: &[&str],
     ) -> Result<Vec<Result<Vec<ConfigEntry>>>> {
-        let answer = self.ask_configs(resource_type, names, false).await?;
-        let result_of = |name: &&str| entries(&answer, name);
+        let response = self.send_describe_configs(resource_type, names, false).await?;
+        let result_of = |name: &&str| entries(&response, name);
         Ok(names.iter().map(result_of).collect())
     }
 
@@ -120,8 +120,8 @@ impl Admin {
         name: &str,
         synonyms: bool,
     ) -> Result<Vec<ConfigEntry>> {
-        let answer = self.ask_configs(resource_type, &[name], synonyms).await?;
-        entries(&answer, name)
+        let response = self.send_describe_configs(resource_type, &[name], synonyms).await?;
+        entries(&response, name)
     }
 
     /// Returns the names of all config resources of this type.
@@ -130,13 +130,13 @@ impl Admin {
     /// [`Error::Unsupported`] if the broker does not support ListConfigResources for this type.
     pub async fn list_config_resources(&self, resource_type: ResourceType) -> Result<Vec<String>> {
         // Version 0 lists only client metrics subscriptions, and has no field for resource types.
-        let is_the_only_one = resource_type == ResourceType::ClientMetrics;
-        let resource_types = if is_the_only_one { Vec::new() } else { vec![resource_type.number()] };
+        let is_client_metrics = resource_type == ResourceType::ClientMetrics;
+        let resource_types = if is_client_metrics { Vec::new() } else { vec![resource_type.number()] };
         let request = ListConfigResourcesRequest { resource_types };
-        let answer = self.ask_about("listing what has configs", resource_type, "", &request).await?;
-        Error::check(answer.error_code, None)?;
+        let response = self.send_config_request("listing what has configs", resource_type, "", &request).await?;
+        Error::check(response.error_code, None)?;
         let of_kind = |row: &ConfigResource| row.resource_type == resource_type.number();
-        Ok(answer.config_resources.into_iter().filter(of_kind).map(|row| row.resource_name).collect())
+        Ok(response.config_resources.into_iter().filter(of_kind).map(|row| row.resource_name).collect())
     }
 
     /// Alters configs of one resource atomically.
@@ -166,8 +166,8 @@ impl Admin {
             }],
             validate_only: false,
         };
-        let answer = self.ask_about("altering configs", resource_type, name, &request).await?;
-        let row = answer.responses.into_iter().next();
+        let response = self.send_config_request("altering configs", resource_type, name, &request).await?;
+        let row = response.responses.into_iter().next();
         let row = row.ok_or_else(|| Error::Corrupt(format!("the server's answer does not name {name}")))?;
         Error::check(row.error_code, row.error_message)
     }
@@ -184,10 +184,10 @@ impl Admin {
             configuration_keys: Some(keys.iter().map(|key| (*key).to_owned()).collect()),
         };
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-        entries(&self.ask_about("describing configs", ResourceType::Broker, &name, &request).await?, &name)
+        entries(&self.send_config_request("describing configs", ResourceType::Broker, &name, &request).await?, &name)
     }
 
-    async fn ask_configs(
+    async fn send_describe_configs(
         &self,
         resource_type: ResourceType,
         names: &[&str],
@@ -204,12 +204,12 @@ impl Admin {
             include_documentation: false,
         };
         let first = names.first().copied().unwrap_or_default();
-        self.ask_about("describing configs", resource_type, first, &request).await
+        self.send_config_request("describing configs", resource_type, first, &request).await
     }
 
     /// Sends a config request, with retries: to the named broker for broker resources, and otherwise to any
     /// broker.
-    async fn ask_about<R: Call>(
+    async fn send_config_request<R: Call>(
         &self,
         what: &str,
         resource_type: ResourceType,
@@ -269,8 +269,8 @@ impl ConfigSource {
     }
 }
 
-fn entries(answer: &DescribeConfigsResponse, name: &str) -> Result<Vec<ConfigEntry>> {
-    let row = answer.results.iter().find(|row| row.resource_name == name);
+fn entries(response: &DescribeConfigsResponse, name: &str) -> Result<Vec<ConfigEntry>> {
+    let row = response.results.iter().find(|row| row.resource_name == name);
     let row = row.ok_or_else(|| Error::Corrupt(format!("the server's answer does not name {name}")))?;
     Error::check(row.error_code, row.error_message.clone())?;
     Ok(row.configs.iter().map(entry).collect())

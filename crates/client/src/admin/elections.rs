@@ -61,10 +61,10 @@ impl Admin {
             topic_partitions: by_topic,
             timeout_ms: self.timeout_ms(),
         };
-        let answer = self.ask_controller("electing leaders", &request).await?;
-        Error::check(answer.error_code, None)?;
+        let response = self.send_to_controller("electing leaders", &request).await?;
+        Error::check(response.error_code, None)?;
         let mut results = Results::new();
-        for topic in answer.replica_election_results {
+        for topic in response.replica_election_results {
             results.extend(topic.partition_result.into_iter().map(|row| {
                 let partition = TopicPartition::new(topic.topic.as_str(), row.partition_id);
                 (partition, Error::check(row.error_code, row.error_message))
@@ -101,10 +101,10 @@ impl Admin {
             allow_replication_factor_change: allow_other_factor,
             topics,
         };
-        let answer = self.ask_controller("reassigning partitions", &request).await?;
-        Error::check(answer.error_code, answer.error_message)?;
+        let response = self.send_to_controller("reassigning partitions", &request).await?;
+        Error::check(response.error_code, response.error_message)?;
         let mut results = Results::new();
-        for topic in answer.responses {
+        for topic in response.responses {
             results.extend(topic.partitions.into_iter().map(|row| {
                 let partition = TopicPartition::new(topic.name.as_str(), row.partition_index);
                 (partition, Error::check(row.error_code, row.error_message))
@@ -120,11 +120,11 @@ impl Admin {
     /// If the controller does not respond in time.
     pub async fn list_reassignments(&self) -> Result<BTreeMap<TopicPartition, Reassignment>> {
         let request = ListPartitionReassignmentsRequest { timeout_ms: self.timeout_ms(), topics: None };
-        let answer = self.ask_controller("listing reassignments", &request).await?;
-        Error::check(answer.error_code, answer.error_message)?;
+        let response = self.send_to_controller("listing reassignments", &request).await?;
+        Error::check(response.error_code, response.error_message)?;
         let nodes = |ids: Vec<i32>| ids.into_iter().map(NodeId).collect();
         let mut all = BTreeMap::new();
-        for topic in answer.topics {
+        for topic in response.topics {
             all.extend(topic.partitions.into_iter().map(|row| {
                 let moved = Reassignment {
                     replicas: nodes(row.replicas),

@@ -42,21 +42,21 @@ impl Admin {
             client_software_name: "ottla".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        let answer = self.cluster.retry("describing features", || async {
-            let answer = match node {
+        let response = self.cluster.retry("describing features", || async {
+            let response = match node {
                 Some(node) => self.cluster.call(node, &request).await?,
                 None => self.cluster.call_any(&request).await?,
             };
-            Error::check(answer.error_code, None)?;
-            Ok(answer)
+            Error::check(response.error_code, None)?;
+            Ok(response)
         });
-        let answer = answer.await?;
-        let supported = answer.supported_features.into_iter();
-        let finalized = answer.finalized_features.into_iter();
+        let response = response.await?;
+        let supported = response.supported_features.into_iter();
+        let finalized = response.finalized_features.into_iter();
         Ok(FeatureDescription {
             supported: supported.map(|one| (one.name, (one.min_version, one.max_version))).collect(),
             finalized: finalized.map(|one| (one.name, one.max_version_level)).collect(),
-            epoch: answer.finalized_features_epoch,
+            epoch: response.finalized_features_epoch,
         })
     }
 
@@ -82,7 +82,7 @@ impl Admin {
             validate_only: only_check,
             ..UpdateFeaturesRequest::default()
         };
-        let answer = self.cluster.call_any(&request).await?;
-        Error::check(answer.error_code, answer.error_message)
+        let response = self.cluster.call_any(&request).await?;
+        Error::check(response.error_code, response.error_message)
     }
 }

@@ -167,9 +167,9 @@ async fn list(
         }
         request.types_filter.clear();
     }
-    let answer = connection.call_as(version, &request, cluster.options().request_timeout).await?;
-    match answer.error_code {
-        ErrorCode::NONE => Ok(answer.groups),
+    let response = connection.call_as(version, &request, cluster.options().request_timeout).await?;
+    match response.error_code {
+        ErrorCode::NONE => Ok(response.groups),
         code => Err(Error::refused(code, None)),
     }
 }
@@ -179,10 +179,10 @@ fn rack(broker: &crate::cluster::Broker) -> &str {
 }
 
 fn listing(row: ListedGroup) -> GroupListing {
-    let told = |name: &str| (!name.is_empty()).then(|| name.to_owned());
+    let non_empty = |name: &str| (!name.is_empty()).then(|| name.to_owned());
     GroupListing {
-        group_type: told(&row.group_type).map(|name| GroupType::parse(&name)),
-        state: told(&row.group_state).map(|name| GroupState::parse(&name)),
+        group_type: non_empty(&row.group_type).map(|name| GroupType::parse(&name)),
+        state: non_empty(&row.group_state).map(|name| GroupState::parse(&name)),
         group_id: row.group_id,
         protocol_type: row.protocol_type,
     }

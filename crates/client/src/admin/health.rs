@@ -18,7 +18,7 @@ use crate::error::Result;
 /// A node that takes longer is reported as not responding.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A voter that has not fetched for this long counts as not following. It equals the quorum's fetch timeout.
-const SILENCE_MS: i64 = 2000;
+const FETCH_TIMEOUT_MS: i64 = 2000;
 
 /// What a cluster reports about itself.
 #[derive(Debug, Default)]
@@ -53,8 +53,8 @@ impl Admin {
         health.alive = Some(ids.clone());
         health.quorum = timeout(RESPONSE_TIMEOUT, self.describe_quorum()).await.ok().transpose()?;
         for id in ids {
-            match timeout(RESPONSE_TIMEOUT, ask_broker(self, id, health)).await {
-                Ok(asked) => asked?,
+            match timeout(RESPONSE_TIMEOUT, gather_broker_health(self, id, health)).await {
+                Ok(result) => result?,
                 Err(_) => _ = health.problems.insert(format!("broker {id} does not respond")),
             }
         }
@@ -62,7 +62,7 @@ impl Admin {
     }
 }
 
-async fn ask_broker(admin: &Admin, id: NodeId, health: &mut Health) -> Result<()> {
+async fn gather_broker_health(admin: &Admin, id: NodeId, health: &mut Health) -> Result<()> {
     let keys = [health_keys::BROKER, health_keys::CLUSTER, health_keys::NOTICES];
     let reports = admin.describe_broker_configs(id, &keys).await?;
     for report in &reports {
@@ -93,33 +93,33 @@ impl Health {
     /// Returns a description of each problem, most severe first. Empty if the cluster is healthy.
     pub fn troubles(&self) -> Vec<String> {
         let (Some(alive), Some(quorum)) = (&self.alive, &self.quorum) else {
-            let silent = if self.alive.is_some() { "the controller quorum" } else { "the cluster" };
-            return [format!("{silent} does not answer")].into_iter().chain(self.problems.clone()).collect();
+            let unresponsive = if self.alive.is_some() { "the controller quorum" } else { "the cluster" };
+            return [format!("{unresponsive} does not answer")].into_iter().chain(self.problems.clone()).collect();
         };
-        let count = |is_so: fn(&TopicPartitionDescription) -> bool| {
-            self.partitions().filter(|one| is_so(one)).count()
+        let count = |predicate: fn(&TopicPartitionDescription) -> bool| {
+            self.partitions().filter(|one| predicate(one)).count()
         };
-        let (leaderless, lacking) =
+        let (leaderless, under_replicated) =
             (count(|one| one.leader.is_none()), count(|one| one.isr.len() < one.replicas.len()));
         let mut troubles = Vec::new();
         if leaderless > 0 {
             troubles.push(format!("{leaderless} partitions have no leader"));
         }
-        if lacking > 0 {
-            troubles.push(format!("{lacking} partitions lack replicas"));
+        if under_replicated > 0 {
+            troubles.push(format!("{under_replicated} partitions lack replicas"));
         }
         troubles.extend(self.problems.iter().cloned());
-        let holders: BTreeSet<NodeId> =
+        let replicas: BTreeSet<NodeId> =
             self.partitions().flat_map(|one| one.replicas.iter().copied()).collect();
-        troubles.extend(holders.difference(alive).map(|id| format!("broker {id} is away")));
+        troubles.extend(replicas.difference(alive).map(|id| format!("broker {id} is away")));
         // The leader reports its current time as its own last fetch time.
         let leader = quorum.voters.iter().find(|one| one.id == quorum.leader);
         let now = leader.and_then(|one| one.last_fetch_ms);
-        let silent =
+        let unresponsive =
             quorum.voters.iter().filter(|one| one.id != quorum.leader).filter(|one| {
-                now.is_some_and(|now| one.last_fetch_ms.is_none_or(|at| now - at > SILENCE_MS))
+                now.is_some_and(|now| one.last_fetch_ms.is_none_or(|at| now - at > FETCH_TIMEOUT_MS))
             });
-        troubles.extend(silent.map(|one| format!("controller {} does not follow", one.id)));
+        troubles.extend(unresponsive.map(|one| format!("controller {} does not follow", one.id)));
         troubles
     }
 }

@@ -79,12 +79,12 @@ impl Admin {
     pub async fn describe_log_dirs(&self, node: NodeId) -> Result<Vec<LogDirDescription>> {
         let request = DescribeLogDirsRequest { topics: None };
         let call = || async {
-            let answer = self.cluster.call(node, &request).await?;
-            Error::check(answer.error_code, None)?;
-            Ok(answer)
+            let response = self.cluster.call(node, &request).await?;
+            Error::check(response.error_code, None)?;
+            Ok(response)
         };
-        let answer = self.cluster.retry("describing log directories", call).await?;
-        Ok(answer.results.into_iter().map(description).collect())
+        let response = self.cluster.retry("describing log directories", call).await?;
+        Ok(response.results.into_iter().map(description).collect())
     }
 }
 
@@ -110,7 +110,7 @@ impl Admin {
             }],
         });
         let request = AlterReplicaLogDirsRequest { dirs: dirs.collect() };
-        let answer = self.cluster.call(node, &request).await?;
+        let response = self.cluster.call(node, &request).await?;
         let of_topic = |topic: AlterReplicaLogDirTopicResult| {
             let name: std::sync::Arc<str> = topic.topic_name.into();
             topic
@@ -118,7 +118,7 @@ impl Admin {
                 .into_iter()
                 .map(move |row| (TopicPartition::new(name.clone(), row.partition_index), row.error_code))
         };
-        Ok(answer.results.into_iter().flat_map(of_topic).collect())
+        Ok(response.results.into_iter().flat_map(of_topic).collect())
     }
 }
 

@@ -69,7 +69,7 @@ impl OffsetSpec {
 }
 
 /// ListOffsets results by partition.
-pub(crate) type Listed = HashMap<TopicPartition, Result<ListedOffset>>;
+pub(crate) type ListedOffsets = HashMap<TopicPartition, Result<ListedOffset>>;
 
 impl Admin {
     /// Looks up offsets on the partitions' leaders, under `read_uncommitted`. Returns one result per
@@ -91,21 +91,21 @@ pub(crate) async fn list_offsets(
     cluster: &Cluster,
     partitions: &[(TopicPartition, OffsetSpec)],
     isolation_level: i8,
-) -> Result<Listed> {
+) -> Result<ListedOffsets> {
     for (partition, _) in partitions {
         cluster.track(&partition.topic);
     }
     if partitions.iter().any(|(partition, _)| cluster.metadata().leader(partition).is_none()) {
         cluster.retry("asking for metadata", || async { cluster.refresh().await }).await?;
     }
-    let listed = Mutex::new(Listed::new());
+    let listed = Mutex::new(ListedOffsets::new());
     let finished = cluster.retry("listing offsets", || async {
-        let open = still_open(partitions, &listed.lock().unwrap_or_else(PoisonError::into_inner));
-        let answers = offsets_once(cluster, open, isolation_level).await;
-        let mut errors = answers.values().filter_map(|one| one.as_ref().err());
-        let again = errors.find(|error| error.retriable_read()).cloned();
-        listed.lock().unwrap_or_else(PoisonError::into_inner).extend(answers);
-        again.map_or(Ok(()), Err)
+        let pending = pending_partitions(partitions, &listed.lock().unwrap_or_else(PoisonError::into_inner));
+        let results = offsets_once(cluster, pending, isolation_level).await;
+        let mut errors = results.values().filter_map(|one| one.as_ref().err());
+        let retriable = errors.find(|error| error.retriable_read()).cloned();
+        listed.lock().unwrap_or_else(PoisonError::into_inner).extend(results);
+        retriable.map_or(Ok(()), Err)
     });
     match finished.await {
         Ok(()) | Err(Error::TimedOut(_)) => Ok(listed.into_inner().unwrap_or_else(PoisonError::into_inner)),
@@ -114,16 +114,16 @@ pub(crate) async fn list_offsets(
 }
 
 /// Returns the partitions that have no result yet, or a retriable error.
-fn still_open(
+fn pending_partitions(
     partitions: &[(TopicPartition, OffsetSpec)],
-    listed: &Listed,
+    listed: &ListedOffsets,
 ) -> Vec<(TopicPartition, OffsetSpec)> {
-    let open = |partition| match listed.get(partition) {
+    let pending = |partition| match listed.get(partition) {
         None => true,
         Some(Ok(_)) => false,
         Some(Err(error)) => error.retriable_read(),
     };
-    partitions.iter().filter(|(partition, _)| open(partition)).cloned().collect()
+    partitions.iter().filter(|(partition, _)| pending(partition)).cloned().collect()
 }
 
 /// Sends one ListOffsets request to each leader, without retries.
@@ -131,9 +131,9 @@ pub(crate) async fn offsets_once(
     cluster: &Cluster,
     partitions: Vec<(TopicPartition, OffsetSpec)>,
     isolation_level: i8,
-) -> Listed {
+) -> ListedOffsets {
     let metadata = cluster.metadata();
-    let mut listed = Listed::new();
+    let mut listed = ListedOffsets::new();
     let mut by_leader: BTreeMap<NodeId, Vec<(TopicPartition, OffsetSpec)>> = BTreeMap::new();
     for (partition, spec) in partitions {
         match metadata.leader(&partition) {
@@ -147,31 +147,31 @@ pub(crate) async fn offsets_once(
             }
         }
     }
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (leader, partitions) in by_leader {
         let cluster = cluster.clone();
-        asked.spawn(async move {
-            let answer = ask_leader(&cluster, leader, &partitions, isolation_level).await;
-            answer.unwrap_or_else(|error| {
+        requests.spawn(async move {
+            let response = list_offsets_on_leader(&cluster, leader, &partitions, isolation_level).await;
+            response.unwrap_or_else(|error| {
                 partitions.into_iter().map(|(partition, _)| (partition, Err(error.clone()))).collect()
             })
         });
     }
-    while let Some(answer) = asked.join_next().await {
-        listed.extend(answer.unwrap_or_default());
+    while let Some(response) = requests.join_next().await {
+        listed.extend(response.unwrap_or_default());
     }
     listed
 }
 
-async fn ask_leader(
+async fn list_offsets_on_leader(
     cluster: &Cluster,
     leader: NodeId,
     partitions: &[(TopicPartition, OffsetSpec)],
     isolation_level: i8,
-) -> Result<Listed> {
+) -> Result<ListedOffsets> {
     let connection = cluster.connection(leader).await?;
     let version = connection.version_of::<ListOffsetsRequest>()?;
-    let mut listed = Listed::new();
+    let mut listed = ListedOffsets::new();
     let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
     let metadata = cluster.metadata();
     for (partition, spec) in partitions {
@@ -200,8 +200,8 @@ async fn ask_leader(
     if request.topics.is_empty() {
         return Ok(listed);
     }
-    let answer = connection.call_as(version, &request, time).await?;
-    for topic in answer.topics {
+    let response = connection.call_as(version, &request, time).await?;
+    for topic in response.topics {
         let name: std::sync::Arc<str> = topic.name.into();
         for row in topic.partitions {
             let partition = TopicPartition::new(name.clone(), row.partition_index);

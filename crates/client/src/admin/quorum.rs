@@ -80,16 +80,16 @@ impl Admin {
         let topic =
             describe_quorum_request::TopicData { topic_name: TOPIC.to_owned(), partitions: vec![partition] };
         let request = DescribeQuorumRequest { topics: vec![topic] };
-        let answer = self.cluster.retry("describing the metadata quorum", || async {
-            let answer = self.cluster.call_any(&request).await?;
-            Error::check(answer.error_code, answer.error_message.clone())?;
-            let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
+        let response = self.cluster.retry("describing the metadata quorum", || async {
+            let response = self.cluster.call_any(&request).await?;
+            Error::check(response.error_code, response.error_message.clone())?;
+            let partition = response.topics.first().and_then(|topic| topic.partitions.first());
             let partition =
                 partition.ok_or_else(|| Error::Corrupt("the server left out the log".to_owned()))?;
             Error::check(partition.error_code, partition.error_message.clone())?;
-            Ok((partition.clone(), answer.nodes))
+            Ok((partition.clone(), response.nodes))
         });
-        let (partition, nodes) = answer.await?;
+        let (partition, nodes) = response.await?;
         let endpoints = |id: i32| {
             let listeners = nodes.iter().filter(|node| node.node_id == id).flat_map(|node| &node.listeners);
             let endpoint = |one: &protocol::messages::describe_quorum_response::Listener| QuorumEndpoint {
@@ -132,8 +132,8 @@ impl Admin {
             listeners: endpoints.iter().map(listener).collect(),
             ack_when_committed: true,
         };
-        let answer = self.cluster.call_any(&request).await?;
-        Error::check(answer.error_code, answer.error_message)
+        let response = self.cluster.call_any(&request).await?;
+        Error::check(response.error_code, response.error_message)
     }
 
     /// Removes a voter from the voter set (KIP-853), in a single attempt.
@@ -143,8 +143,8 @@ impl Admin {
     pub async fn remove_voter(&self, id: NodeId, directory: DirectoryId) -> Result<()> {
         let request =
             RemoveRaftVoterRequest { cluster_id: None, voter_id: id.0, voter_directory_id: directory.0 };
-        let answer = self.cluster.call_any(&request).await?;
-        Error::check(answer.error_code, answer.error_message)
+        let response = self.cluster.call_any(&request).await?;
+        Error::check(response.error_code, response.error_message)
     }
 
     /// Removes the registration of a decommissioned broker, in a single attempt.
@@ -152,7 +152,7 @@ impl Admin {
     /// # Errors
     /// If there is no such broker.
     pub async fn unregister_broker(&self, id: NodeId) -> Result<()> {
-        let answer = self.cluster.call_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
-        Error::check(answer.error_code, answer.error_message)
+        let response = self.cluster.call_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
+        Error::check(response.error_code, response.error_message)
     }
 }

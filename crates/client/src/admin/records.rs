@@ -42,15 +42,15 @@ impl Admin {
             }
         }
         for (leader, partitions) in by_leader {
-            let answer = self.ask_to_delete(leader, &partitions).await;
-            deleted.extend(answer.unwrap_or_else(|error| {
+            let response = self.delete_records_on_leader(leader, &partitions).await;
+            deleted.extend(response.unwrap_or_else(|error| {
                 partitions.iter().map(|(partition, _)| ((*partition).clone(), Err(error.clone()))).collect()
             }));
         }
         Ok(deleted)
     }
 
-    async fn ask_to_delete(
+    async fn delete_records_on_leader(
         &self,
         leader: NodeId,
         partitions: &[(&TopicPartition, Offset)],
@@ -69,9 +69,9 @@ impl Admin {
             timeout_ms: i32::try_from(time.as_millis()).unwrap_or(i32::MAX),
         };
         let what = "deleting records";
-        let answer = self.cluster.retry(what, || async { self.cluster.call(leader, &request).await }).await?;
+        let response = self.cluster.retry(what, || async { self.cluster.call(leader, &request).await }).await?;
         let mut deleted = Deleted::new();
-        for topic in answer.topics {
+        for topic in response.topics {
             let name: std::sync::Arc<str> = topic.name.into();
             for row in topic.partitions {
                 let partition = TopicPartition::new(name.clone(), row.partition_index);

@@ -137,13 +137,13 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             validate_only,
         };
-        let answer = self.ask_controller("creating topics", &request).await?;
+        let response = self.send_to_controller("creating topics", &request).await?;
         let mut rows: BTreeMap<String, _> =
-            answer.topics.into_iter().map(|row| (row.name.clone(), row)).collect();
+            response.topics.into_iter().map(|row| (row.name.clone(), row)).collect();
         Ok(topics
             .iter()
             .map(|topic| {
-                let row = rows.remove(&topic.name).ok_or_else(|| unanswered(&topic.name))?;
+                let row = rows.remove(&topic.name).ok_or_else(|| missing_from_response(&topic.name))?;
                 Error::check(row.error_code, row.error_message)?;
                 Ok(CreatedTopic {
                     id: TopicId(row.topic_id),
@@ -172,13 +172,13 @@ impl Admin {
         if !self.has_version::<DeleteTopicsRequest>(6).await? {
             request.topics.clear();
         }
-        let answer = self.ask_controller("deleting topics", &request).await?;
+        let response = self.send_to_controller("deleting topics", &request).await?;
         let result_of = |topic: &TopicName| {
-            let row = answer.responses.iter().find(|row| match topic {
+            let row = response.responses.iter().find(|row| match topic {
                 TopicName::Name(name) => row.name.as_deref() == Some(name),
                 TopicName::Id(id) => row.topic_id == id.0,
             });
-            let row = row.ok_or_else(|| unanswered("topic"))?;
+            let row = row.ok_or_else(|| missing_from_response("topic"))?;
             Error::check(row.error_code, row.error_message.clone())
         };
         Ok(topics.iter().map(result_of).collect())
@@ -208,8 +208,8 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             validate_only: false,
         };
-        let answer = self.ask_controller("creating partitions", &request).await?;
-        let row = answer.results.into_iter().next().ok_or_else(|| unanswered(topic))?;
+        let response = self.send_to_controller("creating partitions", &request).await?;
+        let row = response.results.into_iter().next().ok_or_else(|| missing_from_response(topic))?;
         Error::check(row.error_code, row.error_message)
     }
 
@@ -238,11 +238,11 @@ impl Admin {
         let mut rows = Rows::new();
         loop {
             let what = "describing topics";
-            let answer = self.cluster.retry(what, || async { self.cluster.call_any(&request).await }).await?;
-            for topic in answer.topics {
+            let response = self.cluster.retry(what, || async { self.cluster.call_any(&request).await }).await?;
+            for topic in response.topics {
                 add_page(&mut rows, topic);
             }
-            let Some(next) = answer.next_cursor else { return Ok(rows) };
+            let Some(next) = response.next_cursor else { return Ok(rows) };
             request.topics.retain(|topic| topic.name >= next.topic_name);
             request.cursor =
                 Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
@@ -252,9 +252,9 @@ impl Admin {
     async fn describe_by_metadata(&self, names: &[Arc<str>]) -> Result<Rows> {
         let what = "describing topics";
         let asked = || async { self.cluster.ask_metadata(Some(names), false).await };
-        let answer = self.cluster.retry(what, asked).await?;
+        let response = self.cluster.retry(what, asked).await?;
         let mut rows = Rows::new();
-        for topic in answer.topics {
+        for topic in response.topics {
             let name: Arc<str> = topic.name.clone().unwrap_or_default().into();
             let checked = Error::check(topic.error_code, None);
             rows.insert(name.clone(), checked.map(|()| from_metadata(name, topic)));
@@ -262,7 +262,7 @@ impl Admin {
         Ok(rows)
     }
 
-    pub(super) async fn ask_controller<R: Call>(&self, what: &str, request: &R) -> Result<R::Response> {
+    pub(super) async fn send_to_controller<R: Call>(&self, what: &str, request: &R) -> Result<R::Response> {
         self.cluster.retry(what, || async { self.cluster.call_controller(request).await }).await
     }
 
@@ -306,7 +306,7 @@ fn delete_state(topic: &TopicName) -> DeleteTopicState {
     }
 }
 
-fn unanswered(name: &str) -> Error {
+fn missing_from_response(name: &str) -> Error {
     Error::Corrupt(format!("the server's answer says nothing about {name}"))
 }
 

@@ -14,7 +14,7 @@ use super::Admin;
 use crate::coordinator::{Coordinator, CoordinatorType};
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
-use crate::transaction::ask;
+use crate::transaction::call_coordinator;
 
 /// A transaction returned by [`Admin::list_transactions`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,12 +85,12 @@ impl Admin {
         let brokers: Vec<NodeId> = self.cluster.metadata().brokers.keys().copied().collect();
         let mut listed = Vec::new();
         for coordinator in brokers {
-            let answer = self.cluster.retry("listing transactions", || async {
-                let answer = self.cluster.call(coordinator, &request).await?;
-                Error::check(answer.error_code, None)?;
-                Ok(answer)
+            let response = self.cluster.retry("listing transactions", || async {
+                let response = self.cluster.call(coordinator, &request).await?;
+                Error::check(response.error_code, None)?;
+                Ok(response)
             });
-            listed.extend(answer.await?.transaction_states.into_iter().map(|state| TransactionListing {
+            listed.extend(response.await?.transaction_states.into_iter().map(|state| TransactionListing {
                 transactional_id: state.transactional_id,
                 coordinator,
                 producer_id: ProducerId(state.producer_id),
@@ -107,14 +107,14 @@ impl Admin {
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription> {
         let coordinator = Coordinator::new(self.cluster.clone(), CoordinatorType::Transaction, id.to_owned());
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
-        let answer = self.cluster.retry("describing a transaction", || async {
-            let code = |answer: &protocol::messages::describe_transactions_response::DescribeTransactionsResponse| {
-                answer.transaction_states.first().map_or(ErrorCode::NONE, |state| state.error_code)
+        let response = self.cluster.retry("describing a transaction", || async {
+            let code = |response: &protocol::messages::describe_transactions_response::DescribeTransactionsResponse| {
+                response.transaction_states.first().map_or(ErrorCode::NONE, |state| state.error_code)
             };
-            ask(&coordinator, &request, code).await
+            call_coordinator(&coordinator, &request, code).await
         });
         let nothing = || Error::Corrupt("the server left out the transactional id".to_owned());
-        let state = answer.await?.transaction_states.into_iter().next().ok_or_else(nothing)?;
+        let state = response.await?.transaction_states.into_iter().next().ok_or_else(nothing)?;
         let coordinator = coordinator.node().await?;
         let partitions = state.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|index| TopicPartition::new(topic.topic.as_str(), *index))
@@ -140,14 +140,14 @@ impl Admin {
             partition_indexes: vec![partition.partition.0],
         };
         let request = DescribeProducersRequest { topics: vec![topic] };
-        let answer = self.cluster.retry("describing producers", || async {
-            let answer = self.cluster.call(self.leader(partition).await?, &request).await?;
-            let told = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
-            let told = told.ok_or_else(|| Error::Corrupt("the server left out the partition".to_owned()))?;
-            Error::check(told.error_code, told.error_message.clone())?;
-            Ok(told)
+        let response = self.cluster.retry("describing producers", || async {
+            let response = self.cluster.call(self.leader(partition).await?, &request).await?;
+            let result = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
+            let result = result.ok_or_else(|| Error::Corrupt("the server left out the partition".to_owned()))?;
+            Error::check(result.error_code, result.error_message.clone())?;
+            Ok(result)
         });
-        let producers = answer.await?.active_producers.into_iter().map(|producer| ProducerState {
+        let producers = response.await?.active_producers.into_iter().map(|producer| ProducerState {
             producer_id: ProducerId(producer.producer_id),
             producer_epoch: ProducerEpoch(producer.producer_epoch as i16),
             coordinator_epoch: producer.coordinator_epoch,
@@ -177,13 +177,13 @@ impl Admin {
             ..WritableTxnMarker::default()
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker] };
-        let told = self.cluster.retry("aborting a transaction", || async {
-            let answer = self.cluster.call(self.leader(partition).await?, &request).await?;
-            let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
-            let told = topics.flat_map(|topic| &topic.partitions).next();
-            Error::check(told.map_or(ErrorCode::NONE, |told| told.error_code), None)
+        let result = self.cluster.retry("aborting a transaction", || async {
+            let response = self.cluster.call(self.leader(partition).await?, &request).await?;
+            let topics = response.markers.iter().flat_map(|marker| &marker.topics);
+            let result = topics.flat_map(|topic| &topic.partitions).next();
+            Error::check(result.map_or(ErrorCode::NONE, |result| result.error_code), None)
         });
-        told.await
+        result.await
     }
 
     /// Aborts the open transaction of a transactional ID, and fences its producer.
@@ -197,10 +197,10 @@ impl Admin {
             transaction_timeout_ms: 1,
             ..InitProducerIdRequest::default()
         };
-        let told = self.cluster.retry("ending a transaction", || async {
-            ask(&coordinator, &request, |answer| answer.error_code).await
+        let result = self.cluster.retry("ending a transaction", || async {
+            call_coordinator(&coordinator, &request, |response| response.error_code).await
         });
-        told.await.map(drop)
+        result.await.map(drop)
     }
 
     /// Returns the partitions of `topic`, or of all topics if `None`, in a single attempt. With `broker`,
@@ -214,9 +214,9 @@ impl Admin {
         broker: Option<NodeId>,
     ) -> Result<Vec<TopicPartition>> {
         let names = topic.map(|topic| [std::sync::Arc::<str>::from(topic)]);
-        let answer = self.cluster.ask_metadata(names.as_ref().map(|names| &names[..]), false).await?;
+        let response = self.cluster.ask_metadata(names.as_ref().map(|names| &names[..]), false).await?;
         let mut partitions = Vec::new();
-        for topic in answer.topics {
+        for topic in response.topics {
             let name = topic.name.unwrap_or_default();
             Error::check(topic.error_code, None)?;
             let here = topic

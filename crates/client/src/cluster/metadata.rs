@@ -91,8 +91,8 @@ impl Broker {
 impl Topic {
     /// Returns the partition with this index.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
-        let place = self.partitions.binary_search_by_key(&index, |partition| partition.index).ok()?;
-        self.partitions.get(place)
+        let index = self.partitions.binary_search_by_key(&index, |partition| partition.index).ok()?;
+        self.partitions.get(index)
     }
 }
 
@@ -113,22 +113,22 @@ impl Metadata {
     }
 
     /// Returns a snapshot updated with a Metadata response. Topics missing from the response are retained.
-    pub(crate) fn with(&self, answer: MetadataResponse) -> Self {
+    pub(crate) fn with(&self, response: MetadataResponse) -> Self {
         let mut next = Self {
             version: self.version + 1,
-            cluster_id: answer.cluster_id.or_else(|| self.cluster_id.clone()),
-            controller: node(answer.controller_id),
+            cluster_id: response.cluster_id.or_else(|| self.cluster_id.clone()),
+            controller: node(response.controller_id),
             brokers: BTreeMap::new(),
             topics: self.topics.clone(),
         };
-        for broker in answer.brokers {
+        for broker in response.brokers {
             let id = NodeId(broker.node_id);
             next.brokers.insert(id, Broker { id, host: broker.host, port: broker.port, rack: broker.rack });
         }
-        for topic in answer.topics {
+        for topic in response.topics {
             let Some(name) = topic.name.as_deref().map(Arc::<str>::from) else { continue };
-            let known = self.topics.get(&name);
-            let topic = merge(name.clone(), topic, known.map(Arc::as_ref));
+            let cached = self.topics.get(&name);
+            let topic = merge(name.clone(), topic, cached.map(Arc::as_ref));
             next.topics.insert(name, Arc::new(topic));
         }
         next
@@ -143,8 +143,8 @@ impl Metadata {
         epoch: LeaderEpoch,
         endpoint: Option<Broker>,
     ) -> Option<Self> {
-        let known = self.partition(partition)?;
-        if leader.0 < 0 || epoch <= known.leader_epoch {
+        let cached = self.partition(partition)?;
+        if leader.0 < 0 || epoch <= cached.leader_epoch {
             return None;
         }
         let mut next = self.clone();
@@ -162,15 +162,15 @@ impl Metadata {
     }
 }
 
-fn merge(name: Arc<str>, topic: MetadataResponseTopic, known: Option<&Topic>) -> Topic {
+fn merge(name: Arc<str>, topic: MetadataResponseTopic, cached: Option<&Topic>) -> Topic {
     let id = TopicId(topic.topic_id);
-    let known = known.filter(|known| known.id == id);
+    let cached = cached.filter(|cached| cached.id == id);
     let mut partitions: Vec<Partition> = topic.partitions.into_iter().map(partition).collect();
     partitions.sort_by_key(|partition| partition.index);
     for partition in &mut partitions {
-        if let Some(fresher) = known
-            .and_then(|known| known.partition(partition.index))
-            .filter(|known| known.leader_epoch > partition.leader_epoch)
+        if let Some(fresher) = cached
+            .and_then(|cached| cached.partition(partition.index))
+            .filter(|cached| cached.leader_epoch > partition.leader_epoch)
         {
             *partition = fresher.clone();
         }
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
     use protocol::messages::metadata_response::MetadataResponseBroker;
 
-    fn answer(leader: i32, epoch: i32) -> MetadataResponse {
+    fn response(leader: i32, epoch: i32) -> MetadataResponse {
         let broker = |node_id| MetadataResponseBroker {
             node_id,
             host: "h".to_owned(),
@@ -225,20 +225,20 @@ mod tests {
     #[test]
     fn a_leader_epoch_never_goes_back() {
         let partition = TopicPartition::new("t", 0);
-        let fresh = Metadata::default().with(answer(2, 5));
+        let fresh = Metadata::default().with(response(2, 5));
         assert_eq!(fresh.leader(&partition), Some(NodeId(2)));
-        let stale = fresh.with(answer(1, 4));
+        let stale = fresh.with(response(1, 4));
         assert_eq!(stale.leader(&partition), Some(NodeId(2)));
-        let newer = stale.with(answer(1, 6));
+        let newer = stale.with(response(1, 6));
         assert_eq!(newer.leader(&partition), Some(NodeId(1)));
     }
 
     #[test]
-    fn a_leader_that_an_answer_names_is_taken_only_when_newer() {
+    fn a_leader_hint_is_applied_only_with_a_newer_epoch() {
         let partition = TopicPartition::new("t", 0);
-        let known = Metadata::default().with(answer(1, 5));
+        let cached = Metadata::default().with(response(1, 5));
         let check = |leader, epoch, expect: Option<i32>| {
-            let next = known.with_leader(&partition, NodeId(leader), LeaderEpoch(epoch), None);
+            let next = cached.with_leader(&partition, NodeId(leader), LeaderEpoch(epoch), None);
             assert_eq!(next.and_then(|next| next.leader(&partition)), expect.map(NodeId), "{leader} {epoch}");
         };
         check(2, 6, Some(2));
@@ -246,7 +246,7 @@ mod tests {
         check(-1, 7, None);
         check(3, 7, None);
         let third = Broker { id: NodeId(3), host: "c".to_owned(), port: 1, rack: None };
-        let next = known.with_leader(&partition, NodeId(3), LeaderEpoch(6), Some(third)).unwrap();
+        let next = cached.with_leader(&partition, NodeId(3), LeaderEpoch(6), Some(third)).unwrap();
         assert_eq!(next.leader(&partition), Some(NodeId(3)));
     }
 }

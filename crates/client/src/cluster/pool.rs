@@ -20,7 +20,7 @@ const BOOTSTRAP_STAGGER: Duration = Duration::from_millis(500);
 
 /// The broker and purpose of a pooled connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Peer {
+pub(super) enum ConnectionKey {
     /// A broker's connection for requests that are answered promptly.
     Broker(NodeId),
     /// A broker's connection for fetches.
@@ -34,21 +34,21 @@ pub(super) enum Peer {
 #[derive(Debug)]
 pub(super) struct Pool {
     connector: Connector,
-    slots: Mutex<HashMap<Peer, Arc<Slot>>>,
+    slots: Mutex<HashMap<ConnectionKey, Arc<PoolEntry>>>,
     backoff: Backoff,
 }
 
 #[derive(Debug)]
-struct Slot {
+struct PoolEntry {
     connector: Connector,
     /// The current connection, readable without waiting for a connection attempt.
     open: Mutex<Option<Connection>>,
     /// Held while connecting.
-    attempt: tokio::sync::Mutex<Attempt>,
+    attempt: tokio::sync::Mutex<ReconnectState>,
 }
 
 #[derive(Debug)]
-struct Attempt {
+struct ReconnectState {
     backoff: Backoff,
     not_before: Instant,
 }
@@ -61,11 +61,11 @@ impl Pool {
 
     pub(super) async fn connection(
         &self,
-        peer: Peer,
+        key: ConnectionKey,
         address: &str,
         options: &ClientOptions,
     ) -> Result<Connection> {
-        self.slot(peer).connect(address, options).await
+        self.slot(key).connect(address, options).await
     }
 
     /// Connects to the first bootstrap server that responds. The next one is tried when an attempt fails or
@@ -75,8 +75,8 @@ impl Pool {
         let (mut servers, mut attempts) =
             (options.bootstrap_servers.iter().cloned().enumerate(), JoinSet::new());
         loop {
-            if let Some((place, address)) = servers.next() {
-                let (slot, options) = (self.slot(Peer::Bootstrap(place)), options.clone());
+            if let Some((index, address)) = servers.next() {
+                let (slot, options) = (self.slot(ConnectionKey::Bootstrap(index)), options.clone());
                 attempts.spawn(async move { slot.connect(&address, &options).await });
             }
             match timeout(BOOTSTRAP_STAGGER, attempts.join_next()).await {
@@ -97,20 +97,20 @@ impl Pool {
     }
 
     /// Returns any open general-purpose connection, preferring brokers to bootstrap servers.
-    pub(super) fn open_one(&self) -> Option<Connection> {
+    pub(super) fn any_open(&self) -> Option<Connection> {
         let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        let open = |wanted: fn(&Peer) -> bool| {
-            slots.iter().filter(|(peer, _)| wanted(peer)).find_map(|(_, slot)| slot.open_now())
+        let open = |wanted: fn(&ConnectionKey) -> bool| {
+            slots.iter().filter(|(key, _)| wanted(key)).find_map(|(_, slot)| slot.open_now())
         };
-        open(|peer| matches!(peer, Peer::Broker(_)))
-            .or_else(|| open(|peer| matches!(peer, Peer::Bootstrap(_))))
+        open(|key| matches!(key, ConnectionKey::Broker(_)))
+            .or_else(|| open(|key| matches!(key, ConnectionKey::Bootstrap(_))))
     }
 
-    fn slot(&self, peer: Peer) -> Arc<Slot> {
+    fn slot(&self, key: ConnectionKey) -> Arc<PoolEntry> {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        let slot = slots.entry(peer).or_insert_with(|| {
-            let attempt = Attempt { backoff: self.backoff.clone(), not_before: Instant::now() };
-            Arc::new(Slot {
+        let slot = slots.entry(key).or_insert_with(|| {
+            let attempt = ReconnectState { backoff: self.backoff.clone(), not_before: Instant::now() };
+            Arc::new(PoolEntry {
                 connector: self.connector.clone(),
                 open: Mutex::default(),
                 attempt: tokio::sync::Mutex::new(attempt),
@@ -120,7 +120,7 @@ impl Pool {
     }
 }
 
-impl Slot {
+impl PoolEntry {
     fn open_now(&self) -> Option<Connection> {
         let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.as_ref().filter(|connection| !connection.is_broken()).cloned()

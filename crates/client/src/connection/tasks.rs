@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::{Outgoing, Pending, Shared, Then, deliver};
+use super::{Outgoing, InFlightRequest, Shared, Completion, complete_request};
 use crate::error::{Error, Result};
 
 /// The largest accepted response, in bytes, to guard against a corrupt size prefix.
@@ -24,26 +24,26 @@ const FRAMES_PER_WRITE: usize = 64;
 type Writer = Box<dyn AsyncWrite + Send + Unpin>;
 
 /// When and how the SASL login is renewed (KIP-368).
-pub(super) struct Renewal {
+pub(super) struct Reauthentication {
     pub(super) connector: Connector,
     pub(super) at: Option<Instant>,
 }
 
-impl Renewal {
+impl Reauthentication {
     /// Re-authenticates. The SASL requests queue behind those in flight, which preserves request order.
     async fn run(&mut self, stream: &mut Writer, shared: &Shared, address: &str) -> Result<()> {
         let Some(mut login) = self.connector.start_login(address).await? else { return Ok(()) };
         while let Some((header, frame)) = login.next_request() {
             let (reply, response) = oneshot::channel();
-            let pending = Pending {
+            let pending = InFlightRequest {
                 correlation_id: header.correlation_id,
                 api_key: header.api_key,
                 version: header.api_version,
                 reply,
             };
-            let (gather, _) =
-                enqueue(shared, [Outgoing { pieces: vec![frame], then: Then::Answer(pending) }].into_iter());
-            send(stream, gather).await.map_err(|error| lost(address, &error))?;
+            let (buffers, _) =
+                enqueue(shared, [Outgoing { pieces: vec![frame], completion: Completion::Response(pending) }].into_iter());
+            send(stream, buffers).await.map_err(|error| connection_lost(address, &error))?;
             login.on_response(response.await.map_err(|_| Error::Closed)??)?;
         }
         self.at = login.renew_at();
@@ -51,8 +51,8 @@ impl Renewal {
     }
 }
 
-async fn send(stream: &mut Writer, mut gather: Gather) -> io::Result<()> {
-    stream.write_all_buf(&mut gather).await?;
+async fn send(stream: &mut Writer, mut buffers: WriteBuffers) -> io::Result<()> {
+    stream.write_all_buf(&mut buffers).await?;
     stream.flush().await
 }
 
@@ -60,21 +60,21 @@ async fn send(stream: &mut Writer, mut gather: Gather) -> io::Result<()> {
 pub(super) async fn write(
     mut stream: Writer,
     mut queue: mpsc::UnboundedReceiver<Outgoing>,
-    mut renewal: Renewal,
+    mut reauthentication: Reauthentication,
     shared: Arc<Shared>,
     address: String,
 ) {
     let mut frames = Vec::with_capacity(FRAMES_PER_WRITE);
     while queue.recv_many(&mut frames, FRAMES_PER_WRITE).await > 0 {
-        if renewal.at.is_some_and(|at| at <= Instant::now())
-            && let Err(error) = renewal.run(&mut stream, &shared, &address).await
+        if reauthentication.at.is_some_and(|at| at <= Instant::now())
+            && let Err(error) = reauthentication.run(&mut stream, &shared, &address).await
         {
             // Retriable: a new connection shows whether the credentials are still valid.
-            return shared.fail(&lost(&address, &io::Error::other(error)));
+            return shared.fail(&connection_lost(&address, &io::Error::other(error)));
         }
-        let (gather, waiting) = enqueue(&shared, frames.drain(..));
-        let written = send(&mut stream, gather).await.map_err(|error| lost(&address, &error));
-        for one in waiting {
+        let (buffers, write_waiters) = enqueue(&shared, frames.drain(..));
+        let written = send(&mut stream, buffers).await.map_err(|error| connection_lost(&address, &error));
+        for one in write_waiters {
             let _ = one.send(written.clone());
         }
         if let Err(error) = written {
@@ -88,30 +88,30 @@ pub(super) async fn write(
 fn enqueue(
     shared: &Shared,
     frames: impl Iterator<Item = Outgoing>,
-) -> (Gather, Vec<oneshot::Sender<Result<()>>>) {
-    let mut gather = Gather::default();
-    let mut waiting = Vec::new();
+) -> (WriteBuffers, Vec<oneshot::Sender<Result<()>>>) {
+    let mut buffers = WriteBuffers::default();
+    let mut write_waiters = Vec::new();
     let mut state = shared.state();
     for frame in frames {
-        match (&state.broken, frame.then) {
-            (Some(error), Then::Answer(pending)) => drop(pending.reply.send(Err(error.clone()))),
-            (Some(error), Then::Written(done)) => drop(done.send(Err(error.clone()))),
-            (None, then) => {
-                gather.0.extend(frame.pieces);
-                match then {
-                    Then::Answer(pending) => state.pending.push_back(pending),
-                    Then::Written(done) => waiting.push(done),
+        match (&state.broken, frame.completion) {
+            (Some(error), Completion::Response(pending)) => drop(pending.reply.send(Err(error.clone()))),
+            (Some(error), Completion::Written(done)) => drop(done.send(Err(error.clone()))),
+            (None, completion) => {
+                buffers.0.extend(frame.pieces);
+                match completion {
+                    Completion::Response(pending) => state.pending.push_back(pending),
+                    Completion::Written(done) => write_waiters.push(done),
                 }
             }
         }
     }
-    (gather, waiting)
+    (buffers, write_waiters)
 }
 
 /// Reads frames until the connection ends.
 pub(super) async fn read(stream: impl AsyncRead + Unpin, shared: Arc<Shared>, address: String) {
     let error = match read_frames(stream, &shared).await {
-        Ok(error) => lost(&address, &error),
+        Ok(error) => connection_lost(&address, &error),
         Err(error) => error,
     };
     shared.fail(&error);
@@ -124,7 +124,7 @@ async fn read_frames(mut stream: impl AsyncRead + Unpin, shared: &Shared) -> Res
     loop {
         let next = framing.next().map_err(|error| Error::Corrupt(error.to_string()))?;
         if let Next::Complete { size } = next {
-            deliver(shared, framing.take(size))?;
+            complete_request(shared, framing.take(size))?;
             responses += 1;
             continue;
         }
@@ -159,15 +159,15 @@ async fn read_frames(mut stream: impl AsyncRead + Unpin, shared: &Shared) -> Res
     }
 }
 
-fn lost(address: &str, error: &io::Error) -> Error {
+fn connection_lost(address: &str, error: &io::Error) -> Error {
     Error::Unavailable(format!("Connection to {address} was lost: {error}"))
 }
 
 /// Buffers for one vectored write, without copying.
 #[derive(Default)]
-struct Gather(VecDeque<Bytes>);
+struct WriteBuffers(VecDeque<Bytes>);
 
-impl Buf for Gather {
+impl Buf for WriteBuffers {
     fn remaining(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()
     }
@@ -205,15 +205,15 @@ mod tests {
     #[test]
     fn a_gather_is_read_in_order_in_any_steps() {
         for step in 1..9 {
-            let mut gather = Gather([&b"abc"[..], b"d", b"efgh"].map(Bytes::from_static).into());
+            let mut buffers = WriteBuffers([&b"abc"[..], b"d", b"efgh"].map(Bytes::from_static).into());
             let mut seen = Vec::new();
-            while gather.has_remaining() {
+            while buffers.has_remaining() {
                 let mut slices = [IoSlice::new(&[]); 2];
-                let count = gather.chunks_vectored(&mut slices);
+                let count = buffers.chunks_vectored(&mut slices);
                 let all: Vec<u8> = slices[..count].iter().flat_map(|slice| slice.iter().copied()).collect();
                 let take = step.min(all.len());
                 seen.extend_from_slice(&all[..take]);
-                gather.advance(take);
+                buffers.advance(take);
             }
             assert_eq!(seen, b"abcdefgh", "step {step}");
         }

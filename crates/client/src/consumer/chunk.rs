@@ -22,9 +22,9 @@ use crate::record::{ConsumerRecord, TopicPartition};
 const DECOMPRESSED_LIMIT: usize = 1 << 30;
 
 /// Complete record batches that have not been consumed yet.
-pub(crate) struct Chunk {
+pub(crate) struct CompletedFetch {
     bytes: Bytes,
-    current: Option<Current>,
+    current: Option<OpenBatch>,
     /// Producer ID and first offset of each aborted transaction, sorted by offset.
     aborted: VecDeque<(ProducerId, Offset)>,
     open_aborted: HashSet<ProducerId>,
@@ -33,7 +33,7 @@ pub(crate) struct Chunk {
 }
 
 /// The batch that is being decoded.
-struct Current {
+struct OpenBatch {
     records: Records,
     leader_epoch: LeaderEpoch,
     timestamp_type: TimestampType,
@@ -41,13 +41,13 @@ struct Current {
 }
 
 /// A record with the leader epoch and timestamp type of its batch.
-pub(crate) struct Read {
+pub(crate) struct FetchedRecord {
     pub(crate) record: Record,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) timestamp_type: TimestampType,
 }
 
-impl Read {
+impl FetchedRecord {
     pub(crate) fn into_record(self, partition: &TopicPartition) -> ConsumerRecord {
         ConsumerRecord {
             topic: partition.topic.clone(),
@@ -65,7 +65,7 @@ impl Read {
 
 /// The next offset and leader epoch after the last complete batch of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct End {
+pub(crate) struct FetchEnd {
     pub(crate) next_offset: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
     /// Total size of the complete batches, in bytes.
@@ -74,14 +74,14 @@ pub(crate) struct End {
 
 /// Scans the batch headers and returns the end of the last complete batch, if there is one. Corruption is
 /// returned separately, so that the valid batches before it can still be consumed.
-pub(crate) fn end_of(bytes: &Bytes) -> (Option<End>, Result<()>) {
+pub(crate) fn scan_batches(bytes: &Bytes) -> (Option<FetchEnd>, Result<()>) {
     let mut end = None;
     let mut batches = Batches::new(bytes);
     while let Some(batch) = batches.next() {
         match batch {
             Ok(batch) => {
                 let (next_offset, leader_epoch) = (batch.next_offset(), batch.partition_leader_epoch());
-                end = Some(End { next_offset, leader_epoch, length: batches.position() });
+                end = Some(FetchEnd { next_offset, leader_epoch, length: batches.position() });
             }
             // A broker truncates the last batch at the fetch size limit.
             Err(tail) if tail.is_torn() => break,
@@ -91,7 +91,7 @@ pub(crate) fn end_of(bytes: &Bytes) -> (Option<End>, Result<()>) {
     (end, Ok(()))
 }
 
-impl Chunk {
+impl CompletedFetch {
     pub(crate) fn new(
         bytes: Bytes,
         mut aborted: Vec<(ProducerId, Offset)>,
@@ -109,7 +109,7 @@ impl Chunk {
         &mut self,
         position: &mut Offset,
         decompressors: &mut Decompressors,
-    ) -> Result<Option<Read>> {
+    ) -> Result<Option<FetchedRecord>> {
         loop {
             if let Some(current) = &mut self.current {
                 for record in current.records.by_ref() {
@@ -119,7 +119,7 @@ impl Chunk {
                     }
                     *position = record.offset.next();
                     let (leader_epoch, timestamp_type) = (current.leader_epoch, current.timestamp_type);
-                    return Ok(Some(Read { record, leader_epoch, timestamp_type }));
+                    return Ok(Some(FetchedRecord { record, leader_epoch, timestamp_type }));
                 }
                 *position = current.next_offset.max(*position);
                 self.current = None;
@@ -144,7 +144,7 @@ impl Chunk {
                     "Record batch at offset {base} is invalid, cause: its checksum is not that of its bytes"
                 )));
             }
-            self.current = Some(Current {
+            self.current = Some(OpenBatch {
                 records: Records::new(&bytes, decompressors, DECOMPRESSED_LIMIT)
                     .map_err(|error| corrupt(*position, &error))?,
                 leader_epoch: batch.partition_leader_epoch(),

@@ -15,12 +15,12 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::Shared;
-use super::chunk::{Chunk, end_of};
+use super::chunk::{CompletedFetch, scan_batches};
 use super::group::{Group, OffsetAndMetadata};
 use super::options::ConsumerOptions;
 use super::request::{fetch_request, fetch_version};
-use super::session::{Session, Wanted};
-use super::state::{Assigned, Position};
+use super::session::{FetchSessionHandler, PartitionFetchData};
+use super::state::{TopicPartitionState, Position};
 use crate::admin::{OffsetSpec, offsets_once};
 use crate::cluster::{Backoff, Broker, Cluster};
 use crate::connection::Connection;
@@ -37,30 +37,30 @@ pub(super) struct Fetcher {
     shared: Arc<Shared>,
     /// The consumer group, used to look up committed offsets.
     group: Option<Arc<Group>>,
-    links: HashMap<NodeId, Link>,
-    events: mpsc::UnboundedReceiver<Event>,
-    report: mpsc::UnboundedSender<Event>,
+    links: HashMap<NodeId, BrokerFetchState>,
+    events: mpsc::UnboundedReceiver<FetcherEvent>,
+    event_sender: mpsc::UnboundedSender<FetcherEvent>,
     refreshing: bool,
     refresh_after: Instant,
     refresh_backoff: Backoff,
 }
 
 /// The connection, fetch session and backoff for one broker.
-struct Link {
+struct BrokerFetchState {
     connection: Option<Connection>,
-    session: Session,
+    session: FetchSessionHandler,
     /// Whether a Fetch request or a connection attempt is in flight.
-    busy: bool,
+    in_flight: bool,
     not_before: Option<Instant>,
     backoff: Backoff,
 }
 
 /// The position version and fetch offset of each partition when its request was sent.
-type Asked = BTreeMap<TopicPartition, (u64, Offset)>;
+type RequestedPositions = BTreeMap<TopicPartition, (u64, Offset)>;
 
-enum Event {
+enum FetcherEvent {
     Connected(NodeId, Result<Connection>),
-    Fetched(NodeId, Asked, Result<FetchResponse>),
+    Fetched(NodeId, RequestedPositions, Result<FetchResponse>),
     Resolved(Vec<(TopicPartition, u64, Result<Offset>)>),
     Committed(Vec<(TopicPartition, u64)>, Result<HashMap<TopicPartition, Option<OffsetAndMetadata>>>),
     Refreshed(Result<()>),
@@ -73,7 +73,7 @@ impl Fetcher {
         shared: Arc<Shared>,
         group: Option<Arc<Group>>,
     ) -> Self {
-        let (report, events) = mpsc::unbounded_channel();
+        let (event_sender, events) = mpsc::unbounded_channel();
         Self {
             refresh_backoff: cluster.backoff(),
             cluster,
@@ -82,7 +82,7 @@ impl Fetcher {
             group,
             links: HashMap::new(),
             events,
-            report,
+            event_sender,
             refreshing: false,
             refresh_after: Instant::now(),
         }
@@ -91,15 +91,15 @@ impl Fetcher {
     /// Runs until dropping the consumer aborts the task.
     pub(super) async fn run(mut self) {
         loop {
-            let wake = self.ask();
+            let wake = self.send_requests();
             tokio::select! {
-                () = self.shared.news.notified() => {}
+                () = self.shared.wakeup.notified() => {}
                 event = self.events.recv() => {
-                    self.on(event.expect("this task holds a sender of its own channel"));
+                    self.handle_event(event.expect("this task holds a sender of its own channel"));
                     while let Ok(event) = self.events.try_recv() {
-                        self.on(event);
+                        self.handle_event(event);
                     }
-                    self.shared.arrived.notify_waiters();
+                    self.shared.application_wakeup.notify_waiters();
                 }
                 () = sleep_until(wake) => {}
             }
@@ -107,15 +107,15 @@ impl Fetcher {
     }
 
     /// Starts all possible fetches and offset lookups, and returns the time of the next deadline.
-    fn ask(&mut self) -> Instant {
+    fn send_requests(&mut self) -> Instant {
         let now = Instant::now();
         let metadata = self.cluster.metadata();
-        let ahead = self.options.max_partition_fetch_bytes;
-        let plan = self.shared.state().plan(now, &metadata, ahead);
+        let prefetch_bytes = self.options.max_partition_fetch_bytes;
+        let plan = self.shared.state().plan(now, &metadata, prefetch_bytes);
         if plan.refused {
-            self.shared.arrived.notify_waiters();
+            self.shared.application_wakeup.notify_waiters();
         }
-        let stale = plan.leaderless || now >= self.cluster.stale_at();
+        let stale = plan.needs_metadata || now >= self.cluster.stale_at();
         if stale {
             self.refresh(now);
         }
@@ -129,10 +129,10 @@ impl Fetcher {
             self.resolve(plan.unresolved);
         }
         if !plan.committed.is_empty() {
-            self.look_up(plan.committed);
+            self.fetch_committed_offsets(plan.committed);
         }
         for (node, wanted) in plan.fetches {
-            let short = plan.left_out.contains(&node);
+            let short = plan.omitted.contains(&node);
             if let Some(at) = self.fetch(now, node, wanted, short) {
                 wake = wake.min(at);
             }
@@ -146,38 +146,38 @@ impl Fetcher {
         &mut self,
         now: Instant,
         node: NodeId,
-        wanted: BTreeMap<TopicPartition, Wanted>,
+        wanted: BTreeMap<TopicPartition, PartitionFetchData>,
         short: bool,
     ) -> Option<Instant> {
-        let link = self.links.entry(node).or_insert_with(|| Link::new(self.cluster.backoff()));
-        if link.busy {
+        let link = self.links.entry(node).or_insert_with(|| BrokerFetchState::new(self.cluster.backoff()));
+        if link.in_flight {
             return None;
         }
         if let Some(at) = link.not_before.filter(|at| *at > now) {
             return Some(at);
         }
-        link.busy = true;
+        link.in_flight = true;
         let connection = link.connection.as_ref().filter(|connection| !connection.is_broken()).cloned();
-        let (report, cluster) = (self.report.clone(), self.cluster.clone());
+        let (event_sender, cluster) = (self.event_sender.clone(), self.cluster.clone());
         let Some(connection) = connection else {
-            link.session = Session::default();
+            link.session = FetchSessionHandler::default();
             tokio::spawn(async move {
-                let _ = report.send(Event::Connected(node, cluster.fetch_connection(node).await));
+                let _ = event_sender.send(FetcherEvent::Connected(node, cluster.fetch_connection(node).await));
             });
             return None;
         };
         let state = self.shared.state();
-        let asked = wanted.iter().filter_map(|(partition, wanted)| {
+        let requested = wanted.iter().filter_map(|(partition, wanted)| {
             let version = state.partitions.get(partition)?.version;
             Some((partition.clone(), (version, wanted.offset)))
         });
-        let asked: Asked = asked.collect();
+        let requested: RequestedPositions = requested.collect();
         // An incremental response omits unchanged end offsets, even those that a seek or a reassignment has
         // discarded since.
         let lacks_end =
             |partition| state.partitions.get(partition).is_some_and(|one| one.high_watermark == Offset::NONE);
         if wanted.keys().any(|partition| lacks_end(partition) && link.session.contains(partition)) {
-            link.session.lost();
+            link.session.reset_to_full_fetch();
         }
         drop(state);
         let wait =
@@ -188,11 +188,11 @@ impl Fetcher {
         // The broker may delay the response by `wait`, so the request timeout is added to that.
         let time = self.options.client.request_timeout + wait;
         tokio::spawn(async move {
-            let answer = match version {
+            let response = match version {
                 Ok(version) => connection.call_as(version, &request, time).await,
                 Err(error) => Err(error),
             };
-            let _ = report.send(Event::Fetched(node, asked, answer));
+            let _ = event_sender.send(FetcherEvent::Fetched(node, requested, response));
         });
         None
     }
@@ -202,45 +202,45 @@ impl Fetcher {
             return;
         }
         self.refreshing = true;
-        let (cluster, report) = (self.cluster.clone(), self.report.clone());
+        let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         tokio::spawn(async move {
-            let _ = report.send(Event::Refreshed(cluster.refresh().await));
+            let _ = event_sender.send(FetcherEvent::Refreshed(cluster.refresh().await));
         });
     }
 
     fn resolve(&mut self, unresolved: Vec<(TopicPartition, OffsetSpec, u64)>) {
-        let (cluster, report) = (self.cluster.clone(), self.report.clone());
+        let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         let isolation = self.options.isolation_level.code();
         tokio::spawn(async move {
-            let asked = unresolved.iter().map(|(partition, spec, _)| (partition.clone(), *spec)).collect();
-            let mut listed = offsets_once(&cluster, asked, isolation).await;
+            let requested = unresolved.iter().map(|(partition, spec, _)| (partition.clone(), *spec)).collect();
+            let mut listed = offsets_once(&cluster, requested, isolation).await;
             let results = unresolved.into_iter().map(|(partition, _, version)| {
                 let unknown = || Err(Error::refused(ErrorCode::LEADER_NOT_AVAILABLE, None));
                 let result = listed.remove(&partition).unwrap_or_else(unknown);
                 (partition, version, result.map(|listed| listed.offset))
             });
-            let _ = report.send(Event::Resolved(results.collect()));
+            let _ = event_sender.send(FetcherEvent::Resolved(results.collect()));
         });
     }
 
     /// Starts an OffsetFetch request for the partitions' committed offsets.
-    fn look_up(&mut self, partitions: Vec<(TopicPartition, u64)>) {
+    fn fetch_committed_offsets(&mut self, partitions: Vec<(TopicPartition, u64)>) {
         let group = self.group.clone().expect("only a group has committed offsets");
-        let (cluster, report) = (self.cluster.clone(), self.report.clone());
+        let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         tokio::spawn(async move {
             let names: Vec<_> = partitions.iter().map(|(partition, _)| partition.clone()).collect();
             let committed = group.committed_once(&cluster, &names).await;
-            let _ = report.send(Event::Committed(partitions, committed));
+            let _ = event_sender.send(FetcherEvent::Committed(partitions, committed));
         });
     }
 
-    fn on(&mut self, event: Event) {
+    fn handle_event(&mut self, event: FetcherEvent) {
         match event {
-            Event::Connected(node, connection) => self.on_connected(node, connection),
-            Event::Fetched(node, asked, answer) => self.on_fetched(node, asked, answer),
-            Event::Resolved(results) => self.on_resolved(results),
-            Event::Committed(asked, committed) => self.on_committed(asked, committed),
-            Event::Refreshed(result) => {
+            FetcherEvent::Connected(node, connection) => self.on_connected(node, connection),
+            FetcherEvent::Fetched(node, requested, response) => self.on_fetched(node, requested, response),
+            FetcherEvent::Resolved(results) => self.on_resolved(results),
+            FetcherEvent::Committed(requested, committed) => self.on_committed(requested, committed),
+            FetcherEvent::Refreshed(result) => {
                 self.refreshing = false;
                 if result.is_ok() {
                     self.refresh_backoff.reset();
@@ -252,15 +252,15 @@ impl Fetcher {
 
     fn on_connected(&mut self, node: NodeId, connection: Result<Connection>) {
         let Some(link) = self.links.get_mut(&node) else { return };
-        link.busy = false;
+        link.in_flight = false;
         match connection {
             Ok(connection) => link.connection = Some(connection),
             Err(error) => {
                 tracing::warn!(%node, %error, "broker cannot be reached");
                 link.not_before = Some(Instant::now() + link.backoff.next());
-                self.shared.state().go_back_from(node);
+                self.shared.state().clear_preferred_replica_on(node);
                 if !error.retriable() {
-                    self.stop(&self.led_by(node), &error);
+                    self.fail_partitions(&self.led_by(node), &error);
                 }
                 self.refresh(Instant::now());
             }
@@ -269,11 +269,11 @@ impl Fetcher {
 
     fn on_committed(
         &mut self,
-        asked: Vec<(TopicPartition, u64)>,
+        requested: Vec<(TopicPartition, u64)>,
         committed: Result<HashMap<TopicPartition, Option<OffsetAndMetadata>>>,
     ) {
         let mut state = self.shared.state();
-        for (partition, version) in asked {
+        for (partition, version) in requested {
             let Some(assigned) = state.partitions.get_mut(&partition) else { continue };
             if assigned.version != version {
                 continue;
@@ -324,30 +324,30 @@ impl Fetcher {
         }
     }
 
-    fn on_fetched(&mut self, node: NodeId, asked: Asked, answer: Result<FetchResponse>) {
+    fn on_fetched(&mut self, node: NodeId, requested: RequestedPositions, response: Result<FetchResponse>) {
         let Some(link) = self.links.get_mut(&node) else { return };
-        tracing::trace!(%node, ?answer, "fetched");
-        link.busy = false;
-        let answer = match answer {
-            Ok(answer) => answer,
+        tracing::trace!(%node, ?response, "fetched");
+        link.in_flight = false;
+        let response = match response {
+            Ok(response) => response,
             Err(error) => {
                 tracing::warn!(%node, %error, "fetch failed");
-                link.session.lost();
+                link.session.reset_to_full_fetch();
                 link.not_before = Some(Instant::now() + link.backoff.next());
-                self.shared.state().go_back_from(node);
+                self.shared.state().clear_preferred_replica_on(node);
                 if !error.retriable() {
-                    self.stop(&asked, &error);
+                    self.fail_partitions(&requested, &error);
                 }
                 return self.refresh(Instant::now());
             }
         };
-        let code = answer.error_code;
-        if !link.session.answered(code, answer.session_id) {
+        let code = response.error_code;
+        if !link.session.handle_response(code, response.session_id) {
             tracing::debug!(%node, %code, "fetch session begins anew");
-            if !is_session_over(code) {
+            if !is_fetch_session_error(code) {
                 link.not_before = Some(Instant::now() + link.backoff.next());
-                if !may_pass(code) {
-                    self.stop(&asked, &Error::refused(code, None));
+                if !is_retriable_fetch_error(code) {
+                    self.fail_partitions(&requested, &Error::refused(code, None));
                 }
                 self.refresh(Instant::now());
             }
@@ -356,7 +356,7 @@ impl Fetcher {
         link.backoff.reset();
         link.not_before = None;
         let mut rows = Vec::new();
-        for topic in answer.responses {
+        for topic in response.responses {
             let name = match topic.topic.is_empty() {
                 true => link.session.name_of(TopicId(topic.topic_id)),
                 false => Some(topic.topic.into()),
@@ -369,11 +369,11 @@ impl Fetcher {
                     .map(|row| (TopicPartition::new(name.clone(), row.partition_index), row)),
             );
         }
-        self.on_rows(&asked, rows, &answer.node_endpoints);
+        self.handle_partitions(&requested, rows, &response.node_endpoints);
     }
 
     /// Returns the assigned partitions that `node` leads.
-    fn led_by(&self, node: NodeId) -> Asked {
+    fn led_by(&self, node: NodeId) -> RequestedPositions {
         let (metadata, state) = (self.cluster.metadata(), self.shared.state());
         let led = state.partitions.iter().filter(|(partition, _)| metadata.leader(partition) == Some(node));
         led.map(|(partition, assigned)| (partition.clone(), (assigned.version, assigned.fetch_offset)))
@@ -381,9 +381,9 @@ impl Fetcher {
     }
 
     /// Sets a non-retriable error on the partitions, except those whose position version has changed.
-    fn stop(&self, asked: &Asked, error: &Error) {
+    fn fail_partitions(&self, requested: &RequestedPositions, error: &Error) {
         let mut state = self.shared.state();
-        for (partition, (version, offset)) in asked {
+        for (partition, (version, offset)) in requested {
             let assigned = state.partitions.get_mut(partition);
             if let Some(assigned) = assigned.filter(|assigned| assigned.version == *version) {
                 assigned.error = Some(error.clone().at(partition, *offset));
@@ -391,9 +391,9 @@ impl Fetcher {
         }
     }
 
-    fn on_rows(
+    fn handle_partitions(
         &mut self,
-        asked: &Asked,
+        requested: &RequestedPositions,
         rows: Vec<(TopicPartition, PartitionData)>,
         endpoints: &[NodeEndpoint],
     ) {
@@ -408,12 +408,12 @@ impl Fetcher {
                 self.cluster.learn_leader(&partition, NodeId(leader), epoch, endpoint);
             }
             let (Some(assigned), Some((version, offset))) =
-                (state.partitions.get_mut(&partition), asked.get(&partition))
+                (state.partitions.get_mut(&partition), requested.get(&partition))
             else {
                 continue;
             };
             if assigned.version == *version && assigned.fetch_offset == *offset {
-                stale |= self.on_row(&partition, assigned, row);
+                stale |= self.handle_partition(&partition, assigned, row);
             }
         }
         drop(state);
@@ -423,12 +423,12 @@ impl Fetcher {
     }
 
     /// Applies one partition of a Fetch response. Returns whether the metadata is stale.
-    fn on_row(&self, partition: &TopicPartition, assigned: &mut Assigned, row: PartitionData) -> bool {
+    fn handle_partition(&self, partition: &TopicPartition, assigned: &mut TopicPartitionState, row: PartitionData) -> bool {
         match row.error_code {
             ErrorCode::NONE if row.preferred_read_replica >= 0 => {
-                let (nearest, now) = (NodeId(row.preferred_read_replica), Instant::now());
-                assigned.go_to(nearest, now + self.options.client.metadata_max_age);
-                let is_unknown = !self.cluster.metadata().brokers.contains_key(&nearest);
+                let (preferred_replica, now) = (NodeId(row.preferred_read_replica), Instant::now());
+                assigned.set_preferred_replica(preferred_replica, now + self.options.client.metadata_max_age);
+                let is_unknown = !self.cluster.metadata().brokers.contains_key(&preferred_replica);
                 assigned.not_before = is_unknown.then(|| now + self.options.client.retry_backoff);
                 is_unknown
             }
@@ -444,7 +444,7 @@ impl Fetcher {
                 false
             }
             // A preferred read replica may lag behind the leader, so retry on the leader before resetting.
-            ErrorCode::OFFSET_OUT_OF_RANGE if assigned.go_back() => {
+            ErrorCode::OFFSET_OUT_OF_RANGE if assigned.clear_preferred_replica() => {
                 assigned.not_before = Some(Instant::now() + self.options.client.retry_backoff);
                 false
             }
@@ -453,9 +453,9 @@ impl Fetcher {
                 self.reset(partition, assigned);
                 false
             }
-            code if may_pass(code) => {
+            code if is_retriable_fetch_error(code) => {
                 tracing::debug!(%partition, %code, "fetching again");
-                assigned.go_back();
+                assigned.clear_preferred_replica();
                 assigned.not_before = Some(Instant::now() + self.options.client.retry_backoff);
                 is_stale_metadata(code)
             }
@@ -466,22 +466,22 @@ impl Fetcher {
         }
     }
 
-    fn take_records(&self, assigned: &mut Assigned, row: PartitionData) -> Result<()> {
+    fn take_records(&self, assigned: &mut TopicPartitionState, row: PartitionData) -> Result<()> {
         let Some(records) = row.records.filter(|records| !records.is_empty()) else { return Ok(()) };
         let bytes = records.to_bytes().map_err(|error| Error::Corrupt(error.to_string()))?;
-        let (end, rest) = end_of(&bytes);
+        let (end, rest) = scan_batches(&bytes);
         let Some(end) = end else {
             return rest.and(Err(Error::Corrupt("an answer holds no whole record batch".to_owned())));
         };
         let aborted = row.aborted_transactions.unwrap_or_default().into_iter();
         let aborted = aborted.map(|one| (ProducerId(one.producer_id), Offset(one.first_offset))).collect();
         let (isolation, check_crcs) = (self.options.isolation_level, self.options.check_crcs);
-        assigned.push(Chunk::new(bytes.slice(..end.length), aborted, isolation, check_crcs), end);
+        assigned.push(CompletedFetch::new(bytes.slice(..end.length), aborted, isolation, check_crcs), end);
         rest
     }
 
     /// Handles a diverging epoch: the log was truncated to `end` after a leader change (KIP-320).
-    fn on_truncated(&self, partition: &TopicPartition, assigned: &mut Assigned, end: Offset) {
+    fn on_truncated(&self, partition: &TopicPartition, assigned: &mut TopicPartitionState, end: Offset) {
         tracing::warn!(%partition, offset = %assigned.fetch_offset, %end, "the log was truncated");
         if self.options.auto_offset_reset.spec().is_none() {
             let offset = assigned.fetch_offset;
@@ -497,7 +497,7 @@ impl Fetcher {
         assigned.move_to(Position::At(position), assigned.version);
     }
 
-    fn reset(&self, partition: &TopicPartition, assigned: &mut Assigned) {
+    fn reset(&self, partition: &TopicPartition, assigned: &mut TopicPartitionState) {
         match self.options.auto_offset_reset.spec() {
             Some(spec) => assigned.move_to(Position::Unresolved(spec), assigned.version),
             None => {
@@ -509,21 +509,21 @@ impl Fetcher {
     }
 }
 
-impl Link {
+impl BrokerFetchState {
     fn new(backoff: Backoff) -> Self {
-        Self { connection: None, session: Session::default(), busy: false, not_before: None, backoff }
+        Self { connection: None, session: FetchSessionHandler::default(), in_flight: false, not_before: None, backoff }
     }
 }
 
 /// Returns whether a Fetch that failed with `code` may succeed on retry. CORRUPT_MESSAGE is retriable for
 /// Produce, where it means damage in transit, but for Fetch it means a corrupt log.
-fn may_pass(code: ErrorCode) -> bool {
+fn is_retriable_fetch_error(code: ErrorCode) -> bool {
     let retriable = code.retriable() && code != ErrorCode::CORRUPT_MESSAGE;
     retriable || is_stale_metadata(code) || code == ErrorCode::UNKNOWN_SERVER_ERROR
 }
 
 /// Returns whether `code` only invalidates the fetch session, so that a full Fetch is needed.
-fn is_session_over(code: ErrorCode) -> bool {
+fn is_fetch_session_error(code: ErrorCode) -> bool {
     let over = [
         ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
         ErrorCode::INVALID_FETCH_SESSION_EPOCH,

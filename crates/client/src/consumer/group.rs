@@ -24,13 +24,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use protocol::api::ApiKey;
 use tokio::sync::Notify;
 
-pub(super) use application::Handover;
+pub(super) use application::RebalanceEvent;
 pub use assignor::Assignor;
-pub(super) use commits::{Commit, Commits};
-pub(super) use driver::Driver;
+pub(super) use commits::{PendingCommit, CommitTask};
+pub(super) use driver::MembershipDriver;
 pub use listener::{RebalanceListener, Told};
 pub use member::Membership;
-pub(super) use member::{Standing, Subscription};
+pub(super) use member::{MemberStatus, Subscription};
 pub use offsets::OffsetAndMetadata;
 pub(super) use offsets::Offsets;
 pub use options::{GroupOptions, GroupProtocol};
@@ -66,11 +66,11 @@ pub(super) struct Group {
     coordinator: Coordinator,
     member: Mutex<Member>,
     /// Wakes the driver after a change to the member.
-    news: Notify,
+    wakeup: Notify,
 }
 
 /// The first ConsumerGroupHeartbeat version that is not a preview (Apache Kafka 4.0).
-const FIRST_STABLE: i16 = 1;
+const FIRST_STABLE_VERSION: i16 = 1;
 
 impl Group {
     /// Chooses the group protocol and creates a member that has not joined yet. Returns `None` without a
@@ -80,16 +80,16 @@ impl Group {
     /// If the protocol is `Auto` and no broker can be reached to learn its API versions.
     pub(super) async fn new(cluster: &Cluster, options: &ConsumerOptions) -> Result<Option<Self>> {
         let Some(group_id) = options.group.group_id.clone() else { return Ok(None) };
-        let newer = match options.group.protocol {
+        let use_consumer_protocol = match options.group.protocol {
             GroupProtocol::Classic => false,
             GroupProtocol::Consumer => true,
             GroupProtocol::Auto if options.group.classic_only().is_some() => false,
             GroupProtocol::Auto => {
                 let versions = cluster.any_connection().await?.versions(ApiKey::CONSUMER_GROUP_HEARTBEAT);
-                versions.is_some_and(|range| range.max >= FIRST_STABLE)
+                versions.is_some_and(|range| range.max >= FIRST_STABLE_VERSION)
             }
         };
-        let member = if newer {
+        let member = if use_consumer_protocol {
             let id = Random::new().uuid().to_string();
             Member::Consumer(Box::new(ConsumerMember::new(options.group.clone(), &options.client_rack, id)))
         } else {
@@ -101,7 +101,7 @@ impl Group {
             group_id,
             options: options.clone(),
             member: Mutex::new(member),
-            news: Notify::new(),
+            wakeup: Notify::new(),
         }))
     }
 
@@ -110,21 +110,21 @@ impl Group {
     }
 
     /// Runs `what` on the member, then wakes the driver.
-    pub(super) fn tell<T>(&self, what: impl FnOnce(&mut Member) -> T) -> T {
+    pub(super) fn update_member<T>(&self, what: impl FnOnce(&mut Member) -> T) -> T {
         let result = what(&mut self.member());
-        self.news.notify_one();
+        self.wakeup.notify_one();
         result
     }
 
     /// Runs a read-only closure on the member, without waking the driver.
-    pub(super) fn look<T>(&self, at: impl FnOnce(&mut Member) -> T) -> T {
+    pub(super) fn with_member<T>(&self, at: impl FnOnce(&mut Member) -> T) -> T {
         at(&mut self.member())
     }
 
     pub(super) fn metadata(&self) -> GroupMetadata {
-        let (member_id, generation_id) = match self.member().standing() {
-            Standing::Member { member_id, epoch } => (member_id, epoch),
-            Standing::Rebalancing | Standing::Outside => (String::new(), -1),
+        let (member_id, generation_id) = match self.member().status() {
+            MemberStatus::Member { member_id, epoch } => (member_id, epoch),
+            MemberStatus::Rebalancing | MemberStatus::Unjoined => (String::new(), -1),
         };
         let group_instance_id = self.options.group.group_instance_id.clone();
         GroupMetadata { group_id: self.group_id.clone(), member_id, generation_id, group_instance_id }

@@ -7,26 +7,26 @@ use base::ids::TopicId;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 
 use super::options::ConsumerOptions;
-use super::session::{Part, Wanted};
+use super::session::{FetchRequestData, PartitionFetchData};
 use crate::connection::Connection;
 use crate::error::Result;
 use crate::record::TopicPartition;
 
 /// The first Fetch version that identifies topics by ID.
-const FIRST_WITH_TOPIC_IDS: i16 = 13;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 /// Returns the highest usable Fetch version, avoiding topic IDs if any topic's ID is unknown.
 pub(super) fn fetch_version(
     connection: &Connection,
-    wanted: &BTreeMap<TopicPartition, Wanted>,
+    wanted: &BTreeMap<TopicPartition, PartitionFetchData>,
 ) -> Result<i16> {
     let version = connection.version_of::<FetchRequest>()?;
     let named = wanted.values().all(|wanted| wanted.topic_id != TopicId::ZERO);
-    Ok(if named { version } else { version.min(FIRST_WITH_TOPIC_IDS - 1) })
+    Ok(if named { version } else { version.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) })
 }
 
 /// Builds a Fetch request whose response the broker delays by at most `wait`.
-pub(super) fn fetch_request(options: &ConsumerOptions, part: Part, wait: Duration) -> FetchRequest {
+pub(super) fn fetch_request(options: &ConsumerOptions, part: FetchRequestData, wait: Duration) -> FetchRequest {
     let mut request = FetchRequest {
         max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
         min_bytes: options.fetch_min_bytes,
@@ -37,25 +37,25 @@ pub(super) fn fetch_request(options: &ConsumerOptions, part: Part, wait: Duratio
         rack_id: options.client_rack.clone(),
         ..Default::default()
     };
-    let mut places: HashMap<TopicId, usize> = HashMap::new();
+    let mut indexes: HashMap<TopicId, usize> = HashMap::new();
     let mut names: HashMap<std::sync::Arc<str>, usize> = HashMap::new();
     for (partition, wanted) in part.partitions {
         let known = match wanted.topic_id {
             TopicId::ZERO => names.get(&partition.topic).copied(),
-            id => places.get(&id).copied(),
+            id => indexes.get(&id).copied(),
         };
-        let place = known.unwrap_or_else(|| {
+        let index = known.unwrap_or_else(|| {
             request.topics.push(FetchTopic {
                 topic: partition.topic.to_string(),
                 topic_id: wanted.topic_id.0,
                 partitions: Vec::new(),
             });
-            let place = request.topics.len() - 1;
-            places.insert(wanted.topic_id, place);
-            names.insert(partition.topic.clone(), place);
-            place
+            let index = request.topics.len() - 1;
+            indexes.insert(wanted.topic_id, index);
+            names.insert(partition.topic.clone(), index);
+            index
         });
-        request.topics[place].partitions.push(FetchPartition {
+        request.topics[index].partitions.push(FetchPartition {
             partition: partition.partition.0,
             current_leader_epoch: wanted.leader_epoch.0,
             fetch_offset: wanted.offset.0,

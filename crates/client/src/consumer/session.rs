@@ -18,7 +18,7 @@ use crate::record::TopicPartition;
 
 /// The fetch parameters of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct PartitionFetchData {
     pub(super) topic_id: TopicId,
     pub(super) offset: Offset,
     pub(super) leader_epoch: LeaderEpoch,
@@ -28,55 +28,55 @@ pub(super) struct Wanted {
 
 /// The session-dependent contents of a Fetch request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct FetchRequestData {
     pub(super) session_id: i32,
     pub(super) epoch: i32,
-    pub(super) partitions: Vec<(TopicPartition, Wanted)>,
+    pub(super) partitions: Vec<(TopicPartition, PartitionFetchData)>,
     pub(super) forgotten: Vec<(TopicPartition, TopicId)>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Session {
+pub(super) struct FetchSessionHandler {
     id: i32,
     epoch: i32,
-    known: BTreeMap<TopicPartition, Wanted>,
+    session_partitions: BTreeMap<TopicPartition, PartitionFetchData>,
 }
 
-impl Session {
+impl FetchSessionHandler {
     /// Returns the request data that makes the session contain exactly these partitions.
-    pub(super) fn build(&mut self, wanted: BTreeMap<TopicPartition, Wanted>) -> Part {
+    pub(super) fn build(&mut self, wanted: BTreeMap<TopicPartition, PartitionFetchData>) -> FetchRequestData {
         let (session_id, epoch) = (self.id, self.epoch);
         if epoch == 0 {
-            self.known = wanted;
-            let partitions = self.known.iter().map(|(partition, wanted)| (partition.clone(), wanted.clone()));
-            return Part { session_id, epoch, partitions: partitions.collect(), forgotten: Vec::new() };
+            self.session_partitions = wanted;
+            let partitions = self.session_partitions.iter().map(|(partition, wanted)| (partition.clone(), wanted.clone()));
+            return FetchRequestData { session_id, epoch, partitions: partitions.collect(), forgotten: Vec::new() };
         }
         let same_topic = |partition: &TopicPartition, id: TopicId| {
             wanted.get(partition).is_some_and(|wanted| wanted.topic_id == id)
         };
-        let forgotten = self.known.iter().filter(|(partition, known)| !same_topic(partition, known.topic_id));
-        let forgotten = forgotten.map(|(partition, known)| (partition.clone(), known.topic_id)).collect();
-        let changed = wanted.iter().filter(|(partition, wanted)| self.known.get(*partition) != Some(*wanted));
+        let forgotten = self.session_partitions.iter().filter(|(partition, session_partitions)| !same_topic(partition, session_partitions.topic_id));
+        let forgotten = forgotten.map(|(partition, session_partitions)| (partition.clone(), session_partitions.topic_id)).collect();
+        let changed = wanted.iter().filter(|(partition, wanted)| self.session_partitions.get(*partition) != Some(*wanted));
         let partitions = changed.map(|(partition, wanted)| (partition.clone(), wanted.clone())).collect();
-        self.known = wanted;
-        Part { session_id, epoch, partitions, forgotten }
+        self.session_partitions = wanted;
+        FetchRequestData { session_id, epoch, partitions, forgotten }
     }
 
     pub(super) fn contains(&self, partition: &TopicPartition) -> bool {
-        self.known.contains_key(partition)
+        self.session_partitions.contains_key(partition)
     }
 
     /// Returns the name of a topic in the session, given its ID.
     pub(super) fn name_of(&self, id: TopicId) -> Option<std::sync::Arc<str>> {
-        self.known
+        self.session_partitions
             .iter()
-            .find(|(_, known)| known.topic_id == id)
+            .find(|(_, session_partitions)| session_partitions.topic_id == id)
             .map(|(partition, _)| partition.topic.clone())
     }
 
     /// Advances or resets the session after a response. Returns false if the response's partitions must be
     /// ignored.
-    pub(super) fn answered(&mut self, code: ErrorCode, session_id: i32) -> bool {
+    pub(super) fn handle_response(&mut self, code: ErrorCode, session_id: i32) -> bool {
         match code {
             ErrorCode::NONE => {
                 self.id = session_id;
@@ -92,14 +92,14 @@ impl Session {
                 false
             }
             _ => {
-                self.lost();
+                self.reset_to_full_fetch();
                 false
             }
         }
     }
 
     /// Makes the next request a full fetch, which closes this session and opens a new one.
-    pub(super) fn lost(&mut self) {
+    pub(super) fn reset_to_full_fetch(&mut self) {
         self.epoch = 0;
     }
 }
@@ -108,9 +108,9 @@ impl Session {
 mod tests {
     use super::*;
 
-    fn wanted(rows: &[(i32, i64)]) -> BTreeMap<TopicPartition, Wanted> {
+    fn wanted(rows: &[(i32, i64)]) -> BTreeMap<TopicPartition, PartitionFetchData> {
         let row = |(partition, offset): &(i32, i64)| {
-            let wanted = Wanted {
+            let wanted = PartitionFetchData {
                 topic_id: TopicId::METADATA,
                 offset: Offset(*offset),
                 leader_epoch: LeaderEpoch(0),
@@ -124,7 +124,7 @@ mod tests {
 
     /// Returns the session ID, the epoch, the partitions sent with their offsets, and the forgotten
     /// partitions.
-    fn build(session: &mut Session, rows: &[(i32, i64)]) -> (i32, i32, Vec<(i32, i64)>, Vec<i32>) {
+    fn build(session: &mut FetchSessionHandler, rows: &[(i32, i64)]) -> (i32, i32, Vec<(i32, i64)>, Vec<i32>) {
         let part = session.build(wanted(rows));
         let sent = part.partitions.iter().map(|(one, wanted)| (one.partition.0, wanted.offset.0)).collect();
         let forgotten = part.forgotten.iter().map(|(one, _)| one.partition.0).collect();
@@ -132,34 +132,34 @@ mod tests {
     }
 
     #[test]
-    fn only_changes_travel() {
-        let mut session = Session::default();
+    fn incremental_fetches_send_only_changes() {
+        let mut session = FetchSessionHandler::default();
         assert_eq!(build(&mut session, &[(0, 5), (1, 6)]), (0, 0, vec![(0, 5), (1, 6)], vec![]));
-        assert!(session.answered(ErrorCode::NONE, 7));
+        assert!(session.handle_response(ErrorCode::NONE, 7));
         assert_eq!(build(&mut session, &[(0, 5), (1, 9)]), (7, 1, vec![(1, 9)], vec![]));
-        assert!(session.answered(ErrorCode::NONE, 7));
+        assert!(session.handle_response(ErrorCode::NONE, 7));
         assert_eq!(build(&mut session, &[(1, 9), (2, 0)]), (7, 2, vec![(2, 0)], vec![0]));
     }
 
     #[test]
     fn a_session_that_is_gone_begins_anew() {
-        let mut session = Session::default();
+        let mut session = FetchSessionHandler::default();
         build(&mut session, &[(0, 5)]);
-        session.answered(ErrorCode::NONE, 7);
+        session.handle_response(ErrorCode::NONE, 7);
         build(&mut session, &[(0, 5)]);
-        assert!(!session.answered(ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0));
+        assert!(!session.handle_response(ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0));
         assert_eq!(build(&mut session, &[(0, 5)]), (0, 0, vec![(0, 5)], vec![]));
-        session.answered(ErrorCode::NONE, 8);
+        session.handle_response(ErrorCode::NONE, 8);
         build(&mut session, &[(0, 6)]);
-        session.lost();
+        session.reset_to_full_fetch();
         assert_eq!(build(&mut session, &[(0, 6)]), (8, 0, vec![(0, 6)], vec![]), "the old one is closed");
     }
 
     #[test]
-    fn without_a_session_everything_travels() {
-        let mut session = Session::default();
+    fn without_a_session_every_fetch_is_full() {
+        let mut session = FetchSessionHandler::default();
         build(&mut session, &[(0, 5)]);
-        session.answered(ErrorCode::NONE, 0);
+        session.handle_response(ErrorCode::NONE, 0);
         assert_eq!(build(&mut session, &[(0, 5)]), (0, 0, vec![(0, 5)], vec![]));
     }
 }

@@ -16,8 +16,8 @@ use base::ids::{LeaderEpoch, NodeId, Offset};
 use tokio::time::Instant;
 use wire::compress::Decompressors;
 
-use super::chunk::{Chunk, End};
-use super::session::Wanted;
+use super::chunk::{CompletedFetch, FetchEnd};
+use super::session::PartitionFetchData;
 use crate::admin::OffsetSpec;
 use crate::cluster::Metadata;
 use crate::error::{Error, Result};
@@ -36,7 +36,7 @@ pub(super) enum Position {
     Missing,
 }
 
-pub(super) struct Assigned {
+pub(super) struct TopicPartitionState {
     pub(super) position: Position,
     pub(super) version: u64,
     pub(super) fetch_offset: Offset,
@@ -51,13 +51,13 @@ pub(super) struct Assigned {
     /// End of the retry backoff, before which the partition is not requested.
     pub(super) not_before: Option<Instant>,
     /// The preferred read replica that the leader named, and when it expires (KIP-392).
-    nearest: Option<(NodeId, Instant)>,
+    preferred_replica: Option<(NodeId, Instant)>,
     pub(super) error: Option<Error>,
-    chunks: VecDeque<(Chunk, usize)>,
+    completed_fetches: VecDeque<(CompletedFetch, usize)>,
     buffered: usize,
 }
 
-impl Assigned {
+impl TopicPartitionState {
     fn new(position: Position, version: u64) -> Self {
         let mut new = Self {
             position,
@@ -70,9 +70,9 @@ impl Assigned {
             position_epoch: LeaderEpoch::NONE,
             resolving: false,
             not_before: None,
-            nearest: None,
+            preferred_replica: None,
             error: None,
-            chunks: VecDeque::new(),
+            completed_fetches: VecDeque::new(),
             buffered: 0,
         };
         new.move_to(position, version);
@@ -88,7 +88,7 @@ impl Assigned {
         self.resolving = false;
         self.not_before = None;
         self.error = None;
-        self.chunks.clear();
+        self.completed_fetches.clear();
         self.buffered = 0;
     }
 
@@ -98,25 +98,25 @@ impl Assigned {
     }
 
     /// Fetches from the given replica instead of the leader until `until`.
-    pub(super) fn go_to(&mut self, nearest: NodeId, until: Instant) {
-        self.nearest = Some((nearest, until));
+    pub(super) fn set_preferred_replica(&mut self, preferred_replica: NodeId, until: Instant) {
+        self.preferred_replica = Some((preferred_replica, until));
     }
 
     /// Reverts to fetching from the leader. Returns whether a preferred read replica was set.
-    pub(super) fn go_back(&mut self) -> bool {
-        self.nearest.take().is_some()
+    pub(super) fn clear_preferred_replica(&mut self) -> bool {
+        self.preferred_replica.take().is_some()
     }
 
     /// Returns the broker to fetch from: the preferred read replica if it is unexpired and known, or else the
     /// leader.
     fn source(&mut self, leader: NodeId, now: Instant, metadata: &Metadata) -> NodeId {
-        self.nearest.take_if(|(node, until)| *until <= now || !metadata.brokers.contains_key(node));
-        self.nearest.map_or(leader, |(node, _)| node)
+        self.preferred_replica.take_if(|(node, until)| *until <= now || !metadata.brokers.contains_key(node));
+        self.preferred_replica.map_or(leader, |(node, _)| node)
     }
 
     /// Buffers fetched batches and advances the fetch offset past them.
-    pub(super) fn push(&mut self, chunk: Chunk, end: End) {
-        self.chunks.push_back((chunk, end.length));
+    pub(super) fn push(&mut self, chunk: CompletedFetch, end: FetchEnd) {
+        self.completed_fetches.push_back((chunk, end.length));
         self.buffered += end.length;
         self.fetch_offset = end.next_offset;
         self.last_fetched_epoch = end.leader_epoch;
@@ -125,11 +125,11 @@ impl Assigned {
     fn next(
         &mut self,
         partition: &TopicPartition,
-        tools: &mut Decompressors,
+        decompressors: &mut Decompressors,
     ) -> Result<Option<ConsumerRecord>> {
         let Position::At(mut offset) = self.position else { return Ok(None) };
-        while let Some((chunk, length)) = self.chunks.front_mut() {
-            let read = chunk.next(&mut offset, tools);
+        while let Some((chunk, length)) = self.completed_fetches.front_mut() {
+            let read = chunk.next(&mut offset, decompressors);
             self.position = Position::At(offset);
             match read? {
                 Some(read) => {
@@ -138,7 +138,7 @@ impl Assigned {
                 }
                 None => {
                     self.buffered -= *length;
-                    self.chunks.pop_front();
+                    self.completed_fetches.pop_front();
                 }
             }
         }
@@ -148,8 +148,8 @@ impl Assigned {
 
 /// The state of all partitions assigned to a consumer.
 #[derive(Default)]
-pub(super) struct State {
-    pub(super) partitions: BTreeMap<TopicPartition, Assigned>,
+pub(super) struct SubscriptionState {
+    pub(super) partitions: BTreeMap<TopicPartition, TopicPartitionState>,
     /// The explicitly subscribed topics.
     pub(super) subscribed: BTreeSet<Arc<str>>,
     /// A non-retriable metadata error of a subscribed topic.
@@ -162,11 +162,11 @@ pub(super) struct State {
 
 /// The requests that the fetcher should send now.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct FetchPlan {
     /// Partitions to fetch, by leader or preferred read replica.
-    pub(super) fetches: BTreeMap<NodeId, BTreeMap<TopicPartition, Wanted>>,
+    pub(super) fetches: BTreeMap<NodeId, BTreeMap<TopicPartition, PartitionFetchData>>,
     /// Brokers with a partition that is omitted because it is paused or its buffer is full.
-    pub(super) left_out: Vec<NodeId>,
+    pub(super) omitted: Vec<NodeId>,
     /// Partitions that need a ListOffsets lookup, with their position versions.
     pub(super) unresolved: Vec<(TopicPartition, OffsetSpec, u64)>,
     /// Partitions that need their committed offset, with their position versions.
@@ -174,34 +174,34 @@ pub(super) struct Plan {
     /// Whether a partition or subscribed topic has a new error to report.
     pub(super) refused: bool,
     /// Whether a partition's leader or a subscribed topic is missing from the metadata.
-    pub(super) leaderless: bool,
+    pub(super) needs_metadata: bool,
     /// The earliest end of a retry backoff.
     pub(super) wake: Option<Instant>,
 }
 
-impl State {
+impl SubscriptionState {
     /// Replaces the assignment. Retained partitions keep their state, and new ones start at `position`.
     pub(super) fn assign(&mut self, partitions: Vec<TopicPartition>, position: Position) {
         let mut old = std::mem::take(&mut self.partitions);
         for partition in partitions {
             self.versions += 1;
             let kept = old.remove(&partition);
-            let assigned = kept.unwrap_or_else(|| Assigned::new(position, self.versions));
+            let assigned = kept.unwrap_or_else(|| TopicPartitionState::new(position, self.versions));
             self.partitions.insert(partition, assigned);
         }
     }
 
     /// Returns the state of an assigned partition, or an error if it is not assigned.
-    pub(super) fn assigned(&mut self, partition: &TopicPartition) -> Result<&mut Assigned> {
+    pub(super) fn assigned(&mut self, partition: &TopicPartition) -> Result<&mut TopicPartitionState> {
         self.partitions
             .get_mut(partition)
             .ok_or_else(|| Error::Invalid(format!("No current assignment for partition {partition}")))
     }
 
     /// Reverts every partition whose preferred read replica is `node` to its leader.
-    pub(super) fn go_back_from(&mut self, node: NodeId) {
+    pub(super) fn clear_preferred_replica_on(&mut self, node: NodeId) {
         for assigned in self.partitions.values_mut() {
-            assigned.nearest.take_if(|(nearest, _)| *nearest == node);
+            assigned.preferred_replica.take_if(|(preferred_replica, _)| *preferred_replica == node);
         }
     }
 
@@ -214,13 +214,13 @@ impl State {
     }
 
     /// Returns the fetches and lookups to start at `now`. `prefetch_bytes` is the buffer limit per partition.
-    pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata, ahead: i32) -> Plan {
+    pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata, prefetch_bytes: i32) -> FetchPlan {
         let error = self.subscribed.iter().find_map(|topic| refused(metadata, topic));
-        let mut plan = Plan {
+        let mut plan = FetchPlan {
             // The topic's metadata has not been requested yet.
-            leaderless: self.subscribed.iter().any(|topic| !metadata.topics.contains_key(topic)),
+            needs_metadata: self.subscribed.iter().any(|topic| !metadata.topics.contains_key(topic)),
             refused: error.is_some() && self.refused.is_none(),
-            ..Plan::default()
+            ..FetchPlan::default()
         };
         self.refused = error;
         for (partition, assigned) in &mut self.partitions {
@@ -237,7 +237,7 @@ impl State {
                 continue;
             }
             let leader = metadata.leader(partition);
-            plan.leaderless |= leader.is_none();
+            plan.needs_metadata |= leader.is_none();
             let Some(leader) = leader else { continue };
             match assigned.position {
                 Position::Missing => {}
@@ -250,17 +250,17 @@ impl State {
                     plan.committed.push((partition.clone(), assigned.version));
                 }
                 Position::Unresolved(_) | Position::Committed => {}
-                Position::At(_) if assigned.paused || assigned.buffered >= ahead as usize => {
-                    plan.left_out.push(assigned.source(leader, now, metadata));
+                Position::At(_) if assigned.paused || assigned.buffered >= prefetch_bytes as usize => {
+                    plan.omitted.push(assigned.source(leader, now, metadata));
                 }
                 Position::At(_) => {
                     let (topic, row) = (metadata.topics.get(&partition.topic), metadata.partition(partition));
-                    let wanted = Wanted {
+                    let wanted = PartitionFetchData {
                         topic_id: topic.map(|topic| topic.id).unwrap_or_default(),
                         offset: assigned.fetch_offset,
                         leader_epoch: row.map_or(LeaderEpoch::NONE, |row| row.leader_epoch),
                         last_fetched_epoch: assigned.last_fetched_epoch,
-                        max_bytes: ahead,
+                        max_bytes: prefetch_bytes,
                     };
                     let source = assigned.source(leader, now, metadata);
                     plan.fetches.entry(source).or_default().insert(partition.clone(), wanted);
@@ -272,7 +272,7 @@ impl State {
 
     /// Returns up to `max_records` buffered records, rotating through the partitions so that none starves. A
     /// partition's error is returned only if no record has been collected before it.
-    pub(super) fn take(&mut self, most: usize) -> Result<Vec<ConsumerRecord>> {
+    pub(super) fn take(&mut self, max_records: usize) -> Result<Vec<ConsumerRecord>> {
         let mut records = Vec::new();
         let order: Vec<TopicPartition> = match &self.last {
             None => self.partitions.keys().cloned().collect(),
@@ -288,7 +288,7 @@ impl State {
             if assigned.paused {
                 continue;
             }
-            while records.len() < most {
+            while records.len() < max_records {
                 match assigned.next(&partition, &mut self.decompressors) {
                     Ok(Some(record)) => records.push(record),
                     Ok(None) => break,
@@ -310,7 +310,7 @@ impl State {
             } else {
                 self.last = Some(partition);
             }
-            if records.len() >= most {
+            if records.len() >= max_records {
                 break;
             }
         }

@@ -9,8 +9,8 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::group::{
-    Commit, Commits, Driver, Group, GroupMetadata, Handover, Membership, OffsetAndMetadata, Offsets,
-    RebalanceListener, Standing, Subscription,
+    PendingCommit, CommitTask, MembershipDriver, Group, GroupMetadata, RebalanceEvent, Membership, OffsetAndMetadata, Offsets,
+    RebalanceListener, MemberStatus, Subscription,
 };
 use super::state::Position;
 use super::{Consumer, Shared};
@@ -22,9 +22,9 @@ use crate::record::TopicPartition;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state and background tasks of a consumer that has a `group.id`.
-pub(super) struct Side {
+pub(super) struct GroupRuntime {
     pub(super) group: Arc<Group>,
-    commits: mpsc::UnboundedSender<Commit>,
+    commits: mpsc::UnboundedSender<PendingCommit>,
     tasks: [AbortHandle; 2],
     /// Whether the group assigns the partitions, as opposed to [`Consumer::assign`].
     pub(super) subscribed: bool,
@@ -34,7 +34,7 @@ pub(super) struct Side {
     last_commit: Option<oneshot::Receiver<Result<()>>>,
 }
 
-impl Side {
+impl GroupRuntime {
     pub(super) fn start(
         cluster: &Cluster,
         group: Arc<Group>,
@@ -42,8 +42,8 @@ impl Side {
         interval: Duration,
     ) -> Self {
         let (commits, queue) = mpsc::unbounded_channel();
-        let driver = Driver::new(cluster.clone(), group.clone(), shared.clone());
-        let queue = Commits::new(cluster.clone(), group.clone(), queue);
+        let driver = MembershipDriver::new(cluster.clone(), group.clone(), shared.clone());
+        let queue = CommitTask::new(cluster.clone(), group.clone(), queue);
         let tasks = [tokio::spawn(driver.run()).abort_handle(), tokio::spawn(queue.run()).abort_handle()];
         let (listener, last_commit) = (None, None);
         let auto_commit_at = Instant::now() + interval;
@@ -68,27 +68,27 @@ impl Side {
         automatic: bool,
         then: Box<dyn FnOnce(Result<()>) + Send>,
     ) {
-        let life = self.subscribed.then(|| self.group.look(|member| member.application().life()));
-        let commit = Commit { offsets, life, deadline, automatic, then };
+        let assignment_epoch = self.subscribed.then(|| self.group.with_member(|member| member.application().assignment_epoch()));
+        let commit = PendingCommit { offsets, assignment_epoch, deadline, automatic, then };
         if let Err(refused) = self.commits.send(commit) {
             (refused.0.then)(Err(Error::Closed));
         }
     }
 }
 
-impl Drop for Side {
+impl Drop for GroupRuntime {
     fn drop(&mut self) {
         self.tasks.iter().for_each(AbortHandle::abort);
     }
 }
 
 /// Marks the application as inside `poll`. Dropping it restarts the poll timer.
-pub(super) struct Polling(Option<Arc<Group>>);
+pub(super) struct PollGuard(Option<Arc<Group>>);
 
-impl Drop for Polling {
+impl Drop for PollGuard {
     fn drop(&mut self) {
         if let Some(group) = &self.0 {
-            group.tell(|member| member.application().leave_poll(Instant::now()));
+            group.update_member(|member| member.application().leave_poll(Instant::now()));
         }
     }
 }
@@ -109,7 +109,7 @@ impl Consumer {
         topics.iter().for_each(|topic| self.cluster.track(topic));
         self.subscribe_to(Subscription::Topics(topics.clone()))?;
         self.shared.state().subscribed = topics;
-        self.shared.news.notify_one();
+        self.shared.wakeup.notify_one();
         Ok(())
     }
 
@@ -127,13 +127,13 @@ impl Consumer {
     }
 
     fn subscribe_to(&mut self, subscription: Subscription) -> Result<()> {
-        let by_hand = !self.assignment().is_empty();
-        let side = self.side.as_mut().ok_or_else(no_group)?;
-        if by_hand && !side.subscribed {
-            return Err(mixed());
+        let manually_assigned = !self.assignment().is_empty();
+        let group_runtime = self.group_runtime.as_mut().ok_or_else(no_group)?;
+        if manually_assigned && !group_runtime.subscribed {
+            return Err(mixed_subscription_error());
         }
-        side.group.tell(|member| member.subscribe(subscription))?;
-        side.subscribed = true;
+        group_runtime.group.update_member(|member| member.subscribe(subscription))?;
+        group_runtime.subscribed = true;
         self.shared.state().subscribed.clear();
         Ok(())
     }
@@ -143,8 +143,8 @@ impl Consumer {
     /// # Errors
     /// [`Error::Invalid`] without a `group.id`.
     pub fn on_rebalance(&mut self, listener: impl RebalanceListener + 'static) -> Result<()> {
-        let side = self.side.as_mut().ok_or_else(no_group)?;
-        side.listener = Some(Arc::new(Mutex::new(listener)));
+        let group_runtime = self.group_runtime.as_mut().ok_or_else(no_group)?;
+        group_runtime.listener = Some(Arc::new(Mutex::new(listener)));
         Ok(())
     }
 
@@ -175,57 +175,57 @@ impl Consumer {
     pub async fn close_with(mut self, membership: Membership, timeout: Duration) -> Result<()> {
         let deadline = Instant::now() + timeout;
         let released = self.release(membership, deadline).await;
-        if let Some(side) = &self.side {
+        if let Some(group_runtime) = &self.group_runtime {
             // Commits run in order, so this empty one completes after all earlier ones.
-            let _ = timeout_at(deadline, side.commit(Offsets::new(), None, false)).await;
+            let _ = timeout_at(deadline, group_runtime.commit(Offsets::new(), None, false)).await;
         }
         released
     }
 
     async fn release(&mut self, membership: Membership, deadline: Instant) -> Result<()> {
         let consumed = self.consumed();
-        let Some(side) = &self.side else {
+        let Some(group_runtime) = &self.group_runtime else {
             self.shared.state().assign(Vec::new(), Position::Missing);
             return Ok(());
         };
-        let (group, subscribed) = (side.group.clone(), side.subscribed);
+        let (group, subscribed) = (group_runtime.group.clone(), group_runtime.subscribed);
         if self.options.group.enable_auto_commit && !consumed.is_empty() {
-            let committed = side.commit(consumed, Some(deadline), true);
+            let committed = group_runtime.commit(consumed, Some(deadline), true);
             if let Ok(Ok(Err(error))) = timeout_at(deadline, committed).await {
                 tracing::warn!(group = group.group_id, %error, "what was read last is not committed");
             }
         }
         let partitions: BTreeSet<_> = self.assignment().into_iter().collect();
-        let told = if subscribed && !partitions.is_empty() {
-            let member = matches!(group.look(|member| member.standing()), Standing::Member { .. });
-            let told = if member { Handover::Revoke(partitions) } else { Handover::Lose(partitions) };
-            self.tell_listener(&told).await
+        let listener_result = if subscribed && !partitions.is_empty() {
+            let member = matches!(group.with_member(|member| member.status()), MemberStatus::Member { .. });
+            let listener_result = if member { RebalanceEvent::Revoke(partitions) } else { RebalanceEvent::Lose(partitions) };
+            self.invoke_listener(&listener_result).await
         } else {
             Ok(())
         };
         self.shared.state().assign(Vec::new(), Position::Missing);
         self.shared.state().subscribed.clear();
-        self.shared.news.notify_one();
-        if let Some(side) = &mut self.side {
-            (side.subscribed, side.last_commit) = (false, None);
+        self.shared.wakeup.notify_one();
+        if let Some(group_runtime) = &mut self.group_runtime {
+            (group_runtime.subscribed, group_runtime.last_commit) = (false, None);
         }
         if subscribed {
-            group.tell(|member| member.leave(membership));
+            group.update_member(|member| member.leave(membership));
             loop {
-                let arrived = self.shared.arrived.notified();
-                if group.look(|member| member.is_gone()) || timeout_at(deadline, arrived).await.is_err() {
+                let application_wakeup = self.shared.application_wakeup.notified();
+                if group.with_member(|member| member.has_left()) || timeout_at(deadline, application_wakeup).await.is_err() {
                     break;
                 }
             }
         }
-        told
+        listener_result
     }
 
     /// Returns the position of each partition that has one. These are the offsets that [`Consumer::commit`]
     /// commits.
     pub fn consumed(&self) -> HashMap<TopicPartition, OffsetAndMetadata> {
         let state = self.shared.state();
-        let position = |(partition, assigned): (&TopicPartition, &super::state::Assigned)| {
+        let position = |(partition, assigned): (&TopicPartition, &super::state::TopicPartitionState)| {
             let Position::At(offset) = assigned.position else { return None };
             let leader_epoch = assigned.position_epoch;
             Some((partition.clone(), OffsetAndMetadata { leader_epoch, ..OffsetAndMetadata::new(offset) }))
@@ -251,10 +251,10 @@ impl Consumer {
     /// - [`Error::TimedOut`] after `api_timeout`.
     /// - [`Error::Invalid`] without a `group.id`, or for a negative offset.
     pub async fn commit_offsets(&self, offsets: HashMap<TopicPartition, OffsetAndMetadata>) -> Result<()> {
-        let side = self.side.as_ref().ok_or_else(no_group)?;
+        let group_runtime = self.group_runtime.as_ref().ok_or_else(no_group)?;
         check(&offsets)?;
         let deadline = Instant::now() + self.options.client.api_timeout;
-        side.commit(offsets, Some(deadline), false).await.unwrap_or(Err(Error::Closed))
+        group_runtime.commit(offsets, Some(deadline), false).await.unwrap_or(Err(Error::Closed))
     }
 
     /// Commits these offsets without waiting and without retries. `then` receives the result on another task.
@@ -267,9 +267,9 @@ impl Consumer {
         offsets: HashMap<TopicPartition, OffsetAndMetadata>,
         then: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<()> {
-        let side = self.side.as_ref().ok_or_else(no_group)?;
+        let group_runtime = self.group_runtime.as_ref().ok_or_else(no_group)?;
         check(&offsets)?;
-        side.queue(offsets, None, false, Box::new(then));
+        group_runtime.queue(offsets, None, false, Box::new(then));
         Ok(())
     }
 
@@ -282,14 +282,14 @@ impl Consumer {
         &self,
         partitions: &[TopicPartition],
     ) -> Result<HashMap<TopicPartition, Option<OffsetAndMetadata>>> {
-        let group = &self.side.as_ref().ok_or_else(no_group)?.group;
+        let group = &self.group_runtime.as_ref().ok_or_else(no_group)?.group;
         let ask = || group.committed_once(&self.cluster, partitions);
         self.cluster.retry("asking for committed offsets", ask).await
     }
 
     /// Returns the consumer's group membership, or `None` without a `group.id`.
     pub fn group_metadata(&self) -> Option<GroupMetadata> {
-        self.side.as_ref().map(|side| side.group.metadata())
+        self.group_runtime.as_ref().map(|group_runtime| group_runtime.group.metadata())
     }
 
     /// Triggers a rebalance of a classic group. Does nothing under the consumer protocol.
@@ -297,65 +297,65 @@ impl Consumer {
     /// # Errors
     /// [`Error::Invalid`] without a `group.id`.
     pub fn enforce_rebalance(&mut self, reason: &str) -> Result<()> {
-        let side = self.side.as_ref().ok_or_else(no_group)?;
-        side.group.tell(|member| member.rejoin(reason));
+        let group_runtime = self.group_runtime.as_ref().ok_or_else(no_group)?;
+        group_runtime.group.update_member(|member| member.rejoin(reason));
         Ok(())
     }
 
     /// Suspends the poll timer until the returned guard is dropped.
-    pub(super) fn enter_poll(&self) -> Polling {
-        let side = self.side.as_ref().filter(|side| side.subscribed);
-        let group = side.map(|side| side.group.clone());
+    pub(super) fn enter_poll(&self) -> PollGuard {
+        let group_runtime = self.group_runtime.as_ref().filter(|group_runtime| group_runtime.subscribed);
+        let group = group_runtime.map(|group_runtime| group_runtime.group.clone());
         if let Some(group) = &group {
-            group.tell(|member| member.application().enter_poll());
+            group.update_member(|member| member.application().enter_poll());
         }
-        Polling(group)
+        PollGuard(group)
     }
 
     /// Runs the pending rebalance events. Returns false if `deadline` passes while waiting for the commit
     /// that precedes a revocation.
-    pub(super) async fn follow_group(&mut self, deadline: Instant) -> Result<bool> {
-        let Some(side) = self.side.as_ref().filter(|side| side.subscribed) else { return Ok(true) };
-        let group = side.group.clone();
-        let mut told = Ok(());
-        while let Some((number, handover)) = group.look(|member| member.application().next()) {
-            let revoked = matches!(handover, Handover::Revoke(_));
-            if revoked && !self.commit_last(deadline).await {
-                return told.map(|()| false);
+    pub(super) async fn run_rebalance_events(&mut self, deadline: Instant) -> Result<bool> {
+        let Some(group_runtime) = self.group_runtime.as_ref().filter(|group_runtime| group_runtime.subscribed) else { return Ok(true) };
+        let group = group_runtime.group.clone();
+        let mut listener_result = Ok(());
+        while let Some((number, event)) = group.with_member(|member| member.application().next()) {
+            let revoked = matches!(event, RebalanceEvent::Revoke(_));
+            if revoked && !self.commit_before_revocation(deadline).await {
+                return listener_result.map(|()| false);
             }
-            if let Handover::Assign(partitions) = &handover {
+            if let RebalanceEvent::Assign(partitions) = &event {
                 self.change_partitions(|all| all.extend(partitions.iter().cloned()));
             }
-            group.tell(|member| member.application().leave_poll(Instant::now()));
-            let result = self.tell_listener(&handover).await;
-            if let Handover::Revoke(partitions) | Handover::Lose(partitions) = &handover {
+            group.update_member(|member| member.application().leave_poll(Instant::now()));
+            let result = self.invoke_listener(&event).await;
+            if let RebalanceEvent::Revoke(partitions) | RebalanceEvent::Lose(partitions) = &event {
                 self.change_partitions(|all| all.retain(|partition| !partitions.contains(partition)));
             }
-            group.tell(|member| {
+            group.update_member(|member| {
                 member.application().enter_poll();
-                member.application().done(number);
+                member.application().complete_event(number);
             });
-            told = told.and(result);
+            listener_result = listener_result.and(result);
         }
-        told?;
-        group.look(|member| member.failure()).map_or(Ok(true), Err)
+        listener_result?;
+        group.with_member(|member| member.failure()).map_or(Ok(true), Err)
     }
 
     /// Before a revocation, auto-commits if enabled and waits for all pending commits. Returns false if
     /// `deadline` passes first. If the commit fails, the next owner consumes the records again.
-    async fn commit_last(&mut self, deadline: Instant) -> bool {
+    async fn commit_before_revocation(&mut self, deadline: Instant) -> bool {
         let consumed = if self.options.group.enable_auto_commit { self.consumed() } else { Offsets::new() };
-        let give_up = Instant::now() + self.options.group.max_poll_interval;
-        let Some(side) = &mut self.side else { return true };
-        let mut last = side.last_commit.take().unwrap_or_else(|| side.commit(consumed, Some(give_up), true));
+        let retry_deadline = Instant::now() + self.options.group.max_poll_interval;
+        let Some(group_runtime) = &mut self.group_runtime else { return true };
+        let mut last = group_runtime.last_commit.take().unwrap_or_else(|| group_runtime.commit(consumed, Some(retry_deadline), true));
         match timeout_at(deadline, &mut last).await {
             Err(_) => {
-                side.last_commit = Some(last);
+                group_runtime.last_commit = Some(last);
                 false
             }
             Ok(result) => {
                 if let Ok(Err(error)) = result {
-                    tracing::warn!(group = side.group.group_id, %error, "what was read last is not committed");
+                    tracing::warn!(group = group_runtime.group.group_id, %error, "what was read last is not committed");
                 }
                 true
             }
@@ -369,37 +369,37 @@ impl Consumer {
         all.iter().for_each(|partition| self.cluster.track(&partition.topic));
         state.assign(all, Position::Committed);
         drop(state);
-        self.shared.news.notify_one();
+        self.shared.wakeup.notify_one();
     }
 
-    async fn tell_listener(&mut self, handover: &Handover) -> Result<()> {
-        let listener = self.side.as_ref().and_then(|side| side.listener.clone());
+    async fn invoke_listener(&mut self, event: &RebalanceEvent) -> Result<()> {
+        let listener = self.group_runtime.as_ref().and_then(|group_runtime| group_runtime.listener.clone());
         let Some(listener) = listener else { return Ok(()) };
         // A consumer call from inside the listener does not invoke the listener recursively.
         let Ok(mut listener) = listener.try_lock() else { return Ok(()) };
         let list = |partitions: &BTreeSet<_>| partitions.iter().cloned().collect::<Vec<_>>();
-        match handover {
-            Handover::Revoke(partitions) => listener.revoked(self, &list(partitions)).await,
-            Handover::Lose(partitions) => listener.lost(self, &list(partitions)).await,
-            Handover::Assign(partitions) => listener.assigned(self, &list(partitions)).await,
+        match event {
+            RebalanceEvent::Revoke(partitions) => listener.revoked(self, &list(partitions)).await,
+            RebalanceEvent::Lose(partitions) => listener.lost(self, &list(partitions)).await,
+            RebalanceEvent::Assign(partitions) => listener.assigned(self, &list(partitions)).await,
         }
     }
 
     /// Queues an auto-commit if one is due, and returns the time of the next.
-    pub(super) fn commit_automatically(&mut self) -> Option<Instant> {
+    pub(super) fn maybe_auto_commit(&mut self) -> Option<Instant> {
         let options = &self.options.group;
-        self.side.as_ref().filter(|_| options.enable_auto_commit)?;
+        self.group_runtime.as_ref().filter(|_| options.enable_auto_commit)?;
         let (now, interval) = (Instant::now(), options.auto_commit_interval);
-        if self.side.as_ref()?.auto_commit_at <= now {
+        if self.group_runtime.as_ref()?.auto_commit_at <= now {
             let consumed = self.consumed();
-            let side = self.side.as_mut()?;
-            side.auto_commit_at = now + interval;
+            let group_runtime = self.group_runtime.as_mut()?;
+            group_runtime.auto_commit_at = now + interval;
             if !consumed.is_empty() {
                 // Retried until the next auto-commit is due.
-                side.queue(consumed, Some(now + interval), true, Box::new(drop));
+                group_runtime.queue(consumed, Some(now + interval), true, Box::new(drop));
             }
         }
-        Some(self.side.as_ref()?.auto_commit_at)
+        Some(self.group_runtime.as_ref()?.auto_commit_at)
     }
 }
 
@@ -410,7 +410,7 @@ fn check(offsets: &Offsets) -> Result<()> {
     }
 }
 
-pub(super) fn mixed() -> Error {
+pub(super) fn mixed_subscription_error() -> Error {
     Error::Invalid("Subscription to topics, partitions and pattern are mutually exclusive".to_owned())
 }
 

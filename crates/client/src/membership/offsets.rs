@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
 /// The last OffsetCommit version that identifies topics by name.
-const LAST_WITH_NAMES: i16 = 9;
+const LAST_VERSION_WITH_NAMES: i16 = 9;
 
 impl GroupMember {
     /// Commits offsets under the generation that the member last joined.
@@ -44,14 +44,14 @@ impl GroupMember {
             ..Default::default()
         };
         let (node, connection) = self.coordinator.connection().await?;
-        let version = connection.version_of::<OffsetCommitRequest>()?.min(LAST_WITH_NAMES);
+        let version = connection.version_of::<OffsetCommitRequest>()?.min(LAST_VERSION_WITH_NAMES);
         let time = self.cluster.options().request_timeout;
-        let answer = connection.call_as(version, &request, time).await;
-        let answer = answer.inspect_err(|_| self.coordinator.lost(node))?;
-        let mut rows = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let response = connection.call_as(version, &request, time).await;
+        let response = response.inspect_err(|_| self.coordinator.mark_unknown(node))?;
+        let mut rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         let Some(row) = rows.find(|row| !row.error_code.is_none()) else { return Ok(()) };
         if is_coordinator_lost(row.error_code) {
-            self.coordinator.lost(node);
+            self.coordinator.mark_unknown(node);
         }
         Err(Error::refused(row.error_code, None))
     }

@@ -23,18 +23,18 @@ use base::ids::{NodeId, PartitionIndex, ProducerEpoch};
 use tokio::time::Instant;
 use wire::compress::Compression;
 
-use super::batch::{Batch, Callback, Identity, Number};
-use super::delivery::{Delivery, Outcome};
-use super::partitioner::{Candidate, Sticky, partition_of_key};
+use super::batch::{ProducerBatch, Callback, ProducerIdAndEpoch, BatchId};
+use super::delivery::{Delivery, BatchResult};
+use super::partitioner::{Candidate, StickyPartitioner, partition_of_key};
 use crate::cluster::{Metadata, Topic};
 use crate::error::{Error, Result};
 use crate::random::Random;
 use crate::record::{Record, TopicPartition};
-use queue::Queue;
+use queue::PartitionQueue;
 
 /// The producer settings that govern batching, expiry and sequence numbers.
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
+pub(crate) struct AccumulatorSettings {
     pub(crate) batch_size: usize,
     pub(crate) linger: Duration,
     pub(crate) compression: Compression,
@@ -47,17 +47,17 @@ pub(crate) struct Settings {
 
 /// The batch queues of all partitions that a producer writes to.
 #[derive(Debug)]
-pub(crate) struct Accumulator {
-    settings: Settings,
-    topics: HashMap<Arc<str>, Queues>,
-    queues: Vec<Queue>,
+pub(crate) struct RecordAccumulator {
+    settings: AccumulatorSettings,
+    topics: HashMap<Arc<str>, TopicQueues>,
+    queues: Vec<PartitionQueue>,
     /// Queue index at which a drain starts. It rotates so that no partition starves.
-    start: usize,
+    drain_index: usize,
     /// Producer ID and epoch for partitions that have not been assigned one yet.
-    identity: Option<Identity>,
+    producer: Option<ProducerIdAndEpoch>,
     /// Results of the batches that are queued or in flight, in creation order.
-    unfinished: BTreeMap<Number, Arc<Outcome>>,
-    begun: u64,
+    incomplete: BTreeMap<BatchId, Arc<BatchResult>>,
+    serial: u64,
     random: Random,
     flushing: usize,
     closed: Option<Error>,
@@ -65,14 +65,14 @@ pub(crate) struct Accumulator {
 
 /// A topic's sticky partitioner and the locations of its queues.
 #[derive(Debug)]
-struct Queues {
-    sticky: Sticky,
+struct TopicQueues {
+    sticky: StickyPartitioner,
     /// Indexes into `RecordAccumulator::queues`, by partition.
-    places: Vec<usize>,
+    indexes: Vec<usize>,
 }
 
 /// The result of `RecordAccumulator::append`.
-pub(crate) struct Appended {
+pub(crate) struct AppendResult {
     pub(crate) delivery: Delivery,
     /// Whether to wake the sender, because a batch was created or became full.
     pub(crate) wake: bool,
@@ -80,9 +80,9 @@ pub(crate) struct Appended {
 
 /// Whether a leader can accept another Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Capacity {
+pub(crate) enum NodeReadiness {
     /// A request can be sent now.
-    Free,
+    Ready,
     /// The in-flight request limit is reached.
     Busy,
     /// There is no usable connection.
@@ -91,37 +91,37 @@ pub(crate) enum Capacity {
 
 /// The work that one drain found for the sender.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct DrainResult {
     /// Batches to send, as at most one Produce request per leader.
-    pub(crate) requests: BTreeMap<NodeId, Vec<Batch>>,
+    pub(crate) requests: BTreeMap<NodeId, Vec<ProducerBatch>>,
     /// Batches that exceeded `delivery.timeout.ms`, or that follow a sequence gap in a transaction.
-    pub(crate) expired: Vec<Batch>,
+    pub(crate) expired: Vec<ProducerBatch>,
     /// Leaders to connect to.
     pub(crate) connect: Vec<NodeId>,
     /// Whether a ready batch has no known leader, so that metadata must be refreshed.
-    pub(crate) leaderless: bool,
+    pub(crate) unknown_leader: bool,
     /// Whether an InitProducerId request is needed.
-    pub(crate) identify: bool,
+    pub(crate) needs_producer_id: bool,
     /// The earliest linger, backoff or delivery deadline.
     pub(crate) wake: Option<Instant>,
 }
 
-impl Plan {
+impl DrainResult {
     fn wake_at(&mut self, at: Instant) {
         self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
     }
 }
 
-impl Accumulator {
-    pub(crate) fn new(settings: Settings, random: Random) -> Self {
+impl RecordAccumulator {
+    pub(crate) fn new(settings: AccumulatorSettings, random: Random) -> Self {
         Self {
             settings,
             topics: HashMap::new(),
             queues: Vec::new(),
-            start: 0,
-            identity: None,
-            unfinished: BTreeMap::new(),
-            begun: 0,
+            drain_index: 0,
+            producer: None,
+            incomplete: BTreeMap::new(),
+            serial: 0,
             random,
             flushing: 0,
             closed: None,
@@ -136,23 +136,23 @@ impl Accumulator {
         reserved: usize,
         (now, timestamp): (Instant, i64),
         callback: Option<Callback>,
-    ) -> Result<Appended> {
+    ) -> Result<AppendResult> {
         if let Some(error) = &self.closed {
             return Err(error.clone());
         }
         self.add_queues(topic);
         let index = self.partition_of(record, topic)?;
-        let place = self.topics[&topic.name].places[index.0 as usize];
+        let queue_index = self.topics[&topic.name].indexes[index.0 as usize];
         let settings = &self.settings;
-        let queue = &mut self.queues[place];
-        let begin = queue.open_for(record, timestamp, settings.batch_size).is_none();
+        let queue = &mut self.queues[queue_index];
+        let begin = queue.last_with_room(record, timestamp, settings.batch_size).is_none();
         if begin {
-            self.begun += 1;
-            let batch = queue.begin(self.begun, settings, now);
-            self.unfinished.insert(batch.number, batch.outcome.clone());
+            self.serial += 1;
+            let batch = queue.begin(self.serial, settings, now);
+            self.incomplete.insert(batch.id, batch.outcome.clone());
         }
-        let waiting = queue.waiting.len();
-        let batch = queue.waiting.back_mut().expect("one was begun if there was none");
+        let queued = queue.queued.len();
+        let batch = queue.queued.back_mut().expect("one was begun if there was none");
         let before = batch.size();
         batch.reserved += reserved;
         let delivery = batch.push(record, timestamp, callback);
@@ -160,20 +160,20 @@ impl Accumulator {
         if record.partition.is_none() && record.key.is_none() {
             let bytes = batch.size() - before;
             let queues = self.topics.get_mut(&topic.name).expect("it was added");
-            queues.sticky.appended(bytes, full || begin && waiting > 1, settings.batch_size);
+            queues.sticky.appended(bytes, full || begin && queued > 1, settings.batch_size);
         }
-        Ok(Appended { delivery, wake: begin || full })
+        Ok(AppendResult { delivery, wake: begin || full })
     }
 
     fn add_queues(&mut self, topic: &Topic) {
-        if self.topics.get(&topic.name).is_some_and(|known| known.places.len() >= topic.partitions.len()) {
+        if self.topics.get(&topic.name).is_some_and(|known| known.indexes.len() >= topic.partitions.len()) {
             return;
         }
         let entry = self.topics.entry(topic.name.clone());
-        let known = entry.or_insert_with(|| Queues { sticky: Sticky::new(), places: Vec::new() });
-        for partition in known.places.len()..topic.partitions.len() {
-            known.places.push(self.queues.len());
-            self.queues.push(Queue::new(TopicPartition::new(topic.name.clone(), partition as i32)));
+        let known = entry.or_insert_with(|| TopicQueues { sticky: StickyPartitioner::new(), indexes: Vec::new() });
+        for partition in known.indexes.len()..topic.partitions.len() {
+            known.indexes.push(self.queues.len());
+            self.queues.push(PartitionQueue::new(TopicPartition::new(topic.name.clone(), partition as i32)));
         }
     }
 
@@ -196,8 +196,8 @@ impl Accumulator {
             return Ok(partition_of_key(key, count));
         }
         let queues = self.topics.get_mut(&topic.name).expect("queues were added");
-        let (places, all) = (&queues.places, &self.queues);
-        Ok(queues.sticky.partition(&mut self.random, || candidates(topic, places, all)))
+        let (indexes, all) = (&queues.indexes, &self.queues);
+        Ok(queues.sticky.partition(&mut self.random, || candidates(topic, indexes, all)))
     }
 
     /// Removes the batches that are ready or expired at `now`, at most one ready batch per partition. The
@@ -206,30 +206,30 @@ impl Accumulator {
         &mut self,
         now: Instant,
         metadata: &Metadata,
-        hurry: bool,
-        capacity: impl Fn(NodeId) -> Capacity,
-    ) -> Plan {
-        let mut plan = Plan::default();
+        skip_linger: bool,
+        capacity: impl Fn(NodeId) -> NodeReadiness,
+    ) -> DrainResult {
+        let mut plan = DrainResult::default();
         let mut sizes: HashMap<NodeId, usize> = HashMap::new();
-        let hurry = hurry || self.flushing > 0 || self.closed.is_some();
+        let skip_linger = skip_linger || self.flushing > 0 || self.closed.is_some();
         let count = self.queues.len();
-        self.start = if count == 0 { 0 } else { (self.start + 1) % count };
+        self.drain_index = if count == 0 { 0 } else { (self.drain_index + 1) % count };
         for step in 0..count {
-            let place = (self.start + step) % count;
-            let queue = &mut self.queues[place];
+            let queue_index = (self.drain_index + step) % count;
+            let queue = &mut self.queues[queue_index];
             queue.expire(now, self.settings.delivery_timeout, &mut plan.expired);
-            let Some(front) = queue.waiting.front() else { continue };
+            let Some(front) = queue.queued.front() else { continue };
             plan.wake_at(front.created + self.settings.delivery_timeout);
-            match queue.due(now, hurry, &self.settings) {
-                Some(due) if due > now => {
-                    plan.wake_at(due);
+            match queue.ready_at(now, skip_linger, &self.settings) {
+                Some(ready_at) if ready_at > now => {
+                    plan.wake_at(ready_at);
                     continue;
                 }
                 Some(_) => {}
                 None => continue,
             }
             let Some(leader) = metadata.leader(&queue.partition) else {
-                plan.leaderless = true;
+                plan.unknown_leader = true;
                 continue;
             };
             let size = front.size();
@@ -238,20 +238,20 @@ impl Accumulator {
                 continue;
             }
             match capacity(leader) {
-                Capacity::Free => {}
-                Capacity::Busy => continue,
-                Capacity::NotConnected => {
+                NodeReadiness::Ready => {}
+                NodeReadiness::Busy => continue,
+                NodeReadiness::NotConnected => {
                     plan.connect.push(leader);
                     continue;
                 }
             }
             // Only the transaction coordinator can bump the epoch, so batches after a sequence gap fail.
-            if self.settings.transactional && queue.is_bumping() {
-                plan.expired.extend(queue.waiting.drain(..));
+            if self.settings.transactional && queue.needs_epoch_bump() {
+                plan.expired.extend(queue.queued.drain(..));
                 continue;
             }
-            if self.settings.idempotent && !queue.identified(&mut self.identity) {
-                plan.identify = true;
+            if self.settings.idempotent && !queue.ensure_producer_id(&mut self.producer) {
+                plan.needs_producer_id = true;
                 continue;
             }
             *filled += size;
@@ -262,42 +262,42 @@ impl Accumulator {
     }
 
     /// Reenqueues an in-flight batch for a retry no earlier than `at`.
-    pub(crate) fn requeue(&mut self, batch: Batch, at: Instant) {
-        self.queue(&batch.partition).requeue(batch, at);
+    pub(crate) fn reenqueue(&mut self, batch: ProducerBatch, at: Instant) {
+        self.queue(&batch.partition).reenqueue(batch, at);
     }
 
     /// Handles an out-of-order sequence error for `batch`, and returns whether it requests an epoch bump
     /// (KIP-360). See `SequenceTracker::request_epoch_bump`.
-    pub(crate) fn bump_epoch_for(&mut self, batch: &Batch) -> bool {
-        self.queue(&batch.partition).bump_epoch_for(batch)
+    pub(crate) fn request_epoch_bump(&mut self, batch: &ProducerBatch) -> bool {
+        self.queue(&batch.partition).request_epoch_bump(batch)
     }
 
     /// Removes a completed batch from the incomplete set and from its partition's in-flight state.
-    pub(crate) fn finish(&mut self, batch: &Batch, delivered: bool) {
-        self.unfinished.remove(&batch.number);
+    pub(crate) fn finish(&mut self, batch: &ProducerBatch, delivered: bool) {
+        self.incomplete.remove(&batch.id);
         self.queue(&batch.partition).finish(batch, delivered);
     }
 
     /// Sets the producer ID and epoch for partitions that have none yet.
-    pub(crate) fn identify(&mut self, identity: Identity) {
-        self.identity = Some(identity);
+    pub(crate) fn set_producer_id(&mut self, producer: ProducerIdAndEpoch) {
+        self.producer = Some(producer);
     }
 
     /// Installs a producer ID and epoch from the transaction coordinator, and resets all sequence numbers.
-    pub(crate) fn begin_epoch(&mut self, identity: Identity) {
-        self.identity = Some(identity);
-        self.queues.iter_mut().for_each(Queue::begin_epoch);
+    pub(crate) fn begin_epoch(&mut self, producer: ProducerIdAndEpoch) {
+        self.producer = Some(producer);
+        self.queues.iter_mut().for_each(PartitionQueue::begin_epoch);
     }
 
     /// Removes and returns all queued batches, because their transaction is being aborted.
-    pub(crate) fn give_up(&mut self) -> Vec<Batch> {
-        self.queues.iter_mut().flat_map(|queue| queue.waiting.drain(..)).collect()
+    pub(crate) fn abort_queued_batches(&mut self) -> Vec<ProducerBatch> {
+        self.queues.iter_mut().flat_map(|queue| queue.queued.drain(..)).collect()
     }
 
     /// Closes the accumulator with a fatal error, and removes and returns all queued batches.
-    pub(crate) fn fail(&mut self, error: &Error) -> Vec<Batch> {
+    pub(crate) fn fail(&mut self, error: &Error) -> Vec<ProducerBatch> {
         self.closed = Some(error.clone());
-        self.queues.iter_mut().flat_map(|queue| queue.waiting.drain(..)).collect()
+        self.queues.iter_mut().flat_map(|queue| queue.queued.drain(..)).collect()
     }
 
     /// Rejects further appends.
@@ -311,14 +311,14 @@ impl Accumulator {
 
     /// Returns whether no batch is queued or in flight.
     pub(crate) fn is_empty(&self) -> bool {
-        self.unfinished.is_empty()
+        self.incomplete.is_empty()
     }
 
     /// Replaces an oversized in-flight batch with its two halves, which are retried without backoff.
-    pub(crate) fn replace(&mut self, whole: Number, halves: [Batch; 2], now: Instant) {
-        self.unfinished.remove(&whole);
+    pub(crate) fn replace(&mut self, whole: BatchId, halves: [ProducerBatch; 2], now: Instant) {
+        self.incomplete.remove(&whole);
         for half in &halves {
-            self.unfinished.insert(half.number, half.outcome.clone());
+            self.incomplete.insert(half.id, half.outcome.clone());
         }
         self.queue(&halves[0].partition.clone()).replace(whole, halves, now);
     }
@@ -326,38 +326,38 @@ impl Accumulator {
     /// Disables lingering until [`Self::end_flush`]. Returns the serial number of the newest batch.
     pub(crate) fn begin_flush(&mut self) -> u64 {
         self.flushing += 1;
-        self.begun
+        self.serial
     }
 
     /// Returns the result of the oldest incomplete batch, if its serial number is at most `serial`.
-    pub(crate) fn unfinished_up_to(&self, begun: u64) -> Option<Arc<Outcome>> {
-        let (number, outcome) = self.unfinished.first_key_value()?;
-        (number.begun <= begun).then(|| outcome.clone())
+    pub(crate) fn oldest_incomplete_up_to(&self, serial: u64) -> Option<Arc<BatchResult>> {
+        let (id, outcome) = self.incomplete.first_key_value()?;
+        (id.serial <= serial).then(|| outcome.clone())
     }
 
     pub(crate) fn end_flush(&mut self) {
         self.flushing -= 1;
     }
 
-    fn queue(&mut self, partition: &TopicPartition) -> &mut Queue {
-        let place = self.topics[&partition.topic].places[partition.partition.0 as usize];
-        &mut self.queues[place]
+    fn queue(&mut self, partition: &TopicPartition) -> &mut PartitionQueue {
+        let queue_index = self.topics[&partition.topic].indexes[partition.partition.0 as usize];
+        &mut self.queues[queue_index]
     }
 }
 
 /// Returns the partitions that have a leader, or all partitions if none has one.
-fn candidates(topic: &Topic, places: &[usize], queues: &[Queue]) -> Vec<Candidate> {
+fn candidates(topic: &Topic, indexes: &[usize], queues: &[PartitionQueue]) -> Vec<Candidate> {
     let candidate = |partition: &crate::cluster::Partition| Candidate {
         partition: partition.index,
-        waiting: queues[places[partition.index.0 as usize]].waiting.len(),
+        queued: queues[indexes[partition.index.0 as usize]].queued.len(),
     };
-    let led: Vec<_> = topic.partitions.iter().filter(|one| one.leader.is_some()).map(candidate).collect();
-    if led.is_empty() { topic.partitions.iter().map(candidate).collect() } else { led }
+    let available: Vec<_> = topic.partitions.iter().filter(|one| one.leader.is_some()).map(candidate).collect();
+    if available.is_empty() { topic.partitions.iter().map(candidate).collect() } else { available }
 }
 
 /// Returns the same producer ID with the next epoch, or `None` if the epoch is exhausted.
-fn next_epoch(identity: Identity) -> Option<Identity> {
-    Some(Identity { epoch: ProducerEpoch(identity.epoch.0.checked_add(1)?), ..identity })
+fn next_epoch(producer: ProducerIdAndEpoch) -> Option<ProducerIdAndEpoch> {
+    Some(ProducerIdAndEpoch { epoch: ProducerEpoch(producer.epoch.0.checked_add(1)?), ..producer })
 }
 
 #[cfg(test)]

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use base::ids::{ProducerEpoch, ProducerId, Sequence};
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
-use wire::batch::{BATCH_HEADER_SIZE, Batch as WireBatch};
+use wire::batch::{BATCH_HEADER_SIZE, ProducerBatch as WireBatch};
 use wire::builder::BatchBuilder;
 use wire::compress::{Compression, Compressors, Decompressors};
 use wire::record::{RecordHeader, Records};
 
-use super::delivery::{Delivery, Outcome, Placed, metadata_of};
+use super::delivery::{Delivery, BatchResult, BatchAck, record_metadata};
 use crate::error::{Error, Result};
 use crate::record::{Record, RecordMetadata, TopicPartition};
 
@@ -24,7 +24,7 @@ pub(crate) type Callback = Box<dyn FnOnce(Result<RecordMetadata>) + Send>;
 
 /// A producer id with its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct ProducerIdAndEpoch {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
 }
@@ -32,22 +32,22 @@ pub(crate) struct Identity {
 /// Orders a producer's batches. `serial` counts batches in creation order. `part` is the index of the first
 /// record within the original batch, so the halves of a split batch sort where the original did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Number {
-    pub(crate) begun: u64,
+pub(crate) struct BatchId {
+    pub(crate) serial: u64,
     pub(crate) part: i32,
 }
 
-pub(crate) struct Batch {
+pub(crate) struct ProducerBatch {
     pub(crate) partition: TopicPartition,
-    pub(crate) number: Number,
+    pub(crate) id: BatchId,
     pub(crate) created: Instant,
     /// Bytes of buffer memory to release when the batch completes.
     pub(crate) reserved: usize,
     /// Number of times that the batch has been sent.
     pub(crate) attempts: u32,
     /// Producer ID, epoch and base sequence, once assigned.
-    pub(crate) stamped: Option<(Identity, Sequence)>,
-    pub(crate) outcome: Arc<Outcome>,
+    pub(crate) producer_state: Option<(ProducerIdAndEpoch, Sequence)>,
+    pub(crate) outcome: Arc<BatchResult>,
     content: Content,
     record_count: i32,
     is_transactional: bool,
@@ -61,21 +61,21 @@ enum Content {
     Finished(Bytes),
 }
 
-impl Batch {
+impl ProducerBatch {
     pub(crate) fn new(
         partition: TopicPartition,
-        begun: u64,
+        serial: u64,
         compression: Compression,
         capacity: usize,
         created: Instant,
     ) -> Self {
         Self {
             partition,
-            number: Number { begun, part: 0 },
+            id: BatchId { serial, part: 0 },
             created,
             reserved: 0,
             attempts: 0,
-            stamped: None,
+            producer_state: None,
             outcome: Arc::default(),
             content: Content::Open(BatchBuilder::with_capacity(compression, capacity)),
             record_count: 0,
@@ -105,10 +105,10 @@ impl Batch {
     pub(crate) fn push(&mut self, record: &Record, timestamp: i64, callback: Option<Callback>) -> Delivery {
         let Content::Open(builder) = &mut self.content else { unreachable!("it has room, so it is open") };
         builder.append(timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
-        let place = self.record_count;
+        let index = self.record_count;
         self.record_count += 1;
-        self.callbacks.extend(callback.map(|callback| (callback, place, timestamp)));
-        Delivery::new(self.outcome.clone(), self.partition.clone(), place, timestamp)
+        self.callbacks.extend(callback.map(|callback| (callback, index, timestamp)));
+        Delivery::new(self.outcome.clone(), self.partition.clone(), index, timestamp)
     }
 
     /// Returns the serialized size in bytes, or the uncompressed size if the batch is still open.
@@ -124,10 +124,10 @@ impl Batch {
     }
 
     /// Assigns or reassigns the producer ID, epoch and base sequence.
-    pub(crate) fn stamp(&mut self, identity: Identity, sequence: Sequence) {
-        self.stamped = Some((identity, sequence));
+    pub(crate) fn set_producer_state(&mut self, producer: ProducerIdAndEpoch, sequence: Sequence) {
+        self.producer_state = Some((producer, sequence));
         if let Content::Finished(bytes) = &self.content {
-            self.content = Content::Finished(restamped(bytes, identity, sequence));
+            self.content = Content::Finished(with_producer_state(bytes, producer, sequence));
         }
     }
 
@@ -135,8 +135,8 @@ impl Batch {
     pub(crate) fn bytes(&mut self, compressors: &mut Compressors) -> Bytes {
         if let Content::Open(builder) = &mut self.content {
             let mut builder = std::mem::replace(builder, BatchBuilder::new(Compression::None));
-            if let Some((identity, sequence)) = self.stamped {
-                builder = builder.producer(identity.id, identity.epoch, sequence);
+            if let Some((producer, sequence)) = self.producer_state {
+                builder = builder.producer(producer.id, producer.epoch, sequence);
             }
             builder = builder.transactional(self.is_transactional);
             self.content = Content::Finished(builder.finish_with(compressors));
@@ -152,30 +152,30 @@ impl Batch {
     ///
     /// # Panics
     /// If the batch has only one record or was never sent.
-    pub(crate) fn halves(mut self, compression: Compression, tools: &mut Decompressors) -> [Self; 2] {
+    pub(crate) fn split(mut self, compression: Compression, decompressors: &mut Decompressors) -> [Self; 2] {
         let Content::Finished(bytes) = &self.content else { panic!("only what was sent is too large") };
         let middle = self.record_count / 2;
         assert!(middle > 0, "one record cannot be taken apart");
         let mut halves = [0, middle].map(|first| {
             let half = Self::new(self.partition.clone(), 0, compression, 0, self.created);
             let mut half = half.in_transaction(self.is_transactional);
-            half.number = Number { part: self.number.part + first, ..self.number };
+            half.id = BatchId { part: self.id.part + first, ..self.id };
             half.attempts = self.attempts;
-            half.stamped = self.stamped.map(|(identity, sequence)| (identity, sequence.advanced(first)));
+            half.producer_state = self.producer_state.map(|(producer, sequence)| (producer, sequence.advanced(first)));
             half
         });
-        let records = Records::new(bytes, tools, usize::MAX).expect("we built it");
-        for (place, record) in (0..).zip(records) {
+        let records = Records::new(bytes, decompressors, usize::MAX).expect("we built it");
+        for (index, record) in (0..).zip(records) {
             let record = record.expect("we built it");
-            let half = &mut halves[usize::from(place >= middle)];
+            let half = &mut halves[usize::from(index >= middle)];
             let Content::Open(builder) = &mut half.content else { unreachable!("it was begun just now") };
             let headers: Vec<RecordHeader> = record.headers.iter().collect();
             builder.append(record.timestamp, record.key.as_deref(), record.value.as_deref(), &headers);
             half.record_count += 1;
         }
-        for (callback, place, timestamp) in std::mem::take(&mut self.callbacks) {
-            let (half, first) = if place < middle { (0, 0) } else { (1, middle) };
-            halves[half].callbacks.push((callback, place - first, timestamp));
+        for (callback, index, timestamp) in std::mem::take(&mut self.callbacks) {
+            let (half, first) = if index < middle { (0, 0) } else { (1, middle) };
+            halves[half].callbacks.push((callback, index - first, timestamp));
         }
         halves[1].reserved = self.reserved;
         self.outcome.split(middle, [halves[0].outcome.clone(), halves[1].outcome.clone()]);
@@ -183,44 +183,44 @@ impl Batch {
     }
 
     /// Reports the result to the batch's callbacks and deliveries.
-    pub(crate) fn complete(&mut self, result: Result<Placed>) {
-        for (callback, place, timestamp) in std::mem::take(&mut self.callbacks) {
-            callback(metadata_of(result.clone(), &self.partition, place, timestamp));
+    pub(crate) fn complete(&mut self, result: Result<BatchAck>) {
+        for (callback, index, timestamp) in std::mem::take(&mut self.callbacks) {
+            callback(record_metadata(result.clone(), &self.partition, index, timestamp));
         }
         self.outcome.complete(result);
     }
 }
 
 /// Fails an incomplete batch with `Error::Closed`, so that no caller hangs after the sender task has ended.
-impl Drop for Batch {
+impl Drop for ProducerBatch {
     fn drop(&mut self) {
         if !self.outcome.is_complete() {
-            for (callback, place, timestamp) in std::mem::take(&mut self.callbacks) {
-                callback(metadata_of(Err(Error::Closed), &self.partition, place, timestamp));
+            for (callback, index, timestamp) in std::mem::take(&mut self.callbacks) {
+                callback(record_metadata(Err(Error::Closed), &self.partition, index, timestamp));
             }
             self.outcome.complete(Err(Error::Closed));
         }
     }
 }
 
-fn restamped(bytes: &Bytes, identity: Identity, sequence: Sequence) -> Bytes {
+fn with_producer_state(bytes: &Bytes, producer: ProducerIdAndEpoch, sequence: Sequence) -> Bytes {
     let batch = WireBatch::parse(bytes).expect("we built it");
     let mut header = batch.header();
-    header.set_producer(identity.id, identity.epoch, sequence);
+    header.set_producer(producer.id, producer.epoch, sequence);
     let mut whole = BytesMut::with_capacity(bytes.len());
     whole.extend_from_slice(header.as_bytes());
     whole.extend_from_slice(&bytes[BATCH_HEADER_SIZE..]);
     whole.freeze()
 }
 
-impl fmt::Debug for Batch {
+impl fmt::Debug for ProducerBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Batch")
             .field("partition", &self.partition)
-            .field("number", &self.number)
+            .field("number", &self.id)
             .field("records", &self.record_count)
             .field("attempts", &self.attempts)
-            .field("stamped", &self.stamped)
+            .field("stamped", &self.producer_state)
             .finish_non_exhaustive()
     }
 }
@@ -232,16 +232,16 @@ mod tests {
 
     #[test]
     fn a_retry_has_the_same_bytes_and_a_new_stamp_a_valid_checksum() {
-        let mut batch = Batch::new(TopicPartition::new("t", 0), 0, Compression::Gzip(-1), 0, Instant::now());
+        let mut batch = ProducerBatch::new(TopicPartition::new("t", 0), 0, Compression::Gzip(-1), 0, Instant::now());
         for n in 0..10 {
             batch.push(&Record::new("t").value(format!("value {n}")), 1000 + n, None);
         }
-        let first = Identity { id: ProducerId(7), epoch: ProducerEpoch(0) };
-        batch.stamp(first, Sequence(40));
+        let first = ProducerIdAndEpoch { id: ProducerId(7), epoch: ProducerEpoch(0) };
+        batch.set_producer_state(first, Sequence(40));
         let mut compressors = Compressors::new();
         let sent = batch.bytes(&mut compressors);
         assert_eq!(batch.bytes(&mut compressors), sent);
-        batch.stamp(Identity { epoch: ProducerEpoch(1), ..first }, Sequence(0));
+        batch.set_producer_state(ProducerIdAndEpoch { epoch: ProducerEpoch(1), ..first }, Sequence(0));
         let again = batch.bytes(&mut compressors);
         let view = WireBatch::parse(&again).unwrap();
         assert!(view.is_crc_valid());
@@ -251,39 +251,39 @@ mod tests {
 
     #[tokio::test]
     async fn halves_stand_in_the_place_of_the_whole() {
-        let mut batch = Batch::new(TopicPartition::new("t", 0), 8, Compression::Lz4(9), 0, Instant::now());
-        let (told, tell) = (Arc::new(std::sync::Mutex::new(Vec::new())), |n: i64| format!("value {n}"));
+        let mut batch = ProducerBatch::new(TopicPartition::new("t", 0), 8, Compression::Lz4(9), 0, Instant::now());
+        let (reported, value_of) = (Arc::new(std::sync::Mutex::new(Vec::new())), |n: i64| format!("value {n}"));
         let mut deliveries = Vec::new();
         for n in 0..5 {
-            let told = told.clone();
+            let reported = reported.clone();
             let callback: Callback =
-                Box::new(move |result| told.lock().unwrap().push(result.unwrap().offset));
-            let record = Record::new("t").value(tell(n)).header("h", "x");
+                Box::new(move |result| reported.lock().unwrap().push(result.unwrap().offset));
+            let record = Record::new("t").value(value_of(n)).header("h", "x");
             deliveries.push(batch.push(&record, 1000 + n, Some(callback)));
         }
-        batch.stamp(Identity { id: ProducerId(7), epoch: ProducerEpoch(0) }, Sequence(40));
+        batch.set_producer_state(ProducerIdAndEpoch { id: ProducerId(7), epoch: ProducerEpoch(0) }, Sequence(40));
         let _ = batch.bytes(&mut Compressors::new());
-        let tools = &mut Decompressors::new();
-        let [first, second] = batch.halves(Compression::Lz4(9), tools);
+        let decompressors = &mut Decompressors::new();
+        let [first, second] = batch.split(Compression::Lz4(9), decompressors);
         assert_eq!((first.record_count(), second.record_count()), (2, 3));
-        assert_eq!((first.number.part, second.number.part), (0, 2));
-        assert_eq!(second.stamped.map(|(_, sequence)| sequence), Some(Sequence(42)));
+        assert_eq!((first.id.part, second.id.part), (0, 2));
+        assert_eq!(second.producer_state.map(|(_, sequence)| sequence), Some(Sequence(42)));
         let mut second = second;
         let bytes = second.bytes(&mut Compressors::new());
         let values: Vec<_> =
-            Records::new(&bytes, tools, 1000).unwrap().map(|one| one.unwrap().value.unwrap()).collect();
-        assert_eq!(values, [tell(2), tell(3), tell(4)]);
-        let placed = |offset| Ok(Placed { base_offset: Offset(offset), log_append_time: None });
+            Records::new(&bytes, decompressors, 1000).unwrap().map(|one| one.unwrap().value.unwrap()).collect();
+        assert_eq!(values, [value_of(2), value_of(3), value_of(4)]);
+        let ack = |offset| Ok(BatchAck { base_offset: Offset(offset), log_append_time: None });
         // A half can be split again.
-        let [third, fourth] = second.halves(Compression::None, tools);
+        let [third, fourth] = second.split(Compression::None, decompressors);
         for (mut half, offset) in [(first, 100), (third, 200), (fourth, 201)] {
-            half.complete(placed(offset));
+            half.complete(ack(offset));
         }
         let mut offsets = Vec::new();
         for delivery in deliveries {
             offsets.push(delivery.await.unwrap().offset);
         }
         let expect = [100, 101, 200, 201, 202].map(Offset);
-        assert_eq!((&offsets[..], &told.lock().unwrap()[..]), (&expect[..], &expect[..]));
+        assert_eq!((&offsets[..], &reported.lock().unwrap()[..]), (&expect[..], &expect[..]));
     }
 }

@@ -16,23 +16,23 @@ use crate::record::{RecordMetadata, TopicPartition};
 /// A future that resolves when a record is acknowledged or fails. Dropping it does not cancel the send.
 #[derive(Debug)]
 pub struct Delivery {
-    outcome: Arc<Outcome>,
+    outcome: Arc<BatchResult>,
     partition: TopicPartition,
     /// The record's index in its batch.
-    place: i32,
+    index: i32,
     timestamp: i64,
     waker: Option<usize>,
 }
 
 /// The eventual result of a batch, shared by its deliveries.
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
-    state: Mutex<State>,
+pub(crate) struct BatchResult {
+    state: Mutex<ResultState>,
 }
 
 /// The base offset and append time of an acknowledged batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Placed {
+pub(crate) struct BatchAck {
     /// The offset of the first record, or [`Offset::NONE`] if unknown.
     pub(crate) base_offset: Offset,
     /// The broker's timestamp for all records, if the topic uses `LogAppendTime`.
@@ -40,15 +40,15 @@ pub(crate) struct Placed {
 }
 
 #[derive(Debug, Default)]
-struct State {
-    result: Option<Result<Placed>>,
+struct ResultState {
+    result: Option<Result<BatchAck>>,
     /// Set if the batch was split: the index of the second half's first record, and both halves' results.
-    halves: Option<(i32, [Arc<Outcome>; 2])>,
+    halves: Option<(i32, [Arc<BatchResult>; 2])>,
     wakers: Vec<Waker>,
 }
 
-impl Outcome {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl BatchResult {
+    fn state(&self) -> MutexGuard<'_, ResultState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -72,7 +72,7 @@ impl Outcome {
     ///
     /// # Panics
     /// If the result is already set.
-    pub(crate) fn complete(&self, result: Result<Placed>) {
+    pub(crate) fn complete(&self, result: Result<BatchAck>) {
         let wakers = {
             let mut state = self.state();
             assert!(state.result.is_none(), "a batch has one outcome");
@@ -90,8 +90,8 @@ impl Outcome {
 }
 
 impl Delivery {
-    pub(crate) fn new(outcome: Arc<Outcome>, partition: TopicPartition, place: i32, timestamp: i64) -> Self {
-        Self { outcome, partition, place, timestamp, waker: None }
+    pub(crate) fn new(outcome: Arc<BatchResult>, partition: TopicPartition, index: i32, timestamp: i64) -> Self {
+        Self { outcome, partition, index, timestamp, waker: None }
     }
 
     /// Returns the partition that the record was assigned to. It is known before the delivery resolves.
@@ -101,19 +101,19 @@ impl Delivery {
 }
 
 /// Returns the metadata of the record at `index` in a batch with the given result.
-pub(crate) fn metadata_of(
-    placed: Result<Placed>,
+pub(crate) fn record_metadata(
+    ack: Result<BatchAck>,
     partition: &TopicPartition,
-    place: i32,
+    index: i32,
     timestamp: i64,
 ) -> Result<RecordMetadata> {
-    placed.map(|placed| RecordMetadata {
+    ack.map(|ack| RecordMetadata {
         partition: partition.clone(),
-        offset: match placed.base_offset {
+        offset: match ack.base_offset {
             Offset::NONE => Offset::NONE,
-            base => base.plus(place.into()),
+            base => base.plus(index.into()),
         },
-        timestamp: placed.log_append_time.unwrap_or(timestamp),
+        timestamp: ack.log_append_time.unwrap_or(timestamp),
     })
 }
 
@@ -125,14 +125,14 @@ impl Future for Delivery {
             let outcome = self.outcome.clone();
             let mut state = outcome.state();
             if let Some((middle, [first, second])) = &state.halves {
-                let (half, before) = if self.place < *middle { (first, 0) } else { (second, *middle) };
+                let (half, before) = if self.index < *middle { (first, 0) } else { (second, *middle) };
                 (self.outcome, self.waker) = (half.clone(), None);
-                self.place -= before;
+                self.index -= before;
                 continue;
             }
             if let Some(result) = &state.result {
                 let result = result.clone();
-                return Poll::Ready(metadata_of(result, &self.partition, self.place, self.timestamp));
+                return Poll::Ready(record_metadata(result, &self.partition, self.index, self.timestamp));
             }
             match self.waker {
                 Some(slot) => state.wakers[slot].clone_from(context.waker()),

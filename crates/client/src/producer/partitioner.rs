@@ -21,7 +21,7 @@ pub fn partition_of_key(key: &[u8], partitions: usize) -> PartitionIndex {
 
 /// The partition that keyless records of one topic stick to.
 #[derive(Debug)]
-pub(crate) struct Sticky {
+pub(crate) struct StickyPartitioner {
     current: Option<PartitionIndex>,
     produced: usize,
 }
@@ -30,10 +30,10 @@ pub(crate) struct Sticky {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Candidate {
     pub(crate) partition: PartitionIndex,
-    pub(crate) waiting: usize,
+    pub(crate) queued: usize,
 }
 
-impl Sticky {
+impl StickyPartitioner {
     pub(crate) fn new() -> Self {
         Self { current: None, produced: 0 }
     }
@@ -64,8 +64,8 @@ impl Sticky {
 
 /// Picks a partition at random, with weight `longest queue + 1 - own queue`.
 fn choose(candidates: &[Candidate], random: &mut Random) -> PartitionIndex {
-    let longest = candidates.iter().map(|one| one.waiting).max().unwrap_or(0);
-    let weight = |one: &Candidate| longest + 1 - one.waiting;
+    let longest = candidates.iter().map(|one| one.queued).max().unwrap_or(0);
+    let weight = |one: &Candidate| longest + 1 - one.queued;
     let mut point = random.below(candidates.iter().map(weight).sum());
     for one in candidates {
         match point.checked_sub(weight(one)) {
@@ -108,11 +108,11 @@ mod tests {
 
     #[test]
     fn a_partition_is_kept_until_enough_went_there() {
-        let mut sticky = Sticky::new();
+        let mut sticky = StickyPartitioner::new();
         let mut random = Random::from_seed(1);
-        let candidates = || (0..50).map(|n| Candidate { partition: PartitionIndex(n), waiting: 0 }).collect();
+        let candidates = || (0..50).map(|n| Candidate { partition: PartitionIndex(n), queued: 0 }).collect();
         let first = sticky.partition(&mut random, candidates);
-        let mut steps = |sticky: &mut Sticky, bytes, full, expect_same: bool| {
+        let mut steps = |sticky: &mut StickyPartitioner, bytes, full, expect_same: bool| {
             let before = sticky.partition(&mut random, candidates);
             sticky.appended(bytes, full, 100);
             assert_eq!(sticky.current == Some(before), expect_same, "{bytes} {full}");
@@ -130,7 +130,7 @@ mod tests {
     fn the_choice_prefers_short_queues() {
         let mut random = Random::from_seed(7);
         let candidates =
-            [(0, 9), (1, 0), (2, 5)].map(|(n, waiting)| Candidate { partition: PartitionIndex(n), waiting });
+            [(0, 9), (1, 0), (2, 5)].map(|(n, queued)| Candidate { partition: PartitionIndex(n), queued });
         let mut counts = [0; 3];
         for _ in 0..16_000 {
             counts[choose(&candidates, &mut random).0 as usize] += 1;

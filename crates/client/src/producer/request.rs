@@ -9,17 +9,17 @@ use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, 
 use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse};
 use wire::piece::Piece;
 
-use super::batch::Batch;
-use super::delivery::Placed;
+use super::batch::ProducerBatch;
+use super::delivery::BatchAck;
 use super::options::{Acks, ProducerOptions};
 use crate::cluster::{Broker, Cluster};
 use crate::error::Error;
 
 /// What the sender does with a batch after a Produce response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum BatchOutcome {
     /// The batch was appended to the log.
-    Delivered(Placed),
+    Delivered(BatchAck),
     /// The error is retriable.
     Retry(Error),
     /// The broker reports a sequence gap. Retry, with an epoch bump if no earlier batch can fill the gap.
@@ -33,16 +33,16 @@ pub(super) enum Verdict {
 /// Builds a request for `batches`, at most one per partition. `records` holds their serialized bytes.
 pub(super) fn produce_request(
     cluster: &Cluster,
-    batches: &[Batch],
+    batches: &[ProducerBatch],
     records: Vec<Bytes>,
     options: &ProducerOptions,
 ) -> ProduceRequest {
     let metadata = cluster.metadata();
-    let mut places: HashMap<&str, usize> = HashMap::new();
+    let mut indexes: HashMap<&str, usize> = HashMap::new();
     let mut topic_data: Vec<TopicProduceData> = Vec::new();
     for (batch, records) in batches.iter().zip(records) {
         let name = &batch.partition.topic;
-        let place = *places.entry(name).or_insert_with(|| {
+        let index = *indexes.entry(name).or_insert_with(|| {
             let topic_id = metadata.topics.get(name).map(|topic| topic.id.0).unwrap_or_default();
             topic_data.push(TopicProduceData {
                 name: name.to_string(),
@@ -51,7 +51,7 @@ pub(super) fn produce_request(
             });
             topic_data.len() - 1
         });
-        topic_data[place].partition_data.push(PartitionProduceData {
+        topic_data[index].partition_data.push(PartitionProduceData {
             index: batch.partition.partition.0,
             records: Some(Piece::Memory(records)),
         });
@@ -66,13 +66,13 @@ pub(super) fn produce_request(
 }
 
 /// The first Produce version that identifies topics by ID. A topic whose ID is unknown needs an older one.
-pub(super) const FIRST_WITH_TOPIC_IDS: i16 = 13;
+pub(super) const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 /// Returns the outcome of each batch, and applies the response's leader hints to the metadata (KIP-951).
-pub(super) fn verdicts(cluster: &Cluster, batches: &[Batch], answer: ProduceResponse) -> Vec<Verdict> {
+pub(super) fn batch_outcomes(cluster: &Cluster, batches: &[ProducerBatch], response: ProduceResponse) -> Vec<BatchOutcome> {
     let metadata = cluster.metadata();
     let mut rows: HashMap<(String, i32), PartitionProduceResponse> = HashMap::new();
-    for topic in answer.responses {
+    for topic in response.responses {
         let name = match topic.name.is_empty() {
             true => metadata.name_of(base::ids::TopicId(topic.topic_id)).map(ToString::to_string),
             false => Some(topic.name),
@@ -83,39 +83,39 @@ pub(super) fn verdicts(cluster: &Cluster, batches: &[Batch], answer: ProduceResp
         }
     }
     let endpoint = |leader: i32| {
-        let row = answer.node_endpoints.iter().find(|row| row.node_id == leader)?;
+        let row = response.node_endpoints.iter().find(|row| row.node_id == leader)?;
         let id = NodeId(row.node_id);
         Some(Broker { id, host: row.host.clone(), port: row.port, rack: row.rack.clone() })
     };
-    let verdict_of = |batch: &Batch| {
+    let outcome_of = |batch: &ProducerBatch| {
         let key = (batch.partition.topic.to_string(), batch.partition.partition.0);
         let Some(row) = rows.remove(&key) else {
-            return Verdict::Failed(Error::Corrupt(
+            return BatchOutcome::Failed(Error::Corrupt(
                 "the server's answer does not name the partition".to_owned(),
             ));
         };
         let (leader, epoch) = (row.current_leader.leader_id, row.current_leader.leader_epoch);
         cluster.learn_leader(&batch.partition, NodeId(leader), LeaderEpoch(epoch), endpoint(leader));
-        verdict(row)
+        batch_outcome(row)
     };
-    batches.iter().map(verdict_of).collect()
+    batches.iter().map(outcome_of).collect()
 }
 
-fn verdict(row: PartitionProduceResponse) -> Verdict {
-    let placed = |base_offset: i64| Placed {
+fn batch_outcome(row: PartitionProduceResponse) -> BatchOutcome {
+    let ack = |base_offset: i64| BatchAck {
         base_offset: Offset(base_offset),
         log_append_time: (row.log_append_time_ms >= 0).then_some(row.log_append_time_ms),
     };
     match row.error_code {
-        ErrorCode::NONE => Verdict::Delivered(placed(row.base_offset)),
+        ErrorCode::NONE => BatchOutcome::Delivered(ack(row.base_offset)),
         // An earlier attempt was appended, but the broker no longer knows its offset.
-        ErrorCode::DUPLICATE_SEQUENCE_NUMBER => Verdict::Delivered(placed(-1)),
+        ErrorCode::DUPLICATE_SEQUENCE_NUMBER => BatchOutcome::Delivered(ack(-1)),
         code @ (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID) => {
-            Verdict::OutOfOrder(Error::refused(code, row.error_message))
+            BatchOutcome::OutOfOrder(Error::refused(code, row.error_message))
         }
-        code @ ErrorCode::MESSAGE_TOO_LARGE => Verdict::TooLarge(Error::refused(code, row.error_message)),
-        code if code.retriable() => Verdict::Retry(Error::refused(code, row.error_message)),
-        code => Verdict::Failed(Error::refused(code, row.error_message)),
+        code @ ErrorCode::MESSAGE_TOO_LARGE => BatchOutcome::TooLarge(Error::refused(code, row.error_message)),
+        code if code.retriable() => BatchOutcome::Retry(Error::refused(code, row.error_message)),
+        code => BatchOutcome::Failed(Error::refused(code, row.error_message)),
     }
 }
 
@@ -125,25 +125,25 @@ mod tests {
 
     #[test]
     fn each_code_has_its_consequence() {
-        let check = |code: ErrorCode, expect: fn(&Verdict) -> bool| {
+        let check = |code: ErrorCode, expect: fn(&BatchOutcome) -> bool| {
             let row = PartitionProduceResponse { error_code: code, base_offset: 7, ..Default::default() };
-            let verdict = verdict(row);
-            assert!(expect(&verdict), "{code}: {verdict:?}");
+            let batch_outcome = batch_outcome(row);
+            assert!(expect(&batch_outcome), "{code}: {batch_outcome:?}");
         };
         check(
             ErrorCode::NONE,
-            |v| matches!(v, Verdict::Delivered(placed) if placed.base_offset == Offset(7)),
+            |v| matches!(v, BatchOutcome::Delivered(ack) if ack.base_offset == Offset(7)),
         );
         check(
             ErrorCode::DUPLICATE_SEQUENCE_NUMBER,
-            |v| matches!(v, Verdict::Delivered(placed) if placed.base_offset == Offset::NONE),
+            |v| matches!(v, BatchOutcome::Delivered(ack) if ack.base_offset == Offset::NONE),
         );
-        check(ErrorCode::NOT_LEADER_OR_FOLLOWER, |v| matches!(v, Verdict::Retry(_)));
-        check(ErrorCode::NOT_ENOUGH_REPLICAS, |v| matches!(v, Verdict::Retry(_)));
-        check(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, |v| matches!(v, Verdict::OutOfOrder(_)));
-        check(ErrorCode::UNKNOWN_PRODUCER_ID, |v| matches!(v, Verdict::OutOfOrder(_)));
-        check(ErrorCode::MESSAGE_TOO_LARGE, |v| matches!(v, Verdict::TooLarge(_)));
-        check(ErrorCode::INVALID_RECORD, |v| matches!(v, Verdict::Failed(_)));
-        check(ErrorCode::TOPIC_AUTHORIZATION_FAILED, |v| matches!(v, Verdict::Failed(_)));
+        check(ErrorCode::NOT_LEADER_OR_FOLLOWER, |v| matches!(v, BatchOutcome::Retry(_)));
+        check(ErrorCode::NOT_ENOUGH_REPLICAS, |v| matches!(v, BatchOutcome::Retry(_)));
+        check(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, |v| matches!(v, BatchOutcome::OutOfOrder(_)));
+        check(ErrorCode::UNKNOWN_PRODUCER_ID, |v| matches!(v, BatchOutcome::OutOfOrder(_)));
+        check(ErrorCode::MESSAGE_TOO_LARGE, |v| matches!(v, BatchOutcome::TooLarge(_)));
+        check(ErrorCode::INVALID_RECORD, |v| matches!(v, BatchOutcome::Failed(_)));
+        check(ErrorCode::TOPIC_AUTHORIZATION_FAILED, |v| matches!(v, BatchOutcome::Failed(_)));
     }
 }

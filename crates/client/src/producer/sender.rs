@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep_until};
 use wire::compress::{Compressors, Decompressors};
 
 use super::Shared;
-use super::accumulator::{Capacity, Plan};
-use super::batch::{Batch, Identity};
-use super::delivery::Placed;
+use super::accumulator::{NodeReadiness, DrainResult};
+use super::batch::{ProducerBatch, ProducerIdAndEpoch};
+use super::delivery::BatchAck;
 use super::options::{Acks, ProducerOptions};
-use super::request::{FIRST_WITH_TOPIC_IDS, Verdict, produce_request, verdicts};
+use super::request::{FIRST_VERSION_WITH_TOPIC_IDS, BatchOutcome, produce_request, batch_outcomes};
 use crate::cluster::{Backoff, Cluster};
 use crate::connection::Connection;
 use crate::error::{Error, Result, is_stale_metadata};
@@ -29,37 +29,37 @@ pub(super) struct Sender {
     cluster: Cluster,
     options: ProducerOptions,
     shared: Arc<Shared>,
-    links: HashMap<NodeId, Link>,
+    links: HashMap<NodeId, LeaderConnection>,
     compressors: Compressors,
     decompressors: Decompressors,
-    events: mpsc::UnboundedReceiver<Event>,
-    report: mpsc::UnboundedSender<Event>,
+    events: mpsc::UnboundedReceiver<SenderEvent>,
+    event_sender: mpsc::UnboundedSender<SenderEvent>,
     /// Whether a metadata refresh is in flight. The next one starts no earlier than `refresh_after`.
     refreshing: bool,
     refresh_after: Instant,
     refresh_backoff: Backoff,
-    identifying: bool,
+    init_producer_id_in_flight: bool,
 }
 
 /// The connection to one leader, and its number of in-flight requests.
 #[derive(Default)]
-struct Link {
+struct LeaderConnection {
     connection: Option<Connection>,
     connecting: bool,
     in_flight: usize,
 }
 
 /// The result of an operation that the sender spawned.
-enum Event {
+enum SenderEvent {
     Connected(NodeId, Result<Connection>),
-    Answered(NodeId, Vec<Batch>, Result<ProduceResponse>),
-    Identified(Result<Identity>),
+    ProduceCompleted(NodeId, Vec<ProducerBatch>, Result<ProduceResponse>),
+    ProducerIdReceived(Result<ProducerIdAndEpoch>),
     Refreshed(Result<()>),
 }
 
 impl Sender {
     pub(super) fn new(cluster: Cluster, options: ProducerOptions, shared: Arc<Shared>) -> Self {
-        let (report, events) = mpsc::unbounded_channel();
+        let (event_sender, events) = mpsc::unbounded_channel();
         Self {
             refresh_backoff: cluster.backoff(),
             cluster,
@@ -69,17 +69,17 @@ impl Sender {
             compressors: Compressors::new(),
             decompressors: Decompressors::new(),
             events,
-            report,
+            event_sender,
             refreshing: false,
             refresh_after: Instant::now(),
-            identifying: false,
+            init_producer_id_in_flight: false,
         }
     }
 
     /// Runs until the producer is closed and all batches have completed.
     pub(super) async fn run(mut self) {
         loop {
-            let wake = self.send_what_is_due();
+            let wake = self.send_ready_batches();
             {
                 let accumulator = self.shared.accumulator();
                 if accumulator.is_closed() && accumulator.is_empty() {
@@ -87,11 +87,11 @@ impl Sender {
                 }
             }
             tokio::select! {
-                () = self.shared.news.notified() => {}
+                () = self.shared.sender_wakeup.notified() => {}
                 event = self.events.recv() => {
-                    self.on(event.expect("this task holds a sender of its own channel"));
+                    self.handle_event(event.expect("this task holds a sender of its own channel"));
                     while let Ok(event) = self.events.try_recv() {
-                        self.on(event);
+                        self.handle_event(event);
                     }
                 }
                 () = sleep_until(wake) => {}
@@ -100,7 +100,7 @@ impl Sender {
     }
 
     /// Sends all ready batches, and returns the time of the next deadline.
-    fn send_what_is_due(&mut self) -> Instant {
+    fn send_ready_batches(&mut self) -> Instant {
         loop {
             let plan = self.plan();
             let now = Instant::now();
@@ -110,10 +110,10 @@ impl Sender {
             for node in plan.connect {
                 self.connect(node);
             }
-            if plan.identify {
-                self.identify();
+            if plan.needs_producer_id {
+                self.set_producer_id();
             }
-            let stale = plan.leaderless || now >= self.cluster.stale_at();
+            let stale = plan.unknown_leader || now >= self.cluster.stale_at();
             if stale {
                 self.refresh(now);
             }
@@ -131,17 +131,17 @@ impl Sender {
         }
     }
 
-    fn plan(&mut self) -> Plan {
-        let hurry = self.shared.waiting.load(Ordering::Relaxed) > 0;
+    fn plan(&mut self) -> DrainResult {
+        let skip_linger = self.shared.waiting.load(Ordering::Relaxed) > 0;
         let metadata = self.cluster.metadata();
-        let (links, most) = (&self.links, self.options.max_in_flight);
+        let (links, max_in_flight) = (&self.links, self.options.max_in_flight);
         let capacity = |node: NodeId| match links.get(&node) {
             Some(link) if link.connection.as_ref().is_some_and(|one| !one.is_broken()) => {
-                if link.in_flight < most { Capacity::Free } else { Capacity::Busy }
+                if link.in_flight < max_in_flight { NodeReadiness::Ready } else { NodeReadiness::Busy }
             }
-            _ => Capacity::NotConnected,
+            _ => NodeReadiness::NotConnected,
         };
-        self.shared.accumulator().drain(Instant::now(), &metadata, hurry, capacity)
+        self.shared.accumulator().drain(Instant::now(), &metadata, skip_linger, capacity)
     }
 
     fn connect(&mut self, node: NodeId) {
@@ -150,10 +150,10 @@ impl Sender {
             return;
         }
         link.connecting = true;
-        let (cluster, report) = (self.cluster.clone(), self.report.clone());
+        let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         tokio::spawn(async move {
             let connection = cluster.connection(node).await;
-            let _ = report.send(Event::Connected(node, connection));
+            let _ = event_sender.send(SenderEvent::Connected(node, connection));
         });
     }
 
@@ -162,36 +162,36 @@ impl Sender {
             return;
         }
         self.refreshing = true;
-        let (cluster, report) = (self.cluster.clone(), self.report.clone());
+        let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         tokio::spawn(async move {
-            let _ = report.send(Event::Refreshed(cluster.refresh().await));
+            let _ = event_sender.send(SenderEvent::Refreshed(cluster.refresh().await));
         });
     }
 
     /// Starts an InitProducerId request unless one is in flight (KIP-98).
-    fn identify(&mut self) {
-        if self.identifying {
+    fn set_producer_id(&mut self) {
+        if self.init_producer_id_in_flight {
             return;
         }
-        self.identifying = true;
-        let (cluster, report) = (self.cluster.clone(), self.report.clone());
+        self.init_producer_id_in_flight = true;
+        let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         tokio::spawn(async move {
             let request = InitProducerIdRequest {
                 transactional_id: None,
                 transaction_timeout_ms: i32::MAX,
                 ..Default::default()
             };
-            let answer = cluster.retry("asking for a producer id", || async {
-                let answer = cluster.call_any(&request).await?;
-                Error::check(answer.error_code, None)?;
-                let (id, epoch) = (ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch));
-                Ok(Identity { id, epoch })
+            let response = cluster.retry("asking for a producer id", || async {
+                let response = cluster.call_any(&request).await?;
+                Error::check(response.error_code, None)?;
+                let (id, epoch) = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
+                Ok(ProducerIdAndEpoch { id, epoch })
             });
-            let _ = report.send(Event::Identified(answer.await));
+            let _ = event_sender.send(SenderEvent::ProducerIdReceived(response.await));
         });
     }
 
-    fn send(&mut self, node: NodeId, mut batches: Vec<Batch>) {
+    fn send(&mut self, node: NodeId, mut batches: Vec<ProducerBatch>) {
         let link = self.links.get_mut(&node).expect("it had capacity");
         let connection = link.connection.clone().expect("it had capacity");
         link.in_flight += 1;
@@ -199,10 +199,10 @@ impl Sender {
         let timeout = self.options.request_timeout;
         let mut request = produce_request(&self.cluster, &batches, records, &self.options);
         request.transactional_id.clone_from(&self.shared.transactional_id);
-        let report = self.report.clone();
+        let event_sender = self.event_sender.clone();
         let version = match version_for(&connection, &request) {
             Ok(version) => version,
-            Err(error) => return drop(report.send(Event::Answered(node, batches, Err(error)))),
+            Err(error) => return drop(event_sender.send(SenderEvent::ProduceCompleted(node, batches, Err(error)))),
         };
         if self.options.acks == Acks::None {
             let written = connection.begin_unanswered(version, &request);
@@ -211,26 +211,26 @@ impl Sender {
                     Ok(written) => written.wait().await,
                     Err(error) => Err(error),
                 };
-                let _ = report.send(Event::Answered(node, batches, written.map(|()| Default::default())));
+                let _ = event_sender.send(SenderEvent::ProduceCompleted(node, batches, written.map(|()| Default::default())));
             });
             return;
         }
-        let answer = connection.begin(version, &request);
+        let response = connection.begin(version, &request);
         tokio::spawn(async move {
-            let answer = match answer {
-                Ok(answer) => answer.wait(timeout).await,
+            let response = match response {
+                Ok(response) => response.wait(timeout).await,
                 Err(error) => Err(error),
             };
-            let _ = report.send(Event::Answered(node, batches, answer));
+            let _ = event_sender.send(SenderEvent::ProduceCompleted(node, batches, response));
         });
     }
 
-    fn on(&mut self, event: Event) {
+    fn handle_event(&mut self, event: SenderEvent) {
         match event {
-            Event::Connected(node, connection) => self.on_connected(node, connection),
-            Event::Answered(node, batches, answer) => self.on_answered(node, batches, answer),
-            Event::Identified(identity) => self.on_identified(identity),
-            Event::Refreshed(result) => {
+            SenderEvent::Connected(node, connection) => self.on_connected(node, connection),
+            SenderEvent::ProduceCompleted(node, batches, response) => self.handle_produce_response(node, batches, response),
+            SenderEvent::ProducerIdReceived(producer) => self.handle_producer_id(producer),
+            SenderEvent::Refreshed(result) => {
                 self.refreshing = false;
                 if result.is_ok() {
                     self.refresh_backoff.reset();
@@ -253,10 +253,10 @@ impl Sender {
         }
     }
 
-    fn on_identified(&mut self, identity: Result<Identity>) {
-        self.identifying = false;
-        match identity {
-            Ok(identity) => self.shared.accumulator().identify(identity),
+    fn handle_producer_id(&mut self, producer: Result<ProducerIdAndEpoch>) {
+        self.init_producer_id_in_flight = false;
+        match producer {
+            Ok(producer) => self.shared.accumulator().set_producer_id(producer),
             Err(Error::TimedOut(text)) => tracing::warn!("{text}"),
             Err(error) => {
                 let batches = self.shared.accumulator().fail(&error);
@@ -267,49 +267,49 @@ impl Sender {
         }
     }
 
-    fn on_answered(&mut self, node: NodeId, batches: Vec<Batch>, answer: Result<ProduceResponse>) {
+    fn handle_produce_response(&mut self, node: NodeId, batches: Vec<ProducerBatch>, response: Result<ProduceResponse>) {
         if let Some(link) = self.links.get_mut(&node) {
             link.in_flight -= 1;
         }
-        let verdicts = match answer {
+        let batch_outcomes = match response {
             Ok(_) if self.options.acks == Acks::None => {
-                let placed = Placed { base_offset: Offset::NONE, log_append_time: None };
-                vec![Verdict::Delivered(placed); batches.len()]
+                let ack = BatchAck { base_offset: Offset::NONE, log_append_time: None };
+                vec![BatchOutcome::Delivered(ack); batches.len()]
             }
-            Ok(answer) => verdicts(&self.cluster, &batches, answer),
-            Err(error) if error.retriable() => vec![Verdict::Retry(error); batches.len()],
-            Err(error) => vec![Verdict::Failed(error); batches.len()],
+            Ok(response) => batch_outcomes(&self.cluster, &batches, response),
+            Err(error) if error.retriable() => vec![BatchOutcome::Retry(error); batches.len()],
+            Err(error) => vec![BatchOutcome::Failed(error); batches.len()],
         };
-        for (batch, verdict) in batches.into_iter().zip(verdicts) {
-            self.on_verdict(batch, verdict);
+        for (batch, outcome) in batches.into_iter().zip(batch_outcomes) {
+            self.handle_batch_outcome(batch, outcome);
         }
     }
 
-    fn on_verdict(&mut self, batch: Batch, verdict: Verdict) {
-        match verdict {
-            Verdict::Delivered(placed) => self.finish(batch, Ok(placed)),
-            Verdict::Retry(error) => self.retry(batch, error),
-            Verdict::OutOfOrder(error) if self.shared.transactional_id.is_some() => {
+    fn handle_batch_outcome(&mut self, batch: ProducerBatch, outcome: BatchOutcome) {
+        match outcome {
+            BatchOutcome::Delivered(ack) => self.finish(batch, Ok(ack)),
+            BatchOutcome::Retry(error) => self.retry(batch, error),
+            BatchOutcome::OutOfOrder(error) if self.shared.transactional_id.is_some() => {
                 self.finish(batch, Err(error));
             }
-            Verdict::OutOfOrder(error) => {
+            BatchOutcome::OutOfOrder(error) => {
                 // This error is expected after an earlier batch failed. The batch is retried after that one.
-                if self.shared.accumulator().bump_epoch_for(&batch) {
+                if self.shared.accumulator().request_epoch_bump(&batch) {
                     tracing::warn!(partition = %batch.partition, %error, "starting a new producer epoch");
                 }
                 self.retry(batch, error);
             }
-            Verdict::TooLarge(_) if batch.record_count() > 1 => {
+            BatchOutcome::TooLarge(_) if batch.record_count() > 1 => {
                 tracing::debug!(partition = %batch.partition, "batch is too large for its topic: sending its halves");
-                let number = batch.number;
-                let halves = batch.halves(self.options.compression, &mut self.decompressors);
-                self.shared.accumulator().replace(number, halves, Instant::now());
+                let id = batch.id;
+                let halves = batch.split(self.options.compression, &mut self.decompressors);
+                self.shared.accumulator().replace(id, halves, Instant::now());
             }
-            Verdict::TooLarge(error) | Verdict::Failed(error) => self.finish(batch, Err(error)),
+            BatchOutcome::TooLarge(error) | BatchOutcome::Failed(error) => self.finish(batch, Err(error)),
         }
     }
 
-    fn retry(&mut self, batch: Batch, error: Error) {
+    fn retry(&mut self, batch: ProducerBatch, error: Error) {
         let now = Instant::now();
         if batch.attempts > self.options.retries {
             return self.finish(batch, Err(error));
@@ -320,10 +320,10 @@ impl Sender {
         }
         let wait = self.options.client.retry_backoff.saturating_mul(1 << (batch.attempts - 1).min(16));
         let wait = wait.min(self.options.client.retry_backoff_max);
-        self.shared.accumulator().requeue(batch, now + wait);
+        self.shared.accumulator().reenqueue(batch, now + wait);
     }
 
-    fn expire(&mut self, batch: Batch) {
+    fn expire(&mut self, batch: ProducerBatch) {
         let error = Error::TimedOut(format!(
             "Expiring {} record(s) for {}:{} ms has passed since batch creation",
             batch.record_count(),
@@ -334,9 +334,9 @@ impl Sender {
     }
 
     /// Records the transaction's first delivery error and fails all its queued batches.
-    fn lose_transaction(&mut self, error: &Error) {
-        self.shared.lost().get_or_insert_with(|| error.clone());
-        let rest = self.shared.accumulator().give_up();
+    fn fail_transaction(&mut self, error: &Error) {
+        self.shared.delivery_error().get_or_insert_with(|| error.clone());
+        let rest = self.shared.accumulator().abort_queued_batches();
         for mut batch in rest {
             batch.complete(Err(error.clone()));
             self.shared.accumulator().finish(&batch, false);
@@ -346,12 +346,12 @@ impl Sender {
 
     /// Completes the batch before removing it from the accumulator, so that `flush` returns only after all
     /// callbacks have run.
-    fn finish(&mut self, mut batch: Batch, result: Result<Placed>) {
+    fn finish(&mut self, mut batch: ProducerBatch, result: Result<BatchAck>) {
         let delivered = result.is_ok();
         if let Err(error) = &result
             && self.shared.transactional_id.is_some()
         {
-            self.lose_transaction(error);
+            self.fail_transaction(error);
         }
         batch.complete(result);
         self.shared.accumulator().finish(&batch, delivered);
@@ -363,6 +363,6 @@ impl Sender {
 /// Returns the highest usable Produce version, avoiding topic IDs if any topic's ID is unknown.
 fn version_for(connection: &Connection, request: &ProduceRequest) -> Result<i16> {
     let version = connection.version_of::<ProduceRequest>()?;
-    let named = request.topic_data.iter().all(|topic| topic.topic_id != base::uuid::Uuid::ZERO);
-    Ok(if named { version } else { version.min(FIRST_WITH_TOPIC_IDS - 1) })
+    let all_have_ids = request.topic_data.iter().all(|topic| topic.topic_id != base::uuid::Uuid::ZERO);
+    Ok(if all_have_ids { version } else { version.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) })
 }

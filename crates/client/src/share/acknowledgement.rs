@@ -35,14 +35,14 @@ pub struct Acknowledged {
 
 /// Consecutive offsets with the same outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Run {
+pub(super) struct AcknowledgementRange {
     pub(super) first: i64,
     pub(super) last: i64,
     /// `None` is a gap: acquired offsets without a record, such as transaction markers or compacted records.
     pub(super) outcome: Option<AcknowledgeType>,
 }
 
-impl Run {
+impl AcknowledgementRange {
     /// Returns the acknowledge type's wire code.
     pub(super) fn code(self) -> i8 {
         self.outcome.map_or(0, |outcome| outcome as i8)
@@ -58,7 +58,7 @@ pub(super) struct Acknowledgements {
     pub(super) key: PartitionKey,
     pub(super) partition: TopicPartition,
     /// Sorted by offset, without overlap.
-    pub(super) runs: Vec<Run>,
+    pub(super) ranges: Vec<AcknowledgementRange>,
     /// Retriable errors are retried until this time.
     pub(super) deadline: Instant,
     pub(super) done: oneshot::Sender<Result<()>>,
@@ -66,20 +66,20 @@ pub(super) struct Acknowledgements {
 
 impl Acknowledgements {
     pub(super) fn has_renewals(&self) -> bool {
-        self.runs.iter().any(|run| run.outcome == Some(AcknowledgeType::Renew))
+        self.ranges.iter().any(|run| run.outcome == Some(AcknowledgeType::Renew))
     }
 
     /// Returns the acknowledged offsets, excluding gaps.
     pub(super) fn offsets(&self) -> Vec<Offset> {
-        let runs = self.runs.iter().filter(|run| run.outcome.is_some());
-        runs.flat_map(|run| run.first..=run.last).map(Offset).collect()
+        let ranges = self.ranges.iter().filter(|run| run.outcome.is_some());
+        ranges.flat_map(|run| run.first..=run.last).map(Offset).collect()
     }
 }
 
 /// Sorts the ranges and merges adjacent ones with the same outcome.
-pub(super) fn coalesce(runs: &mut Vec<Run>) {
-    runs.sort_by_key(|run| run.first);
-    runs.dedup_by(|next, run| {
+pub(super) fn coalesce(ranges: &mut Vec<AcknowledgementRange>) {
+    ranges.sort_by_key(|run| run.first);
+    ranges.dedup_by(|next, run| {
         let is_continuation = run.outcome == next.outcome && run.last + 1 == next.first;
         if is_continuation {
             run.last = next.last;

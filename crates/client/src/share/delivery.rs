@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use wire::compress::Decompressors;
 
 use super::ShareRecord;
-use super::acknowledgement::{AcknowledgeType, PartitionKey, Run, coalesce};
+use super::acknowledgement::{AcknowledgeType, PartitionKey, AcknowledgementRange, coalesce};
 use crate::consumer::IsolationLevel;
-use crate::consumer::chunk::{Chunk, end_of};
+use crate::consumer::chunk::{CompletedFetch, scan_batches};
 use crate::error::Result;
 use crate::record::TopicPartition;
 
@@ -27,23 +27,23 @@ pub(super) struct Delivery {
     pub(super) generation: u64,
     /// When the acquisition locks expire.
     pub(super) expires: Instant,
-    partitions: Vec<Held>,
+    partitions: Vec<AcquiredPartition>,
 }
 
 /// The acquired offsets of one partition.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct AcquiredPartition {
     key: PartitionKey,
     partition: TopicPartition,
     /// Sorted by offset.
-    records: Vec<(Offset, Status)>,
+    records: Vec<(Offset, RecordStatus)>,
     /// Acquired offsets that the application does not see.
-    skipped: Vec<Run>,
+    skipped: Vec<AcknowledgementRange>,
     renewed: BTreeMap<Offset, ShareRecord>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Status {
+enum RecordStatus {
     Unacknowledged,
     /// Acknowledged by the application, and not sent yet.
     Acknowledged(AcknowledgeType),
@@ -72,17 +72,17 @@ impl Decoder {
         bytes: &Bytes,
         mut acquired: Vec<AcquiredRecords>,
         records: &mut Vec<ShareRecord>,
-    ) -> (Held, Result<()>) {
+    ) -> (AcquiredPartition, Result<()>) {
         acquired.retain(|range| {
             0 <= range.first_offset && range.first_offset <= range.last_offset && range.last_offset < i64::MAX
         });
         acquired.sort_by_key(|range| range.first_offset);
-        let (end, mut result) = end_of(bytes);
+        let (end, mut result) = scan_batches(bytes);
         // The leader leaves aborted records out of the acquired ranges.
         let whole = bytes.slice(..end.map_or(0, |end| end.length));
-        let mut chunk = Chunk::new(whole, Vec::new(), IsolationLevel::ReadUncommitted, self.check_crcs);
+        let mut chunk = CompletedFetch::new(whole, Vec::new(), IsolationLevel::ReadUncommitted, self.check_crcs);
         let mut held =
-            Held { key, partition, records: Vec::new(), skipped: Vec::new(), renewed: BTreeMap::new() };
+            AcquiredPartition { key, partition, records: Vec::new(), skipped: Vec::new(), renewed: BTreeMap::new() };
         // All offsets below `position` have been read. `ahead` is a record beyond the last range.
         let (mut position, mut ahead, mut is_exhausted) = (Offset(0), None, false);
         for range in acquired {
@@ -102,7 +102,7 @@ impl Decoder {
                     Ok(Some(read)) => {
                         let offset = read.record.offset;
                         held.skip(next, offset.0 - 1, None);
-                        held.records.push((offset, Status::Unacknowledged));
+                        held.records.push((offset, RecordStatus::Unacknowledged));
                         let record = read.into_record(&held.partition);
                         records.push(ShareRecord { record, delivery_count: range.delivery_count });
                         next = offset.0 + 1;
@@ -120,41 +120,41 @@ impl Decoder {
     }
 }
 
-impl Held {
+impl AcquiredPartition {
     fn skip(&mut self, first: i64, last: i64, outcome: Option<AcknowledgeType>) {
         if first <= last {
-            self.skipped.push(Run { first, last, outcome });
+            self.skipped.push(AcknowledgementRange { first, last, outcome });
         }
     }
 
-    fn take_runs(&mut self) -> Vec<Run> {
-        let mut runs = std::mem::take(&mut self.skipped);
+    fn take_ranges(&mut self) -> Vec<AcknowledgementRange> {
+        let mut ranges = std::mem::take(&mut self.skipped);
         for (offset, status) in &mut self.records {
-            let Status::Acknowledged(outcome) = *status else { continue };
-            *status = if outcome == AcknowledgeType::Renew { Status::Renewed } else { Status::Done };
-            runs.push(Run { first: offset.0, last: offset.0, outcome: Some(outcome) });
+            let RecordStatus::Acknowledged(outcome) = *status else { continue };
+            *status = if outcome == AcknowledgeType::Renew { RecordStatus::Renewed } else { RecordStatus::Done };
+            ranges.push(AcknowledgementRange { first: offset.0, last: offset.0, outcome: Some(outcome) });
         }
-        coalesce(&mut runs);
-        runs
+        coalesce(&mut ranges);
+        ranges
     }
 }
 
 impl Delivery {
-    pub(super) fn new(node: NodeId, generation: u64, expires: Instant, partitions: Vec<Held>) -> Self {
+    pub(super) fn new(node: NodeId, generation: u64, expires: Instant, partitions: Vec<AcquiredPartition>) -> Self {
         Self { node, generation, expires, partitions }
     }
 
     /// Returns false if the record is not held.
     pub(super) fn acknowledge(&mut self, record: &ShareRecord, outcome: AcknowledgeType) -> bool {
-        let is_its = |held: &&mut Held| {
+        let matches_record = |held: &&mut AcquiredPartition| {
             held.partition.partition == record.partition && held.partition.topic == record.topic
         };
-        let Some(held) = self.partitions.iter_mut().find(is_its) else { return false };
+        let Some(held) = self.partitions.iter_mut().find(matches_record) else { return false };
         let found = held.records.binary_search_by_key(&record.offset, |(offset, _)| *offset);
-        let Some(index) = found.ok().filter(|index| held.records[*index].1 != Status::Done) else {
+        let Some(index) = found.ok().filter(|index| held.records[*index].1 != RecordStatus::Done) else {
             return false;
         };
-        held.records[index].1 = Status::Acknowledged(outcome);
+        held.records[index].1 = RecordStatus::Acknowledged(outcome);
         match outcome {
             AcknowledgeType::Renew => held.renewed.insert(record.offset, record.clone()),
             _ => held.renewed.remove(&record.offset),
@@ -164,7 +164,7 @@ impl Delivery {
 
     pub(super) fn accept_all(&mut self) {
         for held in &mut self.partitions {
-            replace(&mut held.records, Status::Unacknowledged, Status::Acknowledged(AcknowledgeType::Accept));
+            replace(&mut held.records, RecordStatus::Unacknowledged, RecordStatus::Acknowledged(AcknowledgeType::Accept));
         }
     }
 
@@ -172,7 +172,7 @@ impl Delivery {
         self.partitions
             .iter()
             .flat_map(|held| &held.records)
-            .any(|(_, status)| *status == Status::Unacknowledged)
+            .any(|(_, status)| *status == RecordStatus::Unacknowledged)
     }
 
     pub(super) fn has_renewals(&self) -> bool {
@@ -180,16 +180,16 @@ impl Delivery {
     }
 
     /// Takes the acknowledgements that have not been sent.
-    pub(super) fn take_runs(&mut self) -> Vec<(PartitionKey, TopicPartition, Vec<Run>)> {
-        let all = self.partitions.iter_mut().map(|held| (held.key, held.partition.clone(), held.take_runs()));
-        all.filter(|(_, _, runs)| !runs.is_empty()).collect()
+    pub(super) fn take_ranges(&mut self) -> Vec<(PartitionKey, TopicPartition, Vec<AcknowledgementRange>)> {
+        let all = self.partitions.iter_mut().map(|held| (held.key, held.partition.clone(), held.take_ranges()));
+        all.filter(|(_, _, ranges)| !ranges.is_empty()).collect()
     }
 
     /// Takes the renewed records, which have to be acknowledged again.
     pub(super) fn take_renewed(&mut self) -> Vec<ShareRecord> {
         let mut records = Vec::new();
         for held in self.partitions.iter_mut().filter(|held| !held.renewed.is_empty()) {
-            replace(&mut held.records, Status::Renewed, Status::Unacknowledged);
+            replace(&mut held.records, RecordStatus::Renewed, RecordStatus::Unacknowledged);
             records.extend(std::mem::take(&mut held.renewed).into_values());
         }
         records
@@ -198,13 +198,13 @@ impl Delivery {
     /// Drops the renewed records of a partition whose acknowledgements failed.
     pub(super) fn forget_renewed(&mut self, partition: &TopicPartition) {
         for held in self.partitions.iter_mut().filter(|held| held.partition == *partition) {
-            replace(&mut held.records, Status::Renewed, Status::Done);
+            replace(&mut held.records, RecordStatus::Renewed, RecordStatus::Done);
             held.renewed.clear();
         }
     }
 }
 
-fn replace(records: &mut [(Offset, Status)], old: Status, new: Status) {
+fn replace(records: &mut [(Offset, RecordStatus)], old: RecordStatus, new: RecordStatus) {
     records.iter_mut().filter(|(_, status)| *status == old).for_each(|(_, status)| *status = new);
 }
 
@@ -239,9 +239,9 @@ pub(super) mod tests {
         (Delivery::new(NodeId(1), 0, Instant::now(), vec![held]), records, result)
     }
 
-    fn runs(delivery: &mut Delivery) -> Vec<(i64, i64, Option<AcknowledgeType>)> {
-        let runs = delivery.take_runs().into_iter().flat_map(|(_, _, runs)| runs);
-        runs.map(|run| (run.first, run.last, run.outcome)).collect()
+    fn ranges(delivery: &mut Delivery) -> Vec<(i64, i64, Option<AcknowledgeType>)> {
+        let ranges = delivery.take_ranges().into_iter().flat_map(|(_, _, ranges)| ranges);
+        ranges.map(|run| (run.first, run.last, run.outcome)).collect()
     }
 
     #[test]
@@ -253,10 +253,10 @@ pub(super) mod tests {
         delivery.accept_all();
         let accept = Some(Accept);
         assert_eq!(
-            runs(&mut delivery),
+            ranges(&mut delivery),
             [(1, 1, accept), (3, 3, accept), (4, 5, None), (7, 7, None), (8, 9, accept)]
         );
-        assert_eq!(runs(&mut delivery), []);
+        assert_eq!(ranges(&mut delivery), []);
     }
 
     #[test]
@@ -268,7 +268,7 @@ pub(super) mod tests {
         for (bytes, is_ok) in [(damaged, false), (truncated, true)] {
             let (mut delivery, records, result) = decode(bytes, &[(0, 3, 1), (6, 7, 1)]);
             assert_eq!((records.len(), result.is_ok()), (2, is_ok));
-            assert_eq!(runs(&mut delivery), [(2, 3, Some(Release)), (6, 7, Some(Release))]);
+            assert_eq!(ranges(&mut delivery), [(2, 3, Some(Release)), (6, 7, Some(Release))]);
         }
     }
 
@@ -277,10 +277,10 @@ pub(super) mod tests {
         let (mut delivery, records, _) = decode(batches(&[(0, 3)]), &[(0, 2, 1)]);
         assert!(delivery.acknowledge(&records[0], Reject) && delivery.acknowledge(&records[1], Renew));
         assert!(delivery.has_unacknowledged() && delivery.acknowledge(&records[2], Renew));
-        assert_eq!(runs(&mut delivery), [(0, 0, Some(Reject)), (1, 2, Some(Renew))]);
+        assert_eq!(ranges(&mut delivery), [(0, 0, Some(Reject)), (1, 2, Some(Renew))]);
         assert!(!delivery.acknowledge(&records[0], Accept) && delivery.acknowledge(&records[1], Accept));
         assert_eq!(delivery.take_renewed(), records[2..]);
         assert!(delivery.has_unacknowledged());
-        assert_eq!(runs(&mut delivery), [(1, 1, Some(Accept))]);
+        assert_eq!(ranges(&mut delivery), [(1, 1, Some(Accept))]);
     }
 }

@@ -15,16 +15,16 @@ use super::acknowledgement::PartitionKey;
 use super::delivery::Decoder;
 use super::options::ShareConsumerOptions;
 use super::session::Request;
-use super::state::{Response, Row};
+use super::state::{Response, PartitionResponse};
 use crate::cluster::{Broker, Cluster};
 use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
 /// The first version of ShareFetch with acquire modes (KIP-1206).
-const FIRST_WITH_ACQUIRE_MODE: i16 = 2;
+const FIRST_VERSION_WITH_ACQUIRE_MODE: i16 = 2;
 
-pub(super) struct Driver {
+pub(super) struct ShareFetchDriver {
     cluster: Cluster,
     shared: Arc<Shared>,
     decoder: Decoder,
@@ -35,7 +35,7 @@ pub(super) struct Driver {
     refresh: JoinSet<()>,
 }
 
-impl Driver {
+impl ShareFetchDriver {
     pub(super) fn new(cluster: Cluster, options: &ShareConsumerOptions, shared: Arc<Shared>) -> Self {
         let (decoder, connections) = (Decoder::new(options.check_crcs), HashMap::new());
         Self { cluster, shared, decoder, connections, requests: JoinSet::new(), refresh: JoinSet::new() }
@@ -114,7 +114,7 @@ async fn send(
 
 async fn fetch(cluster: &Cluster, connection: &Connection, request: &ShareFetchRequest) -> Result<Response> {
     if request.share_acquire_mode != 0
-        && connection.version_of::<ShareFetchRequest>()? < FIRST_WITH_ACQUIRE_MODE
+        && connection.version_of::<ShareFetchRequest>()? < FIRST_VERSION_WITH_ACQUIRE_MODE
     {
         return Err(Error::Unsupported(
             "The server does not support share.acquire.mode=record_limit.".to_owned(),
@@ -142,7 +142,7 @@ async fn fetch(cluster: &Cluster, connection: &Connection, request: &ShareFetchR
                 Ok((bytes, row.acquired_records))
             });
             let acknowledged = Error::check(row.acknowledge_error_code, row.acknowledge_error_message);
-            rows.push(Row { key, acknowledged, fetched });
+            rows.push(PartitionResponse { key, acknowledged, fetched });
         }
     }
     Ok(Response { is_fetch: true, lock_timeout: millis(response.acquisition_lock_timeout_ms), rows })
@@ -157,7 +157,7 @@ async fn acknowledge(
     Error::check(response.error_code, response.error_message)?;
     let mut rows = Vec::new();
     for topic in response.responses {
-        rows.extend(topic.partitions.into_iter().map(|row| Row {
+        rows.extend(topic.partitions.into_iter().map(|row| PartitionResponse {
             key: (TopicId(topic.topic_id), row.partition_index),
             acknowledged: Error::check(row.error_code, row.error_message),
             fetched: Ok(Default::default()),

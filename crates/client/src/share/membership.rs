@@ -16,7 +16,7 @@ use super::acknowledgement::PartitionKey;
 use super::driver::millis;
 use super::options::ShareConsumerOptions;
 use crate::cluster::{Backoff, Cluster};
-use crate::consumer::LONGEST_POLL;
+use crate::consumer::MAX_POLL_TIMEOUT;
 use crate::coordinator::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
 
@@ -29,7 +29,7 @@ const FIRST_INTERVAL: Duration = Duration::from_millis(25);
 
 type Topics = BTreeSet<Arc<str>>;
 
-pub(super) struct Member {
+pub(super) struct ShareMember {
     coordinator: Coordinator,
     shared: Arc<Shared>,
     group_id: String,
@@ -44,7 +44,7 @@ pub(super) struct Member {
     unassigned: Backoff,
 }
 
-impl Member {
+impl ShareMember {
     pub(super) fn new(
         cluster: Cluster,
         options: &ShareConsumerOptions,
@@ -53,7 +53,7 @@ impl Member {
     ) -> Self {
         Self {
             retry: cluster.backoff(),
-            unassigned: Backoff::new(FIRST_INTERVAL, LONGEST_POLL),
+            unassigned: Backoff::new(FIRST_INTERVAL, MAX_POLL_TIMEOUT),
             coordinator: Coordinator::new(cluster, CoordinatorType::Group, options.group_id.clone()),
             shared,
             group_id: options.group_id.clone(),
@@ -71,7 +71,7 @@ impl Member {
             let topics = subscription.borrow_and_update().clone();
             let wait = if topics.is_empty() {
                 self.leave().await;
-                LONGEST_POLL
+                MAX_POLL_TIMEOUT
             } else {
                 self.heartbeat(topics).await.unwrap_or_else(|error| self.on_error(error))
             };
@@ -157,7 +157,7 @@ impl Member {
             .as_ref()
             .map_or_else(Error::retriable, |response| is_coordinator_lost(response.error_code))
         {
-            self.coordinator.lost(node);
+            self.coordinator.mark_unknown(node);
         }
         let mut response = response?;
         Error::check(response.error_code, response.error_message.take())?;

@@ -16,7 +16,7 @@ use protocol::messages::share_fetch_request::{
 };
 use tokio::time::Instant;
 
-use super::acknowledgement::{Acknowledgements, PartitionKey, Run};
+use super::acknowledgement::{Acknowledgements, PartitionKey, AcknowledgementRange};
 use super::options::{AcquireMode, ShareConsumerOptions};
 use crate::cluster::Backoff;
 use crate::record::TopicPartition;
@@ -36,7 +36,7 @@ pub(super) enum Request {
 }
 
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct ShareSession {
     /// Incremented whenever the session ends.
     pub(super) generation: u64,
     /// The epoch of the next request.
@@ -50,7 +50,7 @@ pub(super) struct Session {
     pub(super) backoff: Backoff,
 }
 
-impl Session {
+impl ShareSession {
     pub(super) fn new(backoff: Backoff) -> Self {
         let (partitions, queued) = (Partitions::new(), VecDeque::new());
         Self {
@@ -86,18 +86,18 @@ impl Session {
         wait: Duration,
     ) -> Request {
         let added = wanted.keys().filter(|key| !self.partitions.contains_key(key));
-        let mut rows: BTreeMap<PartitionKey, &[Run]> = added.map(|key| (*key, &[][..])).collect();
+        let mut rows: BTreeMap<PartitionKey, &[AcknowledgementRange]> = added.map(|key| (*key, &[][..])).collect();
         let sent = self.take_queued();
-        rows.extend(sent.iter().map(|one| (one.key, &one.runs[..])));
-        let batch = |run: &Run| fetch::AcknowledgementBatch {
+        rows.extend(sent.iter().map(|one| (one.key, &one.ranges[..])));
+        let batch = |run: &AcknowledgementRange| fetch::AcknowledgementBatch {
             first_offset: run.first,
             last_offset: run.last,
             acknowledge_types: vec![run.code()],
         };
-        let rows = rows.into_iter().map(|((topic, partition_index), runs)| {
+        let rows = rows.into_iter().map(|((topic, partition_index), ranges)| {
             (
                 topic,
-                FetchPartition { partition_index, acknowledgement_batches: runs.iter().map(batch).collect() },
+                FetchPartition { partition_index, acknowledgement_batches: ranges.iter().map(batch).collect() },
             )
         });
         let forgotten = self.partitions.keys().filter(|key| !wanted.contains_key(key)).copied();
@@ -126,13 +126,13 @@ impl Session {
     /// Builds a ShareAcknowledge request from the queued acknowledgements.
     pub(super) fn acknowledge(&mut self, options: &ShareConsumerOptions, member_id: &str) -> Request {
         let sent = self.take_queued();
-        let batch = |run: &Run| acknowledge::AcknowledgementBatch {
+        let batch = |run: &AcknowledgementRange| acknowledge::AcknowledgementBatch {
             first_offset: run.first,
             last_offset: run.last,
             acknowledge_types: vec![run.code()],
         };
         let rows = sent.iter().map(|one| {
-            let acknowledgement_batches = one.runs.iter().map(batch).collect();
+            let acknowledgement_batches = one.ranges.iter().map(batch).collect();
             (one.key.0, AcknowledgePartition { partition_index: one.key.1, acknowledgement_batches })
         });
         let request = ShareAcknowledgeRequest {

@@ -19,9 +19,9 @@ use super::ShareRecord;
 use super::acknowledgement::{Acknowledged, Acknowledgements, PartitionKey};
 use super::delivery::{Decoder, Delivery};
 use super::options::{AcquireMode, ShareConsumerOptions};
-use super::session::{Partitions, Request, Session};
+use super::session::{Partitions, Request, ShareSession};
 use crate::cluster::{Backoff, Metadata};
-use crate::consumer::LONGEST_POLL;
+use crate::consumer::MAX_POLL_TIMEOUT;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
@@ -33,12 +33,12 @@ const SHORT_WAIT: Duration = Duration::from_millis(10);
 pub(super) struct Response {
     pub(super) is_fetch: bool,
     pub(super) lock_timeout: Option<Duration>,
-    pub(super) rows: Vec<Row>,
+    pub(super) rows: Vec<PartitionResponse>,
 }
 
 /// One partition of a response.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct PartitionResponse {
     pub(super) key: PartitionKey,
     pub(super) acknowledged: Result<()>,
     pub(super) fetched: Result<(Bytes, Vec<AcquiredRecords>)>,
@@ -46,7 +46,7 @@ pub(super) struct Row {
 
 /// The requests and wakeups that the driver must schedule.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct RequestPlan {
     /// The requests to send. The flag is set if one continues a session, and so needs that session's
     /// connection.
     pub(super) requests: Vec<(NodeId, bool, Request)>,
@@ -56,14 +56,14 @@ pub(super) struct Plan {
     pub(super) is_closed: bool,
 }
 
-pub(super) struct State {
+pub(super) struct ShareConsumeState {
     options: ShareConsumerOptions,
     member_id: String,
     /// The backoff of a new session.
     backoff: Backoff,
     subscription: BTreeSet<Arc<str>>,
     pub(super) assignment: BTreeSet<PartitionKey>,
-    sessions: BTreeMap<NodeId, Session>,
+    sessions: BTreeMap<NodeId, ShareSession>,
     /// Acquired and not yet returned by a poll.
     ready: VecDeque<(Delivery, Vec<ShareRecord>)>,
     /// The error for the next poll to return.
@@ -81,7 +81,7 @@ pub(super) struct State {
     empty_fetches: usize,
 }
 
-impl State {
+impl ShareConsumeState {
     pub(super) fn new(options: ShareConsumerOptions, member_id: String, backoff: Backoff) -> Self {
         Self {
             options,
@@ -147,10 +147,10 @@ impl State {
         now: Instant,
     ) -> Vec<(TopicPartition, oneshot::Receiver<Result<()>>)> {
         let (mut receivers, deadline) = (Vec::new(), now + self.options.client.api_timeout);
-        for (key, partition, runs) in delivery.take_runs() {
+        for (key, partition, ranges) in delivery.take_ranges() {
             let (done, receiver) = oneshot::channel();
             receivers.push((partition.clone(), receiver));
-            let acknowledgements = Acknowledgements { key, partition, runs, deadline, done };
+            let acknowledgements = Acknowledgements { key, partition, ranges, deadline, done };
             match self.sessions.get_mut(&delivery.node) {
                 Some(session) if session.generation == delivery.generation => {
                     session.queued.push_back(acknowledgements)
@@ -164,9 +164,9 @@ impl State {
         receivers
     }
 
-    pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata) -> Plan {
+    pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata) -> RequestPlan {
         let (assigned, is_complete) = self.assigned(metadata);
-        let mut plan = Plan { needs_metadata: !is_complete, ..Plan::default() };
+        let mut plan = RequestPlan { needs_metadata: !is_complete, ..RequestPlan::default() };
         let mut leaders: BTreeMap<NodeId, Partitions> = BTreeMap::new();
         for (key, partition) in assigned {
             let Some(node) = metadata.leader(&partition) else {
@@ -174,7 +174,7 @@ impl State {
                 continue;
             };
             leaders.entry(node).or_default().insert(key, partition);
-            self.sessions.entry(node).or_insert_with(|| Session::new(self.backoff.clone()));
+            self.sessions.entry(node).or_insert_with(|| ShareSession::new(self.backoff.clone()));
         }
         for session in self.sessions.values_mut() {
             session.not_before = session.not_before.filter(|at| *at > now);
@@ -206,7 +206,7 @@ impl State {
             };
             plan.requests.push((*node, is_open, request));
         }
-        plan.is_closed = self.is_closing && !self.sessions.values().any(Session::is_open);
+        plan.is_closed = self.is_closing && !self.sessions.values().any(ShareSession::is_open);
         plan
     }
 
@@ -273,7 +273,7 @@ impl State {
         } else {
             session.backoff.reset();
         }
-        let expires = now + self.lock_timeout.unwrap_or(LONGEST_POLL);
+        let expires = now + self.lock_timeout.unwrap_or(MAX_POLL_TIMEOUT);
         let mut delivery = Delivery::new(node, session.generation, expires, held);
         self.sessions.insert(node, session);
         if records.is_empty() {

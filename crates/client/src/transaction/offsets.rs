@@ -9,12 +9,12 @@ use protocol::messages::txn_offset_commit_request::{
 use protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponse;
 
 use crate::consumer::{GroupMetadata, OffsetAndMetadata};
-use crate::producer::Identity;
+use crate::producer::ProducerIdAndEpoch;
 use crate::record::TopicPartition;
 
 pub(super) fn request(
     transactional_id: &str,
-    identity: Identity,
+    producer_id_and_epoch: ProducerIdAndEpoch,
     group: &GroupMetadata,
     offsets: HashMap<TopicPartition, OffsetAndMetadata>,
 ) -> TxnOffsetCommitRequest {
@@ -31,8 +31,8 @@ pub(super) fn request(
     TxnOffsetCommitRequest {
         transactional_id: transactional_id.to_owned(),
         group_id: group.group_id.clone(),
-        producer_id: identity.id.0,
-        producer_epoch: identity.epoch.0,
+        producer_id: producer_id_and_epoch.id.0,
+        producer_epoch: producer_id_and_epoch.epoch.0,
         generation_id: group.generation_id,
         member_id: group.member_id.clone(),
         group_instance_id: group.group_instance_id.clone(),
@@ -41,8 +41,8 @@ pub(super) fn request(
 }
 
 /// Returns the first partition error in the response, or NONE.
-pub(super) fn first_error(answer: &TxnOffsetCommitResponse) -> ErrorCode {
-    let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+pub(super) fn first_error(response: &TxnOffsetCommitResponse) -> ErrorCode {
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let failed = partitions.find(|partition| !partition.error_code.is_none());
     failed.map_or(ErrorCode::NONE, |partition| partition.error_code)
 }

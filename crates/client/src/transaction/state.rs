@@ -8,11 +8,11 @@
 //! A state that waits for a response is entered before the request is sent, so it persists if the call is
 //! cancelled.
 
-use super::{Outcome, TransactionError};
+use super::{TransactionResult, TransactionError};
 use crate::error::Error;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum TransactionState {
     /// Between transactions.
     Ready,
     /// Begun, but unknown to the coordinator.
@@ -37,9 +37,9 @@ pub(super) enum Operation {
     Abort,
 }
 
-impl State {
+impl TransactionState {
     /// Fails unless the operation is valid in this state.
-    pub(super) fn permit(&self, operation: Operation) -> Outcome<()> {
+    pub(super) fn check_operation(&self, operation: Operation) -> TransactionResult<()> {
         let reason = match (self, operation) {
             (Self::Fatal(error), _) => return Err(TransactionError::Fatal(error.clone())),
             (Self::Empty | Self::Open, _)
@@ -67,7 +67,7 @@ impl State {
     }
 
     /// Records the result of a send. Whatever the error, the transaction lacks a record and must not commit.
-    pub(super) fn sent<T>(&mut self, result: Result<T, Error>) -> Outcome<T> {
+    pub(super) fn sent<T>(&mut self, result: Result<T, Error>) -> TransactionResult<T> {
         *self = result.as_ref().map_or_else(|error| Self::Failed(error.clone()), |_| Self::Open);
         result.map_err(|error| match self.fail(error) {
             TransactionError::Retriable(error) => TransactionError::Abortable(error),

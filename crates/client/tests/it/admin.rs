@@ -30,21 +30,21 @@ type Script = VecDeque<(ApiKey, ErrorCode, i32)>;
 struct Cluster {
     ports: [u16; 2],
     /// The highest version of FindCoordinator.
-    finds: i16,
+    find_coordinator_version: i16,
     script: Mutex<Script>,
     /// The API and broker of each request received.
-    asked: Mutex<Vec<(ApiKey, i32)>>,
+    requests: Mutex<Vec<(ApiKey, i32)>>,
 }
 
 impl Cluster {
-    async fn start(finds: i16, script: &[(ApiKey, ErrorCode, i32)]) -> (Arc<Self>, Admin) {
+    async fn start(find_coordinator_version: i16, script: &[(ApiKey, ErrorCode, i32)]) -> (Arc<Self>, Admin) {
         let listeners = [
             TcpListener::bind("127.0.0.1:0").await.unwrap(),
             TcpListener::bind("127.0.0.1:0").await.unwrap(),
         ];
         let ports = listeners.each_ref().map(|listener| listener.local_addr().unwrap().port());
-        let (script, asked) = (Mutex::new(script.iter().copied().collect()), Mutex::default());
-        let cluster = Arc::new(Self { ports, finds, script, asked });
+        let (script, requests) = (Mutex::new(script.iter().copied().collect()), Mutex::default());
+        let cluster = Arc::new(Self { ports, find_coordinator_version, script, requests });
         for (node, listener) in (1..).zip(listeners) {
             let cluster = cluster.clone();
             tokio::spawn(async move {
@@ -59,7 +59,7 @@ impl Cluster {
         (cluster, Admin::connect(options).await.unwrap())
     }
 
-    fn answer(&self, node: i32, header: &RequestHeader) -> Bytes {
+    fn handle(&self, node: i32, header: &RequestHeader) -> Bytes {
         let key = header.api_key;
         match key {
             ApiKey::API_VERSIONS => return respond(header, &self.versions()),
@@ -75,12 +75,12 @@ impl Cluster {
             }
             _ => {}
         }
-        self.asked.lock().unwrap().push((key, node));
+        self.requests.lock().unwrap().push((key, node));
         let (expected, error_code, node_id) = self.script.lock().unwrap().pop_front().unwrap();
         assert_eq!(key, expected);
         let group_id = "g".to_owned();
         match key {
-            ApiKey::FIND_COORDINATOR if self.finds < 4 => {
+            ApiKey::FIND_COORDINATOR if self.find_coordinator_version < 4 => {
                 respond(header, &FindCoordinatorResponse { error_code, node_id, ..Default::default() })
             }
             ApiKey::FIND_COORDINATOR => {
@@ -115,7 +115,7 @@ impl Cluster {
         ];
         let row = |key: ApiKey| {
             let api = key.api().unwrap();
-            let max_version = if key == ApiKey::FIND_COORDINATOR { self.finds } else { api.max };
+            let max_version = if key == ApiKey::FIND_COORDINATOR { self.find_coordinator_version } else { api.max };
             ApiVersion { api_key: key.0, min_version: api.min, max_version }
         };
         ApiVersionsResponse { api_keys: served.map(row).to_vec(), ..Default::default() }
@@ -127,7 +127,7 @@ async fn serve(mut stream: TcpStream, node: i32, cluster: Arc<Cluster>) {
         let mut frame = vec![0; size as usize];
         stream.read_exact(&mut frame).await.unwrap();
         let header = RequestHeader::decode(&mut Reader::new(frame.into())).unwrap();
-        if stream.write_all(&cluster.answer(node, &header)).await.is_err() {
+        if stream.write_all(&cluster.handle(node, &header)).await.is_err() {
             return;
         }
     }
@@ -155,13 +155,13 @@ async fn a_coordinator_is_followed_until_it_answers() {
         (DELETE, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, 0),
         (DELETE, ErrorCode::NON_EMPTY_GROUP, 0),
     ];
-    for finds in [3, 6] {
-        let (cluster, admin) = Cluster::start(finds, &script).await;
+    for find_coordinator_version in [3, 6] {
+        let (cluster, admin) = Cluster::start(find_coordinator_version, &script).await;
         let deleted = admin.delete_consumer_groups(&["g"]).await.remove("g").unwrap();
         assert_eq!(deleted.unwrap_err().code(), Some(ErrorCode::NON_EMPTY_GROUP));
-        let asked = cluster.asked.lock().unwrap().clone();
-        let deletes: Vec<_> = asked.iter().filter(|(key, _)| *key == DELETE).map(|(_, node)| *node).collect();
-        assert_eq!((asked.len(), deletes), (script.len(), vec![1, 2, 2]), "FindCoordinator v{finds}");
+        let requests = cluster.requests.lock().unwrap().clone();
+        let deletes: Vec<_> = requests.iter().filter(|(key, _)| *key == DELETE).map(|(_, node)| *node).collect();
+        assert_eq!((requests.len(), deletes), (script.len(), vec![1, 2, 2]), "FindCoordinator v{find_coordinator_version}");
     }
 }
 

@@ -24,33 +24,33 @@ use wire::compress::Compression;
 use wire::piece::Piece;
 use wire::reader::Reader;
 
-use crate::server::{Answer, Script, listen, respond, versions};
+use crate::server::{Reply, Script, listen, respond, versions};
 
 const TOPIC_ID: Uuid = Uuid::from_u128(7777);
 
 /// Records 0 and 1 are valid.
-const WHOLE: i64 = 2;
+const VALID_RECORDS: i64 = 2;
 
 /// The failure that follows the valid records.
 #[derive(Clone, Copy, Debug)]
-enum Behind {
+enum Failure {
     /// A corrupt batch, in the same response as the valid records.
     Damage,
     /// A partition-level error.
     Partition(ErrorCode),
     /// A top-level Fetch error.
-    Answer(ErrorCode),
+    Reply(ErrorCode),
     /// A topic-level error in the metadata.
     Topic(ErrorCode),
 }
 
 struct Broker {
     port: u16,
-    behind: Behind,
+    failure: Failure,
 }
 
 impl Script for Broker {
-    fn answer(&mut self, header: &RequestHeader, mut body: Reader) -> Answer {
+    fn handle(&mut self, header: &RequestHeader, mut body: Reader) -> Reply {
         match header.api_key {
             ApiKey::API_VERSIONS => {
                 let served = [ApiKey::FETCH, ApiKey::LIST_OFFSETS, ApiKey::METADATA, ApiKey::API_VERSIONS];
@@ -71,8 +71,8 @@ impl Broker {
     fn metadata(&self) -> MetadataResponse {
         let (node_id, host, port) = (1, "127.0.0.1".to_owned(), self.port.into());
         let partition = MetadataResponsePartition { leader_id: 1, leader_epoch: 0, ..Default::default() };
-        let (error_code, partitions) = match self.behind {
-            Behind::Topic(code) => (code, vec![]),
+        let (error_code, partitions) = match self.failure {
+            Failure::Topic(code) => (code, vec![]),
             _ => (ErrorCode::NONE, vec![partition]),
         };
         let topic = MetadataResponseTopic {
@@ -87,25 +87,25 @@ impl Broker {
     }
 
     fn fetch(&self, request: &FetchRequest) -> FetchResponse {
-        let offset = request.topics.first().map_or(WHOLE, |topic| topic.partitions[0].fetch_offset);
+        let offset = request.topics.first().map_or(VALID_RECORDS, |topic| topic.partitions[0].fetch_offset);
         let mut partition = PartitionData { high_watermark: 9, last_stable_offset: 9, ..Default::default() };
-        let mut answer = FetchResponse::default();
-        match self.behind {
-            _ if offset < WHOLE => partition.records = Some(Piece::Memory(self.records())),
-            Behind::Damage => partition.records = Some(Piece::Memory(damaged())),
-            Behind::Partition(code) => partition.error_code = code,
-            Behind::Answer(code) => answer.error_code = code,
-            Behind::Topic(_) => unreachable!("nobody leads it"),
+        let mut response = FetchResponse::default();
+        match self.failure {
+            _ if offset < VALID_RECORDS => partition.records = Some(Piece::Memory(self.records())),
+            Failure::Damage => partition.records = Some(Piece::Memory(damaged())),
+            Failure::Partition(code) => partition.error_code = code,
+            Failure::Reply(code) => response.error_code = code,
+            Failure::Topic(_) => unreachable!("nobody leads it"),
         }
         let partitions = vec![partition];
-        answer.responses =
+        response.responses =
             vec![FetchableTopicResponse { topic_id: TOPIC_ID, partitions, ..Default::default() }];
-        answer
+        response
     }
 
     fn records(&self) -> Bytes {
-        let behind = if let Behind::Damage = self.behind { damaged() } else { Bytes::new() };
-        [batch(0, &["a", "b"]), behind].concat().into()
+        let failure = if let Failure::Damage = self.failure { damaged() } else { Bytes::new() };
+        [batch(0, &["a", "b"]), failure].concat().into()
     }
 }
 
@@ -127,29 +127,29 @@ fn damaged_index() -> ListOffsetsResponse {
 
 /// Returns a batch with an unknown magic byte.
 fn damaged() -> Bytes {
-    let mut bytes = BytesMut::from(&batch(WHOLE, &["c"])[..]);
+    let mut bytes = BytesMut::from(&batch(VALID_RECORDS, &["c"])[..]);
     bytes[16] = 77;
     bytes.freeze()
 }
 
 #[tokio::test]
 async fn whole_records_come_first_then_the_error_with_its_place() {
-    for (behind, code) in [
-        (Behind::Damage, None),
-        (Behind::Partition(ErrorCode::CORRUPT_MESSAGE), Some(ErrorCode::CORRUPT_MESSAGE)),
+    for (failure, code) in [
+        (Failure::Damage, None),
+        (Failure::Partition(ErrorCode::CORRUPT_MESSAGE), Some(ErrorCode::CORRUPT_MESSAGE)),
         (
-            Behind::Partition(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+            Failure::Partition(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
             Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
         ),
-        (Behind::Answer(ErrorCode::UNSUPPORTED_VERSION), Some(ErrorCode::UNSUPPORTED_VERSION)),
+        (Failure::Reply(ErrorCode::UNSUPPORTED_VERSION), Some(ErrorCode::UNSUPPORTED_VERSION)),
     ] {
-        let (port, _broker) = listen(|port| Broker { port, behind }).await;
+        let (port, _broker) = listen(|port| Broker { port, failure }).await;
         let mut consumer = Consumer::builder(&format!("127.0.0.1:{port}")).build().await.unwrap();
         let partition = TopicPartition::new("t", 0);
         consumer.assign([partition.clone()]).unwrap();
         consumer.seek(&partition, Offset(0)).unwrap();
         let records = consumer.poll(Duration::from_secs(10)).await.unwrap();
-        assert_eq!(records.iter().map(|record| record.offset.0).collect::<Vec<_>>(), [0, 1], "{behind:?}");
+        assert_eq!(records.iter().map(|record| record.offset.0).collect::<Vec<_>>(), [0, 1], "{failure:?}");
         let error = consumer.poll(Duration::from_secs(10)).await.expect_err("damage is no silence");
         assert_eq!(error.code(), code, "{error}");
         assert!(matches!(error, Error::Corrupt(_) | Error::Refused { .. }), "{error:?}");
@@ -160,8 +160,8 @@ async fn whole_records_come_first_then_the_error_with_its_place() {
 
 #[tokio::test]
 async fn a_topic_that_is_refused_for_good_is_an_error() {
-    let behind = Behind::Topic(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    let (port, _broker) = listen(|port| Broker { port, behind }).await;
+    let failure = Failure::Topic(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    let (port, _broker) = listen(|port| Broker { port, failure }).await;
     let mut consumer = Consumer::builder(&format!("127.0.0.1:{port}")).build().await.unwrap();
     consumer.assign([TopicPartition::new("t", 0)]).unwrap();
     let error = consumer.poll(Duration::from_secs(10)).await.expect_err("nobody may read it");
@@ -171,7 +171,7 @@ async fn a_topic_that_is_refused_for_good_is_an_error() {
 
 #[tokio::test]
 async fn a_time_that_cannot_be_looked_up_is_an_error() {
-    let (port, _broker) = listen(|port| Broker { port, behind: Behind::Damage }).await;
+    let (port, _broker) = listen(|port| Broker { port, failure: Failure::Damage }).await;
     let reset = AutoOffsetReset::ByDuration(Duration::from_secs(3600));
     let consumer = Consumer::builder(&format!("127.0.0.1:{port}")).auto_offset_reset(reset).build();
     let mut consumer = consumer.await.unwrap();

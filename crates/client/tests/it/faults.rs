@@ -73,7 +73,7 @@ async fn check_exactly_once(broker: &Broker, count: usize, name: &str) {
 }
 
 #[tokio::test]
-async fn every_record_stands_in_the_log_once_and_in_order() {
+async fn every_record_is_appended_once_and_in_order() {
     all((1..=30).map(|seed| async move {
         let broker = Broker::start(seed, &[Fault::Refuse, Fault::DropBefore, Fault::DropAfter]).await;
         check_exactly_once(&broker, 1000, &format!("seed {seed}")).await;
@@ -119,7 +119,7 @@ async fn a_broker_that_forgets_its_producers_gets_a_new_epoch_if_it_wants_one() 
 #[tokio::test]
 async fn what_is_lost_is_reported_and_the_rest_goes_on() {
     all((1..=10).map(|seed| async move {
-        let broker = Broker::start(seed, &[Fault::RefuseForGood, Fault::Refuse]).await;
+        let broker = Broker::start(seed, &[Fault::RefusePermanently, Fault::Refuse]).await;
         let producer = options(&broker).build().await.unwrap();
         let results = send(&producer, 1000).await;
         let lost = lost(&results).len();
@@ -132,8 +132,8 @@ async fn what_is_lost_is_reported_and_the_rest_goes_on() {
 }
 
 #[tokio::test]
-async fn what_was_given_up_may_stand_in_the_log_but_nothing_stands_there_twice() {
-    let given_up = all((1..=30).map(|seed| async move {
+async fn a_failed_record_may_be_appended_but_never_twice() {
+    let failed = all((1..=30).map(|seed| async move {
         let broker = Broker::start(seed, &[Fault::Refuse, Fault::DropBefore, Fault::DropAfter]).await;
         let mut options = options(&broker);
         options.retries = 1;
@@ -148,8 +148,8 @@ async fn what_was_given_up_may_stand_in_the_log_but_nothing_stands_there_twice()
         }
         lost(&results).len()
     }));
-    let given_up: usize = given_up.await.into_iter().sum();
-    assert!(given_up > 100, "{given_up} records are too few to prove anything");
+    let failed: usize = failed.await.into_iter().sum();
+    assert!(failed > 100, "{failed} records are too few to prove anything");
 }
 
 #[tokio::test]

@@ -91,7 +91,7 @@ async fn a_group_reads_everything_whatever_happens_to_its_members() {
 }
 
 #[tokio::test]
-async fn who_closes_leaves_what_it_read_committed() {
+async fn close_commits_consumed_offsets() {
     let broker = Broker::start(1, 0).await;
     let mut consumer = options(&broker).build().await.unwrap();
     consumer.subscribe(["t"]).unwrap();
@@ -104,7 +104,7 @@ async fn who_closes_leaves_what_it_read_committed() {
 }
 
 #[tokio::test]
-async fn commits_come_in_order_with_their_notes() {
+async fn commits_are_ordered_and_keep_their_metadata() {
     let broker = Broker::start(1, 0).await;
     let mut consumer = options(&broker).auto_commit(false).build().await.unwrap();
     consumer.assign([partition(0)]).unwrap();
@@ -151,11 +151,11 @@ impl RebalanceListener for Listener {
 }
 
 #[tokio::test]
-async fn a_listener_may_commit_what_goes_and_seek_in_what_comes() {
+async fn a_listener_may_commit_revoked_and_seek_assigned_partitions() {
     let broker = Broker::start(1, 0).await;
     let mut consumer = options(&broker).auto_commit(false).build().await.unwrap();
-    let heard = Arc::new(Mutex::new(Vec::new()));
-    consumer.on_rebalance(Listener(heard.clone())).unwrap();
+    let events = Arc::new(Mutex::new(Vec::new()));
+    consumer.on_rebalance(Listener(events.clone())).unwrap();
     consumer.subscribe(["t"]).unwrap();
     let seen = Seen::default();
     read(&mut consumer, false, &seen, || seen.lock().unwrap().len() == 20).await;
@@ -163,7 +163,7 @@ async fn a_listener_may_commit_what_goes_and_seek_in_what_comes() {
     let mut second = options(&broker).build().await.unwrap();
     second.subscribe(["t"]).unwrap();
     let both = async {
-        let first = read(&mut consumer, false, &seen, || heard.lock().unwrap().len() == 3);
+        let first = read(&mut consumer, false, &seen, || events.lock().unwrap().len() == 3);
         tokio::join!(first, async {
             while second.assignment().len() < 2 {
                 second.poll(Duration::from_millis(20)).await.unwrap();
@@ -172,14 +172,14 @@ async fn a_listener_may_commit_what_goes_and_seek_in_what_comes() {
     };
     both.await;
     consumer.unsubscribe().await.unwrap();
-    let heard = heard.lock().unwrap().clone();
-    assert_eq!(heard, [("assigned", 4), ("revoked", 2), ("assigned", 0), ("revoked", 2)]);
+    let events = events.lock().unwrap().clone();
+    assert_eq!(events, [("assigned", 4), ("revoked", 2), ("assigned", 0), ("revoked", 2)]);
     assert!(is_finished(&broker));
     assert_eq!(broker.members().len(), 1);
 }
 
 #[tokio::test]
-async fn what_needs_a_group_says_so() {
+async fn group_operations_fail_without_a_group_id() {
     let broker = Broker::start(1, 0).await;
     let mut options = options(&broker);
     options.group.group_id = None;

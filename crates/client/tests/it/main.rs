@@ -4,5 +4,5 @@ mod admin;
 mod damage;
 mod faults;
 mod groups;
-mod nearest;
+mod follower_fetch;
 mod server;

@@ -20,10 +20,10 @@ const LATENCY: Duration = Duration::from_millis(1);
 
 /// A scripted broker's request handler.
 pub(crate) trait Script: Send + 'static {
-    fn answer(&mut self, header: &RequestHeader, body: Reader) -> Answer;
+    fn handle(&mut self, header: &RequestHeader, body: Reader) -> Reply;
 }
 
-pub(crate) enum Answer {
+pub(crate) enum Reply {
     Bytes(Bytes),
     /// A delayed response, as for a fetch that waits for records.
     Later(Bytes, Duration),
@@ -49,9 +49,9 @@ pub(crate) async fn listen<S: Script>(script: impl FnOnce(u16) -> S) -> (u16, Ar
 /// Serves requests until either side drops the connection. Delayed responses are lost with it.
 async fn serve<S: Script>(stream: TcpStream, state: Arc<Mutex<S>>) {
     let (mut input, mut output) = stream.into_split();
-    let (answers, mut on_their_way) = mpsc::unbounded_channel::<(Instant, Bytes)>();
+    let (replies, mut delayed) = mpsc::unbounded_channel::<(Instant, Bytes)>();
     let write = tokio::spawn(async move {
-        while let Some((arrives, bytes)) = on_their_way.recv().await {
+        while let Some((arrives, bytes)) = delayed.recv().await {
             sleep_until(arrives).await;
             if output.write_all(&bytes).await.is_err() {
                 return;
@@ -65,11 +65,11 @@ async fn serve<S: Script>(stream: TcpStream, state: Arc<Mutex<S>>) {
         }
         let mut body = Reader::new(Bytes::from(frame));
         let header = RequestHeader::decode(&mut body).unwrap();
-        let answer = state.lock().unwrap().answer(&header, body);
-        match answer {
-            Answer::Bytes(bytes) => answers.send((Instant::now() + LATENCY, bytes)).unwrap_or(()),
-            Answer::Later(bytes, wait) => answers.send((Instant::now() + wait, bytes)).unwrap_or(()),
-            Answer::Drop => break,
+        let response = state.lock().unwrap().handle(&header, body);
+        match response {
+            Reply::Bytes(bytes) => replies.send((Instant::now() + LATENCY, bytes)).unwrap_or(()),
+            Reply::Later(bytes, wait) => replies.send((Instant::now() + wait, bytes)).unwrap_or(()),
+            Reply::Drop => break,
         }
     }
     write.abort();
@@ -84,11 +84,11 @@ pub(crate) fn versions(served: &[ApiKey]) -> ApiVersionsResponse {
     ApiVersionsResponse { api_keys: rows.collect(), ..Default::default() }
 }
 
-pub(crate) fn respond<M: Message>(header: &RequestHeader, message: &M) -> Answer {
+pub(crate) fn respond<M: Message>(header: &RequestHeader, message: &M) -> Reply {
     let mut out = Output::new();
     out.put_i32(0);
     encode_response_header(header.api_key, header.api_version, header.correlation_id, &mut out);
     message.encode(header.api_version, &mut out).unwrap();
     out.patch_i32(0, out.len() as i32 - 4);
-    Answer::Bytes(out.to_bytes().unwrap())
+    Reply::Bytes(out.to_bytes().unwrap())
 }

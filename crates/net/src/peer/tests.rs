@@ -10,18 +10,18 @@ use protocol::request::encode_response_header;
 
 use super::*;
 
-type Answers = Receiver<Result<Response, PeerError>>;
+type Responses = Receiver<Result<Response, PeerError>>;
 
 fn at(ms: i64) -> Now {
     Now { mono: MonoTime(0).plus_ms(ms), wall: WallTime(0) }
 }
 
-fn ask(peer: &Peer, broker_id: i32, deadline_ms: i64) -> Answers {
-    let (told, answers) = channel();
+fn send_heartbeat(peer: &Peer, broker_id: i32, deadline_ms: i64) -> Responses {
+    let (sender, responses) = channel();
     let request = Request::BrokerHeartbeat(BrokerHeartbeatRequest { broker_id, ..Default::default() });
-    let on_answer = Box::new(move |answer| told.send(answer).expect("the test waits"));
+    let on_answer = Box::new(move |respond| sender.send(respond).expect("the test waits"));
     peer.call(Call { request, deadline: at(deadline_ms).mono, on_answer });
-    answers
+    responses
 }
 
 /// Decodes the session's next request: correlation ID, version and body.
@@ -34,7 +34,7 @@ fn received(session: &mut PeerSession) -> Option<(i32, i16, Request)> {
     Some((header.correlation_id, header.api_version, request))
 }
 
-fn answer(
+fn respond(
     session: &mut PeerSession,
     id: i32,
     version: i16,
@@ -61,11 +61,11 @@ fn connect(peer: &Arc<Peer>, ms: i64) -> PeerSession {
     peer.connected(at(ms), Waker::noop().clone())
 }
 
-fn greeted(peer: &Arc<Peer>) -> PeerSession {
+fn negotiated(peer: &Arc<Peer>) -> PeerSession {
     let mut session = connect(peer, 0);
     let (id, version, _) = received(&mut session).expect("a greeting");
     let known = versions(ErrorCode::NONE, &[(ApiKey::BROKER_HEARTBEAT, 0, 1)]);
-    answer(&mut session, id, version, &known, 1).expect("it goes on");
+    respond(&mut session, id, version, &known, 1).expect("it goes on");
     session
 }
 
@@ -73,53 +73,53 @@ fn greeted(peer: &Arc<Peer>) -> PeerSession {
 fn a_call_is_sent_in_the_highest_common_version_and_answered() {
     let peer = Peer::new("there:1", "here");
     assert_eq!(peer.next_dial(Waker::noop()), None, "nothing to ask");
-    let answers = ask(&peer, 7, 100);
+    let responses = send_heartbeat(&peer, 7, 100);
     assert_eq!(peer.next_dial(Waker::noop()), Some(MonoTime(0)));
-    let mut session = greeted(&peer);
+    let mut session = negotiated(&peer);
     assert_eq!(peer.next_dial(Waker::noop()), None, "one connection is enough");
     let (id, version, request) = received(&mut session).expect("the call");
     assert_eq!(version, 1);
     assert!(matches!(request, Request::BrokerHeartbeat(BrokerHeartbeatRequest { broker_id: 7, .. })));
     let response =
         Response::BrokerHeartbeat(BrokerHeartbeatResponse { is_fenced: true, ..Default::default() });
-    answer(&mut session, id, version, &response, 2).expect("it goes on");
-    assert_eq!(answers.try_recv(), Ok(Ok(response)));
+    respond(&mut session, id, version, &response, 2).expect("it goes on");
+    assert_eq!(responses.try_recv(), Ok(Ok(response)));
 }
 
 #[test]
-fn an_older_node_names_its_own_version_of_the_greeting() {
+fn api_versions_is_repeated_in_an_older_nodes_version() {
     let peer = Peer::new("there:1", "here");
     let mut session = connect(&peer, 0);
     let (id, _, _) = received(&mut session).expect("a greeting");
     let refusal = versions(ErrorCode::UNSUPPORTED_VERSION, &[(ApiKey::API_VERSIONS, 0, 2)]);
-    answer(&mut session, id, 0, &refusal, 1).expect("it goes on");
+    respond(&mut session, id, 0, &refusal, 1).expect("it goes on");
     let (id, version, _) = received(&mut session).expect("another greeting");
     assert_eq!(version, 2);
-    answer(&mut session, id, 2, &versions(ErrorCode::NONE, &[]), 2).expect("it goes on");
-    let answers = ask(&peer, 7, 100);
+    respond(&mut session, id, 2, &versions(ErrorCode::NONE, &[]), 2).expect("it goes on");
+    let responses = send_heartbeat(&peer, 7, 100);
     session.advance(at(3)).expect("it goes on");
-    assert_eq!(answers.try_recv(), Ok(Err(PeerError::Unsupported(ApiKey::BROKER_HEARTBEAT))));
+    assert_eq!(responses.try_recv(), Ok(Err(PeerError::Unsupported(ApiKey::BROKER_HEARTBEAT))));
 }
 
 #[test]
-fn who_cannot_be_reached_is_left_alone_for_longer_and_longer() {
+fn the_reconnect_backoff_doubles_up_to_its_limit() {
     let peer = Peer::new("there:1", "here");
     let mut expect_ms = 0;
-    for pause_ms in [20, 40, 80, 160, 320, 640, 1000, 1000] {
-        let answers = ask(&peer, 7, 10_000);
+    for backoff_ms in [20, 40, 80, 160, 320, 640, 1000, 1000] {
+        let responses = send_heartbeat(&peer, 7, 10_000);
         assert_eq!(peer.next_dial(Waker::noop()), Some(at(expect_ms).mono));
         peer.refused(true, &"refused", at(expect_ms));
-        assert!(matches!(answers.try_recv(), Ok(Err(PeerError::Refused(_)))));
-        expect_ms += pause_ms;
+        assert!(matches!(responses.try_recv(), Ok(Err(PeerError::Refused(_)))));
+        expect_ms += backoff_ms;
     }
 }
 
 #[test]
-fn what_was_sent_and_not_answered_may_have_been_carried_out() {
+fn an_in_flight_request_fails_as_lost() {
     for late in [false, true] {
         let peer = Peer::new("there:1", "here");
-        let answers = ask(&peer, 7, 100);
-        let mut session = greeted(&peer);
+        let responses = send_heartbeat(&peer, 7, 100);
+        let mut session = negotiated(&peer);
         received(&mut session).expect("the call");
         assert_eq!(session.next_timeout(), Some(at(100).mono));
         session.advance(at(99)).expect("there is time");
@@ -127,20 +127,20 @@ fn what_was_sent_and_not_answered_may_have_been_carried_out() {
             session.advance(at(100)).expect_err("too late");
         }
         drop(session);
-        assert!(matches!(answers.try_recv(), Ok(Err(PeerError::Lost(_)))), "late: {late}");
-        ask(&peer, 8, 200);
+        assert!(matches!(responses.try_recv(), Ok(Err(PeerError::Lost(_)))), "late: {late}");
+        send_heartbeat(&peer, 8, 200);
         assert!(peer.next_dial(Waker::noop()) > Some(at(1).mono), "after a pause it is dialled again");
     }
 }
 
 #[test]
-fn who_speaks_another_protocol_or_nothing_is_given_up() {
+fn a_failed_handshake_makes_queued_calls_unreachable() {
     for silent in [false, true] {
         let peer = Peer::new("there:1", "here");
-        let answers = ask(&peer, 7, 100_000);
+        let responses = send_heartbeat(&peer, 7, 100_000);
         let mut session = connect(&peer, 0);
         let closed = match silent {
-            true => session.advance(at(GREETING_MS)),
+            true => session.advance(at(HANDSHAKE_TIMEOUT_MS)),
             false => {
                 let bytes = bytes::Bytes::from_static(b"HTTP/1.1 400 Bad Request");
                 session.on_frame(Frame { bytes, permit: None }, at(1))
@@ -148,7 +148,7 @@ fn who_speaks_another_protocol_or_nothing_is_given_up() {
         };
         closed.expect_err("it is no use");
         drop(session);
-        assert!(matches!(answers.try_recv(), Ok(Err(PeerError::Unreachable(_)))));
+        assert!(matches!(responses.try_recv(), Ok(Err(PeerError::Unreachable(_)))));
     }
 }
 
@@ -157,7 +157,7 @@ fn a_connection_to_the_wrong_node_is_closed_after_its_response() {
     for (found, stays_open) in [(1, true), (2, false)] {
         let peer = Peer::new("there:1", "here");
         peer.expect_node(Some(NodeId(1)));
-        let answers = ask(&peer, 7, 100);
+        let responses = send_heartbeat(&peer, 7, 100);
         let mut session = connect(&peer, 0);
         let (id, version, _) = received(&mut session).unwrap();
         let Response::ApiVersions(mut known) = versions(ErrorCode::NONE, &[(ApiKey::BROKER_HEARTBEAT, 0, 1)])
@@ -165,10 +165,10 @@ fn a_connection_to_the_wrong_node_is_closed_after_its_response() {
             unreachable!()
         };
         Identity::new("a/b", NodeId(found), Default::default()).write(&mut known);
-        answer(&mut session, id, version, &Response::ApiVersions(known), 1).unwrap();
+        respond(&mut session, id, version, &Response::ApiVersions(known), 1).unwrap();
         let (id, version, _) = received(&mut session).unwrap();
         let response = Response::BrokerHeartbeat(BrokerHeartbeatResponse::default());
-        assert_eq!(answer(&mut session, id, version, &response, 2).is_ok(), stays_open);
-        assert_eq!(answers.try_recv(), Ok(Ok(response)));
+        assert_eq!(respond(&mut session, id, version, &response, 2).is_ok(), stays_open);
+        assert_eq!(responses.try_recv(), Ok(Ok(response)));
     }
 }

@@ -14,7 +14,7 @@ use wire::reader::Reader;
 
 use super::{GroupState, GroupType};
 use crate::admin::Admin;
-use crate::admin::coordinators::{AllTold, Question, Told};
+use crate::admin::coordinators::{GroupOutcomes, CoordinatorHandler, GroupOutcome};
 use crate::cluster::{Broker, Cluster};
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -69,41 +69,41 @@ impl Admin {
         &self,
         groups: &[&str],
     ) -> HashMap<String, Result<ConsumerGroupDescription>> {
-        self.ask_coordinators(groups, &Describe).await
+        self.call_coordinators(groups, &Describe).await
     }
 }
 
 /// Sends ConsumerGroupDescribe, then DescribeGroups for the groups that do not use that protocol.
 struct Describe;
 
-impl Question for Describe {
-    type Answer = ConsumerGroupDescription;
+impl CoordinatorHandler for Describe {
+    type Output = ConsumerGroupDescription;
 
-    const DOING: &'static str = "describing groups";
+    const OPERATION: &'static str = "describing groups";
 
-    async fn ask(
+    async fn call(
         &self,
         cluster: &Cluster,
         node: NodeId,
         groups: Vec<String>,
-    ) -> Result<AllTold<ConsumerGroupDescription>> {
+    ) -> Result<GroupOutcomes<ConsumerGroupDescription>> {
         let broker = broker_of(cluster, node)?;
         let request =
             ConsumerGroupDescribeRequest { group_ids: groups.clone(), include_authorized_operations: false };
-        let mut told = Vec::new();
+        let mut outcomes = Vec::new();
         // Groups to retry with DescribeGroups, each with its first error message, which is the more detailed
         // one.
         let mut others: HashMap<String, Option<String>> = HashMap::new();
         match cluster.call(node, &request).await {
-            Ok(answer) => {
-                for row in answer.groups {
+            Ok(response) => {
+                for row in response.groups {
                     match row.error_code {
-                        ErrorCode::NONE => told.push(described(row, &broker)),
+                        ErrorCode::NONE => outcomes.push(described(row, &broker)),
                         ErrorCode::GROUP_ID_NOT_FOUND => {
                             others.insert(row.group_id, row.error_message);
                         }
                         ErrorCode::UNSUPPORTED_VERSION => _ = others.insert(row.group_id, None),
-                        code => told.push((row.group_id, Told::refused(code, row.error_message))),
+                        code => outcomes.push((row.group_id, GroupOutcome::refused(code, row.error_message))),
                     }
                 }
             }
@@ -111,23 +111,23 @@ impl Question for Describe {
             Err(error) => return Err(error),
         }
         if others.is_empty() {
-            return Ok(told);
+            return Ok(outcomes);
         }
         let request = DescribeGroupsRequest {
             groups: others.keys().cloned().collect(),
             include_authorized_operations: false,
         };
         for row in cluster.call(node, &request).await?.groups {
-            told.push(match row.error_code {
+            outcomes.push(match row.error_code {
                 ErrorCode::NONE => described_classic(row, &broker),
                 ErrorCode::GROUP_ID_NOT_FOUND => {
                     let message = others.remove(&row.group_id).flatten().or(row.error_message);
-                    (row.group_id, Told::refused(row.error_code, message))
+                    (row.group_id, GroupOutcome::refused(row.error_code, message))
                 }
-                code => (row.group_id, Told::refused(code, row.error_message)),
+                code => (row.group_id, GroupOutcome::refused(code, row.error_message)),
             });
         }
-        Ok(told)
+        Ok(outcomes)
     }
 }
 
@@ -136,9 +136,9 @@ pub(super) fn broker_of(cluster: &Cluster, node: NodeId) -> Result<Broker> {
     broker.ok_or_else(|| Error::Unavailable(format!("Broker {node} is not available.")))
 }
 
-type OneTold = (String, Told<ConsumerGroupDescription>);
+type DescribeOutcome = (String, GroupOutcome<ConsumerGroupDescription>);
 
-fn described(row: DescribedGroup, coordinator: &Broker) -> OneTold {
+fn described(row: DescribedGroup, coordinator: &Broker) -> DescribeOutcome {
     let description = ConsumerGroupDescription {
         group_id: row.group_id.clone(),
         group_type: GroupType::Consumer,
@@ -149,7 +149,7 @@ fn described(row: DescribedGroup, coordinator: &Broker) -> OneTold {
         target_assignment_epoch: Some(row.assignment_epoch),
         members: row.members.into_iter().map(member).collect(),
     };
-    (row.group_id, Told::Answer(Ok(description)))
+    (row.group_id, GroupOutcome::Completed(Ok(description)))
 }
 
 fn member(row: Member) -> MemberDescription {
@@ -179,10 +179,10 @@ pub(super) fn of_topics(rows: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<T
     .collect()
 }
 
-fn described_classic(row: classic::DescribedGroup, coordinator: &Broker) -> OneTold {
+fn described_classic(row: classic::DescribedGroup, coordinator: &Broker) -> DescribeOutcome {
     if !["", "consumer"].contains(&row.protocol_type.as_str()) {
         let text = format!("GroupId {} is not a consumer group ({}).", row.group_id, row.protocol_type);
-        return (row.group_id, Told::Answer(Err(Error::Invalid(text))));
+        return (row.group_id, GroupOutcome::Completed(Err(Error::Invalid(text))));
     }
     let members: Result<Vec<_>> = row.members.into_iter().map(classic_member).collect();
     let description = members.map(|members| ConsumerGroupDescription {
@@ -195,7 +195,7 @@ fn described_classic(row: classic::DescribedGroup, coordinator: &Broker) -> OneT
         target_assignment_epoch: None,
         members,
     });
-    (row.group_id, Told::Answer(description))
+    (row.group_id, GroupOutcome::Completed(description))
 }
 
 fn classic_member(row: DescribedGroupMember) -> Result<MemberDescription> {

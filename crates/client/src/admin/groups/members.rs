@@ -8,14 +8,14 @@ use protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity}
 
 use super::MemberDescription;
 use crate::admin::Admin;
-use crate::admin::coordinators::{AllTold, Question, Told};
+use crate::admin::coordinators::{GroupOutcomes, CoordinatorHandler, GroupOutcome};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
 impl Admin {
     /// Deletes empty groups of any type, with their offsets. Returns one result per group.
     pub async fn delete_groups(&self, groups: &[&str]) -> HashMap<String, Result<()>> {
-        self.ask_coordinators(groups, &Delete).await
+        self.call_coordinators(groups, &Delete).await
     }
 
     /// The same as [`Admin::delete_groups`].
@@ -28,32 +28,32 @@ impl Admin {
     /// # Errors
     /// If the coordinator does not respond in time, or returns an error for any member.
     pub async fn remove_members(&self, group: &str, members: &[MemberDescription]) -> Result<()> {
-        self.ask_coordinator(group, &Remove(members)).await
+        self.call_coordinator(group, &Remove(members)).await
     }
 }
 
 struct Delete;
 
-impl Question for Delete {
-    type Answer = ();
+impl CoordinatorHandler for Delete {
+    type Output = ();
 
-    const DOING: &'static str = "deleting groups";
+    const OPERATION: &'static str = "deleting groups";
 
-    async fn ask(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<AllTold<()>> {
-        let answer = cluster.call(node, &DeleteGroupsRequest { groups_names: groups }).await?;
-        let rows = answer.results.into_iter();
-        Ok(rows.map(|row| (row.group_id, Told::checked(row.error_code, || ()))).collect())
+    async fn call(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<GroupOutcomes<()>> {
+        let response = cluster.call(node, &DeleteGroupsRequest { groups_names: groups }).await?;
+        let rows = response.results.into_iter();
+        Ok(rows.map(|row| (row.group_id, GroupOutcome::from_code(row.error_code, || ()))).collect())
     }
 }
 
 struct Remove<'a>(&'a [MemberDescription]);
 
-impl Question for Remove<'_> {
-    type Answer = ();
+impl CoordinatorHandler for Remove<'_> {
+    type Output = ();
 
-    const DOING: &'static str = "removing members of a group";
+    const OPERATION: &'static str = "removing members of a group";
 
-    async fn ask(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<AllTold<()>> {
+    async fn call(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<GroupOutcomes<()>> {
         let identity = |member: &MemberDescription| MemberIdentity {
             member_id: match member.group_instance_id {
                 Some(_) => String::new(),
@@ -62,22 +62,22 @@ impl Question for Remove<'_> {
             group_instance_id: member.group_instance_id.clone(),
             reason: Some("member was removed by an admin".to_owned()),
         };
-        let mut told = Vec::new();
+        let mut outcomes = Vec::new();
         for group_id in groups {
             let members = self.0.iter().map(identity).collect();
             let request = LeaveGroupRequest { group_id: group_id.clone(), members, ..Default::default() };
-            let answer = cluster.call(node, &request).await?;
-            let refused = answer.members.iter().map(|row| row.error_code).find(|code| !code.is_none());
-            told.push((
+            let response = cluster.call(node, &request).await?;
+            let refused = response.members.iter().map(|row| row.error_code).find(|code| !code.is_none());
+            outcomes.push((
                 group_id,
                 match refused {
-                    Some(code) if answer.error_code.is_none() => {
-                        Told::Answer(Err(Error::refused(code, None)))
+                    Some(code) if response.error_code.is_none() => {
+                        GroupOutcome::Completed(Err(Error::refused(code, None)))
                     }
-                    _ => Told::checked(answer.error_code, || ()),
+                    _ => GroupOutcome::from_code(response.error_code, || ()),
                 },
             ));
         }
-        Ok(told)
+        Ok(outcomes)
     }
 }

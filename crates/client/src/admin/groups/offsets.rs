@@ -15,7 +15,7 @@ use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRe
 use protocol::messages::offset_fetch_response::OffsetFetchResponse;
 
 use crate::admin::Admin;
-use crate::admin::coordinators::{AllTold, Question, Told};
+use crate::admin::coordinators::{GroupOutcomes, CoordinatorHandler, GroupOutcome};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -32,18 +32,18 @@ pub struct CommittedOffset {
 }
 
 /// Committed offsets by partition, in the broker's order.
-type Committed = Vec<(TopicPartition, CommittedOffset)>;
+type CommittedOffsets = Vec<(TopicPartition, CommittedOffset)>;
 
 /// One result for each partition.
-type Done = BTreeMap<TopicPartition, Result<()>>;
+type PartitionResults = BTreeMap<TopicPartition, Result<()>>;
 
 /// The last version that identifies topics by name. Later ones need a topic ID, which a deleted topic lacks.
-const LAST_WITH_NAMES: i16 = 9;
+const LAST_VERSION_WITH_NAMES: i16 = 9;
 
 impl Admin {
     /// Returns all committed offsets of each group, as one result per group.
-    pub async fn list_consumer_group_offsets(&self, groups: &[&str]) -> HashMap<String, Result<Committed>> {
-        self.ask_coordinators(groups, &Fetch).await
+    pub async fn list_consumer_group_offsets(&self, groups: &[&str]) -> HashMap<String, Result<CommittedOffsets>> {
+        self.call_coordinators(groups, &Fetch).await
     }
 
     /// Sets the committed offsets of a group without active members. Returns one result per partition.
@@ -54,8 +54,8 @@ impl Admin {
         &self,
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
-    ) -> Result<Done> {
-        self.ask_coordinator(group, &Commit(offsets)).await
+    ) -> Result<PartitionResults> {
+        self.call_coordinator(group, &Commit(offsets)).await
     }
 
     /// Deletes committed offsets for topics that the group does not subscribe to. Returns one result per
@@ -67,21 +67,21 @@ impl Admin {
         &self,
         group: &str,
         partitions: &[TopicPartition],
-    ) -> Result<Done> {
-        self.ask_coordinator(group, &Delete(partitions)).await
+    ) -> Result<PartitionResults> {
+        self.call_coordinator(group, &Delete(partitions)).await
     }
 }
 
 struct Fetch;
 
-impl Question for Fetch {
-    type Answer = Committed;
+impl CoordinatorHandler for Fetch {
+    type Output = CommittedOffsets;
 
-    const DOING: &'static str = "listing offsets of groups";
+    const OPERATION: &'static str = "listing offsets of groups";
 
-    async fn ask(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<AllTold<Committed>> {
+    async fn call(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<GroupOutcomes<CommittedOffsets>> {
         let connection = cluster.connection(node).await?;
-        let version = connection.version_of::<OffsetFetchRequest>()?.min(LAST_WITH_NAMES);
+        let version = connection.version_of::<OffsetFetchRequest>()?.min(LAST_VERSION_WITH_NAMES);
         let time = cluster.options().request_timeout;
         if version >= 8 {
             let group = |group_id| OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
@@ -89,12 +89,12 @@ impl Question for Fetch {
                 OffsetFetchRequest { groups: groups.into_iter().map(group).collect(), ..Default::default() };
             return Ok(batched(connection.call_as(version, &request, time).await?));
         }
-        let mut told = Vec::new();
+        let mut outcomes = Vec::new();
         for group_id in groups {
             let request =
                 OffsetFetchRequest { group_id: group_id.clone(), topics: None, ..Default::default() };
-            let answer = connection.call_as(version, &request, time).await?;
-            let rows = answer.topics.into_iter().flat_map(|topic| {
+            let response = connection.call_as(version, &request, time).await?;
+            let rows = response.topics.into_iter().flat_map(|topic| {
                 let name: Arc<str> = topic.name.into();
                 topic.partitions.into_iter().map(move |row| {
                     let partition = TopicPartition::new(name.clone(), row.partition_index);
@@ -102,13 +102,13 @@ impl Question for Fetch {
                     (partition, row.error_code, committed(offset, epoch, row.metadata))
                 })
             });
-            told.push((group_id, Told::checked(answer.error_code, || known(rows))));
+            outcomes.push((group_id, GroupOutcome::from_code(response.error_code, || known(rows))));
         }
-        Ok(told)
+        Ok(outcomes)
     }
 }
 
-fn batched(answer: OffsetFetchResponse) -> AllTold<Committed> {
+fn batched(response: OffsetFetchResponse) -> GroupOutcomes<CommittedOffsets> {
     let group = |group: protocol::messages::offset_fetch_response::OffsetFetchResponseGroup| {
         let rows = group.topics.into_iter().flat_map(|topic| {
             let name: Arc<str> = topic.name.into();
@@ -118,9 +118,9 @@ fn batched(answer: OffsetFetchResponse) -> AllTold<Committed> {
                 (partition, row.error_code, committed(offset, epoch, row.metadata))
             })
         });
-        (group.group_id, Told::checked(group.error_code, || known(rows)))
+        (group.group_id, GroupOutcome::from_code(group.error_code, || known(rows)))
     };
-    answer.groups.into_iter().map(group).collect()
+    response.groups.into_iter().map(group).collect()
 }
 
 fn committed(offset: i64, leader_epoch: i32, metadata: Option<String>) -> CommittedOffset {
@@ -129,7 +129,7 @@ fn committed(offset: i64, leader_epoch: i32, metadata: Option<String>) -> Commit
 }
 
 /// Collects the offsets, omitting partitions that have an error or no committed offset.
-fn known(rows: impl Iterator<Item = (TopicPartition, ErrorCode, CommittedOffset)>) -> Committed {
+fn known(rows: impl Iterator<Item = (TopicPartition, ErrorCode, CommittedOffset)>) -> CommittedOffsets {
     rows.filter(|(partition, code, committed)| {
         if !code.is_none() {
             tracing::warn!(%partition, error = code.message(), "no committed offset is known");
@@ -142,14 +142,14 @@ fn known(rows: impl Iterator<Item = (TopicPartition, ErrorCode, CommittedOffset)
 
 struct Commit<'a>(&'a BTreeMap<TopicPartition, Offset>);
 
-impl Question for Commit<'_> {
-    type Answer = Done;
+impl CoordinatorHandler for Commit<'_> {
+    type Output = PartitionResults;
 
-    const DOING: &'static str = "altering offsets of a group";
+    const OPERATION: &'static str = "altering offsets of a group";
 
-    async fn ask(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<AllTold<Done>> {
+    async fn call(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<GroupOutcomes<PartitionResults>> {
         let connection = cluster.connection(node).await?;
-        let version = connection.version_of::<OffsetCommitRequest>()?.min(LAST_WITH_NAMES);
+        let version = connection.version_of::<OffsetCommitRequest>()?.min(LAST_VERSION_WITH_NAMES);
         let row = |(partition, offset): (&TopicPartition, &Offset)| {
             let row = OffsetCommitRequestPartition {
                 partition_index: partition.partition.0,
@@ -164,52 +164,52 @@ impl Question for Commit<'_> {
             partitions,
             ..Default::default()
         };
-        let mut told = Vec::new();
+        let mut outcomes = Vec::new();
         for group_id in groups {
             let request = OffsetCommitRequest {
                 group_id: group_id.clone(),
                 topics: by_topic(self.0.iter().map(row)).into_iter().map(topic).collect(),
                 ..Default::default()
             };
-            let answer = connection.call_as(version, &request, cluster.options().request_timeout).await?;
-            let rows = answer.topics.into_iter().flat_map(|topic| {
+            let response = connection.call_as(version, &request, cluster.options().request_timeout).await?;
+            let rows = response.topics.into_iter().flat_map(|topic| {
                 let name: Arc<str> = topic.name.into();
                 topic
                     .partitions
                     .into_iter()
                     .map(move |row| (TopicPartition::new(name.clone(), row.partition_index), row.error_code))
             });
-            told.push((group_id, commit_told(rows)));
+            outcomes.push((group_id, commit_outcome(rows)));
         }
-        Ok(told)
+        Ok(outcomes)
     }
 }
 
 /// Classifies an OffsetCommit response, which reports group-level errors on each partition.
-fn commit_told(rows: impl Iterator<Item = (TopicPartition, ErrorCode)>) -> Told<Done> {
-    let mut done = Done::new();
+fn commit_outcome(rows: impl Iterator<Item = (TopicPartition, ErrorCode)>) -> GroupOutcome<PartitionResults> {
+    let mut done = PartitionResults::new();
     for (partition, code) in rows {
-        match Told::<()>::refused(code, None) {
-            Told::Moved(error) => return Told::Moved(error),
-            Told::Again(error) => return Told::Again(error),
-            Told::Answer(_) if code == ErrorCode::REBALANCE_IN_PROGRESS => {
-                return Told::Again(Error::refused(code, None));
+        match GroupOutcome::<()>::refused(code, None) {
+            GroupOutcome::CoordinatorMoved(error) => return GroupOutcome::CoordinatorMoved(error),
+            GroupOutcome::Retry(error) => return GroupOutcome::Retry(error),
+            GroupOutcome::Completed(_) if code == ErrorCode::REBALANCE_IN_PROGRESS => {
+                return GroupOutcome::Retry(Error::refused(code, None));
             }
-            Told::Answer(_) => _ = done.insert(partition, Error::check(code, None)),
+            GroupOutcome::Completed(_) => _ = done.insert(partition, Error::check(code, None)),
         }
     }
-    Told::Answer(Ok(done))
+    GroupOutcome::Completed(Ok(done))
 }
 
 struct Delete<'a>(&'a [TopicPartition]);
 
-impl Question for Delete<'_> {
-    type Answer = Done;
+impl CoordinatorHandler for Delete<'_> {
+    type Output = PartitionResults;
 
-    const DOING: &'static str = "deleting offsets of a group";
+    const OPERATION: &'static str = "deleting offsets of a group";
 
-    async fn ask(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<AllTold<Done>> {
-        let mut told = Vec::new();
+    async fn call(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<GroupOutcomes<PartitionResults>> {
+        let mut outcomes = Vec::new();
         for group_id in groups {
             let row = |partition: &TopicPartition| {
                 let row = OffsetDeleteRequestPartition { partition_index: partition.partition.0 };
@@ -223,18 +223,18 @@ impl Question for Delete<'_> {
                 group_id: group_id.clone(),
                 topics: by_topic(self.0.iter().map(row)).into_iter().map(topic).collect(),
             };
-            let answer = cluster.call(node, &request).await?;
-            let mut done = Done::new();
-            for topic in answer.topics {
+            let response = cluster.call(node, &request).await?;
+            let mut done = PartitionResults::new();
+            for topic in response.topics {
                 let name: Arc<str> = topic.name.into();
                 done.extend(topic.partitions.into_iter().map(|row| {
                     let partition = TopicPartition::new(name.clone(), row.partition_index);
                     (partition, Error::check(row.error_code, None))
                 }));
             }
-            told.push((group_id, Told::checked(answer.error_code, || done)));
+            outcomes.push((group_id, GroupOutcome::from_code(response.error_code, || done)));
         }
-        Ok(told)
+        Ok(outcomes)
     }
 }
 

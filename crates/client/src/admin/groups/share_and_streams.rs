@@ -13,7 +13,7 @@ use protocol::messages::streams_group_describe_response as streams;
 use super::describe::{broker_of, of_topics};
 use super::{ConsumerGroupDescription, GroupState, GroupType, MemberDescription};
 use crate::admin::Admin;
-use crate::admin::coordinators::{AllTold, Question, Told};
+use crate::admin::coordinators::{GroupOutcomes, CoordinatorHandler, GroupOutcome};
 use crate::call::Call;
 use crate::cluster::{Broker, Cluster};
 use crate::error::Result;
@@ -76,7 +76,7 @@ impl Admin {
         &self,
         groups: &[&str],
     ) -> HashMap<String, Result<ConsumerGroupDescription>> {
-        self.ask_coordinators(groups, &Describe::<ShareGroupDescribeRequest>(PhantomData)).await
+        self.call_coordinators(groups, &Describe::<ShareGroupDescribeRequest>(PhantomData)).await
     }
 
     /// Describes streams groups with their topology and members. Returns one result per group. Their offsets
@@ -85,7 +85,7 @@ impl Admin {
         &self,
         groups: &[&str],
     ) -> HashMap<String, Result<StreamsGroupDescription>> {
-        self.ask_coordinators(groups, &Describe::<StreamsGroupDescribeRequest>(PhantomData)).await
+        self.call_coordinators(groups, &Describe::<StreamsGroupDescribeRequest>(PhantomData)).await
     }
 
     /// Returns the members of share groups, as one result per group.
@@ -122,21 +122,21 @@ type Row<T> = (String, ErrorCode, Option<String>, T);
 
 struct Describe<R>(PhantomData<R>);
 
-impl<R: DescribeCall> Question for Describe<R> {
-    type Answer = R::Description;
+impl<R: DescribeCall> CoordinatorHandler for Describe<R> {
+    type Output = R::Description;
 
-    const DOING: &'static str = "describing groups";
+    const OPERATION: &'static str = "describing groups";
 
-    async fn ask(
+    async fn call(
         &self,
         cluster: &Cluster,
         node: NodeId,
         groups: Vec<String>,
-    ) -> Result<AllTold<Self::Answer>> {
+    ) -> Result<GroupOutcomes<Self::Output>> {
         let coordinator = broker_of(cluster, node)?;
         let rows = R::rows(cluster.call(node, &R::of(groups)).await?, &coordinator).into_iter();
         Ok(rows
-            .map(|(id, code, message, description)| (id, Told::explained(code, message, description)))
+            .map(|(id, code, message, description)| (id, GroupOutcome::from_code_and_message(code, message, description)))
             .collect())
     }
 }

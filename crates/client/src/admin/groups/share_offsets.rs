@@ -15,7 +15,7 @@ use protocol::messages::describe_share_group_offsets_request::{
 
 use super::offsets::by_topic;
 use crate::admin::Admin;
-use crate::admin::coordinators::{AllTold, Question, Told};
+use crate::admin::coordinators::{GroupOutcomes, CoordinatorHandler, GroupOutcome};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -44,7 +44,7 @@ impl Admin {
         &self,
         groups: &[&str],
     ) -> HashMap<String, Result<Vec<SharePartitionOffset>>> {
-        self.ask_coordinators(groups, &List).await
+        self.call_coordinators(groups, &List).await
     }
 
     /// Returns the start offset and lag of each partition that a share group has fetched from, as one result
@@ -67,7 +67,7 @@ impl Admin {
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<BTreeMap<TopicPartition, Result<()>>> {
-        self.ask_coordinator(group, &Alter(offsets)).await
+        self.call_coordinator(group, &Alter(offsets)).await
     }
 
     /// Deletes an empty share group's state for these topics. Returns one result per topic.
@@ -79,23 +79,23 @@ impl Admin {
         group: &str,
         topics: &[&str],
     ) -> Result<BTreeMap<String, Result<()>>> {
-        self.ask_coordinator(group, &Delete(topics)).await
+        self.call_coordinator(group, &Delete(topics)).await
     }
 }
 
 struct List;
 
-impl Question for List {
-    type Answer = Vec<SharePartitionOffset>;
+impl CoordinatorHandler for List {
+    type Output = Vec<SharePartitionOffset>;
 
-    const DOING: &'static str = "listing offsets of share groups";
+    const OPERATION: &'static str = "listing offsets of share groups";
 
-    async fn ask(
+    async fn call(
         &self,
         cluster: &Cluster,
         node: NodeId,
         groups: Vec<String>,
-    ) -> Result<AllTold<Self::Answer>> {
+    ) -> Result<GroupOutcomes<Self::Output>> {
         let group = |group_id| DescribeShareGroupOffsetsRequestGroup { group_id, topics: None };
         let request = DescribeShareGroupOffsetsRequest { groups: groups.into_iter().map(group).collect() };
         let groups = cluster.call(node, &request).await?.groups.into_iter().map(|group| {
@@ -117,7 +117,7 @@ impl Question for List {
                     });
                 }
             }
-            (group.group_id, Told::explained(group.error_code, group.error_message, offsets))
+            (group.group_id, GroupOutcome::from_code_and_message(group.error_code, group.error_message, offsets))
         });
         Ok(groups.collect())
     }
@@ -125,18 +125,18 @@ impl Question for List {
 
 struct Alter<'a>(&'a BTreeMap<TopicPartition, Offset>);
 
-impl Question for Alter<'_> {
-    type Answer = BTreeMap<TopicPartition, Result<()>>;
+impl CoordinatorHandler for Alter<'_> {
+    type Output = BTreeMap<TopicPartition, Result<()>>;
 
-    const DOING: &'static str = "altering offsets of a share group";
+    const OPERATION: &'static str = "altering offsets of a share group";
 
-    async fn ask(
+    async fn call(
         &self,
         cluster: &Cluster,
         node: NodeId,
         groups: Vec<String>,
-    ) -> Result<AllTold<Self::Answer>> {
-        let mut told = Vec::new();
+    ) -> Result<GroupOutcomes<Self::Output>> {
+        let mut outcomes = Vec::new();
         for group_id in groups {
             let rows = self.0.iter().map(|(one, offset)| {
                 let row = AlterShareGroupOffsetsRequestPartition {
@@ -160,26 +160,26 @@ impl Question for Alter<'_> {
                     (partition, Error::check(row.error_code, row.error_message))
                 }));
             }
-            told.push((group_id, Told::explained(response.error_code, response.error_message, results)));
+            outcomes.push((group_id, GroupOutcome::from_code_and_message(response.error_code, response.error_message, results)));
         }
-        Ok(told)
+        Ok(outcomes)
     }
 }
 
 struct Delete<'a>(&'a [&'a str]);
 
-impl Question for Delete<'_> {
-    type Answer = BTreeMap<String, Result<()>>;
+impl CoordinatorHandler for Delete<'_> {
+    type Output = BTreeMap<String, Result<()>>;
 
-    const DOING: &'static str = "deleting offsets of a share group";
+    const OPERATION: &'static str = "deleting offsets of a share group";
 
-    async fn ask(
+    async fn call(
         &self,
         cluster: &Cluster,
         node: NodeId,
         groups: Vec<String>,
-    ) -> Result<AllTold<Self::Answer>> {
-        let mut told = Vec::new();
+    ) -> Result<GroupOutcomes<Self::Output>> {
+        let mut outcomes = Vec::new();
         for group_id in groups {
             let topics = self
                 .0
@@ -191,8 +191,8 @@ impl Question for Delete<'_> {
             let rows = response.responses.into_iter();
             let results =
                 rows.map(|row| (row.topic_name, Error::check(row.error_code, row.error_message))).collect();
-            told.push((group_id, Told::explained(response.error_code, response.error_message, results)));
+            outcomes.push((group_id, GroupOutcome::from_code_and_message(response.error_code, response.error_message, results)));
         }
-        Ok(told)
+        Ok(outcomes)
     }
 }

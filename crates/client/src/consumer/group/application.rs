@@ -16,7 +16,7 @@ use crate::record::TopicPartition;
 
 /// An assignment change that `poll` applies and reports to the rebalance listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Handover {
+pub(crate) enum RebalanceEvent {
     /// The partitions are revoked. Their offsets can still be committed.
     Revoke(BTreeSet<TopicPartition>),
     /// The partitions are lost. Another member may already own them.
@@ -26,55 +26,55 @@ pub(crate) enum Handover {
 }
 
 #[derive(Debug)]
-pub(crate) struct Application {
-    polls: Polls,
+pub(crate) struct ApplicationState {
+    poll_timer: PollTimer,
     max_poll_interval: Duration,
     partitions: BTreeSet<TopicPartition>,
-    queue: VecDeque<(u64, Handover)>,
-    count: u64,
-    life: u64,
+    queue: VecDeque<(u64, RebalanceEvent)>,
+    last_event_id: u64,
+    assignment_epoch: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Polls {
+enum PollTimer {
     /// The application has not polled yet, or has exceeded `max.poll.interval.ms`.
-    No,
+    Expired,
     /// The application is inside `poll`.
-    Now,
+    InPoll,
     /// The application must poll again before this time.
-    Before(Instant),
+    Deadline(Instant),
 }
 
-impl Application {
+impl ApplicationState {
     pub(super) fn new(max_poll_interval: Duration) -> Self {
         let (partitions, queue) = (BTreeSet::new(), VecDeque::new());
-        Self { polls: Polls::No, max_poll_interval, partitions, queue, count: 0, life: 0 }
+        Self { poll_timer: PollTimer::Expired, max_poll_interval, partitions, queue, last_event_id: 0, assignment_epoch: 0 }
     }
 
     /// Suspends the poll timer while the application is inside `poll`.
     pub(crate) fn enter_poll(&mut self) {
-        self.polls = Polls::Now;
+        self.poll_timer = PollTimer::InPoll;
     }
 
     /// Restarts the poll timer, when `poll` returns or invokes the rebalance listener.
     pub(crate) fn leave_poll(&mut self, now: Instant) {
-        self.polls = Polls::Before(now + self.max_poll_interval);
+        self.poll_timer = PollTimer::Deadline(now + self.max_poll_interval);
     }
 
     /// Returns whether the application has polled within `max.poll.interval.ms`. After a miss, it stays false
     /// until the next poll.
     pub(super) fn is_alive(&mut self, now: Instant) -> bool {
-        if let Polls::Before(end) = self.polls
+        if let PollTimer::Deadline(end) = self.poll_timer
             && now >= end
         {
-            self.polls = Polls::No;
+            self.poll_timer = PollTimer::Expired;
         }
-        self.polls != Polls::No
+        self.poll_timer != PollTimer::Expired
     }
 
     /// Returns when the poll timer expires, if it is running.
-    pub(super) fn late_at(&self) -> Option<Instant> {
-        if let Polls::Before(end) = self.polls { Some(end) } else { None }
+    pub(super) fn poll_deadline(&self) -> Option<Instant> {
+        if let PollTimer::Deadline(end) = self.poll_timer { Some(end) } else { None }
     }
 
     pub(super) fn partitions(&self) -> &BTreeSet<TopicPartition> {
@@ -89,50 +89,50 @@ impl Application {
     pub(super) fn revoke(&mut self, partitions: BTreeSet<TopicPartition>) {
         self.partitions.retain(|partition| !partitions.contains(partition));
         if !partitions.is_empty() {
-            self.push(Handover::Revoke(partitions));
+            self.push(RebalanceEvent::Revoke(partitions));
         }
     }
 
     pub(super) fn lose_all(&mut self) {
         let all = std::mem::take(&mut self.partitions);
         if !all.is_empty() {
-            self.push(Handover::Lose(all));
+            self.push(RebalanceEvent::Lose(all));
         }
     }
 
     /// Queues an assignment, even an empty one, so that the listener learns that the rebalance has ended.
     pub(super) fn assign(&mut self, partitions: BTreeSet<TopicPartition>) {
         self.partitions.extend(partitions.iter().cloned());
-        self.push(Handover::Assign(partitions));
+        self.push(RebalanceEvent::Assign(partitions));
     }
 
-    fn push(&mut self, handover: Handover) {
-        self.count += 1;
-        self.queue.push_back((self.count, handover));
+    fn push(&mut self, event: RebalanceEvent) {
+        self.last_event_id += 1;
+        self.queue.push_back((self.last_event_id, event));
     }
 
     /// Returns the oldest pending event, with an ID for [`ApplicationState::complete_event`].
-    pub(crate) fn next(&self) -> Option<(u64, Handover)> {
+    pub(crate) fn next(&self) -> Option<(u64, RebalanceEvent)> {
         self.queue.front().cloned()
     }
 
     /// Marks the oldest pending event as complete if it has this ID.
-    pub(crate) fn done(&mut self, number: u64) {
-        if let Some((_, handover)) = self.queue.pop_front_if(|(front, _)| *front == number) {
-            self.life += u64::from(matches!(handover, Handover::Lose(_)));
+    pub(crate) fn complete_event(&mut self, id: u64) {
+        if let Some((_, event)) = self.queue.pop_front_if(|(front, _)| *front == id) {
+            self.assignment_epoch += u64::from(matches!(event, RebalanceEvent::Lose(_)));
         }
     }
 
     /// Returns how often the whole assignment was lost or abandoned. Offsets consumed under an earlier value
     /// must not be committed.
-    pub(crate) fn life(&self) -> u64 {
-        self.life
+    pub(crate) fn assignment_epoch(&self) -> u64 {
+        self.assignment_epoch
     }
 
     /// Discards the assignment and all pending events, because the consumer is leaving the group.
     pub(super) fn forget(&mut self) {
         self.partitions.clear();
         self.queue.clear();
-        self.life += 1;
+        self.assignment_epoch += 1;
     }
 }

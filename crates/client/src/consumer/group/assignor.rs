@@ -28,7 +28,7 @@ pub enum Assignor {
 
 /// A member's subscription, as the group leader decodes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Candidate {
+pub(super) struct MemberSubscription {
     pub(super) id: String,
     pub(super) instance_id: Option<String>,
     pub(super) topics: BTreeSet<Arc<str>>,
@@ -39,10 +39,10 @@ pub(super) struct Candidate {
 }
 
 /// Partition counts of topics.
-pub(super) type Sizes = BTreeMap<Arc<str>, i32>;
+pub(super) type PartitionCounts = BTreeMap<Arc<str>, i32>;
 
 /// Assigned partitions by member ID. Every member has an entry.
-pub(super) type Shares = BTreeMap<String, Vec<TopicPartition>>;
+pub(super) type GroupAssignment = BTreeMap<String, Vec<TopicPartition>>;
 
 impl Assignor {
     /// All assignors.
@@ -82,27 +82,27 @@ impl Assignor {
     }
 
     /// Assigns the topics' partitions to the members that subscribe to them.
-    pub(super) fn assign(self, sizes: &Sizes, members: &[Candidate]) -> Shares {
-        let mut members: Vec<&Candidate> = members.iter().collect();
-        members.sort_by(|a, b| in_order(a).cmp(&in_order(b)));
+    pub(super) fn assign(self, partition_counts: &PartitionCounts, members: &[MemberSubscription]) -> GroupAssignment {
+        let mut members: Vec<&MemberSubscription> = members.iter().collect();
+        members.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
         match self {
-            Self::Range => range(sizes, &members),
-            Self::RoundRobin => round_robin(sizes, &members),
-            Self::Sticky => sticky::assign(sizes, &members),
-            Self::CooperativeSticky => sticky::assign_cooperatively(sizes, &members),
+            Self::Range => range(partition_counts, &members),
+            Self::RoundRobin => round_robin(partition_counts, &members),
+            Self::Sticky => sticky::assign(partition_counts, &members),
+            Self::CooperativeSticky => sticky::assign_cooperatively(partition_counts, &members),
         }
     }
 }
 
 /// Sorts static members first, by instance ID, so that a restart with a new member ID keeps the assignment.
-fn in_order(member: &Candidate) -> (bool, &str) {
+fn sort_key(member: &MemberSubscription) -> (bool, &str) {
     match &member.instance_id {
         Some(instance_id) => (false, instance_id),
         None => (true, &member.id),
     }
 }
 
-fn nothing(members: &[&Candidate]) -> Shares {
+fn empty_assignment(members: &[&MemberSubscription]) -> GroupAssignment {
     members.iter().map(|member| (member.id.clone(), Vec::new())).collect()
 }
 
@@ -110,25 +110,25 @@ fn partitions(topic: &Arc<str>, indexes: std::ops::Range<i32>) -> impl Iterator<
     indexes.map(|index| TopicPartition::new(topic.clone(), index))
 }
 
-fn range(sizes: &Sizes, members: &[&Candidate]) -> Shares {
-    let mut shares = nothing(members);
-    for (topic, size) in sizes {
-        let readers: Vec<_> = members.iter().filter(|member| member.topics.contains(topic)).collect();
-        let count = readers.len() as i32;
+fn range(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> GroupAssignment {
+    let mut assignments = empty_assignment(members);
+    for (topic, size) in partition_counts {
+        let subscribers: Vec<_> = members.iter().filter(|member| member.topics.contains(topic)).collect();
+        let count = subscribers.len() as i32;
         let mut next = 0;
-        for (place, member) in (0..).zip(&readers) {
-            let end = next + size / count + i32::from(place < size % count);
-            shares.get_mut(&member.id).expect("every member is there").extend(partitions(topic, next..end));
+        for (index, member) in (0..).zip(&subscribers) {
+            let end = next + size / count + i32::from(index < size % count);
+            assignments.get_mut(&member.id).expect("every member is there").extend(partitions(topic, next..end));
             next = end;
         }
     }
-    shares
+    assignments
 }
 
-fn round_robin(sizes: &Sizes, members: &[&Candidate]) -> Shares {
-    let mut shares = nothing(members);
+fn round_robin(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> GroupAssignment {
+    let mut assignments = empty_assignment(members);
     let mut turn = 0;
-    for (topic, size) in sizes {
+    for (topic, size) in partition_counts {
         if !members.iter().any(|member| member.topics.contains(topic)) {
             continue;
         }
@@ -136,11 +136,11 @@ fn round_robin(sizes: &Sizes, members: &[&Candidate]) -> Shares {
             while !members[turn % members.len()].topics.contains(topic) {
                 turn += 1;
             }
-            shares.get_mut(&members[turn % members.len()].id).expect("every member is there").push(partition);
+            assignments.get_mut(&members[turn % members.len()].id).expect("every member is there").push(partition);
             turn += 1;
         }
     }
-    shares
+    assignments
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@
 //! `an_eager_member_gives_up_everything_before_it_joins_again` and
 //! `a_cooperative_member_keeps_what_it_has_until_others_need_it`.
 
-mod answers;
+mod responses;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestA
 use regex_lite::Regex;
 use tokio::time::Instant;
 
-use super::application::Application;
-use super::assignor::{Assignor, Candidate, Sizes};
+use super::application::ApplicationState;
+use super::assignor::{Assignor, MemberSubscription, PartitionCounts};
 use super::embedded;
-use super::member::{Membership, Standing, Step, Subscription};
+use super::member::{Membership, MemberStatus, Action, Subscription};
 use super::options::GroupOptions;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -39,13 +39,13 @@ const PROTOCOL_TYPE: &str = "consumer";
 
 #[derive(Debug)]
 pub(crate) struct ClassicMember {
-    pub(super) application: Application,
+    pub(super) application: ApplicationState,
     options: GroupOptions,
     group_id: String,
     rack: String,
     /// Interval at which a subscription pattern is matched against all topics.
     metadata_max_age: Duration,
-    stage: Stage,
+    state: MemberState,
     member_id: String,
     /// The current generation, or -1 if there is none.
     generation: i32,
@@ -60,25 +60,25 @@ pub(crate) struct ClassicMember {
     /// The last assignment and its generation.
     last: Option<(Vec<TopicPartition>, i32)>,
     /// On the group leader: the group's topics, and the partition counts that the assignment was based on.
-    led: Option<(BTreeSet<Arc<str>>, Sizes)>,
-    pause: bool,
+    leader_snapshot: Option<(BTreeSet<Arc<str>>, PartitionCounts)>,
+    backoff_pending: bool,
 }
 
 #[derive(Debug)]
 struct Pattern {
     regex: Regex,
     /// When to list all topics again; `None` means immediately.
-    look_at: Option<Instant>,
+    refresh_at: Option<Instant>,
 }
 
 #[derive(Debug, PartialEq)]
-enum Stage {
-    Outside,
+enum MemberState {
+    Unjoined,
     Joining,
     /// This member is the leader and computes the assignment. With `skip`, a restarted static leader keeps
     /// the existing assignment and only monitors the group's topics (KIP-814).
     Leading {
-        members: Vec<Candidate>,
+        members: Vec<MemberSubscription>,
         skip: bool,
     },
     Syncing(Vec<SyncGroupRequestAssignment>),
@@ -90,11 +90,11 @@ enum Stage {
 impl ClassicMember {
     pub(super) fn new(options: GroupOptions, rack: &str, metadata_max_age: Duration) -> Self {
         Self {
-            application: Application::new(options.max_poll_interval),
+            application: ApplicationState::new(options.max_poll_interval),
             group_id: options.group_id.clone().unwrap_or_default(),
             rack: rack.to_owned(),
             metadata_max_age,
-            stage: Stage::Outside,
+            state: MemberState::Unjoined,
             member_id: String::new(),
             generation: -1,
             assignor: options.assignors()[0],
@@ -104,8 +104,8 @@ impl ClassicMember {
             rejoin: None,
             heartbeat_at: None,
             last: None,
-            led: None,
-            pause: false,
+            leader_snapshot: None,
+            backoff_pending: false,
             options,
         }
     }
@@ -120,17 +120,17 @@ impl ClassicMember {
                 let regex = Regex::new(&format!("^(?:{text})$"));
                 let regex =
                     regex.map_err(|error| Error::Invalid(format!("regular expression {text}: {error}")))?;
-                self.pattern = Some(Pattern { regex, look_at: None });
+                self.pattern = Some(Pattern { regex, refresh_at: None });
             }
         }
-        if let Stage::Failed(_) = self.stage {
-            self.stage = Stage::Outside;
+        if let MemberState::Failed(_) = self.state {
+            self.state = MemberState::Unjoined;
         }
         Ok(())
     }
 
     pub(super) fn leave(&mut self, membership: Membership) {
-        let goes = match membership {
+        let send_leave = match membership {
             Membership::Default => self.options.group_instance_id.is_none(),
             Membership::Leave => true,
             Membership::Remain => false,
@@ -138,59 +138,59 @@ impl ClassicMember {
         self.pattern = None;
         self.topics.clear();
         self.application.forget();
-        self.go(goes, "the consumer unsubscribed or is being closed");
+        self.leave_group(send_leave, "the consumer unsubscribed or is being closed");
     }
 
     /// Resets the membership, and queues a LeaveGroup request if `send_leave` is set and the member had
     /// joined.
-    fn go(&mut self, tells: bool, reason: &str) {
+    fn leave_group(&mut self, send_leave: bool, reason: &str) {
         let member_id = std::mem::take(&mut self.member_id);
-        let was_in = !matches!(self.stage, Stage::Outside | Stage::Failed(_));
-        self.stage = if tells && was_in && !member_id.is_empty() {
-            Stage::Leaving(MemberIdentity {
+        let had_joined = !matches!(self.state, MemberState::Unjoined | MemberState::Failed(_));
+        self.state = if send_leave && had_joined && !member_id.is_empty() {
+            MemberState::Leaving(MemberIdentity {
                 member_id,
                 group_instance_id: self.options.group_instance_id.clone(),
                 reason: Some(reason.to_owned()),
             })
         } else {
-            Stage::Outside
+            MemberState::Unjoined
         };
-        self.forget_generation();
+        self.reset_generation();
     }
 
     /// Re-evaluates the pattern before the next join, so that all members match it against current topics.
-    fn look_again(&mut self) {
+    fn refresh_pattern(&mut self) {
         if let Some(pattern) = &mut self.pattern {
-            pattern.look_at = None;
+            pattern.refresh_at = None;
         }
     }
 
-    fn forget_generation(&mut self) {
+    fn reset_generation(&mut self) {
         self.generation = -1;
         self.rejoin = None;
-        self.led = None;
+        self.leader_snapshot = None;
     }
 
-    pub(super) fn is_gone(&self) -> bool {
-        matches!(self.stage, Stage::Outside | Stage::Failed(_))
+    pub(super) fn has_left(&self) -> bool {
+        matches!(self.state, MemberState::Unjoined | MemberState::Failed(_))
     }
 
     pub(super) fn is_leaving(&self) -> bool {
-        matches!(self.stage, Stage::Leaving(_))
+        matches!(self.state, MemberState::Leaving(_))
     }
 
     pub(super) fn failure(&self) -> Option<Error> {
-        if let Stage::Failed(error) = &self.stage { Some(error.clone()) } else { None }
+        if let MemberState::Failed(error) = &self.state { Some(error.clone()) } else { None }
     }
 
-    pub(super) fn standing(&self) -> Standing {
-        match self.stage {
+    pub(super) fn status(&self) -> MemberStatus {
+        match self.state {
             // Until the join phase completes, the coordinator accepts commits for the previous generation.
-            Stage::Stable | Stage::Joining if self.generation >= 0 => {
-                Standing::Member { member_id: self.member_id.clone(), epoch: self.generation }
+            MemberState::Stable | MemberState::Joining if self.generation >= 0 => {
+                MemberStatus::Member { member_id: self.member_id.clone(), epoch: self.generation }
             }
-            Stage::Leading { .. } | Stage::Syncing(_) => Standing::Rebalancing,
-            _ => Standing::Outside,
+            MemberState::Leading { .. } | MemberState::Syncing(_) => MemberStatus::Rebalancing,
+            _ => MemberStatus::Unjoined,
         }
     }
 
@@ -198,14 +198,14 @@ impl ClassicMember {
         self.rejoin.get_or_insert_with(|| reason.to_owned());
     }
 
-    pub(super) fn on_commit_refused(&mut self, code: ErrorCode, epoch: i32) -> bool {
-        let of_the_epoch = matches!(code, ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION);
-        if self.stage != Stage::Stable || self.generation != epoch {
-            return of_the_epoch && !self.is_gone();
+    pub(super) fn on_commit_error(&mut self, code: ErrorCode, epoch: i32) -> bool {
+        let is_generation_error = matches!(code, ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION);
+        if self.state != MemberState::Stable || self.generation != epoch {
+            return is_generation_error && !self.has_left();
         }
         match code {
             ErrorCode::REBALANCE_IN_PROGRESS => self.rejoin("offset commit failed: the group is rebalancing"),
-            ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION => self.fall_out(code),
+            ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION => self.reset_and_rejoin(code),
             ErrorCode::FENCED_INSTANCE_ID => self.fail(Error::refused(code, None)),
             _ => {}
         }
@@ -213,55 +213,55 @@ impl ClassicMember {
     }
 
     /// On the group leader, requests a rebalance if the partition counts of the group's topics have changed.
-    pub(super) fn on_sizes(&mut self, size_of: impl Fn(&str) -> Option<i32>) {
-        if self.stage != Stage::Stable {
+    pub(super) fn on_partition_counts(&mut self, partition_count: impl Fn(&str) -> Option<i32>) {
+        if self.state != MemberState::Stable {
             return;
         }
-        if let Some((topics, sizes)) = &self.led {
-            let now = topics.iter().filter_map(|topic| Some((topic.clone(), size_of(topic)?)));
-            if now.collect::<Sizes>() != *sizes {
+        if let Some((topics, partition_counts)) = &self.leader_snapshot {
+            let now = topics.iter().filter_map(|topic| Some((topic.clone(), partition_count(topic)?)));
+            if now.collect::<PartitionCounts>() != *partition_counts {
                 self.rejoin("topics or their partitions have changed");
             }
         }
     }
 
-    pub(super) fn lacks_topics(&self) -> bool {
-        self.led.as_ref().is_some_and(|(topics, sizes)| sizes.len() < topics.len())
+    pub(super) fn has_missing_topics(&self) -> bool {
+        self.leader_snapshot.as_ref().is_some_and(|(topics, partition_counts)| partition_counts.len() < topics.len())
     }
 
-    pub(super) fn next(&mut self, now: Instant) -> Step {
-        if std::mem::take(&mut self.pause) {
-            return Step::Pause;
+    pub(super) fn next(&mut self, now: Instant) -> Action {
+        if std::mem::take(&mut self.backoff_pending) {
+            return Action::Backoff;
         }
-        if let Some(step) = self.look_around(now) {
-            return step;
+        if let Some(action) = self.maybe_start_join(now) {
+            return action;
         }
-        match &self.stage {
-            Stage::Outside | Stage::Failed(_) => Step::Wait(None),
-            Stage::Joining => match self.join_request() {
-                Ok(request) => Step::Join(request),
+        match &self.state {
+            MemberState::Unjoined | MemberState::Failed(_) => Action::Wait(None),
+            MemberState::Joining => match self.join_request() {
+                Ok(request) => Action::Join(request),
                 Err(error) => {
                     self.fail(error);
-                    Step::Wait(None)
+                    Action::Wait(None)
                 }
             },
-            Stage::Leading { members, .. } => {
-                Step::Describe(members.iter().flat_map(|member| member.topics.iter().cloned()).collect())
+            MemberState::Leading { members, .. } => {
+                Action::Describe(members.iter().flat_map(|member| member.topics.iter().cloned()).collect())
             }
-            Stage::Syncing(assignments) => Step::Sync(self.sync_request(assignments.clone())),
-            Stage::Leaving(identity) => Step::Leave(identity.clone()),
-            Stage::Stable if self.heartbeat_at.is_none_or(|at| at <= now) => {
-                Step::Heartbeat(HeartbeatRequest {
+            MemberState::Syncing(assignments) => Action::Sync(self.sync_request(assignments.clone())),
+            MemberState::Leaving(identity) => Action::Leave(identity.clone()),
+            MemberState::Stable if self.heartbeat_at.is_none_or(|at| at <= now) => {
+                Action::Heartbeat(HeartbeatRequest {
                     group_id: self.group_id.clone(),
                     generation_id: self.generation,
                     member_id: self.member_id.clone(),
                     group_instance_id: self.options.group_instance_id.clone(),
                 })
             }
-            Stage::Stable => {
-                let look_at = self.pattern.as_ref().and_then(|pattern| pattern.look_at);
-                Step::Wait(
-                    [self.heartbeat_at, self.application.late_at(), look_at].into_iter().flatten().min(),
+            MemberState::Stable => {
+                let refresh_at = self.pattern.as_ref().and_then(|pattern| pattern.refresh_at);
+                Action::Wait(
+                    [self.heartbeat_at, self.application.poll_deadline(), refresh_at].into_iter().flatten().min(),
                 )
             }
         }
@@ -269,37 +269,37 @@ impl ClassicMember {
 
     /// While unjoined or stable: handles a poll timeout, refreshes the pattern, and starts a join if one is
     /// needed.
-    fn look_around(&mut self, now: Instant) -> Option<Step> {
-        if !matches!(self.stage, Stage::Outside | Stage::Stable) {
+    fn maybe_start_join(&mut self, now: Instant) -> Option<Action> {
+        if !matches!(self.state, MemberState::Unjoined | MemberState::Stable) {
             return None;
         }
         if !self.application.is_alive(now) {
-            if self.stage == Stage::Stable {
+            if self.state == MemberState::Stable {
                 tracing::warn!(
                     group = self.group_id,
                     "the application did not poll within max.poll.interval.ms: leaving"
                 );
-                self.go(self.options.group_instance_id.is_none(), "consumer poll timeout has expired.");
+                self.leave_group(self.options.group_instance_id.is_none(), "consumer poll timeout has expired.");
                 self.application.lose_all();
             }
             return None;
         }
-        if self.pattern.as_ref().is_some_and(|pattern| pattern.look_at.is_none_or(|at| at <= now)) {
-            return Some(Step::ListTopics);
+        if self.pattern.as_ref().is_some_and(|pattern| pattern.refresh_at.is_none_or(|at| at <= now)) {
+            return Some(Action::ListTopics);
         }
         let subscribed = self.pattern.is_some() || !self.topics.is_empty();
-        if self.stage == Stage::Stable && self.topics != self.joined {
+        if self.state == MemberState::Stable && self.topics != self.joined {
             self.rejoin("the subscription has changed");
         }
-        let wanted = subscribed && (self.stage == Stage::Outside || self.rejoin.is_some());
-        if wanted && self.application.is_ready() && self.give_up() {
-            self.stage = Stage::Joining;
+        let wanted = subscribed && (self.state == MemberState::Unjoined || self.rejoin.is_some());
+        if wanted && self.application.is_ready() && self.prepare_join() {
+            self.state = MemberState::Joining;
         }
         None
     }
 
     /// Queues the revocation that must precede a JoinGroup request. Returns true if no event is pending.
-    fn give_up(&mut self) -> bool {
+    fn prepare_join(&mut self) -> bool {
         if self.generation < 0 {
             self.application.lose_all();
         } else {
@@ -319,7 +319,7 @@ impl ClassicMember {
 
     fn join_request(&mut self) -> Result<JoinGroupRequest> {
         self.joined = self.topics.clone();
-        let me = Candidate {
+        let me = MemberSubscription {
             id: String::new(),
             instance_id: None,
             topics: self.joined.clone(),
@@ -356,21 +356,21 @@ impl ClassicMember {
 
     fn fail(&mut self, error: Error) {
         tracing::error!(group = self.group_id, %error, "the member is out of its group");
-        self.forget_generation();
+        self.reset_generation();
         self.member_id.clear();
         self.application.lose_all();
-        self.stage = Stage::Failed(error);
+        self.state = MemberState::Failed(error);
     }
 
     /// Resets the generation, and the member ID too unless `code` is ILLEGAL_GENERATION, in order to rejoin.
-    fn fall_out(&mut self, code: ErrorCode) {
+    fn reset_and_rejoin(&mut self, code: ErrorCode) {
         tracing::info!(group = self.group_id, member = self.member_id, %code, "joining again");
-        self.forget_generation();
+        self.reset_generation();
         if code != ErrorCode::ILLEGAL_GENERATION {
             self.member_id.clear();
         }
-        self.look_again();
-        self.stage = Stage::Outside;
+        self.refresh_pattern();
+        self.state = MemberState::Unjoined;
     }
 }
 

@@ -25,9 +25,9 @@ use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbea
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use tokio::time::Instant;
 
-use super::application::Application;
+use super::application::ApplicationState;
 use super::classic::ClassicMember;
-use super::member::{Answer, Membership, Standing, Step, Subscription};
+use super::member::{ActionResult, Membership, MemberStatus, Action, Subscription};
 use super::options::GroupOptions;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -36,41 +36,41 @@ use crate::record::TopicPartition;
 type Partitions = BTreeMap<TopicId, BTreeSet<i32>>;
 
 /// Reserved member epochs.
-const JOIN: i32 = 0;
-const LEAVE: i32 = -1;
-const LEAVE_FOR_A_WHILE: i32 = -2;
+const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
+const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
+const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
 
 #[derive(Debug)]
 pub(crate) struct ConsumerMember {
-    pub(super) application: Application,
+    pub(super) application: ApplicationState,
     options: GroupOptions,
     group_id: String,
     rack: String,
     member_id: String,
-    stage: Stage,
+    state: MemberState,
     subscription: Option<Subscription>,
     /// The target assignment from the coordinator.
     target: Partitions,
     /// The assignment being reconciled, whose rebalance events are still pending.
-    coming: Option<Partitions>,
+    reconciling: Option<Partitions>,
     /// The last fully reconciled assignment.
     owned: Partitions,
     names: BTreeMap<TopicId, Arc<str>>,
     /// Target topic IDs that the last Metadata response did not resolve: deleted, or not yet known to that
     /// broker.
-    nameless: BTreeSet<TopicId>,
+    unresolved_topics: BTreeSet<TopicId>,
     /// The fields last sent to the coordinator. Heartbeats omit those that are unchanged.
-    told: Option<Told>,
+    sent_fields: Option<SentFields>,
     heartbeat_at: Option<Instant>,
     /// A TOPIC_AUTHORIZATION_FAILED error. `poll` reports it, but heartbeats continue because ACLs may
     /// change.
-    objection: Option<Error>,
-    pause: bool,
+    authorization_error: Option<Error>,
+    backoff_pending: bool,
 }
 
 #[derive(Debug, PartialEq)]
-enum Stage {
-    Outside,
+enum MemberState {
+    Unjoined,
     Joining,
     Member { epoch: i32 },
     Leaving { epoch: i32 },
@@ -78,7 +78,7 @@ enum Stage {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Told {
+struct SentFields {
     subscription: Option<Subscription>,
     /// `None` if a new target has arrived since and has not been acknowledged.
     owned: Option<Partitions>,
@@ -89,30 +89,30 @@ impl ConsumerMember {
     /// (KIP-1082).
     pub(super) fn new(options: GroupOptions, rack: &str, member_id: String) -> Self {
         Self {
-            application: Application::new(options.max_poll_interval),
+            application: ApplicationState::new(options.max_poll_interval),
             group_id: options.group_id.clone().unwrap_or_default(),
             rack: rack.to_owned(),
             options,
             member_id,
-            stage: Stage::Outside,
+            state: MemberState::Unjoined,
             subscription: None,
             target: Partitions::new(),
-            coming: None,
+            reconciling: None,
             owned: Partitions::new(),
             names: BTreeMap::new(),
-            nameless: BTreeSet::new(),
-            told: None,
+            unresolved_topics: BTreeSet::new(),
+            sent_fields: None,
             heartbeat_at: None,
-            objection: None,
-            pause: false,
+            authorization_error: None,
+            backoff_pending: false,
         }
     }
 
     pub(super) fn subscribe(&mut self, subscription: Subscription) -> Result<()> {
         self.subscription = Some(subscription);
-        (self.heartbeat_at, self.objection) = (None, None);
-        if let Stage::Failed(_) = self.stage {
-            self.stage = Stage::Outside;
+        (self.heartbeat_at, self.authorization_error) = (None, None);
+        if let MemberState::Failed(_) = self.state {
+            self.state = MemberState::Unjoined;
         }
         Ok(())
     }
@@ -120,86 +120,86 @@ impl ConsumerMember {
     pub(super) fn leave(&mut self, membership: Membership) {
         let epoch = match (membership, &self.options.group_instance_id) {
             (Membership::Remain, None) => None,
-            (Membership::Leave, _) | (Membership::Default, None) => Some(LEAVE),
-            (Membership::Default | Membership::Remain, Some(_)) => Some(LEAVE_FOR_A_WHILE),
+            (Membership::Leave, _) | (Membership::Default, None) => Some(LEAVE_GROUP_MEMBER_EPOCH),
+            (Membership::Default | Membership::Remain, Some(_)) => Some(LEAVE_GROUP_STATIC_MEMBER_EPOCH),
         };
         self.subscription = None;
         self.application.forget();
-        self.go(epoch);
+        self.leave_group(epoch);
     }
 
-    fn go(&mut self, epoch: Option<i32>) {
-        self.stage = match (&self.stage, epoch) {
-            (Stage::Joining | Stage::Member { .. }, Some(epoch)) => Stage::Leaving { epoch },
-            _ => Stage::Outside,
+    fn leave_group(&mut self, epoch: Option<i32>) {
+        self.state = match (&self.state, epoch) {
+            (MemberState::Joining | MemberState::Member { .. }, Some(epoch)) => MemberState::Leaving { epoch },
+            _ => MemberState::Unjoined,
         };
         self.forget_assignment();
     }
 
     fn forget_assignment(&mut self) {
-        self.objection = None;
+        self.authorization_error = None;
         self.target.clear();
         self.owned.clear();
-        self.coming = None;
-        self.told = None;
+        self.reconciling = None;
+        self.sent_fields = None;
     }
 
-    pub(super) fn is_gone(&self) -> bool {
-        matches!(self.stage, Stage::Outside | Stage::Failed(_))
+    pub(super) fn has_left(&self) -> bool {
+        matches!(self.state, MemberState::Unjoined | MemberState::Failed(_))
     }
 
     pub(super) fn is_leaving(&self) -> bool {
-        matches!(self.stage, Stage::Leaving { .. })
+        matches!(self.state, MemberState::Leaving { .. })
     }
 
     pub(super) fn failure(&self) -> Option<Error> {
-        if let Stage::Failed(error) = &self.stage { Some(error.clone()) } else { self.objection.clone() }
+        if let MemberState::Failed(error) = &self.state { Some(error.clone()) } else { self.authorization_error.clone() }
     }
 
-    pub(super) fn standing(&self) -> Standing {
-        match self.stage {
-            Stage::Member { epoch } => Standing::Member { member_id: self.member_id.clone(), epoch },
-            _ => Standing::Outside,
+    pub(super) fn status(&self) -> MemberStatus {
+        match self.state {
+            MemberState::Member { epoch } => MemberStatus::Member { member_id: self.member_id.clone(), epoch },
+            _ => MemberStatus::Unjoined,
         }
     }
 
     /// Returns whether to retry the commit. The coordinator may be one epoch ahead until the next heartbeat
     /// response.
-    pub(super) fn on_commit_refused(&mut self, code: ErrorCode, _epoch: i32) -> bool {
-        code == ErrorCode::STALE_MEMBER_EPOCH && matches!(self.stage, Stage::Member { .. })
+    pub(super) fn on_commit_error(&mut self, code: ErrorCode, _epoch: i32) -> bool {
+        code == ErrorCode::STALE_MEMBER_EPOCH && matches!(self.state, MemberState::Member { .. })
     }
 
-    pub(super) fn next(&mut self, now: Instant) -> Step {
-        if std::mem::take(&mut self.pause) {
-            return Step::Pause;
+    pub(super) fn next(&mut self, now: Instant) -> Action {
+        if std::mem::take(&mut self.backoff_pending) {
+            return Action::Backoff;
         }
         if !self.is_leaving() && !self.application.is_alive(now) {
-            self.on_late();
+            self.on_poll_timeout();
         }
-        if self.stage == Stage::Outside
+        if self.state == MemberState::Unjoined
             && self.subscription.is_some()
             && self.application.is_ready()
             && self.application.is_alive(now)
         {
-            self.stage = Stage::Joining;
+            self.state = MemberState::Joining;
         }
-        self.settle();
-        match self.stage {
-            Stage::Outside | Stage::Failed(_) => Step::Wait(None),
-            Stage::Joining => Step::ConsumerHeartbeat(self.heartbeat(JOIN)),
-            Stage::Leaving { epoch } => Step::ConsumerHeartbeat(self.heartbeat(epoch)),
-            Stage::Member { epoch } if self.heartbeat_at.is_none_or(|at| at <= now) => {
-                Step::ConsumerHeartbeat(self.heartbeat(epoch))
+        self.complete_reconciliation();
+        match self.state {
+            MemberState::Unjoined | MemberState::Failed(_) => Action::Wait(None),
+            MemberState::Joining => Action::ConsumerHeartbeat(self.heartbeat(JOIN_GROUP_MEMBER_EPOCH)),
+            MemberState::Leaving { epoch } => Action::ConsumerHeartbeat(self.heartbeat(epoch)),
+            MemberState::Member { epoch } if self.heartbeat_at.is_none_or(|at| at <= now) => {
+                Action::ConsumerHeartbeat(self.heartbeat(epoch))
             }
-            Stage::Member { .. } => self.reconcile().unwrap_or_else(|| {
-                Step::Wait([self.heartbeat_at, self.application.late_at()].into_iter().flatten().min())
+            MemberState::Member { .. } => self.reconcile().unwrap_or_else(|| {
+                Action::Wait([self.heartbeat_at, self.application.poll_deadline()].into_iter().flatten().min())
             }),
         }
     }
 
     /// Leaves the group because `max.poll.interval.ms` was exceeded. The member rejoins on the next poll.
-    fn on_late(&mut self) {
-        if !matches!(self.stage, Stage::Joining | Stage::Member { .. }) {
+    fn on_poll_timeout(&mut self) {
+        if !matches!(self.state, MemberState::Joining | MemberState::Member { .. }) {
             return;
         }
         tracing::warn!(
@@ -207,21 +207,21 @@ impl ConsumerMember {
             "the application did not poll within max.poll.interval.ms: leaving"
         );
         let dynamic = self.options.group_instance_id.is_none();
-        self.go(Some(if dynamic { LEAVE } else { LEAVE_FOR_A_WHILE }));
+        self.leave_group(Some(if dynamic { LEAVE_GROUP_MEMBER_EPOCH } else { LEAVE_GROUP_STATIC_MEMBER_EPOCH }));
         self.application.lose_all();
     }
 
     /// Completes a reconciliation whose events have run, and schedules an immediate heartbeat to acknowledge
     /// it, because another member may be waiting for the revoked partitions.
-    fn settle(&mut self) {
+    fn complete_reconciliation(&mut self) {
         if !self.application.is_ready() {
             return;
         }
-        let unanswered = self.told.as_ref().is_some_and(|told| told.owned.is_none());
-        if let Some(reached) = self.coming.take() {
+        let unacknowledged = self.sent_fields.as_ref().is_some_and(|sent_fields| sent_fields.owned.is_none());
+        if let Some(reached) = self.reconciling.take() {
             self.owned = reached;
             self.heartbeat_at = None;
-        } else if unanswered && self.target == self.owned {
+        } else if unacknowledged && self.target == self.owned {
             self.heartbeat_at = None;
         }
     }
@@ -229,27 +229,27 @@ impl ConsumerMember {
     /// Returns the partitions that the application owns or is being assigned.
     fn held(&self) -> Partitions {
         let mut held = self.owned.clone();
-        for (id, indexes) in self.coming.iter().flatten() {
+        for (id, indexes) in self.reconciling.iter().flatten() {
             held.entry(*id).or_default().extend(indexes);
         }
         held
     }
 
     /// Starts reconciling the part of the target assignment whose topic IDs are resolved.
-    fn reconcile(&mut self) -> Option<Step> {
+    fn reconcile(&mut self) -> Option<Action> {
         if !self.application.is_ready() || self.target == self.owned {
             return None;
         }
         let unknown = self.target.keys().filter(|id| !self.names.contains_key(id));
-        let unknown: BTreeSet<_> = unknown.filter(|id| !self.nameless.contains(id)).copied().collect();
+        let unknown: BTreeSet<_> = unknown.filter(|id| !self.unresolved_topics.contains(id)).copied().collect();
         if !unknown.is_empty() {
-            return Some(Step::Name(unknown));
+            return Some(Action::Name(unknown));
         }
         let named = self.target.iter().filter(|(id, _)| self.names.contains_key(id));
         let named: Partitions = named.map(|(id, indexes)| (*id, indexes.clone())).collect();
         if named == self.owned {
-            self.nameless.clear();
-            return Some(Step::Pause);
+            self.unresolved_topics.clear();
+            return Some(Action::Backoff);
         }
         let all = named.iter().flat_map(|(id, indexes)| {
             indexes.iter().map(|index| TopicPartition::new(self.names[id].clone(), *index))
@@ -258,7 +258,7 @@ impl ConsumerMember {
         let had = self.application.partitions();
         let revoked = had.difference(&all).cloned().collect();
         let added = all.difference(had).cloned().collect();
-        self.coming = Some(named);
+        self.reconciling = Some(named);
         self.application.revoke(revoked);
         self.application.assign(added);
         None
@@ -272,19 +272,19 @@ impl ConsumerMember {
             instance_id: self.options.group_instance_id.clone(),
             ..Default::default()
         };
-        if epoch < JOIN {
+        if epoch < JOIN_GROUP_MEMBER_EPOCH {
             return request;
         }
         let held = self.held();
-        let now = Told { subscription: self.subscription.clone(), owned: Some(held.clone()) };
-        let told = self.told.replace(now);
-        if told.is_none() {
+        let now = SentFields { subscription: self.subscription.clone(), owned: Some(held.clone()) };
+        let sent_fields = self.sent_fields.replace(now);
+        if sent_fields.is_none() {
             request.rack_id = (!self.rack.is_empty()).then(|| self.rack.clone());
             request.rebalance_timeout_ms =
                 i32::try_from(self.options.max_poll_interval.as_millis()).unwrap_or(i32::MAX);
             request.server_assignor = self.options.remote_assignor.clone();
         }
-        let before = told.as_ref().and_then(|told| told.subscription.as_ref());
+        let before = sent_fields.as_ref().and_then(|sent_fields| sent_fields.subscription.as_ref());
         if before != self.subscription.as_ref() {
             let was_pattern = matches!(before, Some(Subscription::Pattern(_)));
             match &self.subscription {
@@ -300,7 +300,7 @@ impl ConsumerMember {
                 None => {}
             }
         }
-        if told.is_none_or(|told| told.owned.as_ref() != Some(&held)) {
+        if sent_fields.is_none_or(|sent_fields| sent_fields.owned.as_ref() != Some(&held)) {
             let row = |(id, indexes): (&TopicId, &BTreeSet<i32>)| TopicPartitions {
                 topic_id: id.0,
                 partitions: indexes.iter().copied().collect(),
@@ -310,63 +310,63 @@ impl ConsumerMember {
         request
     }
 
-    pub(super) fn answered(&mut self, now: Instant, answer: Answer) {
-        match answer {
-            Answer::Left if self.is_leaving() => self.stage = Stage::Outside,
+    pub(super) fn on_result(&mut self, now: Instant, result: ActionResult) {
+        match result {
+            ActionResult::Left if self.is_leaving() => self.state = MemberState::Unjoined,
             _ if self.is_leaving() => {}
-            Answer::ConsumerHeartbeat(answer) => {
-                if matches!(self.stage, Stage::Joining | Stage::Member { .. }) {
-                    self.on_heartbeat(now, answer);
+            ActionResult::ConsumerHeartbeat(response) => {
+                if matches!(self.state, MemberState::Joining | MemberState::Member { .. }) {
+                    self.on_heartbeat(now, response);
                 }
             }
-            Answer::Names(names) => {
+            ActionResult::Names(names) => {
                 self.names.extend(names);
-                let nameless = self.target.keys().filter(|id| !self.names.contains_key(id));
-                self.nameless = nameless.copied().collect();
+                let unresolved_topics = self.target.keys().filter(|id| !self.names.contains_key(id));
+                self.unresolved_topics = unresolved_topics.copied().collect();
             }
-            Answer::Failed(error) if error.retriable() => self.try_again(),
-            Answer::Failed(error) => self.fail(error),
+            ActionResult::Failed(error) if error.retriable() => self.retry_after_backoff(),
+            ActionResult::Failed(error) => self.fail(error),
             _ => {}
         }
     }
 
     /// Sends a full heartbeat after a backoff, because the coordinator may not have processed the last one.
-    fn try_again(&mut self) {
-        self.told = None;
+    fn retry_after_backoff(&mut self) {
+        self.sent_fields = None;
         self.heartbeat_at = None;
-        self.pause = true;
+        self.backoff_pending = true;
     }
 
-    fn on_heartbeat(&mut self, now: Instant, answer: ConsumerGroupHeartbeatResponse) {
-        match answer.error_code {
+    fn on_heartbeat(&mut self, now: Instant, response: ConsumerGroupHeartbeatResponse) {
+        match response.error_code {
             ErrorCode::NONE => {
-                self.objection = None;
-                let interval = Duration::from_millis(answer.heartbeat_interval_ms.max(0) as u64);
+                self.authorization_error = None;
+                let interval = Duration::from_millis(response.heartbeat_interval_ms.max(0) as u64);
                 self.heartbeat_at = Some(now + interval);
-                self.stage = Stage::Member { epoch: answer.member_epoch };
-                self.member_id = answer.member_id.unwrap_or(std::mem::take(&mut self.member_id));
-                if let Some(assignment) = answer.assignment {
+                self.state = MemberState::Member { epoch: response.member_epoch };
+                self.member_id = response.member_id.unwrap_or(std::mem::take(&mut self.member_id));
+                if let Some(assignment) = response.assignment {
                     let rows = assignment.topic_partitions.into_iter();
                     let rows = rows.map(|row| (TopicId(row.topic_id), row.partitions.into_iter().collect()));
                     let target = rows.collect();
-                    if let Some(told) = self.told.as_mut().filter(|_| self.target != target) {
-                        told.owned = None;
+                    if let Some(sent_fields) = self.sent_fields.as_mut().filter(|_| self.target != target) {
+                        sent_fields.owned = None;
                     }
                     self.target = target;
                 }
             }
             code @ (ErrorCode::FENCED_MEMBER_EPOCH | ErrorCode::UNKNOWN_MEMBER_ID) => {
                 tracing::info!(group = self.group_id, member = self.member_id, %code, "joining again");
-                self.stage = Stage::Outside;
+                self.state = MemberState::Unjoined;
                 self.forget_assignment();
                 self.application.lose_all();
             }
-            code if code.retriable() => self.try_again(),
+            code if code.retriable() => self.retry_after_backoff(),
             ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-                self.objection = Some(Error::refused(answer.error_code, answer.error_message));
-                self.try_again();
+                self.authorization_error = Some(Error::refused(response.error_code, response.error_message));
+                self.retry_after_backoff();
             }
-            code => self.fail(Error::refused(code, answer.error_message)),
+            code => self.fail(Error::refused(code, response.error_message)),
         }
     }
 
@@ -378,11 +378,11 @@ impl ConsumerMember {
             return None;
         }
         let mut member = ClassicMember::new(self.options.clone(), &self.rack, metadata_max_age);
-        let none = Application::new(self.options.max_poll_interval);
+        let none = ApplicationState::new(self.options.max_poll_interval);
         member.application = std::mem::replace(&mut self.application, none);
         if let Some(Err(error)) = self.subscription.take().map(|subscription| member.subscribe(subscription))
         {
-            self.stage = Stage::Failed(error);
+            self.state = MemberState::Failed(error);
             return None;
         }
         tracing::info!(
@@ -394,7 +394,7 @@ impl ConsumerMember {
 
     fn fail(&mut self, error: Error) {
         tracing::error!(group = self.group_id, %error, "the member is out of its group");
-        self.stage = Stage::Failed(error);
+        self.state = MemberState::Failed(error);
         self.forget_assignment();
         self.application.lose_all();
     }

@@ -19,7 +19,7 @@ use protocol::messages::consumer_protocol_subscription::{
 use wire::output::Output;
 use wire::reader::{DecodeError, Reader};
 
-use super::assignor::{Assignor, Candidate};
+use super::assignor::{Assignor, MemberSubscription};
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
@@ -29,7 +29,7 @@ const VERSION: i16 = 3;
 /// Encodes a member's JoinGroup metadata for one assignor. `last` is its last assignment and generation.
 pub(super) fn subscription(
     assignor: Assignor,
-    member: &Candidate,
+    member: &MemberSubscription,
     last: Option<&(Vec<TopicPartition>, i32)>,
     rack: &str,
 ) -> Result<Bytes> {
@@ -60,7 +60,7 @@ pub(super) fn candidate(
     id: String,
     instance_id: Option<String>,
     bytes: Bytes,
-) -> Result<Candidate> {
+) -> Result<MemberSubscription> {
     let message: ConsumerProtocolSubscription = decode(bytes)?;
     let mut owned = Vec::new();
     for row in message.owned_partitions {
@@ -82,7 +82,7 @@ pub(super) fn candidate(
         _ => {}
     }
     let topics = message.topics.into_iter().map(Into::into).collect();
-    Ok(Candidate { id, instance_id, topics, owned, generation })
+    Ok(MemberSubscription { id, instance_id, topics, owned, generation })
 }
 
 /// Encodes one member's assignment for the leader's SyncGroup request.
@@ -177,7 +177,7 @@ mod tests {
         let last = (owned.clone(), 6);
         let check =
             |assignor, owned: &[(&str, i32)], generation, last, expect: (Vec<TopicPartition>, i32)| {
-                let member = Candidate {
+                let member = MemberSubscription {
                     id: "m".to_owned(),
                     instance_id: None,
                     topics: ["a", "b"].map(Into::into).into(),

@@ -24,8 +24,8 @@ use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use tokio::time::Instant;
 
-use super::application::Application;
-use super::assignor::Sizes;
+use super::application::ApplicationState;
+use super::assignor::PartitionCounts;
 use super::classic::ClassicMember;
 use super::consumer::ConsumerMember;
 use crate::error::{Error, Result};
@@ -41,7 +41,7 @@ pub(crate) enum Subscription {
 
 /// What the driver must do next for the member.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Step {
+pub(super) enum Action {
     Join(JoinGroupRequest),
     Sync(SyncGroupRequest),
     Heartbeat(HeartbeatRequest),
@@ -54,20 +54,20 @@ pub(super) enum Step {
     /// Resolve these topic IDs to names.
     Name(BTreeSet<TopicId>),
     /// Wait for the retry backoff.
-    Pause,
+    Backoff,
     /// Wait until this time, or until the member or the metadata changes.
     Wait(Option<Instant>),
 }
 
 /// The result of an [`Action`].
 #[derive(Clone, Debug)]
-pub(super) enum Answer {
+pub(super) enum ActionResult {
     Join(JoinGroupResponse),
     Sync(SyncGroupResponse),
     Heartbeat(ErrorCode),
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     Topics(BTreeSet<Arc<str>>),
-    Sizes(Sizes),
+    PartitionCounts(PartitionCounts),
     Names(BTreeMap<TopicId, Arc<str>>),
     /// The leave request was attempted. Its outcome is ignored.
     Left,
@@ -79,13 +79,13 @@ pub(super) enum Answer {
 
 /// The membership under which offsets can be committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum MemberStatus {
     /// A member with this ID and generation or member epoch.
     Member { member_id: String, epoch: i32 },
     /// Between JoinGroup and SyncGroup, when commits must wait.
     Rebalancing,
     /// Not a member.
-    Outside,
+    Unjoined,
 }
 
 /// Whether a closing consumer leaves its group, like Java's `GroupMembershipOperation` (KIP-1092).
@@ -127,33 +127,33 @@ impl Member {
     }
 
     /// Returns whether the member is outside the group, with no leave request pending.
-    pub(crate) fn is_gone(&self) -> bool {
-        either!(self, member => member.is_gone())
+    pub(crate) fn has_left(&self) -> bool {
+        either!(self, member => member.has_left())
     }
 
     pub(crate) fn is_leaving(&self) -> bool {
         either!(self, member => member.is_leaving())
     }
 
-    pub(super) fn next(&mut self, now: Instant) -> Step {
+    pub(super) fn next(&mut self, now: Instant) -> Action {
         either!(self, member => member.next(now))
     }
 
-    pub(super) fn answered(&mut self, now: Instant, answer: Answer) {
-        either!(self, member => member.answered(now, answer))
+    pub(super) fn on_result(&mut self, now: Instant, result: ActionResult) {
+        either!(self, member => member.on_result(now, result))
     }
 
     /// Reports the current partition counts, which the leader of a classic group monitors.
-    pub(super) fn on_sizes(&mut self, size_of: impl Fn(&str) -> Option<i32>) {
+    pub(super) fn on_partition_counts(&mut self, partition_count: impl Fn(&str) -> Option<i32>) {
         if let Self::Classic(member) = self {
-            member.on_sizes(size_of);
+            member.on_partition_counts(partition_count);
         }
     }
 
     /// Returns whether this member leads a classic group that subscribes to a topic missing from the
     /// metadata.
-    pub(super) fn lacks_topics(&self) -> bool {
-        matches!(self, Self::Classic(member) if member.lacks_topics())
+    pub(super) fn has_missing_topics(&self) -> bool {
+        matches!(self, Self::Classic(member) if member.has_missing_topics())
     }
 
     /// Requests a rebalance. Does nothing under the consumer protocol.
@@ -165,16 +165,16 @@ impl Member {
 
     /// Handles an OffsetCommit error for a commit sent in `epoch`. Returns whether only the epoch was stale,
     /// so that the commit can be retried in the next one.
-    pub(super) fn on_commit_refused(&mut self, code: ErrorCode, epoch: i32) -> bool {
-        either!(self, member => member.on_commit_refused(code, epoch))
+    pub(super) fn on_commit_error(&mut self, code: ErrorCode, epoch: i32) -> bool {
+        either!(self, member => member.on_commit_error(code, epoch))
     }
 
-    pub(crate) fn application(&mut self) -> &mut Application {
+    pub(crate) fn application(&mut self) -> &mut ApplicationState {
         either!(self, member => &mut member.application)
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        either!(self, member => member.standing())
+    pub(crate) fn status(&self) -> MemberStatus {
+        either!(self, member => member.status())
     }
 
     /// Returns the error that `poll` must report: a fatal one, or a topic authorization error that is being

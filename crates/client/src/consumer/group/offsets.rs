@@ -13,7 +13,7 @@ use protocol::messages::offset_fetch_request::{
 };
 use protocol::messages::offset_fetch_response::OffsetFetchResponse;
 
-use super::{Group, Standing};
+use super::{Group, MemberStatus};
 use crate::cluster::{Cluster, Metadata};
 use crate::connection::Connection;
 use crate::coordinator::is_coordinator_lost;
@@ -21,14 +21,14 @@ use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
 /// The first version of both APIs that identifies topics by ID.
-const FIRST_WITH_TOPIC_IDS: i16 = 10;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 
 /// The first OffsetFetch version with `require_stable`, which fails while a transaction has pending offsets
 /// (KIP-447).
-const FIRST_STABLE: i16 = 7;
+const FIRST_STABLE_VERSION: i16 = 7;
 
 /// The first OffsetFetch version with a list of groups.
-const FIRST_WITH_GROUPS: i16 = 8;
+const FIRST_VERSION_WITH_GROUPS: i16 = 8;
 
 /// A group's committed offset for a partition, with its leader epoch and metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,15 +58,15 @@ impl OffsetAndMetadata {
 pub(in super::super) type Offsets = HashMap<TopicPartition, OffsetAndMetadata>;
 
 /// The error of one commit attempt.
-pub(super) struct NotCommitted {
+pub(super) struct CommitFailure {
     pub(super) error: Error,
     /// Whether the commit can be retried: later, on a new coordinator, or in a new epoch.
-    pub(super) again: bool,
+    pub(super) can_retry: bool,
 }
 
-impl From<Error> for NotCommitted {
+impl From<Error> for CommitFailure {
     fn from(error: Error) -> Self {
-        Self { again: error.retriable(), error }
+        Self { can_retry: error.retriable(), error }
     }
 }
 
@@ -77,14 +77,14 @@ impl Group {
         &self,
         cluster: &Cluster,
         offsets: &Offsets,
-        life: Option<u64>,
-    ) -> std::result::Result<(), NotCommitted> {
-        let (member_id, epoch) = life.map_or(Ok((String::new(), -1)), |life| self.committer(life))?;
+        assignment_epoch: Option<u64>,
+    ) -> std::result::Result<(), CommitFailure> {
+        let (member_id, epoch) = assignment_epoch.map_or(Ok((String::new(), -1)), |assignment_epoch| self.committer(assignment_epoch))?;
         let (node, connection) = self.coordinator.connection().await?;
         let (metadata, time) = (cluster.metadata(), cluster.options().request_timeout);
         let names = offsets.keys().map(|partition| &partition.topic);
         let best = connection.version_of::<OffsetCommitRequest>()?;
-        let instance_id = self.options.group.group_instance_id.clone().filter(|_| life.is_some());
+        let instance_id = self.options.group.group_instance_id.clone().filter(|_| assignment_epoch.is_some());
         let request = OffsetCommitRequest {
             group_id: self.group_id.clone(),
             generation_id_or_member_epoch: epoch,
@@ -93,29 +93,29 @@ impl Group {
             topics: commit_topics(&metadata, offsets),
             ..Default::default()
         };
-        let answer = connection.call_as(version_with(&metadata, names, best), &request, time).await;
-        let answer = answer.inspect_err(|_| self.coordinator.lost(node))?;
-        let rows = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let response = connection.call_as(version_with(&metadata, names, best), &request, time).await;
+        let response = response.inspect_err(|_| self.coordinator.mark_unknown(node))?;
+        let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         let Some(code) = rows.map(|row| row.error_code).find(|code| !code.is_none()) else { return Ok(()) };
         if is_coordinator_lost(code) || code == ErrorCode::REQUEST_TIMED_OUT {
-            self.coordinator.lost(node);
+            self.coordinator.mark_unknown(node);
         }
-        let goes_on = life.is_some() && self.tell(|member| member.on_commit_refused(code, epoch));
-        Err(NotCommitted { error: Error::refused(code, refusal(code)), again: code.retriable() || goes_on })
+        let can_retry = assignment_epoch.is_some() && self.update_member(|member| member.on_commit_error(code, epoch));
+        Err(CommitFailure { error: Error::refused(code, commit_error_message(code)), can_retry: code.retriable() || can_retry })
     }
 
     /// Returns the member ID and epoch to commit with. Fails if the assignment was lost since
     /// `assignment_epoch`.
-    fn committer(&self, life: u64) -> std::result::Result<(String, i32), NotCommitted> {
+    fn committer(&self, assignment_epoch: u64) -> std::result::Result<(String, i32), CommitFailure> {
         let mut member = self.member();
-        let lives = member.application().life() == life;
-        let (code, again) = match member.standing() {
-            _ if !lives => (ErrorCode::UNKNOWN_MEMBER_ID, false),
-            Standing::Member { member_id, epoch } => return Ok((member_id, epoch)),
-            Standing::Rebalancing => (ErrorCode::REBALANCE_IN_PROGRESS, true),
-            Standing::Outside => (ErrorCode::UNKNOWN_MEMBER_ID, false),
+        let same_assignment = member.application().assignment_epoch() == assignment_epoch;
+        let (code, can_retry) = match member.status() {
+            _ if !same_assignment => (ErrorCode::UNKNOWN_MEMBER_ID, false),
+            MemberStatus::Member { member_id, epoch } => return Ok((member_id, epoch)),
+            MemberStatus::Rebalancing => (ErrorCode::REBALANCE_IN_PROGRESS, true),
+            MemberStatus::Unjoined => (ErrorCode::UNKNOWN_MEMBER_ID, false),
         };
-        Err(NotCommitted { error: Error::refused(code, refusal(code)), again })
+        Err(CommitFailure { error: Error::refused(code, commit_error_message(code)), can_retry })
     }
 
     /// Sends one OffsetFetch request. A partition without a committed offset maps to `None`.
@@ -125,21 +125,21 @@ impl Group {
         partitions: &[TopicPartition],
     ) -> Result<HashMap<TopicPartition, Option<OffsetAndMetadata>>> {
         let (node, connection) = self.coordinator.connection().await?;
-        let answer = self.ask_committed(cluster, &connection, partitions).await;
-        let lost = match &answer {
+        let response = self.send_offset_fetch(cluster, &connection, partitions).await;
+        let lost = match &response {
             Ok(_) => false,
             Err(error) => {
                 matches!(error, Error::Unavailable(_)) || error.code().is_some_and(is_coordinator_lost)
             }
         };
         if lost {
-            self.coordinator.lost(node);
+            self.coordinator.mark_unknown(node);
         }
-        let mut committed = answer?;
+        let mut committed = response?;
         Ok(partitions.iter().map(|one| (one.clone(), committed.remove(one).flatten())).collect())
     }
 
-    async fn ask_committed(
+    async fn send_offset_fetch(
         &self,
         cluster: &Cluster,
         connection: &Connection,
@@ -153,8 +153,8 @@ impl Group {
             topics.entry(&partition.topic).or_default().push(partition.partition.0);
         }
         let mut request =
-            OffsetFetchRequest { require_stable: version >= FIRST_STABLE, ..OffsetFetchRequest::default() };
-        if version >= FIRST_WITH_GROUPS {
+            OffsetFetchRequest { require_stable: version >= FIRST_STABLE_VERSION, ..OffsetFetchRequest::default() };
+        if version >= FIRST_VERSION_WITH_GROUPS {
             let row = |(name, partition_indexes): (&Arc<str>, Vec<i32>)| OffsetFetchRequestTopics {
                 name: name.to_string(),
                 topic_id: id_of(&metadata, name).0,
@@ -173,13 +173,13 @@ impl Group {
             request.group_id = self.group_id.clone();
             request.topics = Some(topics.into_iter().map(row).collect());
         }
-        let answer = connection.call_as(version, &request, cluster.options().request_timeout).await?;
-        read_committed(&metadata, answer)
+        let response = connection.call_as(version, &request, cluster.options().request_timeout).await?;
+        read_committed(&metadata, response)
     }
 }
 
 /// Returns a message with advice for the commit errors whose standard text gives none.
-fn refusal(code: ErrorCode) -> Option<String> {
+fn commit_error_message(code: ErrorCode) -> Option<String> {
     let text = match code {
         ErrorCode::REBALANCE_IN_PROGRESS => {
             "Offsets cannot be committed while the group rebalances; poll until that is over and commit again."
@@ -201,7 +201,7 @@ fn id_of(metadata: &Metadata, topic: &str) -> TopicId {
 /// Returns the highest version up to `best`, avoiding topic IDs if any topic's ID is unknown.
 fn version_with<'a>(metadata: &Metadata, mut names: impl Iterator<Item = &'a Arc<str>>, best: i16) -> i16 {
     let named = names.all(|name| id_of(metadata, name) != TopicId::ZERO);
-    if named { best } else { best.min(FIRST_WITH_TOPIC_IDS - 1) }
+    if named { best } else { best.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) }
 }
 
 fn commit_topics(metadata: &Metadata, offsets: &Offsets) -> Vec<OffsetCommitRequestTopic> {
@@ -227,23 +227,23 @@ type Row = (i32, ErrorCode, i64, i32, Option<String>);
 
 fn read_committed(
     metadata: &Metadata,
-    answer: OffsetFetchResponse,
+    response: OffsetFetchResponse,
 ) -> Result<HashMap<TopicPartition, Option<OffsetAndMetadata>>> {
-    Error::check(answer.error_code, None)?;
+    Error::check(response.error_code, None)?;
     let mut all = HashMap::new();
     let mut add = |name: Arc<str>, rows: &mut dyn Iterator<Item = Row>| {
-        for (index, code, offset, epoch, note) in rows {
+        for (index, code, offset, epoch, offset_metadata) in rows {
             Error::check(code, None)?;
             let committed = (offset >= 0).then(|| OffsetAndMetadata {
                 offset: Offset(offset),
                 leader_epoch: LeaderEpoch(epoch),
-                metadata: note.unwrap_or_default(),
+                metadata: offset_metadata.unwrap_or_default(),
             });
             all.insert(TopicPartition::new(name.clone(), index), committed);
         }
         Ok::<(), Error>(())
     };
-    for topic in answer.topics {
+    for topic in response.topics {
         let rows = topic.partitions.into_iter();
         let row = |row: protocol::messages::offset_fetch_response::OffsetFetchResponsePartition| {
             (
@@ -256,7 +256,7 @@ fn read_committed(
         };
         add(topic.name.into(), &mut rows.map(row))?;
     }
-    for group in answer.groups {
+    for group in response.groups {
         Error::check(group.error_code, None)?;
         for topic in group.topics {
             let named = (!topic.name.is_empty()).then(|| topic.name.as_str().into());

@@ -19,8 +19,8 @@ use protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupRespon
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use tokio::time::Instant;
 
-use super::assignor::Candidate;
-use super::member::{Answer, Step};
+use super::assignor::MemberSubscription;
+use super::member::{ActionResult, Action};
 use super::*;
 use crate::error::Error;
 use crate::record::TopicPartition;
@@ -30,7 +30,7 @@ struct Script {
     assignor: Assignor,
     now: Instant,
     /// Whether the last action was a request that has no response yet.
-    asked: bool,
+    in_flight: bool,
 }
 
 fn partition(text: &str) -> TopicPartition {
@@ -64,79 +64,79 @@ impl Script {
         let what = words.next().unwrap();
         let rest: Vec<&str> = words.collect();
         let first = rest.first().copied().unwrap_or_default();
-        let answer = match what {
-            "poll" => return self.say(|member, _| member.application().enter_poll()),
-            "work" => return self.say(|member, now| member.application().leave_poll(now)),
+        let result = match what {
+            "poll" => return self.drive(|member, _| member.application().enter_poll()),
+            "work" => return self.drive(|member, now| member.application().leave_poll(now)),
             "wait" => {
                 self.now += Duration::from_secs(first.parse().unwrap());
                 return false;
             }
             "done" => {
-                return self.say(|member, _| {
+                return self.drive(|member, _| {
                     let (number, _) = member.application().next().unwrap();
-                    member.application().done(number);
+                    member.application().complete_event(number);
                 });
             }
             "subscribe" => {
                 let topics = rest.iter().map(|topic| (*topic).into()).collect();
-                return self.say(|member, _| member.subscribe(Subscription::Topics(topics)).unwrap());
+                return self.drive(|member, _| member.subscribe(Subscription::Topics(topics)).unwrap());
             }
             "pattern" => {
                 let pattern = Subscription::Pattern(first.to_owned());
-                return self.say(|member, _| member.subscribe(pattern).unwrap());
+                return self.drive(|member, _| member.subscribe(pattern).unwrap());
             }
             "leave" => {
-                self.asked = false;
-                return self.say(|member, _| member.leave(Membership::Default));
+                self.in_flight = false;
+                return self.drive(|member, _| member.leave(Membership::Default));
             }
-            "grown" => return self.say(|member, _| member.on_sizes(|_| Some(9))),
+            "grown" => return self.drive(|member, _| member.on_partition_counts(|_| Some(9))),
             "refused" => {
-                let again = self.member.on_commit_refused(code(first), rest[1].parse().unwrap());
+                let again = self.member.on_commit_error(code(first), rest[1].parse().unwrap());
                 assert_eq!(again, rest.get(2) == Some(&"again"), "{event}");
                 return false;
             }
             "joined" => self.joined(&rest),
-            "join" => Answer::Join(JoinGroupResponse {
+            "join" => ActionResult::Join(JoinGroupResponse {
                 error_code: code(first),
                 member_id: "m".to_owned(),
                 ..Default::default()
             }),
             "sizes" => {
-                let sizes = partitions(rest).into_iter().map(|one| (one.topic, one.partition.0));
-                Answer::Sizes(sizes.collect())
+                let partition_counts = partitions(rest).into_iter().map(|one| (one.topic, one.partition.0));
+                ActionResult::PartitionCounts(partition_counts.collect())
             }
-            "topics" => Answer::Topics(rest.iter().map(|topic| (*topic).into()).collect()),
-            "names" => Answer::Names(rest.iter().map(|topic| (id(topic), (*topic).into())).collect()),
-            "sync" => Answer::Sync(SyncGroupResponse { error_code: code(first), ..Default::default() }),
-            "synced" => Answer::Sync(SyncGroupResponse {
+            "topics" => ActionResult::Topics(rest.iter().map(|topic| (*topic).into()).collect()),
+            "names" => ActionResult::Names(rest.iter().map(|topic| (id(topic), (*topic).into())).collect()),
+            "sync" => ActionResult::Sync(SyncGroupResponse { error_code: code(first), ..Default::default() }),
+            "synced" => ActionResult::Sync(SyncGroupResponse {
                 assignment: embedded::assignment(&partitions(rest)).unwrap(),
                 ..Default::default()
             }),
-            "heartbeat" => Answer::Heartbeat(code(first)),
-            "beat" => Answer::ConsumerHeartbeat(self.beat(first, &rest)),
-            "left" => Answer::Left,
-            "broken" => Answer::Failed(Error::Unavailable("gone".to_owned())),
+            "heartbeat" => ActionResult::Heartbeat(code(first)),
+            "beat" => ActionResult::ConsumerHeartbeat(self.beat(first, &rest)),
+            "left" => ActionResult::Left,
+            "broken" => ActionResult::Failed(Error::Unavailable("gone".to_owned())),
             _ => panic!("{event}"),
         };
-        self.member.answered(self.now, answer);
+        self.member.on_result(self.now, result);
         true
     }
 
-    fn say(&mut self, what: impl FnOnce(&mut Member, Instant)) -> bool {
+    fn drive(&mut self, what: impl FnOnce(&mut Member, Instant)) -> bool {
         what(&mut self.member, self.now);
         false
     }
 
     /// Parses `joined GENERATION LEADER`, followed by each member's ID and topics, such as `m:xy`.
-    fn joined(&self, words: &[&str]) -> Answer {
+    fn joined(&self, words: &[&str]) -> ActionResult {
         let row = |text: &&str| {
             let (id, topics) = text.split_once(':').unwrap();
             let topics = topics.split("").filter(|topic| !topic.is_empty()).map(Into::into).collect();
-            let one = Candidate { id: id.to_owned(), topics, generation: -1, ..Default::default() };
+            let one = MemberSubscription { id: id.to_owned(), topics, generation: -1, ..Default::default() };
             let metadata = embedded::subscription(self.assignor, &one, None, "").unwrap();
             JoinGroupResponseMember { member_id: id.to_owned(), group_instance_id: None, metadata }
         };
-        Answer::Join(JoinGroupResponse {
+        ActionResult::Join(JoinGroupResponse {
             generation_id: words[0].parse().unwrap(),
             protocol_name: Some(self.assignor.name().to_owned()),
             leader: words[1].to_owned(),
@@ -173,16 +173,16 @@ impl Script {
     }
 
     fn next(&mut self) -> String {
-        let step = self.member.next(self.now);
-        self.asked = !matches!(step, Step::Wait(_) | Step::Pause);
+        let action = self.member.next(self.now);
+        self.in_flight = !matches!(action, Action::Wait(_) | Action::Backoff);
         let words = |topics: &BTreeSet<_>| topics.iter().map(|topic| format!(" {topic}")).collect::<String>();
-        match step {
-            Step::Join(request) => {
+        match action {
+            Action::Join(request) => {
                 let metadata = request.protocols[0].metadata.clone();
                 let me = embedded::candidate(Assignor::Range, String::new(), None, metadata).unwrap();
                 format!("join {}{}", request.member_id, list(&me.owned)).trim_end().to_owned()
             }
-            Step::Sync(request) => {
+            Action::Sync(request) => {
                 let share = |row: &protocol::messages::sync_group_request::SyncGroupRequestAssignment| {
                     format!(
                         " {}:{}",
@@ -192,16 +192,16 @@ impl Script {
                 };
                 format!("sync{}", request.assignments.iter().map(share).collect::<String>())
             }
-            Step::Heartbeat(request) => format!("heartbeat {}", request.generation_id),
-            Step::Leave(identity) => format!("leave {}", identity.member_id),
-            Step::ConsumerHeartbeat(request) => beat_text(&request),
-            Step::ListTopics => "list topics".to_owned(),
-            Step::Describe(topics) => format!("describe{}", words(&topics)),
-            Step::Name(ids) => {
+            Action::Heartbeat(request) => format!("heartbeat {}", request.generation_id),
+            Action::Leave(identity) => format!("leave {}", identity.member_id),
+            Action::ConsumerHeartbeat(request) => beat_text(&request),
+            Action::ListTopics => "list topics".to_owned(),
+            Action::Describe(topics) => format!("describe{}", words(&topics)),
+            Action::Name(ids) => {
                 format!("name{}", ids.iter().map(|id| format!(" {}", name(id.0))).collect::<String>())
             }
-            Step::Pause => "pause".to_owned(),
-            Step::Wait(_) => match self.member.failure() {
+            Action::Backoff => "pause".to_owned(),
+            Action::Wait(_) => match self.member.failure() {
                 Some(error) => format!("failed {}", error.code().and_then(ErrorCode::name).unwrap()),
                 None => "wait".to_owned(),
             },
@@ -238,16 +238,16 @@ fn check(settings: &[(&str, &str)], lines: &str) {
         }
         _ => Member::Classic(Box::new(ClassicMember::new(options, "", Duration::from_secs(300)))),
     };
-    let mut script = Script { member, assignor, now: Instant::now(), asked: false };
+    let mut script = Script { member, assignor, now: Instant::now(), in_flight: false };
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (event, expect) = line.split_once("=>").unwrap();
-        script.asked &= !script.apply(event.trim());
-        let mut got = if script.asked { "-".to_owned() } else { script.next() };
-        if let Some((_, handover)) = script.member.application().next() {
-            got += &match handover {
-                Handover::Revoke(partitions) => format!(" | revoke{}", list(&partitions)),
-                Handover::Lose(partitions) => format!(" | lose{}", list(&partitions)),
-                Handover::Assign(partitions) => format!(" | assign{}", list(&partitions)),
+        script.in_flight &= !script.apply(event.trim());
+        let mut got = if script.in_flight { "-".to_owned() } else { script.next() };
+        if let Some((_, event)) = script.member.application().next() {
+            got += &match event {
+                RebalanceEvent::Revoke(partitions) => format!(" | revoke{}", list(&partitions)),
+                RebalanceEvent::Lose(partitions) => format!(" | lose{}", list(&partitions)),
+                RebalanceEvent::Assign(partitions) => format!(" | assign{}", list(&partitions)),
             };
         }
         assert_eq!(got, expect.trim(), "{line}\nof{lines}");

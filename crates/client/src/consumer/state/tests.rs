@@ -1,4 +1,4 @@
-use super::super::chunk::end_of;
+use super::super::chunk::scan_batches;
 use super::super::options::IsolationLevel;
 use super::*;
 use base::error_code::ErrorCode;
@@ -47,23 +47,23 @@ fn join(batches: &[Bytes]) -> Bytes {
 }
 
 /// Builds a state with one partition per row of position and fetched bytes.
-fn state(rows: &[(i64, Bytes)], isolation: IsolationLevel, aborted: &[(i64, i64)]) -> State {
-    let mut state = State::default();
+fn state(rows: &[(i64, Bytes)], isolation: IsolationLevel, aborted: &[(i64, i64)]) -> SubscriptionState {
+    let mut state = SubscriptionState::default();
     let partition = |n: usize| TopicPartition::new("t", n as i32);
     state.assign((0..rows.len()).map(partition).collect(), Position::Missing);
     for (n, (position, bytes)) in rows.iter().enumerate() {
         state.seek(&partition(n), Position::At(Offset(*position))).unwrap();
-        let end = end_of(bytes).0.unwrap();
+        let end = scan_batches(bytes).0.unwrap();
         let aborted = aborted.iter().map(|(id, first)| (ProducerId(*id), Offset(*first))).collect();
-        let chunk = Chunk::new(bytes.slice(..end.length), aborted, isolation, true);
+        let chunk = CompletedFetch::new(bytes.slice(..end.length), aborted, isolation, true);
         state.assigned(&partition(n)).unwrap().push(chunk, end);
     }
     state
 }
 
 /// Takes records and formats each as `partition@offset=value`.
-fn take(state: &mut State, most: usize) -> Vec<String> {
-    let records = state.take(most).unwrap();
+fn take(state: &mut SubscriptionState, max_records: usize) -> Vec<String> {
+    let records = state.take(max_records).unwrap();
     let text = |record: ConsumerRecord| {
         let value = record.value.unwrap();
         format!("{}@{}={}", record.partition, record.offset, std::str::from_utf8(&value).unwrap())
@@ -156,7 +156,7 @@ fn a_subscribed_topic_that_cannot_be_read_is_an_error_when_there_is_nothing_else
     let metadata = Metadata::default().with(MetadataResponse { topics: vec![topic], ..Default::default() });
     let mut state = state(&[(0, plain(0, &["a"]))], IsolationLevel::ReadUncommitted, &[]);
     state.subscribed = ["a/b".into()].into();
-    assert!(state.plan(Instant::now(), &Metadata::default(), 1).leaderless, "nobody has asked yet");
+    assert!(state.plan(Instant::now(), &Metadata::default(), 1).needs_metadata, "nobody has asked yet");
     assert!(state.plan(Instant::now(), &metadata, 1).refused);
     assert_eq!(take(&mut state, 10), ["0@0=a"]);
     assert_eq!(state.take(10).unwrap_err().to_string(), "Invalid topics: [a/b]");
@@ -176,12 +176,12 @@ fn a_nearer_replica_is_asked_for_its_time_and_while_it_is_there() {
         Metadata::default().with(MetadataResponse { brokers, topics: vec![topic], ..Default::default() })
     };
     let (partition, now) = (TopicPartition::new("t", 0), Instant::now());
-    let mut state = State::default();
+    let mut state = SubscriptionState::default();
     state.assign(vec![partition.clone()], Position::At(Offset(0)));
     let mut check = |ms: u64, brokers: &[i32], expect: i32| {
         let plan = state.plan(now + Duration::from_millis(ms), &metadata(brokers), 1);
         assert_eq!(plan.fetches.into_keys().collect::<Vec<_>>(), [NodeId(expect)], "{ms} {brokers:?}");
-        state.assigned(&partition).unwrap().go_to(NodeId(2), now + Duration::from_millis(100));
+        state.assigned(&partition).unwrap().set_preferred_replica(NodeId(2), now + Duration::from_millis(100));
     };
     check(0, &[1, 2], 1);
     check(99, &[1, 2], 2);

@@ -5,143 +5,143 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Settings;
-use super::sequences::Sequences;
-use crate::producer::batch::{Batch, Identity, Number};
+use super::AccumulatorSettings;
+use super::sequences::SequenceTracker;
+use crate::producer::batch::{ProducerBatch, ProducerIdAndEpoch, BatchId};
 use crate::record::{Record, TopicPartition};
 
 /// Upper bound on a new batch's initial buffer, in bytes. The buffer grows as needed.
-const FIRST_CAPACITY: usize = 64 * 1024;
+const MAX_INITIAL_CAPACITY: usize = 64 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(super) struct PartitionQueue {
     pub(super) partition: TopicPartition,
     /// Queued batches, sorted by ID.
-    pub(super) waiting: VecDeque<Batch>,
+    pub(super) queued: VecDeque<ProducerBatch>,
     /// IDs of the batches in flight.
-    in_flight: Vec<Number>,
+    in_flight: Vec<BatchId>,
     /// End of the retry backoff, before which nothing is sent.
     not_before: Option<Instant>,
-    sequences: Sequences,
+    sequences: SequenceTracker,
 }
 
-impl Queue {
+impl PartitionQueue {
     pub(super) fn new(partition: TopicPartition) -> Self {
         Self {
             partition,
-            waiting: VecDeque::new(),
+            queued: VecDeque::new(),
             in_flight: Vec::new(),
             not_before: None,
-            sequences: Sequences::new(),
+            sequences: SequenceTracker::new(),
         }
     }
 
     /// Returns the last batch if it has room for the record.
-    pub(super) fn open_for(&mut self, record: &Record, timestamp: i64, limit: usize) -> Option<&mut Batch> {
-        self.waiting.back_mut().filter(|batch| batch.has_room(record, timestamp, limit))
+    pub(super) fn last_with_room(&mut self, record: &Record, timestamp: i64, limit: usize) -> Option<&mut ProducerBatch> {
+        self.queued.back_mut().filter(|batch| batch.has_room(record, timestamp, limit))
     }
 
     /// Creates an empty batch at the back of the queue.
-    pub(super) fn begin(&mut self, begun: u64, settings: &Settings, now: Instant) -> &Batch {
-        let capacity = settings.batch_size.min(FIRST_CAPACITY);
-        let batch = Batch::new(self.partition.clone(), begun, settings.compression, capacity, now)
+    pub(super) fn begin(&mut self, serial: u64, settings: &AccumulatorSettings, now: Instant) -> &ProducerBatch {
+        let capacity = settings.batch_size.min(MAX_INITIAL_CAPACITY);
+        let batch = ProducerBatch::new(self.partition.clone(), serial, settings.compression, capacity, now)
             .in_transaction(settings.transactional);
-        self.waiting.push_back(batch);
-        self.waiting.back().expect("it was pushed just now")
+        self.queued.push_back(batch);
+        self.queued.back().expect("it was pushed just now")
     }
 
     /// Resets the sequence numbers for a new producer epoch.
     pub(super) fn begin_epoch(&mut self) {
         debug_assert!(self.in_flight.is_empty(), "a transaction ends when all of it is done");
-        self.sequences = Sequences::new();
+        self.sequences = SequenceTracker::new();
     }
 
     /// Returns whether a sequence gap requires an epoch bump.
-    pub(super) fn is_bumping(&self) -> bool {
-        self.sequences.bumping()
+    pub(super) fn needs_epoch_bump(&self) -> bool {
+        self.sequences.epoch_bump_pending()
     }
 
     /// Returns when the first batch is ready, or `None` if the queue is empty or must wait for a response.
-    pub(super) fn due(&self, now: Instant, hurry: bool, settings: &Settings) -> Option<Instant> {
-        let front = self.waiting.front()?;
+    pub(super) fn ready_at(&self, now: Instant, skip_linger: bool, settings: &AccumulatorSettings) -> Option<Instant> {
+        let front = self.queued.front()?;
         let sent_before = front.attempts > 0;
-        let blocked = if self.sequences.bumping() {
+        let blocked = if self.sequences.epoch_bump_pending() {
             !self.in_flight.is_empty()
         } else if sent_before {
-            self.in_flight.iter().any(|number| *number < front.number)
+            self.in_flight.iter().any(|id| *id < front.id)
         } else {
-            !self.sequences.may_go_on()
+            !self.sequences.can_send_new_batch()
         };
         if blocked {
             return None;
         }
-        let full = self.waiting.len() > 1 || front.size() >= settings.batch_size;
-        let due = if sent_before || full || hurry { now } else { front.created + settings.linger };
-        Some(self.not_before.map_or(due, |at| due.max(at)))
+        let full = self.queued.len() > 1 || front.size() >= settings.batch_size;
+        let ready_at = if sent_before || full || skip_linger { now } else { front.created + settings.linger };
+        Some(self.not_before.map_or(ready_at, |at| ready_at.max(at)))
     }
 
     /// Moves the batches that have exceeded the delivery timeout to `expired`.
-    pub(super) fn expire(&mut self, now: Instant, timeout: Duration, expired: &mut Vec<Batch>) {
-        while self.waiting.front().is_some_and(|front| front.created + timeout <= now) {
-            let batch = self.waiting.pop_front().expect("there is a front");
-            self.sequences.lose(batch.number);
+    pub(super) fn expire(&mut self, now: Instant, timeout: Duration, expired: &mut Vec<ProducerBatch>) {
+        while self.queued.front().is_some_and(|front| front.created + timeout <= now) {
+            let batch = self.queued.pop_front().expect("there is a front");
+            self.sequences.mark_failed(batch.id);
             expired.push(batch);
         }
     }
 
     /// Ensures that the partition has a producer ID. See [`SequenceTracker::ensure_producer_id`].
-    pub(super) fn identified(&mut self, free: &mut Option<Identity>) -> bool {
-        debug_assert!(!self.sequences.bumping() || self.in_flight.is_empty(), "it is not due before");
-        let sent_before = self.waiting.iter_mut().filter(|batch| batch.stamped.is_some());
-        self.sequences.identified(free, sent_before)
+    pub(super) fn ensure_producer_id(&mut self, latest: &mut Option<ProducerIdAndEpoch>) -> bool {
+        debug_assert!(!self.sequences.epoch_bump_pending() || self.in_flight.is_empty(), "it is not due before");
+        let sent_before = self.queued.iter_mut().filter(|batch| batch.producer_state.is_some());
+        self.sequences.ensure_producer_id(latest, sent_before)
     }
 
     /// Removes the first batch, assigns its sequence numbers if it has none, and marks it in flight.
-    pub(super) fn take(&mut self) -> Batch {
-        let mut batch = self.waiting.pop_front().expect("it is due");
-        if batch.stamped.is_none() {
-            self.sequences.give(&mut batch);
+    pub(super) fn take(&mut self) -> ProducerBatch {
+        let mut batch = self.queued.pop_front().expect("it is due");
+        if batch.producer_state.is_none() {
+            self.sequences.assign_sequence(&mut batch);
         }
         batch.attempts += 1;
-        self.in_flight.push(batch.number);
+        self.in_flight.push(batch.id);
         self.not_before = None;
         batch
     }
 
     /// Reinserts a batch in ID order. Its backoff applies only if it becomes the first batch, so that it does
     /// not delay earlier batches.
-    pub(super) fn requeue(&mut self, batch: Batch, at: Instant) {
-        self.resolve(batch.number);
-        let place = self.waiting.partition_point(|other| other.number < batch.number);
-        self.waiting.insert(place, batch);
-        if place == 0 {
+    pub(super) fn reenqueue(&mut self, batch: ProducerBatch, at: Instant) {
+        self.remove_in_flight(batch.id);
+        let index = self.queued.partition_point(|other| other.id < batch.id);
+        self.queued.insert(index, batch);
+        if index == 0 {
             self.not_before = Some(self.not_before.map_or(at, |before| before.max(at)));
         }
     }
 
     /// Replaces the in-flight batch `whole` with its halves.
-    pub(super) fn replace(&mut self, whole: Number, halves: [Batch; 2], at: Instant) {
-        self.resolve(whole);
-        self.sequences.halve(whole, [halves[0].number, halves[1].number]);
-        halves.into_iter().for_each(|half| self.requeue(half, at));
+    pub(super) fn replace(&mut self, whole: BatchId, halves: [ProducerBatch; 2], at: Instant) {
+        self.remove_in_flight(whole);
+        self.sequences.split(whole, [halves[0].id, halves[1].id]);
+        halves.into_iter().for_each(|half| self.reenqueue(half, at));
     }
 
     /// Records that a batch was acknowledged or has failed.
-    pub(super) fn finish(&mut self, batch: &Batch, delivered: bool) {
-        self.resolve(batch.number);
+    pub(super) fn finish(&mut self, batch: &ProducerBatch, delivered: bool) {
+        self.remove_in_flight(batch.id);
         if delivered {
-            self.sequences.deliver(batch);
+            self.sequences.mark_acked(batch);
         } else {
-            self.sequences.lose(batch.number);
+            self.sequences.mark_failed(batch.id);
         }
     }
 
     /// See [`SequenceTracker::request_epoch_bump`].
-    pub(super) fn bump_epoch_for(&mut self, batch: &Batch) -> bool {
-        self.sequences.bump_epoch_for(batch)
+    pub(super) fn request_epoch_bump(&mut self, batch: &ProducerBatch) -> bool {
+        self.sequences.request_epoch_bump(batch)
     }
 
-    fn resolve(&mut self, number: Number) {
-        self.in_flight.retain(|other| *other != number);
+    fn remove_in_flight(&mut self, id: BatchId) {
+        self.in_flight.retain(|other| *other != id);
     }
 }

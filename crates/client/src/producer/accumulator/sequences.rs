@@ -17,130 +17,130 @@ use std::collections::VecDeque;
 use base::ids::Sequence;
 
 use super::next_epoch;
-use crate::producer::batch::{Batch, Identity, Number};
+use crate::producer::batch::{ProducerBatch, ProducerIdAndEpoch, BatchId};
 
 /// Number of batches per producer and partition that a broker retains for deduplication (KIP-98).
-const REMEMBERED: usize = 5;
+const NUM_BATCHES_TO_RETAIN: usize = 5;
 
 #[derive(Debug)]
-pub(super) struct Sequences {
+pub(super) struct SequenceTracker {
     /// The producer ID and epoch in use for this partition.
-    identity: Option<Identity>,
+    producer: Option<ProducerIdAndEpoch>,
     next: Sequence,
     /// Batches from the oldest unacknowledged one on, in sequence order. The flag is true if unacknowledged.
-    out: VecDeque<(Number, bool)>,
+    window: VecDeque<(BatchId, bool)>,
     /// The newest batch acknowledged under this producer epoch, and its last sequence number.
-    delivered: Option<(Number, Sequence)>,
+    last_acked: Option<(BatchId, Sequence)>,
     /// A batch failed and may or may not have been appended. The sequence number that the broker expects is
     /// unknown until the later batches complete.
     unresolved: bool,
     /// The epoch is to be bumped, and sequence numbers restarted at 0, once nothing is in flight.
-    bumping: bool,
+    epoch_bump_pending: bool,
 }
 
-impl Sequences {
+impl SequenceTracker {
     pub(super) fn new() -> Self {
         Self {
-            identity: None,
+            producer: None,
             next: Sequence(0),
-            out: VecDeque::new(),
-            delivered: None,
+            window: VecDeque::new(),
+            last_acked: None,
             unresolved: false,
-            bumping: false,
+            epoch_bump_pending: false,
         }
     }
 
-    pub(super) fn bumping(&self) -> bool {
-        self.bumping
+    pub(super) fn epoch_bump_pending(&self) -> bool {
+        self.epoch_bump_pending
     }
 
     /// Returns whether a new batch may be sent. Nothing may follow an epoch's first batch until that is
     /// acknowledged: a broker accepts any sequence number from an unknown producer, so it could append the
     /// second batch without the first.
-    pub(super) fn may_go_on(&self) -> bool {
-        let known = self.delivered.is_some() && !self.unresolved;
-        self.out.is_empty() || known && self.out.len() < REMEMBERED
+    pub(super) fn can_send_new_batch(&self) -> bool {
+        let known = self.last_acked.is_some() && !self.unresolved;
+        self.window.is_empty() || known && self.window.len() < NUM_BATCHES_TO_RETAIN
     }
 
     /// Ensures that the partition has a producer ID, taking it from `latest` and applying a pending epoch
     /// bump. Returns false if a new producer ID is needed. `sent_before` must yield every batch that has
     /// sequence numbers, because a bump reassigns them.
-    pub(super) fn identified<'a>(
+    pub(super) fn ensure_producer_id<'a>(
         &mut self,
-        free: &mut Option<Identity>,
-        sent_before: impl Iterator<Item = &'a mut Batch>,
+        latest: &mut Option<ProducerIdAndEpoch>,
+        sent_before: impl Iterator<Item = &'a mut ProducerBatch>,
     ) -> bool {
-        if self.bumping {
-            let Some(current) = *free else { return false };
-            *free = next_epoch(current);
-            let Some(next) = *free else { return false };
-            *self = Self { identity: Some(next), ..Self::new() };
-            sent_before.for_each(|batch| self.give(batch));
-        } else if self.identity.is_none() {
-            self.identity = *free;
+        if self.epoch_bump_pending {
+            let Some(current) = *latest else { return false };
+            *latest = next_epoch(current);
+            let Some(next) = *latest else { return false };
+            *self = Self { producer: Some(next), ..Self::new() };
+            sent_before.for_each(|batch| self.assign_sequence(batch));
+        } else if self.producer.is_none() {
+            self.producer = *latest;
         }
-        self.identity.is_some()
+        self.producer.is_some()
     }
 
     /// Assigns the next sequence numbers to the batch. Does nothing for a non-idempotent producer.
-    pub(super) fn give(&mut self, batch: &mut Batch) {
-        let Some(identity) = self.identity else { return };
-        batch.stamp(identity, self.next);
+    pub(super) fn assign_sequence(&mut self, batch: &mut ProducerBatch) {
+        let Some(producer) = self.producer else { return };
+        batch.set_producer_state(producer, self.next);
         self.next = self.next.advanced(batch.record_count());
-        self.out.push_back((batch.number, true));
+        self.window.push_back((batch.id, true));
     }
 
     /// Records that the broker acknowledged the batch.
-    pub(super) fn deliver(&mut self, batch: &Batch) {
-        let Some(place) = self.place(batch.number) else { return };
-        self.out[place].1 = false;
-        let (_, first) = batch.stamped.expect("it is out, so it has a sequence");
-        if self.delivered.is_none_or(|(newest, _)| newest < batch.number) {
-            self.delivered = Some((batch.number, first.advanced(batch.record_count() - 1)));
+    pub(super) fn mark_acked(&mut self, batch: &ProducerBatch) {
+        let Some(index) = self.index(batch.id) else { return };
+        self.window[index].1 = false;
+        let (_, first) = batch.producer_state.expect("it is out, so it has a sequence");
+        if self.last_acked.is_none_or(|(newest, _)| newest < batch.id) {
+            self.last_acked = Some((batch.id, first.advanced(batch.record_count() - 1)));
         }
-        self.settle();
+        self.trim_window();
     }
 
     /// Records that the batch failed. The broker may still have appended it.
-    pub(super) fn lose(&mut self, number: Number) {
-        let Some(place) = self.place(number) else { return };
-        self.out.remove(place);
+    pub(super) fn mark_failed(&mut self, id: BatchId) {
+        let Some(index) = self.index(id) else { return };
+        self.window.remove(index);
         self.unresolved = true;
-        self.settle();
+        self.trim_window();
     }
 
     /// Replaces a split batch with its halves, which share its sequence range.
-    pub(super) fn halve(&mut self, whole: Number, halves: [Number; 2]) {
-        let Some(place) = self.place(whole) else { return };
-        self.out[place].0 = halves[0];
-        self.out.insert(place + 1, (halves[1], true));
+    pub(super) fn split(&mut self, whole: BatchId, halves: [BatchId; 2]) {
+        let Some(index) = self.index(whole) else { return };
+        self.window[index].0 = halves[0];
+        self.window.insert(index + 1, (halves[1], true));
     }
 
     /// Handles an out-of-order sequence error for `batch`, and returns whether it newly requests an epoch
     /// bump (KIP-360). It does so only for the oldest unacknowledged batch, since no retry can then fill the
     /// gap. If a later batch was acknowledged there is no gap: the broker appended this batch and no longer
     /// retains its metadata.
-    pub(super) fn bump_epoch_for(&mut self, batch: &Batch) -> bool {
-        let oldest = self.out.front().is_some_and(|(number, _)| *number == batch.number);
-        let passed = self.delivered.is_some_and(|(newest, _)| newest > batch.number);
-        let begins = oldest && !passed && !self.bumping;
-        self.bumping |= begins;
-        begins
+    pub(super) fn request_epoch_bump(&mut self, batch: &ProducerBatch) -> bool {
+        let oldest = self.window.front().is_some_and(|(id, _)| *id == batch.id);
+        let later_acked = self.last_acked.is_some_and(|(newest, _)| newest > batch.id);
+        let requested = oldest && !later_acked && !self.epoch_bump_pending;
+        self.epoch_bump_pending |= requested;
+        requested
     }
 
-    fn place(&self, number: Number) -> Option<usize> {
-        self.out.iter().position(|(other, _)| *other == number)
+    fn index(&self, id: BatchId) -> Option<usize> {
+        self.window.iter().position(|(other, _)| *other == id)
     }
 
-    fn settle(&mut self) {
-        while self.out.front().is_some_and(|(_, open)| !open) {
-            self.out.pop_front();
+    fn trim_window(&mut self) {
+        while self.window.front().is_some_and(|(_, unacked)| !unacked) {
+            self.window.pop_front();
         }
-        if self.out.is_empty() && self.unresolved {
+        if self.window.is_empty() && self.unresolved {
             self.unresolved = false;
             // If the newest batch was acknowledged, the broker also has the failed ones and no bump is
             // needed.
-            self.bumping |= self.delivered.is_none_or(|(_, last)| last.advanced(1) != self.next);
+            self.epoch_bump_pending |= self.last_acked.is_none_or(|(_, last)| last.advanced(1) != self.next);
         }
     }
 }

@@ -8,16 +8,16 @@ use std::time::Duration;
 const LEADER: NodeId = NodeId(1);
 
 /// An accumulator with a manual clock and a topic `t`, whose two partitions have the same leader.
-struct Bench {
-    accumulator: Accumulator,
+struct Fixture {
+    accumulator: RecordAccumulator,
     metadata: Metadata,
     now: Instant,
     start: Instant,
 }
 
-impl Bench {
+impl Fixture {
     fn new(idempotent: bool) -> Self {
-        let settings = Settings {
+        let settings = AccumulatorSettings {
             batch_size: 200,
             linger: Duration::from_millis(5),
             compression: Compression::None,
@@ -41,8 +41,8 @@ impl Bench {
             ..Default::default()
         });
         let start = Instant::now();
-        let mut accumulator = Accumulator::new(settings, Random::from_seed(3));
-        accumulator.identify(identity(0));
+        let mut accumulator = RecordAccumulator::new(settings, Random::from_seed(3));
+        accumulator.set_producer_id(producer(0));
         Self { accumulator, metadata, now: start, start }
     }
 
@@ -58,16 +58,16 @@ impl Bench {
     }
 
     /// Returns a fixture whose first batch for partition 0, with sequence 0, has been acknowledged.
-    fn known() -> Self {
-        let mut bench = Self::new(true);
-        bench.append(0, 10);
-        let first = bench.at(5).drain().0.remove(0);
-        bench.accumulator.finish(&first, true);
-        bench
+    fn with_acked_batch() -> Self {
+        let mut fixture = Self::new(true);
+        fixture.append(0, 10);
+        let first = fixture.at(5).drain().0.remove(0);
+        fixture.accumulator.finish(&first, true);
+        fixture
     }
 
     /// Appends `count` single-record batches to partition 0, and drains every batch that may be sent.
-    fn send(&mut self, count: usize) -> Vec<Batch> {
+    fn send(&mut self, count: usize) -> Vec<ProducerBatch> {
         for _ in 0..count {
             self.append(0, 150);
         }
@@ -82,277 +82,277 @@ impl Bench {
         }
     }
 
-    fn requeue(&mut self, batch: Batch) {
-        self.accumulator.requeue(batch, self.now);
+    fn reenqueue(&mut self, batch: ProducerBatch) {
+        self.accumulator.reenqueue(batch, self.now);
     }
 
     /// Drains once, and returns the ready batches in ID order with the rest of the result.
-    fn drain(&mut self) -> (Vec<Batch>, Plan) {
-        let mut plan = self.accumulator.drain(self.now, &self.metadata, false, |_| Capacity::Free);
+    fn drain(&mut self) -> (Vec<ProducerBatch>, DrainResult) {
+        let mut plan = self.accumulator.drain(self.now, &self.metadata, false, |_| NodeReadiness::Ready);
         let mut batches: Vec<_> = std::mem::take(&mut plan.requests).into_values().flatten().collect();
-        batches.sort_by_key(|batch| batch.number);
+        batches.sort_by_key(|batch| batch.id);
         (batches, plan)
     }
 
-    fn wake_ms(&self, plan: &Plan) -> Option<u128> {
+    fn wake_ms(&self, plan: &DrainResult) -> Option<u128> {
         plan.wake.map(|wake| (wake - self.start).as_millis())
     }
 }
 
-fn identity(epoch: i16) -> Identity {
-    Identity { id: ProducerId(9), epoch: ProducerEpoch(epoch) }
+fn producer(epoch: i16) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch { id: ProducerId(9), epoch: ProducerEpoch(epoch) }
 }
 
-fn numbers(batches: &[Batch]) -> Vec<u64> {
-    batches.iter().map(|batch| batch.number.begun).collect()
+fn serials(batches: &[ProducerBatch]) -> Vec<u64> {
+    batches.iter().map(|batch| batch.id.serial).collect()
 }
 
-fn stamps(batches: &[Batch]) -> Vec<(i16, i32)> {
+fn epochs_and_sequences(batches: &[ProducerBatch]) -> Vec<(i16, i32)> {
     batches
         .iter()
-        .filter_map(|batch| batch.stamped)
-        .map(|(identity, sequence)| (identity.epoch.0, sequence.0))
+        .filter_map(|batch| batch.producer_state)
+        .map(|(producer, sequence)| (producer.epoch.0, sequence.0))
         .collect()
 }
 
 #[test]
 fn a_batch_goes_when_it_is_full_or_has_lingered() {
-    let mut bench = Bench::new(false);
-    assert!(bench.append(0, 20), "a new batch sets a timer");
-    assert!(!bench.append(0, 20), "more of it does not");
-    let (batches, plan) = bench.drain();
-    assert_eq!((numbers(&batches), bench.wake_ms(&plan)), (vec![], Some(5)));
-    let (batches, _) = bench.at(5).drain();
-    assert_eq!(numbers(&batches), [1]);
+    let mut fixture = Fixture::new(false);
+    assert!(fixture.append(0, 20), "a new batch sets a timer");
+    assert!(!fixture.append(0, 20), "more of it does not");
+    let (batches, plan) = fixture.drain();
+    assert_eq!((serials(&batches), fixture.wake_ms(&plan)), (vec![], Some(5)));
+    let (batches, _) = fixture.at(5).drain();
+    assert_eq!(serials(&batches), [1]);
     assert_eq!(batches[0].record_count(), 2);
 
-    assert!(bench.append(0, 100));
-    assert!(bench.append(0, 100), "the second does not fit into the first batch");
-    assert_eq!(numbers(&bench.drain().0), [2], "the first is closed, the second still open");
-    assert_eq!(numbers(&bench.at(10).drain().0), [3]);
+    assert!(fixture.append(0, 100));
+    assert!(fixture.append(0, 100), "the second does not fit into the first batch");
+    assert_eq!(serials(&fixture.drain().0), [2], "the first is closed, the second still open");
+    assert_eq!(serials(&fixture.at(10).drain().0), [3]);
 }
 
 #[test]
 fn a_record_larger_than_a_batch_has_a_batch_of_its_own() {
-    let mut bench = Bench::new(false);
-    bench.append(0, 10);
-    assert!(bench.append(0, 500));
-    assert_eq!(numbers(&bench.drain().0), [1]);
-    assert_eq!(numbers(&bench.drain().0), [2]);
+    let mut fixture = Fixture::new(false);
+    fixture.append(0, 10);
+    assert!(fixture.append(0, 500));
+    assert_eq!(serials(&fixture.drain().0), [1]);
+    assert_eq!(serials(&fixture.drain().0), [2]);
 }
 
 #[test]
 fn a_request_has_one_batch_of_each_partition_and_is_bounded() {
-    let mut bench = Bench::new(false);
+    let mut fixture = Fixture::new(false);
     for _ in 0..3 {
-        bench.append(0, 150);
-        bench.append(1, 150);
+        fixture.append(0, 150);
+        fixture.append(1, 150);
     }
-    assert_eq!(numbers(&bench.drain().0), [1, 2]);
-    assert_eq!(numbers(&bench.drain().0), [3, 4]);
-    bench.append(0, 600);
-    bench.append(1, 600);
-    bench.at(50);
-    assert_eq!(numbers(&bench.drain().0), [5, 6]);
-    assert_eq!(bench.drain().0.len(), 1, "600 + 600 bytes are more than a request takes");
+    assert_eq!(serials(&fixture.drain().0), [1, 2]);
+    assert_eq!(serials(&fixture.drain().0), [3, 4]);
+    fixture.append(0, 600);
+    fixture.append(1, 600);
+    fixture.at(50);
+    assert_eq!(serials(&fixture.drain().0), [5, 6]);
+    assert_eq!(fixture.drain().0.len(), 1, "600 + 600 bytes are more than a request takes");
 }
 
 #[test]
 fn retries_keep_the_order() {
-    let mut bench = Bench::known();
-    let mut sent = bench.send(3);
-    assert_eq!(stamps(&sent), [(0, 1), (0, 2), (0, 3)]);
-    bench.append(0, 150);
+    let mut fixture = Fixture::with_acked_batch();
+    let mut sent = fixture.send(3);
+    assert_eq!(epochs_and_sequences(&sent), [(0, 1), (0, 2), (0, 3)]);
+    fixture.append(0, 150);
     // The second batch fails first. It and the fourth must wait for the first, which is still in flight.
-    bench.requeue(sent.remove(1));
-    assert_eq!(numbers(&bench.drain().0), [0u64; 0]);
-    bench.requeue(sent.remove(0));
-    let again = bench.drain().0;
-    assert_eq!((numbers(&again), stamps(&again)), (vec![2], vec![(0, 1)]));
-    assert_eq!(numbers(&bench.drain().0), [0u64; 0]);
-    bench.accumulator.finish(&again[0], true);
-    assert_eq!(numbers(&bench.drain().0), [3]);
-    assert_eq!(stamps(&bench.at(50).drain().0), [(0, 4)], "the fourth follows with the next sequence");
+    fixture.reenqueue(sent.remove(1));
+    assert_eq!(serials(&fixture.drain().0), [0u64; 0]);
+    fixture.reenqueue(sent.remove(0));
+    let again = fixture.drain().0;
+    assert_eq!((serials(&again), epochs_and_sequences(&again)), (vec![2], vec![(0, 1)]));
+    assert_eq!(serials(&fixture.drain().0), [0u64; 0]);
+    fixture.accumulator.finish(&again[0], true);
+    assert_eq!(serials(&fixture.drain().0), [3]);
+    assert_eq!(epochs_and_sequences(&fixture.at(50).drain().0), [(0, 4)], "the fourth follows with the next sequence");
 }
 
 #[test]
-fn nothing_follows_a_producers_first_batch_until_the_broker_has_it() {
-    let mut bench = Bench::new(true);
-    let first = bench.send(3);
-    assert_eq!(stamps(&first), [(0, 0)], "without it the broker would take the second");
-    bench.accumulator.finish(&first[0], true);
-    assert_eq!(stamps(&bench.send(0)), [(0, 1), (0, 2)]);
-    assert_eq!(Bench::new(false).send(3).len(), 3);
+fn the_first_batch_of_an_epoch_is_sent_alone() {
+    let mut fixture = Fixture::new(true);
+    let first = fixture.send(3);
+    assert_eq!(epochs_and_sequences(&first), [(0, 0)], "without it the broker would take the second");
+    fixture.accumulator.finish(&first[0], true);
+    assert_eq!(epochs_and_sequences(&fixture.send(0)), [(0, 1), (0, 2)]);
+    assert_eq!(Fixture::new(false).send(3).len(), 3);
 }
 
 #[test]
-fn what_may_be_sent_again_stays_among_the_last_five() {
-    let mut bench = Bench::known();
-    let mut sent = bench.send(7);
-    assert_eq!(stamps(&sent), [(0, 1), (0, 2), (0, 3), (0, 4), (0, 5)]);
+fn retries_stay_within_the_brokers_five_retained_batches() {
+    let mut fixture = Fixture::with_acked_batch();
+    let mut sent = fixture.send(7);
+    assert_eq!(epochs_and_sequences(&sent), [(0, 1), (0, 2), (0, 3), (0, 4), (0, 5)]);
     // The broker appended all five batches, but the response for the first is lost.
     let oldest = sent.remove(0);
-    sent.iter().for_each(|batch| bench.accumulator.finish(batch, true));
-    bench.requeue(oldest);
-    let again = bench.send(0);
-    assert_eq!(stamps(&again), [(0, 1)], "a sixth would make the broker forget it");
+    sent.iter().for_each(|batch| fixture.accumulator.finish(batch, true));
+    fixture.reenqueue(oldest);
+    let again = fixture.send(0);
+    assert_eq!(epochs_and_sequences(&again), [(0, 1)], "a sixth would make the broker forget it");
     assert!(
-        !bench.accumulator.bump_epoch_for(&again[0]),
+        !fixture.accumulator.request_epoch_bump(&again[0]),
         "the broker has what is behind it, hence itself too"
     );
-    bench.accumulator.finish(&again[0], true);
-    assert_eq!(stamps(&bench.send(0)), [(0, 6), (0, 7)]);
+    fixture.accumulator.finish(&again[0], true);
+    assert_eq!(epochs_and_sequences(&fixture.send(0)), [(0, 6), (0, 7)]);
 }
 
 #[test]
 fn a_retry_waits_for_its_backoff() {
-    let mut bench = Bench::new(false);
-    bench.append(0, 10);
-    let batch = bench.at(5).drain().0.remove(0);
-    let at = bench.now + Duration::from_millis(100);
-    bench.accumulator.requeue(batch, at);
-    let (batches, plan) = bench.drain();
-    assert_eq!((numbers(&batches), bench.wake_ms(&plan)), (vec![], Some(105)));
-    assert_eq!(numbers(&bench.at(105).drain().0), [1]);
+    let mut fixture = Fixture::new(false);
+    fixture.append(0, 10);
+    let batch = fixture.at(5).drain().0.remove(0);
+    let at = fixture.now + Duration::from_millis(100);
+    fixture.accumulator.reenqueue(batch, at);
+    let (batches, plan) = fixture.drain();
+    assert_eq!((serials(&batches), fixture.wake_ms(&plan)), (vec![], Some(105)));
+    assert_eq!(serials(&fixture.at(105).drain().0), [1]);
 }
 
 #[test]
 fn a_new_epoch_starts_when_nothing_is_in_flight() {
-    let mut bench = Bench::known();
-    let mut sent = bench.send(3);
-    assert!(!bench.accumulator.bump_epoch_for(&sent[1]), "the one before it may still arrive");
-    assert!(bench.accumulator.bump_epoch_for(&sent[0]));
-    assert!(!bench.accumulator.bump_epoch_for(&sent[0]), "once");
-    bench.requeue(sent.remove(0));
-    bench.requeue(sent.remove(0));
-    assert!(bench.send(0).is_empty(), "the third may still be appended under the old epoch");
-    bench.requeue(sent.remove(0));
-    let again = bench.send(0);
-    assert_eq!((numbers(&again), stamps(&again)), (vec![2], vec![(1, 0)]));
-    bench.accumulator.finish(&again[0], true);
-    let again = bench.drain().0;
-    assert_eq!((numbers(&again), stamps(&again)), (vec![3], vec![(1, 1)]));
+    let mut fixture = Fixture::with_acked_batch();
+    let mut sent = fixture.send(3);
+    assert!(!fixture.accumulator.request_epoch_bump(&sent[1]), "the one before it may still arrive");
+    assert!(fixture.accumulator.request_epoch_bump(&sent[0]));
+    assert!(!fixture.accumulator.request_epoch_bump(&sent[0]), "once");
+    fixture.reenqueue(sent.remove(0));
+    fixture.reenqueue(sent.remove(0));
+    assert!(fixture.send(0).is_empty(), "the third may still be appended under the old epoch");
+    fixture.reenqueue(sent.remove(0));
+    let again = fixture.send(0);
+    assert_eq!((serials(&again), epochs_and_sequences(&again)), (vec![2], vec![(1, 0)]));
+    fixture.accumulator.finish(&again[0], true);
+    let again = fixture.drain().0;
+    assert_eq!((serials(&again), epochs_and_sequences(&again)), (vec![3], vec![(1, 1)]));
     // The other partition starts with the bumped epoch.
-    bench.append(1, 150);
-    assert_eq!(stamps(&bench.at(100).drain().0), [(1, 0)]);
+    fixture.append(1, 150);
+    assert_eq!(epochs_and_sequences(&fixture.at(100).drain().0), [(1, 0)]);
 }
 
 #[test]
-fn behind_a_lost_batch_the_others_keep_their_sequences_until_the_broker_misses_it() {
+fn after_a_failed_batch_the_epoch_is_bumped_only_on_a_sequence_gap() {
     for broker_has_it in [true, false] {
-        let mut bench = Bench::known();
-        let mut sent = bench.send(2);
-        bench.accumulator.finish(&sent.remove(0), false);
-        bench.requeue(sent.remove(0));
-        let mut again = bench.send(1);
-        assert_eq!(stamps(&again), [(0, 2)], "nothing new goes before it is known what the broker expects");
+        let mut fixture = Fixture::with_acked_batch();
+        let mut sent = fixture.send(2);
+        fixture.accumulator.finish(&sent.remove(0), false);
+        fixture.reenqueue(sent.remove(0));
+        let mut again = fixture.send(1);
+        assert_eq!(epochs_and_sequences(&again), [(0, 2)], "nothing new goes before it is known what the broker expects");
         if !broker_has_it {
-            assert!(bench.accumulator.bump_epoch_for(&again[0]));
-            bench.requeue(again.remove(0));
-            again = bench.send(0);
-            assert_eq!(stamps(&again), [(1, 0)]);
+            assert!(fixture.accumulator.request_epoch_bump(&again[0]));
+            fixture.reenqueue(again.remove(0));
+            again = fixture.send(0);
+            assert_eq!(epochs_and_sequences(&again), [(1, 0)]);
         }
-        bench.accumulator.finish(&again[0], true);
+        fixture.accumulator.finish(&again[0], true);
         let expect = if broker_has_it { (0, 3) } else { (1, 1) };
-        assert_eq!(stamps(&bench.send(0)), [expect]);
+        assert_eq!(epochs_and_sequences(&fixture.send(0)), [expect]);
     }
 }
 
 #[test]
 fn nothing_goes_without_a_producer_id_or_a_leader() {
-    let mut bench = Bench::new(true);
-    bench.accumulator.identity = None;
-    bench.append(0, 150);
-    let (batches, plan) = bench.at(5).drain();
-    assert!(batches.is_empty() && plan.identify);
-    let mut bench = Bench::new(false);
-    bench.metadata.brokers.clear();
-    bench.append(0, 150);
-    let (batches, plan) = bench.at(5).drain();
-    assert!(batches.is_empty() && plan.leaderless);
+    let mut fixture = Fixture::new(true);
+    fixture.accumulator.producer = None;
+    fixture.append(0, 150);
+    let (batches, plan) = fixture.at(5).drain();
+    assert!(batches.is_empty() && plan.needs_producer_id);
+    let mut fixture = Fixture::new(false);
+    fixture.metadata.brokers.clear();
+    fixture.append(0, 150);
+    let (batches, plan) = fixture.at(5).drain();
+    assert!(batches.is_empty() && plan.unknown_leader);
 }
 
 #[test]
 fn batches_expire() {
-    let mut bench = Bench::known();
-    let sent = bench.send(1);
-    bench.append(0, 10);
-    let (batches, plan) = bench.at(10_015).drain();
-    assert_eq!((numbers(&batches), numbers(&plan.expired)), (vec![], vec![3]));
+    let mut fixture = Fixture::with_acked_batch();
+    let sent = fixture.send(1);
+    fixture.append(0, 10);
+    let (batches, plan) = fixture.at(10_015).drain();
+    assert_eq!((serials(&batches), serials(&plan.expired)), (vec![], vec![3]));
     // An expired batch that was sent may have been appended, so the partition bumps the epoch.
-    bench.requeue(sent.into_iter().next().unwrap());
-    assert_eq!(numbers(&bench.drain().1.expired), [2]);
-    assert_eq!(stamps(&bench.send(1)), [(1, 0)]);
+    fixture.reenqueue(sent.into_iter().next().unwrap());
+    assert_eq!(serials(&fixture.drain().1.expired), [2]);
+    assert_eq!(epochs_and_sequences(&fixture.send(1)), [(1, 0)]);
 }
 
 #[test]
-fn a_flush_hurries_and_closing_refuses() {
-    let mut bench = Bench::new(false);
-    bench.append(0, 10);
-    let last = bench.accumulator.begin_flush();
-    assert!(bench.accumulator.unfinished_up_to(last).is_some());
-    let sent = bench.drain().0;
-    assert_eq!(numbers(&sent), [1]);
-    bench.accumulator.finish(&sent[0], true);
-    assert!(bench.accumulator.unfinished_up_to(last).is_none());
-    bench.accumulator.end_flush();
-    assert!(bench.accumulator.is_empty());
-    bench.accumulator.close();
-    let topic = bench.metadata.topics["t"].clone();
-    let refused = bench.accumulator.append(&Record::new("t"), &topic, 0, (bench.now, 0), None);
+fn flush_skips_linger_and_close_rejects_appends() {
+    let mut fixture = Fixture::new(false);
+    fixture.append(0, 10);
+    let last = fixture.accumulator.begin_flush();
+    assert!(fixture.accumulator.oldest_incomplete_up_to(last).is_some());
+    let sent = fixture.drain().0;
+    assert_eq!(serials(&sent), [1]);
+    fixture.accumulator.finish(&sent[0], true);
+    assert!(fixture.accumulator.oldest_incomplete_up_to(last).is_none());
+    fixture.accumulator.end_flush();
+    assert!(fixture.accumulator.is_empty());
+    fixture.accumulator.close();
+    let topic = fixture.metadata.topics["t"].clone();
+    let refused = fixture.accumulator.append(&Record::new("t"), &topic, 0, (fixture.now, 0), None);
     assert!(matches!(refused.map(|_| ()), Err(Error::Closed)));
 }
 
 #[test]
 fn an_unknown_partition_is_refused() {
-    let mut bench = Bench::new(false);
-    let topic = bench.metadata.topics["t"].clone();
+    let mut fixture = Fixture::new(false);
+    let topic = fixture.metadata.topics["t"].clone();
     let record = Record::new("t").partition(2);
-    let refused = bench.accumulator.append(&record, &topic, 0, (bench.now, 0), None);
+    let refused = fixture.accumulator.append(&record, &topic, 0, (fixture.now, 0), None);
     assert!(matches!(refused.map(|_| ()), Err(Error::Invalid(_))));
 }
 
 #[test]
-fn a_batch_that_is_too_large_goes_again_in_halves() {
-    let mut bench = Bench::known();
+fn an_oversized_batch_is_split_and_retried() {
+    let mut fixture = Fixture::with_acked_batch();
     for _ in 0..4 {
-        bench.append(0, 20);
+        fixture.append(0, 20);
     }
-    let mut whole = bench.at(10).drain().0.remove(0);
+    let mut whole = fixture.at(10).drain().0.remove(0);
     let _ = whole.bytes(&mut wire::compress::Compressors::new());
-    let behind = bench.send(1).remove(0);
-    assert_eq!(behind.stamped.map(|(_, sequence)| sequence.0), Some(5));
-    let (number, now) = (whole.number, bench.now);
-    let halves = whole.halves(Compression::None, &mut wire::compress::Decompressors::new());
-    bench.accumulator.replace(number, halves, now);
+    let behind = fixture.send(1).remove(0);
+    assert_eq!(behind.producer_state.map(|(_, sequence)| sequence.0), Some(5));
+    let (id, now) = (whole.id, fixture.now);
+    let halves = whole.split(Compression::None, &mut wire::compress::Decompressors::new());
+    fixture.accumulator.replace(id, halves, now);
     // The next batch failed as out of order. Its backoff must not delay the halves.
-    let later = bench.now + Duration::from_secs(1);
-    bench.accumulator.requeue(behind, later);
+    let later = fixture.now + Duration::from_secs(1);
+    fixture.accumulator.reenqueue(behind, later);
     let mut order = Vec::new();
     for _ in 0..3 {
-        let sent = bench.drain().0;
-        order.extend(stamps(&sent));
-        assert!(bench.drain().0.is_empty(), "one after the other");
-        bench.accumulator.finish(&sent[0], true);
+        let sent = fixture.drain().0;
+        order.extend(epochs_and_sequences(&sent));
+        assert!(fixture.drain().0.is_empty(), "one after the other");
+        fixture.accumulator.finish(&sent[0], true);
     }
     assert_eq!(order, [(0, 1), (0, 3), (0, 5)]);
-    assert!(bench.accumulator.is_empty());
+    assert!(fixture.accumulator.is_empty());
 }
 
 #[test]
 fn a_half_has_its_sequences_and_takes_no_more_records() {
-    let mut bench = Bench::known();
-    bench.append(0, 20);
-    bench.append(0, 20);
-    let mut whole = bench.at(10).drain().0.remove(0);
+    let mut fixture = Fixture::with_acked_batch();
+    fixture.append(0, 20);
+    fixture.append(0, 20);
+    let mut whole = fixture.at(10).drain().0.remove(0);
     let _ = whole.bytes(&mut wire::compress::Compressors::new());
-    let (number, now) = (whole.number, bench.now);
-    let halves = whole.halves(Compression::None, &mut wire::compress::Decompressors::new());
-    bench.accumulator.replace(number, halves, now);
-    assert!(bench.append(0, 20), "a new batch is begun");
-    let first = bench.drain().0;
-    bench.accumulator.finish(&first[0], true);
-    let second = bench.drain().0;
-    assert_eq!(stamps(&second), [(0, 2)]);
-    assert!(bench.accumulator.bump_epoch_for(&second[0]), "it is the oldest that is out");
+    let (id, now) = (whole.id, fixture.now);
+    let halves = whole.split(Compression::None, &mut wire::compress::Decompressors::new());
+    fixture.accumulator.replace(id, halves, now);
+    assert!(fixture.append(0, 20), "a new batch is begun");
+    let first = fixture.drain().0;
+    fixture.accumulator.finish(&first[0], true);
+    let second = fixture.drain().0;
+    assert_eq!(epochs_and_sequences(&second), [(0, 2)]);
+    assert!(fixture.accumulator.request_epoch_bump(&second[0]), "it is the oldest that is out");
 }

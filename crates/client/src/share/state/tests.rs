@@ -8,8 +8,8 @@ use super::*;
 use crate::share::delivery::tests::batches;
 
 /// A consumer of one topic whose partitions are all assigned.
-struct Rig {
-    state: State,
+struct Fixture {
+    state: ShareConsumeState,
     metadata: Metadata,
     now: Instant,
 }
@@ -18,16 +18,16 @@ fn topic_id() -> TopicId {
     TopicId(Uuid::from_random(1 << 100).unwrap())
 }
 
-impl Rig {
+impl Fixture {
     fn new(leaders: &[i32], mode: AcquireMode) -> Self {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(100));
         let mut state =
-            State::new(ShareConsumerOptions::new("", "g").acquire_mode(mode), "m".to_owned(), backoff);
+            ShareConsumeState::new(ShareConsumerOptions::new("", "g").acquire_mode(mode), "m".to_owned(), backoff);
         state.subscribe(["t".into()].into());
         state.assignment = (0..leaders.len() as i32).map(|index| (topic_id(), index)).collect();
-        let mut rig = Self { state, metadata: Metadata::default(), now: Instant::now() };
-        rig.lead(leaders);
-        rig
+        let mut fixture = Self { state, metadata: Metadata::default(), now: Instant::now() };
+        fixture.lead(leaders);
+        fixture
     }
 
     fn lead(&mut self, leaders: &[i32]) {
@@ -66,7 +66,7 @@ impl Rig {
         self.state.plan(self.now, &self.metadata).requests.into_iter().map(show).collect()
     }
 
-    fn respond(&mut self, node: i32, rows: Result<Vec<Row>>) {
+    fn respond(&mut self, node: i32, rows: Result<Vec<PartitionResponse>>) {
         let response =
             rows.map(|rows| Response { is_fetch: true, lock_timeout: Some(Duration::from_secs(30)), rows });
         self.state.on_response(self.now, NodeId(node), response, &mut Decoder::new(true));
@@ -89,17 +89,17 @@ impl Rig {
     }
 }
 
-fn records(partition: i32) -> Row {
+fn records(partition: i32) -> PartitionResponse {
     let acquired = vec![AcquiredRecords { first_offset: 0, last_offset: 1, delivery_count: 1 }];
-    Row {
+    PartitionResponse {
         key: (topic_id(), partition),
         acknowledged: Ok(()),
         fetched: Ok((batches(&[(0, 2)]).into(), acquired)),
     }
 }
 
-fn acknowledged(code: ErrorCode) -> Result<Vec<Row>> {
-    Ok(vec![Row {
+fn acknowledged(code: ErrorCode) -> Result<Vec<PartitionResponse>> {
+    Ok(vec![PartitionResponse {
         key: (topic_id(), 0),
         acknowledged: Error::check(code, None),
         fetched: Ok(Default::default()),
@@ -108,63 +108,63 @@ fn acknowledged(code: ErrorCode) -> Result<Vec<Row>> {
 
 #[test]
 fn records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch() {
-    let mut rig = Rig::new(&[1, 1], AcquireMode::BatchOptimized);
-    assert_eq!(rig.requests(), [""; 0]);
-    let delivery = rig.acquire();
-    assert_eq!(rig.requests(), [""; 0]);
-    let mut result = rig.accept(delivery);
-    rig.poll();
-    rig.lead(&[1, 2]);
-    assert_eq!(rig.requests(), ["1 fetch 1 [(0, 1)] -[1]", "2 fetch 0 [(1, 0)] -[]"]);
+    let mut fixture = Fixture::new(&[1, 1], AcquireMode::BatchOptimized);
+    assert_eq!(fixture.requests(), [""; 0]);
+    let delivery = fixture.acquire();
+    assert_eq!(fixture.requests(), [""; 0]);
+    let mut result = fixture.accept(delivery);
+    fixture.poll();
+    fixture.lead(&[1, 2]);
+    assert_eq!(fixture.requests(), ["1 fetch 1 [(0, 1)] -[1]", "2 fetch 0 [(1, 0)] -[]"]);
     assert!(result.try_recv().is_err());
-    rig.respond(1, acknowledged(ErrorCode::NONE));
+    fixture.respond(1, acknowledged(ErrorCode::NONE));
     assert_eq!(result.try_recv(), Ok(Ok(())));
-    rig.state.close();
-    assert_eq!(rig.requests(), ["1 acknowledge -1"]);
+    fixture.state.close();
+    assert_eq!(fixture.requests(), ["1 acknowledge -1"]);
 }
 
 #[test]
 fn acknowledgements_are_retried_unless_the_leader_changed() {
-    let mut rig = Rig::new(&[1], AcquireMode::BatchOptimized);
-    let delivery = rig.acquire();
-    let mut result = rig.accept(delivery);
-    assert_eq!(rig.requests(), ["1 acknowledge 1"]);
-    rig.respond(1, acknowledged(ErrorCode::COORDINATOR_NOT_AVAILABLE));
-    rig.lead(&[2]);
-    assert_eq!(rig.requests(), ["1 acknowledge 2"]);
-    rig.respond(1, acknowledged(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    let mut fixture = Fixture::new(&[1], AcquireMode::BatchOptimized);
+    let delivery = fixture.acquire();
+    let mut result = fixture.accept(delivery);
+    assert_eq!(fixture.requests(), ["1 acknowledge 1"]);
+    fixture.respond(1, acknowledged(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    fixture.lead(&[2]);
+    assert_eq!(fixture.requests(), ["1 acknowledge 2"]);
+    fixture.respond(1, acknowledged(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     assert_eq!(result.try_recv().unwrap().unwrap_err().code(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
 }
 
 #[test]
 fn records_of_a_lost_session_cannot_be_acknowledged_in_the_next() {
-    let mut rig = Rig::new(&[1], AcquireMode::BatchOptimized);
-    let delivery = rig.acquire();
-    rig.state.on_session_lost(rig.now, NodeId(1), Error::Unavailable("reset".to_owned()));
-    let error = rig.accept(delivery).try_recv().unwrap().unwrap_err();
+    let mut fixture = Fixture::new(&[1], AcquireMode::BatchOptimized);
+    let delivery = fixture.acquire();
+    fixture.state.on_session_lost(fixture.now, NodeId(1), Error::Unavailable("reset".to_owned()));
+    let error = fixture.accept(delivery).try_recv().unwrap().unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::SHARE_SESSION_NOT_FOUND));
-    rig.poll();
-    assert_eq!(rig.requests(), ["1 fetch 0 [(0, 0)] -[]"]);
+    fixture.poll();
+    assert_eq!(fixture.requests(), ["1 fetch 0 [(0, 0)] -[]"]);
 }
 
 #[test]
 fn records_whose_locks_expired_are_not_returned() {
-    let mut rig = Rig::new(&[1, 2], AcquireMode::BatchOptimized);
-    rig.acquire();
-    rig.respond(2, Ok(vec![records(1)]));
-    rig.now += Duration::from_secs(31);
-    assert!(rig.poll().is_none());
+    let mut fixture = Fixture::new(&[1, 2], AcquireMode::BatchOptimized);
+    fixture.acquire();
+    fixture.respond(2, Ok(vec![records(1)]));
+    fixture.now += Duration::from_secs(31);
+    assert!(fixture.poll().is_none());
 }
 
 #[test]
 fn with_a_record_limit_leaders_take_turns() {
-    let mut rig = Rig::new(&[1, 2], AcquireMode::RecordLimit);
-    rig.poll();
+    let mut fixture = Fixture::new(&[1, 2], AcquireMode::RecordLimit);
+    fixture.poll();
     for (node, request) in
         [(1, "1 fetch 0 [(0, 0)] -[]"), (2, "2 fetch 0 [(1, 0)] -[]"), (1, "1 fetch 1 [] -[]")]
     {
-        assert_eq!(rig.requests(), [request]);
-        assert_eq!(rig.requests(), [""; 0]);
-        rig.respond(node, Ok(Vec::new()));
+        assert_eq!(fixture.requests(), [request]);
+        assert_eq!(fixture.requests(), [""; 0]);
+        fixture.respond(node, Ok(Vec::new()));
     }
 }

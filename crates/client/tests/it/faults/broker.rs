@@ -25,7 +25,7 @@ use wire::compress::Decompressors;
 use wire::reader::Reader;
 use wire::record::Records;
 
-use crate::server::{Answer, Script, listen, respond, versions};
+use crate::server::{Reply, Script, listen, respond, versions};
 
 /// A fault injected into a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) enum Fault {
     /// A retriable error; nothing is appended.
     Refuse,
     /// A non-retriable error; nothing is appended.
-    RefuseForGood,
+    RefusePermanently,
     /// The connection is closed before anything is appended.
     DropBefore,
     /// The connection is closed after the append, without a response.
@@ -125,14 +125,14 @@ impl Broker {
 }
 
 impl Script for State {
-    fn answer(&mut self, header: &RequestHeader, mut body: Reader) -> Answer {
+    fn handle(&mut self, header: &RequestHeader, mut body: Reader) -> Reply {
         match header.api_key {
             ApiKey::API_VERSIONS => respond(header, &versions(&SERVED)),
             ApiKey::METADATA => respond(header, &self.metadata()),
             ApiKey::INIT_PRODUCER_ID => {
                 self.producers += 1;
-                let answer = InitProducerIdResponse { producer_id: self.producers, ..Default::default() };
-                respond(header, &answer)
+                let response = InitProducerIdResponse { producer_id: self.producers, ..Default::default() };
+                respond(header, &response)
             }
             ApiKey::PRODUCE => {
                 let request = ProduceRequest::decode(&mut body, header.api_version).unwrap();
@@ -185,11 +185,11 @@ impl State {
         fault
     }
 
-    fn produce(&mut self, header: &RequestHeader, request: &ProduceRequest) -> Answer {
+    fn produce(&mut self, header: &RequestHeader, request: &ProduceRequest) -> Reply {
         let fault = self.fault();
         match fault {
-            Some(Fault::DropBefore) => return Answer::Drop,
-            Some(Fault::Silence) => return Answer::Later(Bytes::new(), Duration::from_secs(3600)),
+            Some(Fault::DropBefore) => return Reply::Drop,
+            Some(Fault::Silence) => return Reply::Later(Bytes::new(), Duration::from_secs(3600)),
             Some(Fault::Forget | Fault::ForgetStrictly) => {
                 self.partitions.iter_mut().for_each(|one| one.producers.clear())
             }
@@ -202,7 +202,7 @@ impl State {
         });
         let topics = topics.collect();
         if fault == Some(Fault::DropAfter) {
-            return Answer::Drop;
+            return Reply::Drop;
         }
         respond(header, &ProduceResponse { responses: topics, ..Default::default() })
     }
@@ -211,7 +211,7 @@ impl State {
         let strict = self.faults.contains(&Fault::ForgetStrictly);
         let appended = match fault {
             Some(Fault::Refuse) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-            Some(Fault::RefuseForGood) => Err(ErrorCode::INVALID_RECORD),
+            Some(Fault::RefusePermanently) => Err(ErrorCode::INVALID_RECORD),
             _ => {
                 let bytes = data.records.as_ref().unwrap().to_bytes().unwrap();
                 self.partitions[data.index as usize].append(&bytes, strict)

@@ -43,7 +43,7 @@ use wire::compress::Compression;
 use wire::piece::Piece;
 use wire::reader::Reader;
 
-use crate::server::{Answer, Script, listen, respond, versions};
+use crate::server::{Reply, Script, listen, respond, versions};
 
 pub(crate) const PARTITIONS: i32 = 4;
 /// Records of each partition; their values are `PARTITION-OFFSET`.
@@ -99,7 +99,7 @@ struct State {
 }
 
 struct Member {
-    heard_at: Instant,
+    last_heartbeat: Instant,
     epoch: i32,
     /// The previous epoch, which is still accepted because the response with the new one may have been lost.
     previous: i32,
@@ -111,7 +111,7 @@ struct Member {
 impl Member {
     fn new() -> Self {
         let (assigned, revoked) = (BTreeSet::new(), BTreeSet::new());
-        Self { heard_at: Instant::now(), epoch: 0, previous: 0, assigned, revoked }
+        Self { last_heartbeat: Instant::now(), epoch: 0, previous: 0, assigned, revoked }
     }
 }
 
@@ -149,7 +149,7 @@ impl Broker {
 }
 
 impl Script for State {
-    fn answer(&mut self, header: &RequestHeader, mut body: Reader) -> Answer {
+    fn handle(&mut self, header: &RequestHeader, mut body: Reader) -> Reply {
         let version = header.api_version;
         match header.api_key {
             ApiKey::API_VERSIONS => respond(header, &versions(&SERVED)),
@@ -176,14 +176,14 @@ impl Script for State {
 }
 
 impl State {
-    fn coordinate(&mut self, header: &RequestHeader, mut body: Reader) -> Answer {
+    fn coordinate(&mut self, header: &RequestHeader, mut body: Reader) -> Reply {
         let version = header.api_version;
         let fault = self.fault();
         if fault == Some(Fault::DropBefore) {
-            return Answer::Drop;
+            return Reply::Drop;
         }
         let refusal = if let Some(Fault::Refuse(code)) = fault { code } else { ErrorCode::NONE };
-        let answer = match header.api_key {
+        let response = match header.api_key {
             ApiKey::CONSUMER_GROUP_HEARTBEAT => {
                 let request = ConsumerGroupHeartbeatRequest::decode(&mut body, version).unwrap();
                 if fault == Some(Fault::Forget) {
@@ -201,7 +201,7 @@ impl State {
             }
             other => panic!("{other} is not served"),
         };
-        if fault == Some(Fault::DropAfter) { Answer::Drop } else { answer }
+        if fault == Some(Fault::DropAfter) { Reply::Drop } else { response }
     }
 
     fn fault(&mut self) -> Option<Fault> {
@@ -267,7 +267,7 @@ impl State {
         }
         self.expire();
         let Some(member) = self.members.get_mut(id) else { return refuse(ErrorCode::UNKNOWN_MEMBER_ID) };
-        member.heard_at = Instant::now();
+        member.last_heartbeat = Instant::now();
         if ![member.epoch, member.previous].contains(&request.member_epoch) {
             return refuse(ErrorCode::FENCED_MEMBER_EPOCH);
         }
@@ -290,7 +290,7 @@ impl State {
     /// Removes members whose session has timed out.
     fn expire(&mut self) {
         let count = self.members.len();
-        self.members.retain(|_, member| member.heard_at.elapsed() < SESSION);
+        self.members.retain(|_, member| member.last_heartbeat.elapsed() < SESSION);
         self.epoch += i32::from(self.members.len() != count);
     }
 
@@ -374,7 +374,7 @@ impl State {
 }
 
 /// Responds with one batch per partition.
-fn fetch(header: &RequestHeader, request: &FetchRequest) -> Answer {
+fn fetch(header: &RequestHeader, request: &FetchRequest) -> Reply {
     let mut empty = true;
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
@@ -391,10 +391,10 @@ fn fetch(header: &RequestHeader, request: &FetchRequest) -> Answer {
         let partitions = partitions.collect();
         FetchableTopicResponse { topic_id: topic.topic_id, partitions, ..Default::default() }
     });
-    let answer = FetchResponse { responses: topics.collect(), ..Default::default() };
-    match respond(header, &answer) {
-        Answer::Bytes(bytes) if empty => Answer::Later(bytes, Duration::from_millis(20)),
-        answer => answer,
+    let response = FetchResponse { responses: topics.collect(), ..Default::default() };
+    match respond(header, &response) {
+        Reply::Bytes(bytes) if empty => Reply::Later(bytes, Duration::from_millis(20)),
+        response => response,
     }
 }
 
@@ -408,7 +408,7 @@ fn batch(partition: i32, offset: i64) -> Bytes {
     builder.finish()
 }
 
-fn list_offsets(header: &RequestHeader, request: &ListOffsetsRequest) -> Answer {
+fn list_offsets(header: &RequestHeader, request: &ListOffsetsRequest) -> Reply {
     let topics = request.topics.iter().map(|topic| {
         let row = |one: &protocol::messages::list_offsets_request::ListOffsetsPartition| {
             let offset = if one.timestamp == -2 { 0 } else { RECORDS };

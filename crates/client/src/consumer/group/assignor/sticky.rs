@@ -8,69 +8,69 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Candidate, Shares, Sizes, nothing, partitions};
+use super::{MemberSubscription, GroupAssignment, PartitionCounts, empty_assignment, partitions};
 use crate::record::TopicPartition;
 
 /// An assignment under construction.
 struct Balance<'a> {
-    members: &'a [&'a Candidate],
+    members: &'a [&'a MemberSubscription],
     /// Partitions by member index, sorted so that the highest partition numbers move first.
-    shares: Vec<BTreeSet<(i32, TopicPartition)>>,
+    assignments: Vec<BTreeSet<(i32, TopicPartition)>>,
 }
 
-pub(super) fn assign(sizes: &Sizes, members: &[&Candidate]) -> Shares {
-    let mut balance = Balance { members, shares: vec![BTreeSet::new(); members.len()] };
-    let owners = owners(sizes, members);
+pub(super) fn assign(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> GroupAssignment {
+    let mut balance = Balance { members, assignments: vec![BTreeSet::new(); members.len()] };
+    let owners = owners(partition_counts, members);
     for (partition, owner) in &owners {
-        if let Some(place) = owner.filter(|place| members[*place].topics.contains(&partition.topic)) {
-            balance.give(place, partition.clone());
+        if let Some(index) = owner.filter(|index| members[*index].topics.contains(&partition.topic)) {
+            balance.give(index, partition.clone());
         }
     }
-    for partition in sizes.iter().flat_map(|(topic, size)| partitions(topic, 0..*size)) {
+    for partition in partition_counts.iter().flat_map(|(topic, size)| partitions(topic, 0..*size)) {
         let kept = owners.get(&partition).copied().flatten();
-        if kept.is_some_and(|place| members[place].topics.contains(&partition.topic)) {
+        if kept.is_some_and(|index| members[index].topics.contains(&partition.topic)) {
             continue;
         }
-        if let Some(place) = balance.least_loaded(&partition) {
-            balance.give(place, partition);
+        if let Some(index) = balance.least_loaded(&partition) {
+            balance.give(index, partition);
         }
     }
     while balance.improve() {}
-    let mut shares = nothing(members);
-    for (member, share) in members.iter().zip(balance.shares) {
+    let mut assignments = empty_assignment(members);
+    for (member, share) in members.iter().zip(balance.assignments) {
         let mut share: Vec<_> = share.into_iter().map(|(_, partition)| partition).collect();
         share.sort();
-        shares.insert(member.id.clone(), share);
+        assignments.insert(member.id.clone(), share);
     }
-    shares
+    assignments
 }
 
 /// Like `assign`, but withholds partitions that another member must revoke first. The next rebalance assigns
 /// them.
-pub(super) fn assign_cooperatively(sizes: &Sizes, members: &[&Candidate]) -> Shares {
-    let owners = owners(sizes, members);
-    let mut shares = assign(sizes, members);
-    for (place, member) in members.iter().enumerate() {
+pub(super) fn assign_cooperatively(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> GroupAssignment {
+    let owners = owners(partition_counts, members);
+    let mut assignments = assign(partition_counts, members);
+    for (index, member) in members.iter().enumerate() {
         let free = |partition: &TopicPartition| match owners.get(partition) {
             None => true,
-            Some(owner) => *owner == Some(place),
+            Some(owner) => *owner == Some(index),
         };
-        shares.get_mut(&member.id).expect("every member is there").retain(free);
+        assignments.get_mut(&member.id).expect("every member is there").retain(free);
     }
-    shares
+    assignments
 }
 
 /// Returns the owner of each claimed partition: the member with the highest generation, or `None` on a tie.
-fn owners(sizes: &Sizes, members: &[&Candidate]) -> BTreeMap<TopicPartition, Option<usize>> {
+fn owners(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> BTreeMap<TopicPartition, Option<usize>> {
     let mut claims: BTreeMap<TopicPartition, (i32, Option<usize>)> = BTreeMap::new();
-    for (place, member) in members.iter().enumerate() {
+    for (index, member) in members.iter().enumerate() {
         for partition in &member.owned {
-            if !sizes.get(&partition.topic).is_some_and(|size| (0..*size).contains(&partition.partition.0)) {
+            if !partition_counts.get(&partition.topic).is_some_and(|size| (0..*size).contains(&partition.partition.0)) {
                 continue;
             }
             let claim = claims.entry(partition.clone()).or_insert((i32::MIN, None));
             if member.generation > claim.0 {
-                *claim = (member.generation, Some(place));
+                *claim = (member.generation, Some(index));
             } else if member.generation == claim.0 {
                 claim.1 = None;
             }
@@ -80,30 +80,30 @@ fn owners(sizes: &Sizes, members: &[&Candidate]) -> BTreeMap<TopicPartition, Opt
 }
 
 impl Balance<'_> {
-    fn give(&mut self, place: usize, partition: TopicPartition) {
-        self.shares[place].insert((partition.partition.0, partition));
+    fn give(&mut self, index: usize, partition: TopicPartition) {
+        self.assignments[index].insert((partition.partition.0, partition));
     }
 
     /// Returns the subscriber of the partition's topic that has the fewest partitions.
     fn least_loaded(&self, partition: &TopicPartition) -> Option<usize> {
-        let readers =
-            (0..self.members.len()).filter(|place| self.members[*place].topics.contains(&partition.topic));
-        readers.min_by_key(|place| self.shares[*place].len())
+        let subscribers =
+            (0..self.members.len()).filter(|index| self.members[*index].topics.contains(&partition.topic));
+        subscribers.min_by_key(|index| self.assignments[*index].len())
     }
 
     /// Moves partitions away from overloaded members. Returns false if none moved.
     fn improve(&mut self) -> bool {
         let mut order: Vec<usize> = (0..self.members.len()).collect();
         // On a tie the later member gives up a partition, because remainders go to the first members.
-        order.sort_by_key(|place| std::cmp::Reverse((self.shares[*place].len(), *place)));
+        order.sort_by_key(|index| std::cmp::Reverse((self.assignments[*index].len(), *index)));
         let mut moved = false;
         for from in order {
-            let share: Vec<_> = self.shares[from].iter().rev().cloned().collect();
+            let share: Vec<_> = self.assignments[from].iter().rev().cloned().collect();
             for one in share {
                 let to = self.least_loaded(&one.1).expect("its owner asked for the topic");
-                if self.shares[to].len() + 1 < self.shares[from].len() {
-                    self.shares[from].remove(&one);
-                    self.shares[to].insert(one);
+                if self.assignments[to].len() + 1 < self.assignments[from].len() {
+                    self.assignments[from].remove(&one);
+                    self.assignments[to].insert(one);
                     moved = true;
                 }
             }

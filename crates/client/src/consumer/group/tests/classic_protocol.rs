@@ -59,7 +59,7 @@ fn a_cooperative_member_keeps_what_it_has_until_others_need_it() {
 }
 
 #[test]
-fn whoever_is_not_known_any_more_has_lost_its_partitions() {
+fn an_unknown_member_loses_its_partitions() {
     for settings in [&[][..], &COOPERATIVE] {
         check_from_begin(
             settings,
@@ -112,7 +112,7 @@ fn a_coordinator_that_is_not_there_is_asked_again_after_a_pause() {
 }
 
 #[test]
-fn what_cannot_be_helped_ends_the_membership() {
+fn a_fatal_error_ends_the_membership() {
     for code in ["FENCED_INSTANCE_ID", "GROUP_AUTHORIZATION_FAILED"] {
         let lines = "
             wait 3          => heartbeat 1

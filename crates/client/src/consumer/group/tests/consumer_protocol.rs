@@ -16,7 +16,7 @@ fn check_from_begin(settings: &[(&str, &str)], lines: &str) {
 }
 
 #[test]
-fn what_is_given_up_is_told_at_once() {
+fn a_revocation_is_acknowledged_immediately() {
     check_from_begin(
         &[],
         "
@@ -87,7 +87,7 @@ fn a_fenced_member_has_lost_its_partitions_and_joins_again() {
 }
 
 #[test]
-fn after_a_failure_everything_is_told_again() {
+fn a_full_heartbeat_follows_a_failure() {
     check_from_begin(
         &[],
         "
@@ -140,7 +140,7 @@ fn a_topic_without_a_name_keeps_no_other_waiting() {
 
 #[test]
 fn an_application_that_does_not_poll_is_out_until_it_does() {
-    for (settings, farewell) in [(&[][..], "-1"), (&[("group.instance.id", "i")], "-2")] {
+    for (settings, leave_epoch) in [(&[][..], "-1"), (&[("group.instance.id", "i")], "-2")] {
         let lines = "
             work        => wait
             wait 300    => beat FAREWELL | lose x0 x1
@@ -148,8 +148,8 @@ fn an_application_that_does_not_poll_is_out_until_it_does() {
             poll        => wait | lose x0 x1
             done        => beat 0 topics x owns
         ";
-        check_from_begin(settings, &lines.replace("FAREWELL", farewell));
-        check_from_begin(settings, &format!("leave => beat {farewell}\n left => wait"));
+        check_from_begin(settings, &lines.replace("FAREWELL", leave_epoch));
+        check_from_begin(settings, &format!("leave => beat {leave_epoch}\n left => wait"));
     }
 }
 

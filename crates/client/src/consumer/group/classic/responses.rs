@@ -8,30 +8,30 @@ use protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use tokio::time::Instant;
 
-use super::{ClassicMember, PROTOCOL_TYPE, Stage};
-use crate::consumer::group::assignor::{Assignor, Sizes};
+use super::{ClassicMember, PROTOCOL_TYPE, MemberState};
+use crate::consumer::group::assignor::{Assignor, PartitionCounts};
 use crate::consumer::group::embedded;
-use crate::consumer::group::member::Answer;
+use crate::consumer::group::member::ActionResult;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
 impl ClassicMember {
-    pub(in super::super) fn answered(&mut self, now: Instant, answer: Answer) {
-        match (answer, &self.stage) {
-            (Answer::Join(answer), Stage::Joining) => self.on_join(answer),
-            (Answer::Sync(answer), Stage::Syncing(_)) => self.on_sync(now, answer),
-            (Answer::Heartbeat(code), Stage::Stable) => self.on_heartbeat(now, code),
-            (Answer::Sizes(sizes), Stage::Leading { .. }) => self.on_led(sizes),
-            (Answer::Topics(all), _) => {
+    pub(in super::super) fn on_result(&mut self, now: Instant, result: ActionResult) {
+        match (result, &self.state) {
+            (ActionResult::Join(response), MemberState::Joining) => self.on_join(response),
+            (ActionResult::Sync(response), MemberState::Syncing(_)) => self.on_sync(now, response),
+            (ActionResult::Heartbeat(code), MemberState::Stable) => self.on_heartbeat(now, code),
+            (ActionResult::PartitionCounts(partition_counts), MemberState::Leading { .. }) => self.perform_assignment(partition_counts),
+            (ActionResult::Topics(all), _) => {
                 if let Some(pattern) = &mut self.pattern {
-                    pattern.look_at = Some(now + self.metadata_max_age);
+                    pattern.refresh_at = Some(now + self.metadata_max_age);
                     self.topics = all.into_iter().filter(|topic| pattern.regex.is_match(topic)).collect();
                 }
             }
-            (Answer::Left, Stage::Leaving(_)) => self.stage = Stage::Outside,
-            (_, Stage::Leaving(_)) => {}
-            (Answer::Failed(error), _) if error.retriable() => self.try_again(),
-            (Answer::Failed(error), _) => self.fail(error),
+            (ActionResult::Left, MemberState::Leaving(_)) => self.state = MemberState::Unjoined,
+            (_, MemberState::Leaving(_)) => {}
+            (ActionResult::Failed(error), _) if error.retriable() => self.retry_after_backoff(),
+            (ActionResult::Failed(error), _) => self.fail(error),
             // A stale response to a request from an earlier state.
             _ => {}
         }
@@ -39,89 +39,89 @@ impl ClassicMember {
 
     /// Retries after a backoff. A failed SyncGroup restarts at JoinGroup, because the coordinator's state is
     /// unknown.
-    fn try_again(&mut self) {
-        self.pause = true;
-        if matches!(self.stage, Stage::Syncing(_)) {
-            self.stage = Stage::Joining;
+    fn retry_after_backoff(&mut self) {
+        self.backoff_pending = true;
+        if matches!(self.state, MemberState::Syncing(_)) {
+            self.state = MemberState::Joining;
         }
     }
 
-    fn on_join(&mut self, answer: JoinGroupResponse) {
-        match answer.error_code {
+    fn on_join(&mut self, response: JoinGroupResponse) {
+        match response.error_code {
             ErrorCode::NONE => {
-                if let Err(error) = self.on_joined(answer) {
+                if let Err(error) = self.on_joined(response) {
                     self.fail(error);
                 }
             }
             ErrorCode::MEMBER_ID_REQUIRED => {
-                self.member_id = answer.member_id;
-                self.forget_generation();
+                self.member_id = response.member_id;
+                self.reset_generation();
             }
-            ErrorCode::UNKNOWN_MEMBER_ID => self.fall_out(answer.error_code),
-            ErrorCode::REBALANCE_IN_PROGRESS => self.try_again(),
-            code if code.retriable() => self.try_again(),
+            ErrorCode::UNKNOWN_MEMBER_ID => self.reset_and_rejoin(response.error_code),
+            ErrorCode::REBALANCE_IN_PROGRESS => self.retry_after_backoff(),
+            code if code.retriable() => self.retry_after_backoff(),
             code => self.fail(Error::refused(code, None)),
         }
     }
 
-    fn on_joined(&mut self, answer: JoinGroupResponse) -> Result<()> {
-        let name = answer.protocol_name.unwrap_or_default();
+    fn on_joined(&mut self, response: JoinGroupResponse) -> Result<()> {
+        let name = response.protocol_name.unwrap_or_default();
         let chosen = self.options.assignors().iter().find(|assignor| assignor.name() == name);
-        let typed = answer.protocol_type.is_none_or(|name| name == PROTOCOL_TYPE);
+        let typed = response.protocol_type.is_none_or(|name| name == PROTOCOL_TYPE);
         let Some(assignor) = chosen.copied().filter(|_| typed) else {
             return Err(Error::refused(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, None));
         };
         self.assignor = assignor;
-        self.generation = answer.generation_id;
-        self.member_id = answer.member_id;
-        self.led = None;
+        self.generation = response.generation_id;
+        self.member_id = response.member_id;
+        self.leader_snapshot = None;
         tracing::info!(
             group = self.group_id,
             member = self.member_id,
             generation = self.generation,
             "joined"
         );
-        self.stage = if answer.leader == self.member_id {
-            let members = answer.members.into_iter();
+        self.state = if response.leader == self.member_id {
+            let members = response.members.into_iter();
             let members = members
                 .map(|row| embedded::candidate(assignor, row.member_id, row.group_instance_id, row.metadata));
-            Stage::Leading { members: members.collect::<Result<_>>()?, skip: answer.skip_assignment }
+            MemberState::Leading { members: members.collect::<Result<_>>()?, skip: response.skip_assignment }
         } else {
-            Stage::Syncing(Vec::new())
+            MemberState::Syncing(Vec::new())
         };
         Ok(())
     }
 
     /// Computes the group's assignment as its leader.
-    fn on_led(&mut self, sizes: Sizes) {
-        let Stage::Leading { members, skip } = &self.stage else { return };
+    fn perform_assignment(&mut self, partition_counts: PartitionCounts) {
+        let MemberState::Leading { members, skip } = &self.state else { return };
         let topics = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
-        let shares = if *skip { Ok(Vec::new()) } else { shares(self.assignor, &sizes, members) };
-        self.led = Some((topics, sizes));
-        match shares {
-            Ok(shares) => self.stage = Stage::Syncing(shares),
+        let assignments = if *skip { Ok(Vec::new()) } else { assignments(self.assignor, &partition_counts, members) };
+        self.leader_snapshot = Some((topics, partition_counts));
+        match assignments {
+            Ok(assignments) => self.state = MemberState::Syncing(assignments),
             Err(error) => self.fail(error),
         }
     }
 
-    fn on_sync(&mut self, now: Instant, answer: SyncGroupResponse) {
-        match answer.error_code {
-            ErrorCode::NONE if answer.protocol_name.is_some_and(|name| name != self.assignor.name()) => {
+    fn on_sync(&mut self, now: Instant, response: SyncGroupResponse) {
+        match response.error_code {
+            ErrorCode::NONE if response.protocol_name.is_some_and(|name| name != self.assignor.name()) => {
                 self.fail(Error::refused(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, None));
             }
-            ErrorCode::NONE => match embedded::assigned(answer.assignment) {
+            ErrorCode::NONE => match embedded::assigned(response.assignment) {
                 Ok(partitions) => self.on_assigned(now, partitions),
                 Err(error) => self.fail(error),
             },
-            ErrorCode::REBALANCE_IN_PROGRESS => self.stage = Stage::Joining,
-            code @ (ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => self.fall_out(code),
-            code if code.retriable() => self.try_again(),
+            ErrorCode::REBALANCE_IN_PROGRESS => self.state = MemberState::Joining,
+            code @ (ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => self.reset_and_rejoin(code),
+            code if code.retriable() => self.retry_after_backoff(),
             code => self.fail(Error::refused(code, None)),
         }
     }
 
     fn on_assigned(&mut self, now: Instant, partitions: Vec<TopicPartition>) {
-        self.stage = Stage::Stable;
+        self.state = MemberState::Stable;
         self.rejoin = None;
         self.heartbeat_at = Some(now + self.options.heartbeat_interval());
         let wanted = |partition: &TopicPartition| match &self.pattern {
@@ -150,27 +150,27 @@ impl ClassicMember {
         match code {
             ErrorCode::NONE => {}
             ErrorCode::REBALANCE_IN_PROGRESS => {
-                self.look_again();
+                self.refresh_pattern();
                 self.rejoin("the group is rebalancing");
             }
-            ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION => self.fall_out(code),
+            ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION => self.reset_and_rejoin(code),
             code if code.retriable() => {
                 self.heartbeat_at = None;
-                self.pause = true;
+                self.backoff_pending = true;
             }
             code => self.fail(Error::refused(code, None)),
         }
     }
 }
 
-fn shares(
+fn assignments(
     assignor: Assignor,
-    sizes: &Sizes,
-    members: &[crate::consumer::group::assignor::Candidate],
+    partition_counts: &PartitionCounts,
+    members: &[crate::consumer::group::assignor::MemberSubscription],
 ) -> Result<Vec<SyncGroupRequestAssignment>> {
-    let shares = assignor.assign(sizes, members).into_iter();
+    let assignments = assignor.assign(partition_counts, members).into_iter();
     let row = |(member_id, partitions): (String, Vec<TopicPartition>)| {
         Ok(SyncGroupRequestAssignment { member_id, assignment: embedded::assignment(&partitions)? })
     };
-    shares.map(row).collect()
+    assignments.map(row).collect()
 }

@@ -22,7 +22,7 @@ use wire::compress::Compression;
 use wire::piece::Piece;
 use wire::reader::Reader;
 
-use crate::server::{Answer, Script, listen, respond, versions};
+use crate::server::{Reply, Script, listen, respond, versions};
 
 const TOPIC_ID: Uuid = Uuid::from_u128(7777);
 
@@ -45,7 +45,7 @@ struct Broker {
 }
 
 impl Script for Broker {
-    fn answer(&mut self, header: &RequestHeader, mut body: Reader) -> Answer {
+    fn handle(&mut self, header: &RequestHeader, mut body: Reader) -> Reply {
         match header.api_key {
             ApiKey::API_VERSIONS => {
                 respond(header, &versions(&[ApiKey::FETCH, ApiKey::METADATA, ApiKey::API_VERSIONS]))
@@ -133,8 +133,8 @@ async fn a_nearer_replica_is_read_until_it_fails() {
             read.extend(records.into_iter().map(|record| record.offset.0));
         }
         assert_eq!(read, [0, 1, 2, 3]);
-        let asked = shared.lock().unwrap().fetches[..6].to_vec();
+        let requests = shared.lock().unwrap().fetches[..6].to_vec();
         let expect = [(LEADER, 0), (FOLLOWER, 0), (FOLLOWER, 1), (FOLLOWER, 2), (LEADER, 2), (LEADER, 3)];
-        assert_eq!(asked, expect, "{failure}");
+        assert_eq!(requests, expect, "{failure}");
     }
 }
