@@ -24,15 +24,15 @@
 //! # }
 //! ```
 
-pub(crate) mod chunk;
+pub(crate) mod completed_fetch;
 mod fetcher;
 mod group;
 mod options;
 mod request;
-mod reset;
-mod session;
-mod state;
-mod subscribed;
+mod offset_reset;
+mod fetch_session;
+mod subscription_state;
+mod subscribe_and_commit;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -48,7 +48,7 @@ pub use group::{
     Told,
 };
 pub use options::{ConsumerOptions, IsolationLevel};
-pub use reset::AutoOffsetReset;
+pub use offset_reset::AutoOffsetReset;
 
 use crate::admin::{ListedOffset, OffsetSpec, list_offsets};
 use crate::cluster::Cluster;
@@ -56,8 +56,8 @@ use crate::error::{Error, Result};
 use crate::record::{ConsumerRecord, TopicPartition};
 use fetcher::Fetcher;
 use group::Group;
-use state::{TopicPartitionState, Position, SubscriptionState, no_position};
-use subscribed::{GroupRuntime, mixed_subscription_error};
+use subscription_state::{TopicPartitionState, Position, SubscriptionState, no_position};
+use subscribe_and_commit::{GroupRuntime, mixed_subscription_error};
 
 /// A Kafka consumer. A background task prefetches records for [`Consumer::poll`] until the consumer is
 /// dropped.

@@ -15,12 +15,12 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::Shared;
-use super::chunk::{CompletedFetch, scan_batches};
+use super::completed_fetch::{CompletedFetch, scan_batches};
 use super::group::{Group, OffsetAndMetadata};
 use super::options::ConsumerOptions;
 use super::request::{fetch_request, fetch_version};
-use super::session::{FetchSessionHandler, PartitionFetchData};
-use super::state::{TopicPartitionState, Position};
+use super::fetch_session::{FetchSessionHandler, PartitionFetchData};
+use super::subscription_state::{TopicPartitionState, Position};
 use crate::admin::{OffsetSpec, offsets_once};
 use crate::cluster::{Backoff, Broker, Cluster};
 use crate::connection::Connection;

@@ -7,13 +7,13 @@
 //! Invariant: the application's assignment changes only inside `poll`, `unsubscribe` and `close`. The member
 //! only queues rebalance events (test `an_eager_member_gives_up_everything_before_it_joins_again`).
 
-mod application;
+mod rebalance_events;
 mod assignor;
 mod classic;
 mod commits;
-mod consumer;
+mod consumer_protocol;
 mod driver;
-mod embedded;
+mod embedded_protocol;
 mod listener;
 mod member;
 mod offsets;
@@ -24,7 +24,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use protocol::api::ApiKey;
 use tokio::sync::Notify;
 
-pub(super) use application::RebalanceEvent;
+pub(super) use rebalance_events::RebalanceEvent;
 pub use assignor::Assignor;
 pub(super) use commits::{PendingCommit, CommitTask};
 pub(super) use driver::MembershipDriver;
@@ -40,7 +40,7 @@ use crate::coordinator::{Coordinator, CoordinatorType};
 use crate::error::Result;
 use crate::random::Random;
 use classic::ClassicMember;
-use consumer::ConsumerMember;
+use consumer_protocol::ConsumerMember;
 use member::Member;
 
 use super::options::ConsumerOptions;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Consumer;
 use super::group::{Assignor, GroupOptions, GroupProtocol};
-use super::reset::AutoOffsetReset;
+use super::offset_reset::AutoOffsetReset;
 use crate::error::Result;
 use crate::options::{ClientOptions, invalid, parse, parse_ms};
 

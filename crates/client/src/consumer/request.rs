@@ -7,7 +7,7 @@ use base::ids::TopicId;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 
 use super::options::ConsumerOptions;
-use super::session::{FetchRequestData, PartitionFetchData};
+use super::fetch_session::{FetchRequestData, PartitionFetchData};
 use crate::connection::Connection;
 use crate::error::Result;
 use crate::record::TopicPartition;

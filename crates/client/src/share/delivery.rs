@@ -15,7 +15,7 @@ use wire::compress::Decompressors;
 use super::ShareRecord;
 use super::acknowledgement::{AcknowledgeType, PartitionKey, AcknowledgementRange, coalesce};
 use crate::consumer::IsolationLevel;
-use crate::consumer::chunk::{CompletedFetch, scan_batches};
+use crate::consumer::completed_fetch::{CompletedFetch, scan_batches};
 use crate::error::Result;
 use crate::record::TopicPartition;
 

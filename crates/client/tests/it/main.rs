@@ -1,7 +1,7 @@
 //! The client against scripted brokers, which inject faults and assert what a real broker does not check.
 
 mod admin;
-mod damage;
+mod corrupt_log;
 mod faults;
 mod groups;
 mod follower_fetch;

@@ -26,9 +26,9 @@ use protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestA
 use regex_lite::Regex;
 use tokio::time::Instant;
 
-use super::application::ApplicationState;
+use super::rebalance_events::ApplicationState;
 use super::assignor::{Assignor, MemberSubscription, PartitionCounts};
-use super::embedded;
+use super::embedded_protocol;
 use super::member::{Membership, MemberStatus, Action, Subscription};
 use super::options::GroupOptions;
 use crate::error::{Error, Result};
@@ -327,7 +327,7 @@ impl ClassicMember {
             generation: self.generation,
         };
         let protocol = |assignor: &Assignor| {
-            let metadata = embedded::subscription(*assignor, &me, self.last.as_ref(), &self.rack)?;
+            let metadata = embedded_protocol::subscription(*assignor, &me, self.last.as_ref(), &self.rack)?;
             Ok(JoinGroupRequestProtocol { name: assignor.name().to_owned(), metadata })
         };
         Ok(JoinGroupRequest {

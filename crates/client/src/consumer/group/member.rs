@@ -24,10 +24,10 @@ use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use tokio::time::Instant;
 
-use super::application::ApplicationState;
+use super::rebalance_events::ApplicationState;
 use super::assignor::PartitionCounts;
 use super::classic::ClassicMember;
-use super::consumer::ConsumerMember;
+use super::consumer_protocol::ConsumerMember;
 use crate::error::{Error, Result};
 
 /// The topics that a member subscribes to.

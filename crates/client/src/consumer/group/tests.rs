@@ -109,7 +109,7 @@ impl Script {
             "names" => ActionResult::Names(rest.iter().map(|topic| (id(topic), (*topic).into())).collect()),
             "sync" => ActionResult::Sync(SyncGroupResponse { error_code: code(first), ..Default::default() }),
             "synced" => ActionResult::Sync(SyncGroupResponse {
-                assignment: embedded::assignment(&partitions(rest)).unwrap(),
+                assignment: embedded_protocol::assignment(&partitions(rest)).unwrap(),
                 ..Default::default()
             }),
             "heartbeat" => ActionResult::Heartbeat(code(first)),
@@ -133,7 +133,7 @@ impl Script {
             let (id, topics) = text.split_once(':').unwrap();
             let topics = topics.split("").filter(|topic| !topic.is_empty()).map(Into::into).collect();
             let one = MemberSubscription { id: id.to_owned(), topics, generation: -1, ..Default::default() };
-            let metadata = embedded::subscription(self.assignor, &one, None, "").unwrap();
+            let metadata = embedded_protocol::subscription(self.assignor, &one, None, "").unwrap();
             JoinGroupResponseMember { member_id: id.to_owned(), group_instance_id: None, metadata }
         };
         ActionResult::Join(JoinGroupResponse {
@@ -179,7 +179,7 @@ impl Script {
         match action {
             Action::Join(request) => {
                 let metadata = request.protocols[0].metadata.clone();
-                let me = embedded::candidate(Assignor::Range, String::new(), None, metadata).unwrap();
+                let me = embedded_protocol::candidate(Assignor::Range, String::new(), None, metadata).unwrap();
                 format!("join {}{}", request.member_id, list(&me.owned)).trim_end().to_owned()
             }
             Action::Sync(request) => {
@@ -187,7 +187,7 @@ impl Script {
                     format!(
                         " {}:{}",
                         row.member_id,
-                        list(&embedded::assigned(row.assignment.clone()).unwrap())
+                        list(&embedded_protocol::assigned(row.assignment.clone()).unwrap())
                     )
                 };
                 format!("sync{}", request.assignments.iter().map(share).collect::<String>())

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{ClassicMember, PROTOCOL_TYPE, MemberState};
 use crate::consumer::group::assignor::{Assignor, PartitionCounts};
-use crate::consumer::group::embedded;
+use crate::consumer::group::embedded_protocol;
 use crate::consumer::group::member::ActionResult;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -84,7 +84,7 @@ impl ClassicMember {
         self.state = if response.leader == self.member_id {
             let members = response.members.into_iter();
             let members = members
-                .map(|row| embedded::candidate(assignor, row.member_id, row.group_instance_id, row.metadata));
+                .map(|row| embedded_protocol::candidate(assignor, row.member_id, row.group_instance_id, row.metadata));
             MemberState::Leading { members: members.collect::<Result<_>>()?, skip: response.skip_assignment }
         } else {
             MemberState::Syncing(Vec::new())
@@ -109,7 +109,7 @@ impl ClassicMember {
             ErrorCode::NONE if response.protocol_name.is_some_and(|name| name != self.assignor.name()) => {
                 self.fail(Error::refused(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, None));
             }
-            ErrorCode::NONE => match embedded::assigned(response.assignment) {
+            ErrorCode::NONE => match embedded_protocol::assigned(response.assignment) {
                 Ok(partitions) => self.on_assigned(now, partitions),
                 Err(error) => self.fail(error),
             },
@@ -170,7 +170,7 @@ fn assignments(
 ) -> Result<Vec<SyncGroupRequestAssignment>> {
     let assignments = assignor.assign(partition_counts, members).into_iter();
     let row = |(member_id, partitions): (String, Vec<TopicPartition>)| {
-        Ok(SyncGroupRequestAssignment { member_id, assignment: embedded::assignment(&partitions)? })
+        Ok(SyncGroupRequestAssignment { member_id, assignment: embedded_protocol::assignment(&partitions)? })
     };
     assignments.map(row).collect()
 }

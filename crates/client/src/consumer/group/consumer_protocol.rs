@@ -25,7 +25,7 @@ use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbea
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use tokio::time::Instant;
 
-use super::application::ApplicationState;
+use super::rebalance_events::ApplicationState;
 use super::classic::ClassicMember;
 use super::member::{ActionResult, Membership, MemberStatus, Action, Subscription};
 use super::options::GroupOptions;

@@ -12,7 +12,7 @@ use super::group::{
     PendingCommit, CommitTask, MembershipDriver, Group, GroupMetadata, RebalanceEvent, Membership, OffsetAndMetadata, Offsets,
     RebalanceListener, MemberStatus, Subscription,
 };
-use super::state::Position;
+use super::subscription_state::Position;
 use super::{Consumer, Shared};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
@@ -225,7 +225,7 @@ impl Consumer {
     /// commits.
     pub fn consumed(&self) -> HashMap<TopicPartition, OffsetAndMetadata> {
         let state = self.shared.state();
-        let position = |(partition, assigned): (&TopicPartition, &super::state::TopicPartitionState)| {
+        let position = |(partition, assigned): (&TopicPartition, &super::subscription_state::TopicPartitionState)| {
             let Position::At(offset) = assigned.position else { return None };
             let leader_epoch = assigned.position_epoch;
             Some((partition.clone(), OffsetAndMetadata { leader_epoch, ..OffsetAndMetadata::new(offset) }))

@@ -1,4 +1,4 @@
-use super::super::chunk::scan_batches;
+use super::super::completed_fetch::scan_batches;
 use super::super::options::IsolationLevel;
 use super::*;
 use base::error_code::ErrorCode;

@@ -16,8 +16,8 @@ use base::ids::{LeaderEpoch, NodeId, Offset};
 use tokio::time::Instant;
 use wire::compress::Decompressors;
 
-use super::chunk::{CompletedFetch, FetchEnd};
-use super::session::PartitionFetchData;
+use super::completed_fetch::{CompletedFetch, FetchEnd};
+use super::fetch_session::PartitionFetchData;
 use crate::admin::OffsetSpec;
 use crate::cluster::Metadata;
 use crate::error::{Error, Result};
