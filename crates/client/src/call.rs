@@ -16,9 +16,9 @@ pub trait Call: Message + Sync {
 }
 
 macro_rules! calls {
-    ($($module:ident::$request:ident => $response:ident::$response:ident,)*) => {
+    ($($module:ident::$request:ident => $response_module:ident::$response:ident,)*) => {
         $(impl Call for $module::$request {
-            type Response = $response::$response;
+            type Response = $response_module::$response;
         })*
     };
 }

@@ -203,15 +203,15 @@ impl Peer {
 
     /// Reports a failed connection attempt: fails all queued calls and starts the backoff. `is_certain` means
     /// that the host refused the connection.
-    pub fn refused(&self, is_certain: bool, reason: &dyn fmt::Display, now: Now) {
+    pub fn refused(&self, is_certain: bool, why: &dyn fmt::Display, now: Now) {
         let failed = {
             let mut state = self.state();
             state.fail(now.mono);
             std::mem::take(&mut state.queued)
         };
-        let reason = format!("{} cannot be reached: {reason}", self.address);
-        self.warn(&reason, now.mono);
-        let error = if is_certain { PeerError::Refused(reason) } else { PeerError::Unreachable(reason) };
+        let why = format!("{} cannot be reached: {why}", self.address);
+        self.warn(&why, now.mono);
+        let error = if is_certain { PeerError::Refused(why) } else { PeerError::Unreachable(why) };
         failed.into_iter().for_each(|call| (call.on_answer)(Err(error.clone())));
     }
 
@@ -246,16 +246,16 @@ impl Peer {
 
 impl PeerState {
     fn fail(&mut self, now: MonoTime) {
-        let backoff_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
+        let pause_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
         self.failures += 1;
-        self.dial_at = now.plus_ms(backoff_ms);
+        self.dial_at = now.plus_ms(pause_ms);
     }
 }
 
 impl fmt::Display for PeerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(reason) | Self::Unreachable(reason) | Self::Lost(reason) => f.write_str(reason),
+            Self::Refused(why) | Self::Unreachable(why) | Self::Lost(why) => f.write_str(why),
             Self::Unsupported(key) => write!(f, "the other node has no version of {key} that is known here"),
         }
     }
@@ -313,8 +313,8 @@ impl PeerSession {
             };
             match self.frame(&request, version) {
                 Ok(output) => self.send(output, key, version, Some((deadline, on_answer))),
-                Err(reason) => {
-                    tracing::debug!(%key, reason, "the other node has no version that says so");
+                Err(why) => {
+                    tracing::debug!(%key, why, "the other node has no version that says so");
                     on_answer(Err(PeerError::Unsupported(key)));
                 }
             }
@@ -371,9 +371,9 @@ impl PeerSession {
                 on_answer(Ok(response));
                 self.check_node()
             }
-            Err(reason) => {
-                on_answer(Err(PeerError::Lost(format!("{}: {reason}", self.peer.address))));
-                Err(reason)
+            Err(why) => {
+                on_answer(Err(PeerError::Lost(format!("{}: {why}", self.peer.address))));
+                Err(why)
             }
         }
     }
@@ -399,10 +399,10 @@ impl PeerSession {
         deadlines.chain(self.handshake_deadline).min()
     }
 
-    fn close<T>(&mut self, reason: String) -> Result<T, Close> {
-        let reason = format!("{}: {reason}", self.peer.address);
-        self.close_reason = Some(reason.clone());
-        Err(Close(reason))
+    fn close<T>(&mut self, why: String) -> Result<T, Close> {
+        let why = format!("{}: {why}", self.peer.address);
+        self.close_reason = Some(why.clone());
+        Err(Close(why))
     }
 }
 
@@ -429,8 +429,8 @@ impl Session for PeerSession {
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
         self.now = now.mono;
-        if let Err(reason) = self.handle_response(frame) {
-            return self.close(reason);
+        if let Err(why) = self.handle_response(frame) {
+            return self.close(why);
         }
         self.send_or_retire()
     }
@@ -465,12 +465,12 @@ impl Drop for PeerSession {
             // If the ApiVersions handshake never completed, the queued calls fail as unreachable too.
             if self.versions.is_none() { std::mem::take(&mut state.queued) } else { VecDeque::new() }
         };
-        let reason = self.close_reason.take();
-        let reason = reason.unwrap_or_else(|| format!("{} closed the connection", self.peer.address));
+        let why = self.close_reason.take();
+        let why = why.unwrap_or_else(|| format!("{} closed the connection", self.peer.address));
         for (_, on_answer) in self.pending.drain(..).filter_map(|pending| pending.call) {
-            on_answer(Err(PeerError::Lost(reason.clone())));
+            on_answer(Err(PeerError::Lost(why.clone())));
         }
-        unsent.into_iter().for_each(|call| (call.on_answer)(Err(PeerError::Unreachable(reason.clone()))));
+        unsent.into_iter().for_each(|call| (call.on_answer)(Err(PeerError::Unreachable(why.clone()))));
     }
 }
 

@@ -105,12 +105,12 @@ fn api_versions_is_repeated_in_an_older_nodes_version() {
 fn the_reconnect_backoff_doubles_up_to_its_limit() {
     let peer = Peer::new("there:1", "here");
     let mut expect_ms = 0;
-    for backoff_ms in [20, 40, 80, 160, 320, 640, 1000, 1000] {
+    for pause_ms in [20, 40, 80, 160, 320, 640, 1000, 1000] {
         let responses = send_heartbeat(&peer, 7, 10_000);
         assert_eq!(peer.next_dial(Waker::noop()), Some(at(expect_ms).mono));
         peer.refused(true, &"refused", at(expect_ms));
         assert!(matches!(responses.try_recv(), Ok(Err(PeerError::Refused(_)))));
-        expect_ms += backoff_ms;
+        expect_ms += pause_ms;
     }
 }
 
