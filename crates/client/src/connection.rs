@@ -146,7 +146,7 @@ impl Connection {
             options,
         );
         let versions = connection.negotiate(options.request_timeout).await?;
-        Arc::get_mut(&mut connection.inner).expect("nobody else has it yet").versions = versions;
+        Arc::get_mut(&mut connection.inner).expect("the new connection has not been cloned").versions = versions;
         Ok(connection)
     }
 
@@ -388,7 +388,7 @@ impl Drop for Inner {
 fn complete_request(shared: &Shared, frame: Bytes) -> Result<()> {
     let mut reader = Reader::new(frame);
     let Some(pending) = shared.state().pending.pop_front() else {
-        return Err(Error::Corrupt("the server sent an answer that nobody asked for".to_owned()));
+        return Err(Error::Corrupt("the server sent a response with no request in flight".to_owned()));
     };
     let id = decode_response_header(pending.api_key, pending.version, &mut reader)?;
     if id != pending.correlation_id {

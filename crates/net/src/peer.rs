@@ -264,7 +264,7 @@ impl fmt::Display for PeerError {
 impl PeerSession {
     fn send_api_versions(&mut self, version: i16) {
         let request = Request::ApiVersions(Identity::request());
-        let output = self.frame(&request, version).expect("every version of ApiVersions can be said");
+        let output = self.frame(&request, version).expect("ApiVersions encodes in every version");
         self.send(output, ApiKey::API_VERSIONS, version, None);
     }
 
@@ -352,7 +352,7 @@ impl PeerSession {
     fn handle_response(&mut self, frame: Frame) -> Result<(), String> {
         let mut body = Reader::new(frame.bytes);
         let Some(pending) = self.pending.pop_front() else {
-            return Err("it sent an answer that nobody asked for".to_owned());
+            return Err("it sent a response with no request in flight".to_owned());
         };
         let InFlightRequest { key, version, correlation_id, call } = pending;
         let id = decode_response_header(key, version, &mut body).map_err(|error| error.to_string());

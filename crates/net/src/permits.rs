@@ -107,7 +107,7 @@ mod tests {
         assert!(permits.take(60, &waker).is_none(), "asked twice, waits once");
         drop(first);
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
-        let whole = permits.take(500, &waker).expect("alone, even a larger one may go");
+        let whole = permits.take(500, &waker).expect("an oversized frame is admitted alone");
         assert!(permits.take(1, &waker).is_none());
         drop(whole);
         assert_eq!(permits.taken(), 0);

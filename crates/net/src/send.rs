@@ -204,7 +204,7 @@ fn is_copied(range: &FileRange) -> bool {
 }
 
 fn send_range(range: &FileRange, max_bytes: usize, stream: &TcpStream) -> io::Result<usize> {
-    let descriptor: BorrowedFd<'_> = range.file.descriptor().expect("others were read when queued");
+    let descriptor: BorrowedFd<'_> = range.file.descriptor().expect("ranges without a descriptor were copied when queued");
     let count = stream.try_io(Interest::WRITABLE, || {
         let mut position = range.position;
         rustix::fs::sendfile(stream, descriptor, Some(&mut position), range.length.min(max_bytes))

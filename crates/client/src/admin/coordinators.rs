@@ -110,7 +110,7 @@ impl Admin {
     /// Runs the operation for a single group.
     pub(super) async fn call_coordinator<Q: CoordinatorHandler>(&self, group: &str, handler: &Q) -> Result<Q::Output> {
         let mut results = self.call_coordinators(&[group], handler).await;
-        results.remove(group).expect("each group has an answer")
+        results.remove(group).expect("every group has a result")
     }
 
     async fn run_round<Q: CoordinatorHandler>(

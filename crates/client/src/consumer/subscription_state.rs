@@ -284,7 +284,7 @@ impl SubscriptionState {
             }
         };
         for partition in order {
-            let assigned = self.partitions.get_mut(&partition).expect("it was there just now");
+            let assigned = self.partitions.get_mut(&partition).expect("the key was just read from this map");
             if assigned.paused {
                 continue;
             }

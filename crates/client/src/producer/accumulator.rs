@@ -152,14 +152,14 @@ impl RecordAccumulator {
             self.incomplete.insert(batch.id, batch.outcome.clone());
         }
         let queued = queue.queued.len();
-        let batch = queue.queued.back_mut().expect("one was begun if there was none");
+        let batch = queue.queued.back_mut().expect("the queue has an open batch");
         let before = batch.size();
         batch.reserved += reserved;
         let delivery = batch.push(record, timestamp, callback);
         let full = batch.size() >= settings.batch_size;
         if record.partition.is_none() && record.key.is_none() {
             let bytes = batch.size() - before;
-            let queues = self.topics.get_mut(&topic.name).expect("it was added");
+            let queues = self.topics.get_mut(&topic.name).expect("add_queues registered the topic");
             queues.sticky.appended(bytes, full || begin && queued > 1, settings.batch_size);
         }
         Ok(AppendResult { delivery, wake: begin || full })
@@ -195,7 +195,7 @@ impl RecordAccumulator {
         if let Some(key) = &record.key {
             return Ok(partition_of_key(key, count));
         }
-        let queues = self.topics.get_mut(&topic.name).expect("queues were added");
+        let queues = self.topics.get_mut(&topic.name).expect("add_queues registered the topic");
         let (indexes, all) = (&queues.indexes, &self.queues);
         Ok(queues.sticky.partition(&mut self.random, || candidates(topic, indexes, all)))
     }

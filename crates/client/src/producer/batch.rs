@@ -103,7 +103,7 @@ impl ProducerBatch {
 
     /// Appends a record. The caller must have checked `has_room`.
     pub(crate) fn push(&mut self, record: &Record, timestamp: i64, callback: Option<Callback>) -> Delivery {
-        let Content::Open(builder) = &mut self.content else { unreachable!("it has room, so it is open") };
+        let Content::Open(builder) = &mut self.content else { unreachable!("a batch with room is open") };
         builder.append(timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
         let index = self.record_count;
         self.record_count += 1;
@@ -143,7 +143,7 @@ impl ProducerBatch {
         }
         match &self.content {
             Content::Finished(bytes) => bytes.clone(),
-            Content::Open(_) => unreachable!("it was finished just now"),
+            Content::Open(_) => unreachable!("the batch was just serialized"),
         }
     }
 
@@ -153,9 +153,9 @@ impl ProducerBatch {
     /// # Panics
     /// If the batch has only one record or was never sent.
     pub(crate) fn split(mut self, compression: Compression, decompressors: &mut Decompressors) -> [Self; 2] {
-        let Content::Finished(bytes) = &self.content else { panic!("only what was sent is too large") };
+        let Content::Finished(bytes) = &self.content else { panic!("only a batch that was sent can be split") };
         let middle = self.record_count / 2;
-        assert!(middle > 0, "one record cannot be taken apart");
+        assert!(middle > 0, "a single-record batch cannot be split");
         let mut halves = [0, middle].map(|first| {
             let half = Self::new(self.partition.clone(), 0, compression, 0, self.created);
             let mut half = half.in_transaction(self.is_transactional);
@@ -164,11 +164,11 @@ impl ProducerBatch {
             half.producer_state = self.producer_state.map(|(producer, sequence)| (producer, sequence.advanced(first)));
             half
         });
-        let records = Records::new(bytes, decompressors, usize::MAX).expect("we built it");
+        let records = Records::new(bytes, decompressors, usize::MAX).expect("the producer serialized this batch");
         for (index, record) in (0..).zip(records) {
-            let record = record.expect("we built it");
+            let record = record.expect("the producer serialized this batch");
             let half = &mut halves[usize::from(index >= middle)];
-            let Content::Open(builder) = &mut half.content else { unreachable!("it was begun just now") };
+            let Content::Open(builder) = &mut half.content else { unreachable!("a new half is open") };
             let headers: Vec<RecordHeader> = record.headers.iter().collect();
             builder.append(record.timestamp, record.key.as_deref(), record.value.as_deref(), &headers);
             half.record_count += 1;
@@ -204,7 +204,7 @@ impl Drop for ProducerBatch {
 }
 
 fn with_producer_state(bytes: &Bytes, producer: ProducerIdAndEpoch, sequence: Sequence) -> Bytes {
-    let batch = WireBatch::parse(bytes).expect("we built it");
+    let batch = WireBatch::parse(bytes).expect("the producer serialized this batch");
     let mut header = batch.header();
     header.set_producer(producer.id, producer.epoch, sequence);
     let mut whole = BytesMut::with_capacity(bytes.len());

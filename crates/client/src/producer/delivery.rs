@@ -75,7 +75,7 @@ impl BatchResult {
     pub(crate) fn complete(&self, result: Result<BatchAck>) {
         let wakers = {
             let mut state = self.state();
-            assert!(state.result.is_none(), "a batch has one outcome");
+            assert!(state.result.is_none(), "a batch completes once");
             state.result = Some(result);
             std::mem::take(&mut state.wakers)
         };

@@ -192,8 +192,8 @@ impl Sender {
     }
 
     fn send(&mut self, node: NodeId, mut batches: Vec<ProducerBatch>) {
-        let link = self.links.get_mut(&node).expect("it had capacity");
-        let connection = link.connection.clone().expect("it had capacity");
+        let link = self.links.get_mut(&node).expect("drain only returns requests for connected leaders");
+        let connection = link.connection.clone().expect("drain only returns requests for connected leaders");
         link.in_flight += 1;
         let records = batches.iter_mut().map(|batch| batch.bytes(&mut self.compressors)).collect();
         let timeout = self.options.request_timeout;

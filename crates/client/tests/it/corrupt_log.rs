@@ -95,7 +95,7 @@ impl Broker {
             Failure::Damage => partition.records = Some(Piece::Memory(damaged())),
             Failure::Partition(code) => partition.error_code = code,
             Failure::Reply(code) => response.error_code = code,
-            Failure::Topic(_) => unreachable!("nobody leads it"),
+            Failure::Topic(_) => unreachable!("the topic has no leader to fetch from"),
         }
         let partitions = vec![partition];
         response.responses =
@@ -150,7 +150,7 @@ async fn whole_records_come_first_then_the_error_with_its_place() {
         consumer.seek(&partition, Offset(0)).unwrap();
         let records = consumer.poll(Duration::from_secs(10)).await.unwrap();
         assert_eq!(records.iter().map(|record| record.offset.0).collect::<Vec<_>>(), [0, 1], "{failure:?}");
-        let error = consumer.poll(Duration::from_secs(10)).await.expect_err("damage is no silence");
+        let error = consumer.poll(Duration::from_secs(10)).await.expect_err("corruption must be reported");
         assert_eq!(error.code(), code, "{error}");
         assert!(matches!(error, Error::Corrupt(_) | Error::Refused { .. }), "{error:?}");
         assert!(error.to_string().ends_with(" (partition t-0, offset 2)"), "{error}");
@@ -164,7 +164,7 @@ async fn a_topic_that_is_refused_for_good_is_an_error() {
     let (port, _broker) = listen(|port| Broker { port, failure }).await;
     let mut consumer = Consumer::builder(&format!("127.0.0.1:{port}")).build().await.unwrap();
     consumer.assign([TopicPartition::new("t", 0)]).unwrap();
-    let error = consumer.poll(Duration::from_secs(10)).await.expect_err("nobody may read it");
+    let error = consumer.poll(Duration::from_secs(10)).await.expect_err("the topic is not authorized");
     assert_eq!(error.code(), Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
     assert_eq!(error.to_string(), "Not authorized to access topics: [t]");
 }
@@ -176,7 +176,7 @@ async fn a_time_that_cannot_be_looked_up_is_an_error() {
     let consumer = Consumer::builder(&format!("127.0.0.1:{port}")).auto_offset_reset(reset).build();
     let mut consumer = consumer.await.unwrap();
     consumer.assign([TopicPartition::new("t", 0)]).unwrap();
-    let error = consumer.poll(Duration::from_secs(10)).await.expect_err("it would be looked for in vain");
+    let error = consumer.poll(Duration::from_secs(10)).await.expect_err("the lookup error is not retriable");
     assert_eq!(error.code(), Some(ErrorCode::CORRUPT_MESSAGE));
     assert!(error.to_string().ends_with(" (partition t-0)"), "{error}");
 }

@@ -26,7 +26,7 @@ fn send_heartbeat(peer: &Peer, broker_id: i32, deadline_ms: i64) -> Responses {
 
 /// Decodes the session's next request: correlation ID, version and body.
 fn received(session: &mut PeerSession) -> Option<(i32, i16, Request)> {
-    let bytes = session.next_output()?.expect("it goes on").to_bytes().expect("in memory");
+    let bytes = session.next_output()?.expect("the session stays open").to_bytes().expect("in memory");
     assert_eq!(bytes.len() - 4, i32::from_be_bytes(*bytes.first_chunk().expect("a size")) as usize);
     let mut body = Reader::new(bytes.slice(4..));
     let header = RequestHeader::decode(&mut body).expect("a header");
@@ -43,7 +43,7 @@ fn respond(
 ) -> Result<(), Close> {
     let mut output = Output::new();
     encode_response_header(response.api_key(), version, id, &mut output);
-    response.encode(version, &mut output).expect("it can be said");
+    response.encode(version, &mut output).expect("the response encodes");
     session.on_frame(Frame { bytes: output.to_bytes().expect("in memory"), permit: None }, at(ms))
 }
 
@@ -63,16 +63,16 @@ fn connect(peer: &Arc<Peer>, ms: i64) -> PeerSession {
 
 fn negotiated(peer: &Arc<Peer>) -> PeerSession {
     let mut session = connect(peer, 0);
-    let (id, version, _) = received(&mut session).expect("a greeting");
+    let (id, version, _) = received(&mut session).expect("an ApiVersions request");
     let known = versions(ErrorCode::NONE, &[(ApiKey::BROKER_HEARTBEAT, 0, 1)]);
-    respond(&mut session, id, version, &known, 1).expect("it goes on");
+    respond(&mut session, id, version, &known, 1).expect("the session stays open");
     session
 }
 
 #[test]
 fn a_call_is_sent_in_the_highest_common_version_and_answered() {
     let peer = Peer::new("there:1", "here");
-    assert_eq!(peer.next_dial(Waker::noop()), None, "nothing to ask");
+    assert_eq!(peer.next_dial(Waker::noop()), None, "no call is queued");
     let responses = send_heartbeat(&peer, 7, 100);
     assert_eq!(peer.next_dial(Waker::noop()), Some(MonoTime(0)));
     let mut session = negotiated(&peer);
@@ -82,7 +82,7 @@ fn a_call_is_sent_in_the_highest_common_version_and_answered() {
     assert!(matches!(request, Request::BrokerHeartbeat(BrokerHeartbeatRequest { broker_id: 7, .. })));
     let response =
         Response::BrokerHeartbeat(BrokerHeartbeatResponse { is_fenced: true, ..Default::default() });
-    respond(&mut session, id, version, &response, 2).expect("it goes on");
+    respond(&mut session, id, version, &response, 2).expect("the session stays open");
     assert_eq!(responses.try_recv(), Ok(Ok(response)));
 }
 
@@ -90,14 +90,14 @@ fn a_call_is_sent_in_the_highest_common_version_and_answered() {
 fn api_versions_is_repeated_in_an_older_nodes_version() {
     let peer = Peer::new("there:1", "here");
     let mut session = connect(&peer, 0);
-    let (id, _, _) = received(&mut session).expect("a greeting");
+    let (id, _, _) = received(&mut session).expect("an ApiVersions request");
     let refusal = versions(ErrorCode::UNSUPPORTED_VERSION, &[(ApiKey::API_VERSIONS, 0, 2)]);
-    respond(&mut session, id, 0, &refusal, 1).expect("it goes on");
-    let (id, version, _) = received(&mut session).expect("another greeting");
+    respond(&mut session, id, 0, &refusal, 1).expect("the session stays open");
+    let (id, version, _) = received(&mut session).expect("a second ApiVersions request");
     assert_eq!(version, 2);
-    respond(&mut session, id, 2, &versions(ErrorCode::NONE, &[]), 2).expect("it goes on");
+    respond(&mut session, id, 2, &versions(ErrorCode::NONE, &[]), 2).expect("the session stays open");
     let responses = send_heartbeat(&peer, 7, 100);
-    session.advance(at(3)).expect("it goes on");
+    session.advance(at(3)).expect("the session stays open");
     assert_eq!(responses.try_recv(), Ok(Err(PeerError::Unsupported(ApiKey::BROKER_HEARTBEAT))));
 }
 
@@ -146,7 +146,7 @@ fn a_failed_handshake_makes_queued_calls_unreachable() {
                 session.on_frame(Frame { bytes, permit: None }, at(1))
             }
         };
-        closed.expect_err("it is no use");
+        closed.expect_err("the handshake fails");
         drop(session);
         assert!(matches!(responses.try_recv(), Ok(Err(PeerError::Unreachable(_)))));
     }

@@ -118,7 +118,7 @@ fn range(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) ->
         let mut next = 0;
         for (index, member) in (0..).zip(&subscribers) {
             let end = next + size / count + i32::from(index < size % count);
-            assignments.get_mut(&member.id).expect("every member is there").extend(partitions(topic, next..end));
+            assignments.get_mut(&member.id).expect("every member has an entry").extend(partitions(topic, next..end));
             next = end;
         }
     }
@@ -136,7 +136,7 @@ fn round_robin(partition_counts: &PartitionCounts, members: &[&MemberSubscriptio
             while !members[turn % members.len()].topics.contains(topic) {
                 turn += 1;
             }
-            assignments.get_mut(&members[turn % members.len()].id).expect("every member is there").push(partition);
+            assignments.get_mut(&members[turn % members.len()].id).expect("every member has an entry").push(partition);
             turn += 1;
         }
     }

@@ -156,7 +156,7 @@ fn a_subscribed_topic_that_cannot_be_read_is_an_error_when_there_is_nothing_else
     let metadata = Metadata::default().with(MetadataResponse { topics: vec![topic], ..Default::default() });
     let mut state = state(&[(0, plain(0, &["a"]))], IsolationLevel::ReadUncommitted, &[]);
     state.subscribed = ["a/b".into()].into();
-    assert!(state.plan(Instant::now(), &Metadata::default(), 1).needs_metadata, "nobody has asked yet");
+    assert!(state.plan(Instant::now(), &Metadata::default(), 1).needs_metadata, "metadata has not been requested yet");
     assert!(state.plan(Instant::now(), &metadata, 1).refused);
     assert_eq!(take(&mut state, 10), ["0@0=a"]);
     assert_eq!(state.take(10).unwrap_err().to_string(), "Invalid topics: [a/b]");

@@ -47,12 +47,12 @@ impl PartitionQueue {
         let batch = ProducerBatch::new(self.partition.clone(), serial, settings.compression, capacity, now)
             .in_transaction(settings.transactional);
         self.queued.push_back(batch);
-        self.queued.back().expect("it was pushed just now")
+        self.queued.back().expect("a batch was just pushed")
     }
 
     /// Resets the sequence numbers for a new producer epoch.
     pub(super) fn begin_epoch(&mut self) {
-        debug_assert!(self.in_flight.is_empty(), "a transaction ends when all of it is done");
+        debug_assert!(self.in_flight.is_empty(), "a transaction ends with no batch in flight");
         self.sequences = SequenceTracker::new();
     }
 
@@ -83,7 +83,7 @@ impl PartitionQueue {
     /// Moves the batches that have exceeded the delivery timeout to `expired`.
     pub(super) fn expire(&mut self, now: Instant, timeout: Duration, expired: &mut Vec<ProducerBatch>) {
         while self.queued.front().is_some_and(|front| front.created + timeout <= now) {
-            let batch = self.queued.pop_front().expect("there is a front");
+            let batch = self.queued.pop_front().expect("the queue is not empty");
             self.sequences.mark_failed(batch.id);
             expired.push(batch);
         }
@@ -91,14 +91,14 @@ impl PartitionQueue {
 
     /// Ensures that the partition has a producer ID. See [`SequenceTracker::ensure_producer_id`].
     pub(super) fn ensure_producer_id(&mut self, latest: &mut Option<ProducerIdAndEpoch>) -> bool {
-        debug_assert!(!self.sequences.epoch_bump_pending() || self.in_flight.is_empty(), "it is not due before");
+        debug_assert!(!self.sequences.epoch_bump_pending() || self.in_flight.is_empty(), "an epoch bump waits for the in-flight batches");
         let sent_before = self.queued.iter_mut().filter(|batch| batch.producer_state.is_some());
         self.sequences.ensure_producer_id(latest, sent_before)
     }
 
     /// Removes the first batch, assigns its sequence numbers if it has none, and marks it in flight.
     pub(super) fn take(&mut self) -> ProducerBatch {
-        let mut batch = self.queued.pop_front().expect("it is due");
+        let mut batch = self.queued.pop_front().expect("a ready queue is not empty");
         if batch.producer_state.is_none() {
             self.sequences.assign_sequence(&mut batch);
         }

@@ -94,7 +94,7 @@ impl SequenceTracker {
     pub(super) fn mark_acked(&mut self, batch: &ProducerBatch) {
         let Some(index) = self.index(batch.id) else { return };
         self.window[index].1 = false;
-        let (_, first) = batch.producer_state.expect("it is out, so it has a sequence");
+        let (_, first) = batch.producer_state.expect("a batch in the window has a sequence number");
         if self.last_acked.is_none_or(|(newest, _)| newest < batch.id) {
             self.last_acked = Some((batch.id, first.advanced(batch.record_count() - 1)));
         }

@@ -119,7 +119,7 @@ fn epochs_and_sequences(batches: &[ProducerBatch]) -> Vec<(i16, i32)> {
 fn a_batch_goes_when_it_is_full_or_has_lingered() {
     let mut fixture = Fixture::new(false);
     assert!(fixture.append(0, 20), "a new batch sets a timer");
-    assert!(!fixture.append(0, 20), "more of it does not");
+    assert!(!fixture.append(0, 20), "appending to it does not");
     let (batches, plan) = fixture.drain();
     assert_eq!((serials(&batches), fixture.wake_ms(&plan)), (vec![], Some(5)));
     let (batches, _) = fixture.at(5).drain();
@@ -179,7 +179,7 @@ fn retries_keep_the_order() {
 fn the_first_batch_of_an_epoch_is_sent_alone() {
     let mut fixture = Fixture::new(true);
     let first = fixture.send(3);
-    assert_eq!(epochs_and_sequences(&first), [(0, 0)], "without it the broker would take the second");
+    assert_eq!(epochs_and_sequences(&first), [(0, 0)], "the broker could append the second without the first");
     fixture.accumulator.finish(&first[0], true);
     assert_eq!(epochs_and_sequences(&fixture.send(0)), [(0, 1), (0, 2)]);
     assert_eq!(Fixture::new(false).send(3).len(), 3);
@@ -195,10 +195,10 @@ fn retries_stay_within_the_brokers_five_retained_batches() {
     sent.iter().for_each(|batch| fixture.accumulator.finish(batch, true));
     fixture.reenqueue(oldest);
     let again = fixture.send(0);
-    assert_eq!(epochs_and_sequences(&again), [(0, 1)], "a sixth would make the broker forget it");
+    assert_eq!(epochs_and_sequences(&again), [(0, 1)], "a sixth batch would evict its metadata on the broker");
     assert!(
         !fixture.accumulator.request_epoch_bump(&again[0]),
-        "the broker has what is behind it, hence itself too"
+        "a later batch was acknowledged, so there is no gap"
     );
     fixture.accumulator.finish(&again[0], true);
     assert_eq!(epochs_and_sequences(&fixture.send(0)), [(0, 6), (0, 7)]);
@@ -245,7 +245,7 @@ fn after_a_failed_batch_the_epoch_is_bumped_only_on_a_sequence_gap() {
         fixture.accumulator.finish(&sent.remove(0), false);
         fixture.reenqueue(sent.remove(0));
         let mut again = fixture.send(1);
-        assert_eq!(epochs_and_sequences(&again), [(0, 2)], "nothing new goes before it is known what the broker expects");
+        assert_eq!(epochs_and_sequences(&again), [(0, 2)], "no new batch is sent while the sequence is unresolved");
         if !broker_has_it {
             assert!(fixture.accumulator.request_epoch_bump(&again[0]));
             fixture.reenqueue(again.remove(0));
@@ -349,10 +349,10 @@ fn a_half_has_its_sequences_and_takes_no_more_records() {
     let (id, now) = (whole.id, fixture.now);
     let halves = whole.split(Compression::None, &mut wire::compress::Decompressors::new());
     fixture.accumulator.replace(id, halves, now);
-    assert!(fixture.append(0, 20), "a new batch is begun");
+    assert!(fixture.append(0, 20), "the append creates a new batch");
     let first = fixture.drain().0;
     fixture.accumulator.finish(&first[0], true);
     let second = fixture.drain().0;
     assert_eq!(epochs_and_sequences(&second), [(0, 2)]);
-    assert!(fixture.accumulator.request_epoch_bump(&second[0]), "it is the oldest that is out");
+    assert!(fixture.accumulator.request_epoch_bump(&second[0]), "it is the oldest unacknowledged batch");
 }

@@ -55,7 +55,7 @@ pub(super) fn assign_cooperatively(partition_counts: &PartitionCounts, members: 
             None => true,
             Some(owner) => *owner == Some(index),
         };
-        assignments.get_mut(&member.id).expect("every member is there").retain(free);
+        assignments.get_mut(&member.id).expect("every member has an entry").retain(free);
     }
     assignments
 }
@@ -100,7 +100,7 @@ impl Balance<'_> {
         for from in order {
             let share: Vec<_> = self.assignments[from].iter().rev().cloned().collect();
             for one in share {
-                let to = self.least_loaded(&one.1).expect("its owner asked for the topic");
+                let to = self.least_loaded(&one.1).expect("the current owner subscribes to the topic");
                 if self.assignments[to].len() + 1 < self.assignments[from].len() {
                     self.assignments[from].remove(&one);
                     self.assignments[to].insert(one);
