@@ -1,9 +1,8 @@
 //! A connection's send queue: vectored writes for memory, and sendfile for file ranges.
 //!
-//! Invariant: bytes are sent in the order queued, since only the front of the queue is consumed, and `length`
-//! equals the bytes queued (asserted in `advance`). If a file is shorter than its range the connection fails,
-//! because the response size has already been sent. Uncached ranges are first loaded by
-//! [`crate::read_ahead`].
+//! Bytes are sent in the order queued, since only the front of the queue is consumed. If a file is shorter
+//! than its range the connection fails, because the response size has already been sent. Uncached ranges are
+//! first loaded by [`crate::read_ahead`].
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

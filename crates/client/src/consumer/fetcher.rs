@@ -252,6 +252,7 @@ impl Fetcher {
 
     fn on_connected(&mut self, node: NodeId, connection: Result<Connection>) {
         let Some(link) = self.links.get_mut(&node) else { return };
+        assert!(link.in_flight, "a broker has one fetch or connection attempt at a time");
         link.in_flight = false;
         match connection {
             Ok(connection) => link.connection = Some(connection),
@@ -327,6 +328,7 @@ impl Fetcher {
     fn on_fetched(&mut self, node: NodeId, requested: RequestedPositions, response: Result<FetchResponse>) {
         let Some(link) = self.links.get_mut(&node) else { return };
         tracing::trace!(%node, ?response, "fetched");
+        assert!(link.in_flight, "a broker has one fetch or connection attempt at a time");
         link.in_flight = false;
         let response = match response {
             Ok(response) => response,

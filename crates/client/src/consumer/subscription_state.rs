@@ -209,7 +209,9 @@ impl SubscriptionState {
     pub(super) fn seek(&mut self, partition: &TopicPartition, position: Position) -> Result<()> {
         self.versions += 1;
         let version = self.versions;
-        self.assigned(partition)?.move_to(position, version);
+        let assigned = self.assigned(partition)?;
+        assert!(version > assigned.version, "a seek invalidates the fetches in flight");
+        assigned.move_to(position, version);
         Ok(())
     }
 

@@ -172,6 +172,7 @@ impl ShareSession {
 
     /// Takes the oldest queued entry of each partition, since a request can list a partition only once.
     fn take_queued(&mut self) -> Vec<Acknowledgements> {
+        assert!(self.in_flight.is_none(), "a share session has one request in flight");
         let mut seen = BTreeSet::new();
         let (taken, kept): (Vec<_>, Vec<_>) = self.queued.drain(..).partition(|one| seen.insert(one.key));
         self.queued = kept.into();

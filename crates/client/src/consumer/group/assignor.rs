@@ -85,13 +85,26 @@ impl Assignor {
     pub(super) fn assign(self, partition_counts: &PartitionCounts, members: &[MemberSubscription]) -> GroupAssignment {
         let mut members: Vec<&MemberSubscription> = members.iter().collect();
         members.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
-        match self {
+        let assignment = match self {
             Self::Range => range(partition_counts, &members),
             Self::RoundRobin => round_robin(partition_counts, &members),
             Self::Sticky => sticky::assign(partition_counts, &members),
             Self::CooperativeSticky => sticky::assign_cooperatively(partition_counts, &members),
-        }
+        };
+        debug_assert!(is_valid(&assignment, &members), "each partition has at most one owner, a subscriber");
+        assignment
     }
+}
+
+/// Returns whether every assigned partition appears once, under a member that subscribes to its topic.
+fn is_valid(assignment: &GroupAssignment, members: &[&MemberSubscription]) -> bool {
+    let mut seen = BTreeSet::new();
+    assignment.iter().all(|(id, partitions)| {
+        partitions.iter().all(|partition| {
+            seen.insert(partition)
+                && members.iter().any(|member| member.id == *id && member.topics.contains(&partition.topic))
+        })
+    })
 }
 
 /// Sorts static members first, by instance ID, so that a restart with a new member ID keeps the assignment.

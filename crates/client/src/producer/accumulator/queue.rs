@@ -100,6 +100,7 @@ impl PartitionQueue {
     pub(super) fn take(&mut self) -> ProducerBatch {
         let mut batch = self.queued.pop_front().expect("a ready queue is not empty");
         if batch.producer_state.is_none() {
+            assert!(self.sequences.can_send_new_batch(), "a new batch must fit the sequence window");
             self.sequences.assign_sequence(&mut batch);
         }
         batch.attempts += 1;
@@ -114,6 +115,7 @@ impl PartitionQueue {
         self.remove_in_flight(batch.id);
         let index = self.queued.partition_point(|other| other.id < batch.id);
         self.queued.insert(index, batch);
+        debug_assert!(self.queued.iter().is_sorted_by(|a, b| a.id < b.id), "the queue is sorted by batch ID");
         if index == 0 {
             self.not_before = Some(self.not_before.map_or(at, |before| before.max(at)));
         }
