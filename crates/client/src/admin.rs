@@ -142,7 +142,8 @@ impl Admin {
     /// # Errors
     /// If no node responds in time.
     pub async fn list_endpoints(&self, with_fenced: bool) -> Result<Vec<Endpoint>> {
-        let response = self.cluster.retry("listing endpoints", || self.cluster.describe_nodes(with_fenced)).await?;
+        let response =
+            self.cluster.retry("listing endpoints", || self.cluster.describe_nodes(with_fenced)).await?;
         Ok(response.brokers.into_iter().map(endpoint).collect())
     }
 

@@ -225,7 +225,10 @@ impl Cluster {
     }
 
     /// Sends DescribeCluster to any node, and returns the nodes of the client's endpoint type sorted by ID.
-    pub(crate) async fn describe_nodes(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse> {
+    pub(crate) async fn describe_nodes(
+        &self,
+        include_fenced_brokers: bool,
+    ) -> Result<DescribeClusterResponse> {
         let endpoint_type = self.inner.endpoint_type as i8;
         let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
         let mut response =
@@ -244,7 +247,9 @@ impl Cluster {
         endpoint: Option<Broker>,
     ) -> bool {
         let mut cached = self.inner.metadata.write().unwrap_or_else(PoisonError::into_inner);
-        let Some(next) = cached.metadata.with_leader(partition, leader, epoch, endpoint) else { return false };
+        let Some(next) = cached.metadata.with_leader(partition, leader, epoch, endpoint) else {
+            return false;
+        };
         cached.metadata = Arc::new(next);
         true
     }

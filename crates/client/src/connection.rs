@@ -146,11 +146,17 @@ impl Connection {
             options,
         );
         let versions = connection.negotiate(options.request_timeout).await?;
-        Arc::get_mut(&mut connection.inner).expect("the new connection has not been cloned").versions = versions;
+        Arc::get_mut(&mut connection.inner).expect("the new connection has not been cloned").versions =
+            versions;
         Ok(connection)
     }
 
-    fn start(address: &str, transport: Transport, reauthentication: tasks::Reauthentication, options: &ClientOptions) -> Self {
+    fn start(
+        address: &str,
+        transport: Transport,
+        reauthentication: tasks::Reauthentication,
+        options: &ClientOptions,
+    ) -> Self {
         let (read, write) = transport.split();
         let (outgoing, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared::default());
@@ -197,7 +203,10 @@ impl Connection {
                 .api_keys
                 .iter()
                 .map(|api| (api.api_key, VersionRange { min: api.min_version, max: api.max_version })),
-            response.finalized_features.iter().map(|feature| (feature.name.clone(), feature.max_version_level)),
+            response
+                .finalized_features
+                .iter()
+                .map(|feature| (feature.name.clone(), feature.max_version_level)),
         ))
     }
 

@@ -25,14 +25,14 @@
 //! ```
 
 pub(crate) mod completed_fetch;
+mod fetch_session;
 mod fetcher;
 mod group;
+mod offset_reset;
 mod options;
 mod request;
-mod offset_reset;
-mod fetch_session;
-mod subscription_state;
 mod subscribe_and_commit;
+mod subscription_state;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -47,8 +47,8 @@ pub use group::{
     Assignor, GroupMetadata, GroupOptions, GroupProtocol, Membership, OffsetAndMetadata, RebalanceListener,
     Told,
 };
-pub use options::{ConsumerOptions, IsolationLevel};
 pub use offset_reset::AutoOffsetReset;
+pub use options::{ConsumerOptions, IsolationLevel};
 
 use crate::admin::{ListedOffset, OffsetSpec, list_offsets};
 use crate::cluster::Cluster;
@@ -56,8 +56,8 @@ use crate::error::{Error, Result};
 use crate::record::{ConsumerRecord, TopicPartition};
 use fetcher::Fetcher;
 use group::Group;
-use subscription_state::{TopicPartitionState, Position, SubscriptionState, no_position};
 use subscribe_and_commit::{GroupRuntime, mixed_subscription_error};
+use subscription_state::{Position, SubscriptionState, TopicPartitionState, no_position};
 
 /// A Kafka consumer. A background task prefetches records for [`Consumer::poll`] until the consumer is
 /// dropped.
@@ -98,8 +98,11 @@ impl Consumer {
         options.group.validate()?;
         let cluster = security.attach(options.client.clone()).connect().await?;
         let group = Group::new(&cluster, &options).await?.map(Arc::new);
-        let shared =
-            Arc::new(Shared { state: Mutex::default(), wakeup: Notify::new(), application_wakeup: Notify::new() });
+        let shared = Arc::new(Shared {
+            state: Mutex::default(),
+            wakeup: Notify::new(),
+            application_wakeup: Notify::new(),
+        });
         let fetcher = Fetcher::new(cluster.clone(), options.clone(), shared.clone(), group.clone());
         let task = tokio::spawn(fetcher.run()).abort_handle();
         let interval = options.group.auto_commit_interval;

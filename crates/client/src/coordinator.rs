@@ -59,7 +59,8 @@ pub(crate) async fn find_coordinators(
             ..Default::default()
         };
         let response = connection.call_as(version, &request, time).await?;
-        let result = Error::check(response.error_code, response.error_message).map(|()| NodeId(response.node_id));
+        let result =
+            Error::check(response.error_code, response.error_message).map(|()| NodeId(response.node_id));
         found.insert(key.clone(), result);
     }
     Ok(found)

@@ -226,7 +226,8 @@ impl GroupMember {
         let (node, connection) = self.coordinator.connection().await?;
         let response = connection.call(&request, self.cluster.options().request_timeout).await;
         let code = |group: Option<&DescribedGroup>| group.map_or(ErrorCode::NONE, |group| group.error_code);
-        let mut response = self.check_coordinator(node, response, |response| code(response.groups.first()))?;
+        let mut response =
+            self.check_coordinator(node, response, |response| code(response.groups.first()))?;
         Error::check(code(response.groups.first()), None)?;
         let members = response.groups.pop().map(|group| group.members).unwrap_or_default();
         Ok(members.into_iter().map(|member| (member.member_id, member.member_metadata)).collect())
@@ -250,7 +251,12 @@ impl GroupMember {
     }
 
     /// Passes a response through, marking the coordinator unknown if it has moved or is unreachable.
-    fn check_coordinator<T>(&self, node: NodeId, response: Result<T>, code: impl Fn(&T) -> ErrorCode) -> Result<T> {
+    fn check_coordinator<T>(
+        &self,
+        node: NodeId,
+        response: Result<T>,
+        code: impl Fn(&T) -> ErrorCode,
+    ) -> Result<T> {
         let lost = match &response {
             Ok(response) => is_coordinator_lost(code(response)),
             Err(error) => error.retriable(),

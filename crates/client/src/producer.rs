@@ -32,7 +32,7 @@ use crate::cluster::{Cluster, Topic};
 use crate::error::{Error, Result};
 use crate::random::Random;
 use crate::record::{Record, RecordMetadata};
-use accumulator::{RecordAccumulator, AccumulatorSettings};
+use accumulator::{AccumulatorSettings, RecordAccumulator};
 use batch::Callback;
 use sender::Sender;
 

@@ -134,8 +134,9 @@ impl ShareConsumer {
         let (subscription, topics) = watch::channel(BTreeSet::new());
         let (mut driver, mut membership) = (JoinSet::new(), JoinSet::new());
         driver.spawn(ShareFetchDriver::new(cluster.clone(), &options, shared.clone()).run());
-        membership
-            .spawn(ShareMember::new(cluster.clone(), &options, member_id.clone(), shared.clone()).run(topics));
+        membership.spawn(
+            ShareMember::new(cluster.clone(), &options, member_id.clone(), shared.clone()).run(topics),
+        );
         Ok(Self { cluster, options, member_id, shared, subscription, delivery: None, driver, membership })
     }
 

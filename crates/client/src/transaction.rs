@@ -36,7 +36,7 @@ use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use crate::consumer::{Consumer, GroupMetadata, OffsetAndMetadata};
 use crate::coordinator::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
-use crate::producer::{Delivery, ProducerIdAndEpoch, Producer, ProducerOptions};
+use crate::producer::{Delivery, Producer, ProducerIdAndEpoch, ProducerOptions};
 use crate::record::{ConsumerRecord, Record, RecordMetadata, TopicPartition};
 use state::{Operation, TransactionState};
 
@@ -298,10 +298,9 @@ impl TransactionalProducer {
             committed,
         };
         let (coordinator, action) = (&self.coordinator, if committed { "committing" } else { "aborting" });
-        let response = self
-            .producer
-            .cluster()
-            .retry(action, || async { call_coordinator(coordinator, &request, |response| response.error_code).await });
+        let response = self.producer.cluster().retry(action, || async {
+            call_coordinator(coordinator, &request, |response| response.error_code).await
+        });
         let response = response.await.map_err(|error| self.state.fail(error))?;
         self.ended(committed);
         self.set_producer_id(response.producer_id, response.producer_epoch);

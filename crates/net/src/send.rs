@@ -134,7 +134,8 @@ impl Sending {
                     let count = self.gather(&mut slices);
                     tls.as_mut().poll_write_vectored(cx, &slices[..count])
                 }
-                Some(Piece::File(range)) if !self.read_ahead.is_ready(range, SENDFILE_MAX_BYTES, cx.waker()) =>
+                Some(Piece::File(range))
+                    if !self.read_ahead.is_ready(range, SENDFILE_MAX_BYTES, cx.waker()) =>
                     return Poll::Ready(Ok(Sent::Loading)),
                 Some(Piece::File(range)) => PLAINTEXT.with_borrow_mut(|chunk| {
                     match range.file.read_at(&mut chunk[..range.length.min(TLS_CHUNK)], range.position)? {
@@ -203,7 +204,8 @@ fn is_copied(range: &FileRange) -> bool {
 }
 
 fn send_range(range: &FileRange, max_bytes: usize, stream: &TcpStream) -> io::Result<usize> {
-    let descriptor: BorrowedFd<'_> = range.file.descriptor().expect("ranges without a descriptor were copied when queued");
+    let descriptor: BorrowedFd<'_> =
+        range.file.descriptor().expect("ranges without a descriptor were copied when queued");
     let count = stream.try_io(Interest::WRITABLE, || {
         let mut position = range.position;
         rustix::fs::sendfile(stream, descriptor, Some(&mut position), range.length.min(max_bytes))

@@ -133,7 +133,8 @@ impl Admin {
         let is_client_metrics = resource_type == ResourceType::ClientMetrics;
         let resource_types = if is_client_metrics { Vec::new() } else { vec![resource_type.number()] };
         let request = ListConfigResourcesRequest { resource_types };
-        let response = self.send_config_request("listing what has configs", resource_type, "", &request).await?;
+        let response =
+            self.send_config_request("listing what has configs", resource_type, "", &request).await?;
         Error::check(response.error_code, None)?;
         let of_kind = |row: &ConfigResource| row.resource_type == resource_type.number();
         Ok(response.config_resources.into_iter().filter(of_kind).map(|row| row.resource_name).collect())
@@ -184,7 +185,10 @@ impl Admin {
             configuration_keys: Some(keys.iter().map(|key| (*key).to_owned()).collect()),
         };
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-        entries(&self.send_config_request("describing configs", ResourceType::Broker, &name, &request).await?, &name)
+        entries(
+            &self.send_config_request("describing configs", ResourceType::Broker, &name, &request).await?,
+            &name,
+        )
     }
 
     async fn send_describe_configs(

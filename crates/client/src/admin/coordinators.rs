@@ -36,7 +36,9 @@ impl<T> GroupOutcome<T> {
         let error = Error::refused(code, message);
         match code {
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => Self::Retry(error),
-            ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::NOT_COORDINATOR => Self::CoordinatorMoved(error),
+            ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::NOT_COORDINATOR => {
+                Self::CoordinatorMoved(error)
+            }
             _ => Self::Completed(Err(error)),
         }
     }
@@ -103,12 +105,17 @@ impl Admin {
         }
         let why = last.map(|error: Error| format!(": {error}")).unwrap_or_default();
         let timeout_message = format!("Timed out after {} ms {}{why}", time.as_millis(), Q::OPERATION);
-        results.extend(pending.into_keys().map(|group| (group, Err(Error::TimedOut(timeout_message.clone())))));
+        results
+            .extend(pending.into_keys().map(|group| (group, Err(Error::TimedOut(timeout_message.clone())))));
         results
     }
 
     /// Runs the operation for a single group.
-    pub(super) async fn call_coordinator<Q: CoordinatorHandler>(&self, group: &str, handler: &Q) -> Result<Q::Output> {
+    pub(super) async fn call_coordinator<Q: CoordinatorHandler>(
+        &self,
+        group: &str,
+        handler: &Q,
+    ) -> Result<Q::Output> {
         let mut results = self.call_coordinators(&[group], handler).await;
         results.remove(group).expect("every group has a result")
     }

@@ -94,7 +94,10 @@ impl Health {
     pub fn troubles(&self) -> Vec<String> {
         let (Some(alive), Some(quorum)) = (&self.alive, &self.quorum) else {
             let unresponsive = if self.alive.is_some() { "the controller quorum" } else { "the cluster" };
-            return [format!("{unresponsive} does not answer")].into_iter().chain(self.problems.clone()).collect();
+            return [format!("{unresponsive} does not answer")]
+                .into_iter()
+                .chain(self.problems.clone())
+                .collect();
         };
         let count = |predicate: fn(&TopicPartitionDescription) -> bool| {
             self.partitions().filter(|one| predicate(one)).count()
@@ -115,10 +118,9 @@ impl Health {
         // The leader reports its current time as its own last fetch time.
         let leader = quorum.voters.iter().find(|one| one.id == quorum.leader);
         let now = leader.and_then(|one| one.last_fetch_ms);
-        let unresponsive =
-            quorum.voters.iter().filter(|one| one.id != quorum.leader).filter(|one| {
-                now.is_some_and(|now| one.last_fetch_ms.is_none_or(|at| now - at > FETCH_TIMEOUT_MS))
-            });
+        let unresponsive = quorum.voters.iter().filter(|one| one.id != quorum.leader).filter(|one| {
+            now.is_some_and(|now| one.last_fetch_ms.is_none_or(|at| now - at > FETCH_TIMEOUT_MS))
+        });
         troubles.extend(unresponsive.map(|one| format!("controller {} does not follow", one.id)));
         troubles
     }

@@ -69,7 +69,8 @@ impl Admin {
             timeout_ms: i32::try_from(time.as_millis()).unwrap_or(i32::MAX),
         };
         let what = "deleting records";
-        let response = self.cluster.retry(what, || async { self.cluster.call(leader, &request).await }).await?;
+        let response =
+            self.cluster.retry(what, || async { self.cluster.call(leader, &request).await }).await?;
         let mut deleted = Deleted::new();
         for topic in response.topics {
             let name: std::sync::Arc<str> = topic.name.into();

@@ -238,7 +238,8 @@ impl Admin {
         let mut rows = Rows::new();
         loop {
             let what = "describing topics";
-            let response = self.cluster.retry(what, || async { self.cluster.call_any(&request).await }).await?;
+            let response =
+                self.cluster.retry(what, || async { self.cluster.call_any(&request).await }).await?;
             for topic in response.topics {
                 add_page(&mut rows, topic);
             }

@@ -143,7 +143,8 @@ impl Admin {
         let response = self.cluster.retry("describing producers", || async {
             let response = self.cluster.call(self.leader(partition).await?, &request).await?;
             let result = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-            let result = result.ok_or_else(|| Error::Corrupt("the server left out the partition".to_owned()))?;
+            let result =
+                result.ok_or_else(|| Error::Corrupt("the server left out the partition".to_owned()))?;
             Error::check(result.error_code, result.error_message.clone())?;
             Ok(result)
         });

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::{Outgoing, InFlightRequest, Shared, Completion, complete_request};
+use super::{Completion, InFlightRequest, Outgoing, Shared, complete_request};
 use crate::error::{Error, Result};
 
 /// The largest accepted response, in bytes, to guard against a corrupt size prefix.
@@ -41,8 +41,10 @@ impl Reauthentication {
                 version: header.api_version,
                 reply,
             };
-            let (buffers, _) =
-                enqueue(shared, [Outgoing { pieces: vec![frame], completion: Completion::Response(pending) }].into_iter());
+            let (buffers, _) = enqueue(
+                shared,
+                [Outgoing { pieces: vec![frame], completion: Completion::Response(pending) }].into_iter(),
+            );
             send(stream, buffers).await.map_err(|error| connection_lost(address, &error))?;
             login.on_response(response.await.map_err(|_| Error::Closed)??)?;
         }

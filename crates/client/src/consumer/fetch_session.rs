@@ -48,15 +48,28 @@ impl FetchSessionHandler {
         let (session_id, epoch) = (self.id, self.epoch);
         if epoch == 0 {
             self.session_partitions = wanted;
-            let partitions = self.session_partitions.iter().map(|(partition, wanted)| (partition.clone(), wanted.clone()));
-            return FetchRequestData { session_id, epoch, partitions: partitions.collect(), forgotten: Vec::new() };
+            let partitions =
+                self.session_partitions.iter().map(|(partition, wanted)| (partition.clone(), wanted.clone()));
+            return FetchRequestData {
+                session_id,
+                epoch,
+                partitions: partitions.collect(),
+                forgotten: Vec::new(),
+            };
         }
         let same_topic = |partition: &TopicPartition, id: TopicId| {
             wanted.get(partition).is_some_and(|wanted| wanted.topic_id == id)
         };
-        let forgotten = self.session_partitions.iter().filter(|(partition, session_partitions)| !same_topic(partition, session_partitions.topic_id));
-        let forgotten = forgotten.map(|(partition, session_partitions)| (partition.clone(), session_partitions.topic_id)).collect();
-        let changed = wanted.iter().filter(|(partition, wanted)| self.session_partitions.get(*partition) != Some(*wanted));
+        let forgotten = self
+            .session_partitions
+            .iter()
+            .filter(|(partition, session_partitions)| !same_topic(partition, session_partitions.topic_id));
+        let forgotten = forgotten
+            .map(|(partition, session_partitions)| (partition.clone(), session_partitions.topic_id))
+            .collect();
+        let changed = wanted
+            .iter()
+            .filter(|(partition, wanted)| self.session_partitions.get(*partition) != Some(*wanted));
         let partitions = changed.map(|(partition, wanted)| (partition.clone(), wanted.clone())).collect();
         self.session_partitions = wanted;
         FetchRequestData { session_id, epoch, partitions, forgotten }
@@ -124,7 +137,10 @@ mod tests {
 
     /// Returns the session ID, the epoch, the partitions sent with their offsets, and the forgotten
     /// partitions.
-    fn build(session: &mut FetchSessionHandler, rows: &[(i32, i64)]) -> (i32, i32, Vec<(i32, i64)>, Vec<i32>) {
+    fn build(
+        session: &mut FetchSessionHandler,
+        rows: &[(i32, i64)],
+    ) -> (i32, i32, Vec<(i32, i64)>, Vec<i32>) {
         let part = session.build(wanted(rows));
         let sent = part.partitions.iter().map(|(one, wanted)| (one.partition.0, wanted.offset.0)).collect();
         let forgotten = part.forgotten.iter().map(|(one, _)| one.partition.0).collect();

@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Shared;
 use super::completed_fetch::{CompletedFetch, scan_batches};
+use super::fetch_session::{FetchSessionHandler, PartitionFetchData};
 use super::group::{Group, OffsetAndMetadata};
 use super::options::ConsumerOptions;
 use super::request::{fetch_request, fetch_version};
-use super::fetch_session::{FetchSessionHandler, PartitionFetchData};
-use super::subscription_state::{TopicPartitionState, Position};
+use super::subscription_state::{Position, TopicPartitionState};
 use crate::admin::{OffsetSpec, offsets_once};
 use crate::cluster::{Backoff, Broker, Cluster};
 use crate::connection::Connection;
@@ -162,7 +162,8 @@ impl Fetcher {
         let Some(connection) = connection else {
             link.session = FetchSessionHandler::default();
             tokio::spawn(async move {
-                let _ = event_sender.send(FetcherEvent::Connected(node, cluster.fetch_connection(node).await));
+                let _ =
+                    event_sender.send(FetcherEvent::Connected(node, cluster.fetch_connection(node).await));
             });
             return None;
         };
@@ -212,7 +213,8 @@ impl Fetcher {
         let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         let isolation = self.options.isolation_level.code();
         tokio::spawn(async move {
-            let requested = unresolved.iter().map(|(partition, spec, _)| (partition.clone(), *spec)).collect();
+            let requested =
+                unresolved.iter().map(|(partition, spec, _)| (partition.clone(), *spec)).collect();
             let mut listed = offsets_once(&cluster, requested, isolation).await;
             let results = unresolved.into_iter().map(|(partition, _, version)| {
                 let unknown = || Err(Error::refused(ErrorCode::LEADER_NOT_AVAILABLE, None));
@@ -425,7 +427,12 @@ impl Fetcher {
     }
 
     /// Applies one partition of a Fetch response. Returns whether the metadata is stale.
-    fn handle_partition(&self, partition: &TopicPartition, assigned: &mut TopicPartitionState, row: PartitionData) -> bool {
+    fn handle_partition(
+        &self,
+        partition: &TopicPartition,
+        assigned: &mut TopicPartitionState,
+        row: PartitionData,
+    ) -> bool {
         match row.error_code {
             ErrorCode::NONE if row.preferred_read_replica >= 0 => {
                 let (preferred_replica, now) = (NodeId(row.preferred_read_replica), Instant::now());
@@ -513,7 +520,13 @@ impl Fetcher {
 
 impl BrokerFetchState {
     fn new(backoff: Backoff) -> Self {
-        Self { connection: None, session: FetchSessionHandler::default(), in_flight: false, not_before: None, backoff }
+        Self {
+            connection: None,
+            session: FetchSessionHandler::default(),
+            in_flight: false,
+            not_before: None,
+            backoff,
+        }
     }
 }
 

@@ -7,7 +7,6 @@
 //! Invariant: the application's assignment changes only inside `poll`, `unsubscribe` and `close`. The member
 //! only queues rebalance events (test `an_eager_member_gives_up_everything_before_it_joins_again`).
 
-mod rebalance_events;
 mod assignor;
 mod classic;
 mod commits;
@@ -18,15 +17,15 @@ mod listener;
 mod member;
 mod offsets;
 mod options;
+mod rebalance_events;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use protocol::api::ApiKey;
 use tokio::sync::Notify;
 
-pub(super) use rebalance_events::RebalanceEvent;
 pub use assignor::Assignor;
-pub(super) use commits::{PendingCommit, CommitTask};
+pub(super) use commits::{CommitTask, PendingCommit};
 pub(super) use driver::MembershipDriver;
 pub use listener::{RebalanceListener, Told};
 pub use member::Membership;
@@ -34,6 +33,7 @@ pub(super) use member::{MemberStatus, Subscription};
 pub use offsets::OffsetAndMetadata;
 pub(super) use offsets::Offsets;
 pub use options::{GroupOptions, GroupProtocol};
+pub(super) use rebalance_events::RebalanceEvent;
 
 use crate::cluster::Cluster;
 use crate::coordinator::{Coordinator, CoordinatorType};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use base::ids::TopicId;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 
-use super::options::ConsumerOptions;
 use super::fetch_session::{FetchRequestData, PartitionFetchData};
+use super::options::ConsumerOptions;
 use crate::connection::Connection;
 use crate::error::Result;
 use crate::record::TopicPartition;
@@ -26,7 +26,11 @@ pub(super) fn fetch_version(
 }
 
 /// Builds a Fetch request whose response the broker delays by at most `wait`.
-pub(super) fn fetch_request(options: &ConsumerOptions, part: FetchRequestData, wait: Duration) -> FetchRequest {
+pub(super) fn fetch_request(
+    options: &ConsumerOptions,
+    part: FetchRequestData,
+    wait: Duration,
+) -> FetchRequest {
     let mut request = FetchRequest {
         max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
         min_bytes: options.fetch_min_bytes,

@@ -9,8 +9,8 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::group::{
-    PendingCommit, CommitTask, MembershipDriver, Group, GroupMetadata, RebalanceEvent, Membership, OffsetAndMetadata, Offsets,
-    RebalanceListener, MemberStatus, Subscription,
+    CommitTask, Group, GroupMetadata, MemberStatus, Membership, MembershipDriver, OffsetAndMetadata, Offsets,
+    PendingCommit, RebalanceEvent, RebalanceListener, Subscription,
 };
 use super::subscription_state::Position;
 use super::{Consumer, Shared};
@@ -68,7 +68,8 @@ impl GroupRuntime {
         automatic: bool,
         then: Box<dyn FnOnce(Result<()>) + Send>,
     ) {
-        let assignment_epoch = self.subscribed.then(|| self.group.with_member(|member| member.application().assignment_epoch()));
+        let assignment_epoch =
+            self.subscribed.then(|| self.group.with_member(|member| member.application().assignment_epoch()));
         let commit = PendingCommit { offsets, assignment_epoch, deadline, automatic, then };
         if let Err(refused) = self.commits.send(commit) {
             (refused.0.then)(Err(Error::Closed));
@@ -198,7 +199,8 @@ impl Consumer {
         let partitions: BTreeSet<_> = self.assignment().into_iter().collect();
         let listener_result = if subscribed && !partitions.is_empty() {
             let member = matches!(group.with_member(|member| member.status()), MemberStatus::Member { .. });
-            let listener_result = if member { RebalanceEvent::Revoke(partitions) } else { RebalanceEvent::Lose(partitions) };
+            let listener_result =
+                if member { RebalanceEvent::Revoke(partitions) } else { RebalanceEvent::Lose(partitions) };
             self.invoke_listener(&listener_result).await
         } else {
             Ok(())
@@ -213,7 +215,9 @@ impl Consumer {
             group.update_member(|member| member.leave(membership));
             loop {
                 let application_wakeup = self.shared.application_wakeup.notified();
-                if group.with_member(|member| member.has_left()) || timeout_at(deadline, application_wakeup).await.is_err() {
+                if group.with_member(|member| member.has_left())
+                    || timeout_at(deadline, application_wakeup).await.is_err()
+                {
                     break;
                 }
             }
@@ -225,11 +229,15 @@ impl Consumer {
     /// commits.
     pub fn consumed(&self) -> HashMap<TopicPartition, OffsetAndMetadata> {
         let state = self.shared.state();
-        let position = |(partition, assigned): (&TopicPartition, &super::subscription_state::TopicPartitionState)| {
-            let Position::At(offset) = assigned.position else { return None };
-            let leader_epoch = assigned.position_epoch;
-            Some((partition.clone(), OffsetAndMetadata { leader_epoch, ..OffsetAndMetadata::new(offset) }))
-        };
+        let position =
+            |(partition, assigned): (&TopicPartition, &super::subscription_state::TopicPartitionState)| {
+                let Position::At(offset) = assigned.position else { return None };
+                let leader_epoch = assigned.position_epoch;
+                Some((
+                    partition.clone(),
+                    OffsetAndMetadata { leader_epoch, ..OffsetAndMetadata::new(offset) },
+                ))
+            };
         state.partitions.iter().filter_map(position).collect()
     }
 
@@ -315,7 +323,11 @@ impl Consumer {
     /// Runs the pending rebalance events. Returns false if `deadline` passes while waiting for the commit
     /// that precedes a revocation.
     pub(super) async fn run_rebalance_events(&mut self, deadline: Instant) -> Result<bool> {
-        let Some(group_runtime) = self.group_runtime.as_ref().filter(|group_runtime| group_runtime.subscribed) else { return Ok(true) };
+        let Some(group_runtime) =
+            self.group_runtime.as_ref().filter(|group_runtime| group_runtime.subscribed)
+        else {
+            return Ok(true);
+        };
         let group = group_runtime.group.clone();
         let mut listener_result = Ok(());
         while let Some((number, event)) = group.with_member(|member| member.application().next()) {
@@ -347,7 +359,10 @@ impl Consumer {
         let consumed = if self.options.group.enable_auto_commit { self.consumed() } else { Offsets::new() };
         let retry_deadline = Instant::now() + self.options.group.max_poll_interval;
         let Some(group_runtime) = &mut self.group_runtime else { return true };
-        let mut last = group_runtime.last_commit.take().unwrap_or_else(|| group_runtime.commit(consumed, Some(retry_deadline), true));
+        let mut last = group_runtime
+            .last_commit
+            .take()
+            .unwrap_or_else(|| group_runtime.commit(consumed, Some(retry_deadline), true));
         match timeout_at(deadline, &mut last).await {
             Err(_) => {
                 group_runtime.last_commit = Some(last);

@@ -23,8 +23,8 @@ use base::ids::{NodeId, PartitionIndex, ProducerEpoch};
 use tokio::time::Instant;
 use wire::compress::Compression;
 
-use super::batch::{ProducerBatch, Callback, ProducerIdAndEpoch, BatchId};
-use super::delivery::{Delivery, BatchResult};
+use super::batch::{BatchId, Callback, ProducerBatch, ProducerIdAndEpoch};
+use super::delivery::{BatchResult, Delivery};
 use super::partitioner::{Candidate, StickyPartitioner, partition_of_key};
 use crate::cluster::{Metadata, Topic};
 use crate::error::{Error, Result};
@@ -170,7 +170,8 @@ impl RecordAccumulator {
             return;
         }
         let entry = self.topics.entry(topic.name.clone());
-        let known = entry.or_insert_with(|| TopicQueues { sticky: StickyPartitioner::new(), indexes: Vec::new() });
+        let known =
+            entry.or_insert_with(|| TopicQueues { sticky: StickyPartitioner::new(), indexes: Vec::new() });
         for partition in known.indexes.len()..topic.partitions.len() {
             known.indexes.push(self.queues.len());
             self.queues.push(PartitionQueue::new(TopicPartition::new(topic.name.clone(), partition as i32)));
@@ -351,7 +352,8 @@ fn candidates(topic: &Topic, indexes: &[usize], queues: &[PartitionQueue]) -> Ve
         partition: partition.index,
         queued: queues[indexes[partition.index.0 as usize]].queued.len(),
     };
-    let available: Vec<_> = topic.partitions.iter().filter(|one| one.leader.is_some()).map(candidate).collect();
+    let available: Vec<_> =
+        topic.partitions.iter().filter(|one| one.leader.is_some()).map(candidate).collect();
     if available.is_empty() { topic.partitions.iter().map(candidate).collect() } else { available }
 }
 

@@ -15,7 +15,7 @@ use wire::builder::BatchBuilder;
 use wire::compress::{Compression, Compressors, Decompressors};
 use wire::record::{RecordHeader, Records};
 
-use super::delivery::{Delivery, BatchResult, BatchAck, record_metadata};
+use super::delivery::{BatchAck, BatchResult, Delivery, record_metadata};
 use crate::error::{Error, Result};
 use crate::record::{Record, RecordMetadata, TopicPartition};
 
@@ -153,7 +153,9 @@ impl ProducerBatch {
     /// # Panics
     /// If the batch has only one record or was never sent.
     pub(crate) fn split(mut self, compression: Compression, decompressors: &mut Decompressors) -> [Self; 2] {
-        let Content::Finished(bytes) = &self.content else { panic!("only a batch that was sent can be split") };
+        let Content::Finished(bytes) = &self.content else {
+            panic!("only a batch that was sent can be split")
+        };
         let middle = self.record_count / 2;
         assert!(middle > 0, "a single-record batch cannot be split");
         let mut halves = [0, middle].map(|first| {
@@ -161,10 +163,12 @@ impl ProducerBatch {
             let mut half = half.in_transaction(self.is_transactional);
             half.id = BatchId { part: self.id.part + first, ..self.id };
             half.attempts = self.attempts;
-            half.producer_state = self.producer_state.map(|(producer, sequence)| (producer, sequence.advanced(first)));
+            half.producer_state =
+                self.producer_state.map(|(producer, sequence)| (producer, sequence.advanced(first)));
             half
         });
-        let records = Records::new(bytes, decompressors, usize::MAX).expect("the producer serialized this batch");
+        let records =
+            Records::new(bytes, decompressors, usize::MAX).expect("the producer serialized this batch");
         for (index, record) in (0..).zip(records) {
             let record = record.expect("the producer serialized this batch");
             let half = &mut halves[usize::from(index >= middle)];
@@ -232,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_retry_has_the_same_bytes_and_a_new_stamp_a_valid_checksum() {
-        let mut batch = ProducerBatch::new(TopicPartition::new("t", 0), 0, Compression::Gzip(-1), 0, Instant::now());
+        let mut batch =
+            ProducerBatch::new(TopicPartition::new("t", 0), 0, Compression::Gzip(-1), 0, Instant::now());
         for n in 0..10 {
             batch.push(&Record::new("t").value(format!("value {n}")), 1000 + n, None);
         }
@@ -251,8 +256,10 @@ mod tests {
 
     #[tokio::test]
     async fn halves_stand_in_the_place_of_the_whole() {
-        let mut batch = ProducerBatch::new(TopicPartition::new("t", 0), 8, Compression::Lz4(9), 0, Instant::now());
-        let (reported, value_of) = (Arc::new(std::sync::Mutex::new(Vec::new())), |n: i64| format!("value {n}"));
+        let mut batch =
+            ProducerBatch::new(TopicPartition::new("t", 0), 8, Compression::Lz4(9), 0, Instant::now());
+        let (reported, value_of) =
+            (Arc::new(std::sync::Mutex::new(Vec::new())), |n: i64| format!("value {n}"));
         let mut deliveries = Vec::new();
         for n in 0..5 {
             let reported = reported.clone();
@@ -261,7 +268,10 @@ mod tests {
             let record = Record::new("t").value(value_of(n)).header("h", "x");
             deliveries.push(batch.push(&record, 1000 + n, Some(callback)));
         }
-        batch.set_producer_state(ProducerIdAndEpoch { id: ProducerId(7), epoch: ProducerEpoch(0) }, Sequence(40));
+        batch.set_producer_state(
+            ProducerIdAndEpoch { id: ProducerId(7), epoch: ProducerEpoch(0) },
+            Sequence(40),
+        );
         let _ = batch.bytes(&mut Compressors::new());
         let decompressors = &mut Decompressors::new();
         let [first, second] = batch.split(Compression::Lz4(9), decompressors);
@@ -270,8 +280,10 @@ mod tests {
         assert_eq!(second.producer_state.map(|(_, sequence)| sequence), Some(Sequence(42)));
         let mut second = second;
         let bytes = second.bytes(&mut Compressors::new());
-        let values: Vec<_> =
-            Records::new(&bytes, decompressors, 1000).unwrap().map(|one| one.unwrap().value.unwrap()).collect();
+        let values: Vec<_> = Records::new(&bytes, decompressors, 1000)
+            .unwrap()
+            .map(|one| one.unwrap().value.unwrap())
+            .collect();
         assert_eq!(values, [value_of(2), value_of(3), value_of(4)]);
         let ack = |offset| Ok(BatchAck { base_offset: Offset(offset), log_append_time: None });
         // A half can be split again.

@@ -90,7 +90,12 @@ impl BatchResult {
 }
 
 impl Delivery {
-    pub(crate) fn new(outcome: Arc<BatchResult>, partition: TopicPartition, index: i32, timestamp: i64) -> Self {
+    pub(crate) fn new(
+        outcome: Arc<BatchResult>,
+        partition: TopicPartition,
+        index: i32,
+        timestamp: i64,
+    ) -> Self {
         Self { outcome, partition, index, timestamp, waker: None }
     }
 

@@ -69,7 +69,11 @@ pub(super) fn produce_request(
 pub(super) const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 /// Returns the outcome of each batch, and applies the response's leader hints to the metadata (KIP-951).
-pub(super) fn batch_outcomes(cluster: &Cluster, batches: &[ProducerBatch], response: ProduceResponse) -> Vec<BatchOutcome> {
+pub(super) fn batch_outcomes(
+    cluster: &Cluster,
+    batches: &[ProducerBatch],
+    response: ProduceResponse,
+) -> Vec<BatchOutcome> {
     let metadata = cluster.metadata();
     let mut rows: HashMap<(String, i32), PartitionProduceResponse> = HashMap::new();
     for topic in response.responses {
@@ -113,7 +117,9 @@ fn batch_outcome(row: PartitionProduceResponse) -> BatchOutcome {
         code @ (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID) => {
             BatchOutcome::OutOfOrder(Error::refused(code, row.error_message))
         }
-        code @ ErrorCode::MESSAGE_TOO_LARGE => BatchOutcome::TooLarge(Error::refused(code, row.error_message)),
+        code @ ErrorCode::MESSAGE_TOO_LARGE => {
+            BatchOutcome::TooLarge(Error::refused(code, row.error_message))
+        }
         code if code.retriable() => BatchOutcome::Retry(Error::refused(code, row.error_message)),
         code => BatchOutcome::Failed(Error::refused(code, row.error_message)),
     }
@@ -130,10 +136,7 @@ mod tests {
             let batch_outcome = batch_outcome(row);
             assert!(expect(&batch_outcome), "{code}: {batch_outcome:?}");
         };
-        check(
-            ErrorCode::NONE,
-            |v| matches!(v, BatchOutcome::Delivered(ack) if ack.base_offset == Offset(7)),
-        );
+        check(ErrorCode::NONE, |v| matches!(v, BatchOutcome::Delivered(ack) if ack.base_offset == Offset(7)));
         check(
             ErrorCode::DUPLICATE_SEQUENCE_NUMBER,
             |v| matches!(v, BatchOutcome::Delivered(ack) if ack.base_offset == Offset::NONE),

@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep_until};
 use wire::compress::{Compressors, Decompressors};
 
 use super::Shared;
-use super::accumulator::{NodeReadiness, DrainResult};
+use super::accumulator::{DrainResult, NodeReadiness};
 use super::batch::{ProducerBatch, ProducerIdAndEpoch};
 use super::delivery::BatchAck;
 use super::options::{Acks, ProducerOptions};
-use super::request::{FIRST_VERSION_WITH_TOPIC_IDS, BatchOutcome, produce_request, batch_outcomes};
+use super::request::{BatchOutcome, FIRST_VERSION_WITH_TOPIC_IDS, batch_outcomes, produce_request};
 use crate::cluster::{Backoff, Cluster};
 use crate::connection::Connection;
 use crate::error::{Error, Result, is_stale_metadata};
@@ -202,7 +202,9 @@ impl Sender {
         let event_sender = self.event_sender.clone();
         let version = match version_for(&connection, &request) {
             Ok(version) => version,
-            Err(error) => return drop(event_sender.send(SenderEvent::ProduceCompleted(node, batches, Err(error)))),
+            Err(error) => {
+                return drop(event_sender.send(SenderEvent::ProduceCompleted(node, batches, Err(error))));
+            }
         };
         if self.options.acks == Acks::None {
             let written = connection.begin_unanswered(version, &request);
@@ -211,7 +213,11 @@ impl Sender {
                     Ok(written) => written.wait().await,
                     Err(error) => Err(error),
                 };
-                let _ = event_sender.send(SenderEvent::ProduceCompleted(node, batches, written.map(|()| Default::default())));
+                let _ = event_sender.send(SenderEvent::ProduceCompleted(
+                    node,
+                    batches,
+                    written.map(|()| Default::default()),
+                ));
             });
             return;
         }
@@ -228,7 +234,9 @@ impl Sender {
     fn handle_event(&mut self, event: SenderEvent) {
         match event {
             SenderEvent::Connected(node, connection) => self.on_connected(node, connection),
-            SenderEvent::ProduceCompleted(node, batches, response) => self.handle_produce_response(node, batches, response),
+            SenderEvent::ProduceCompleted(node, batches, response) => {
+                self.handle_produce_response(node, batches, response)
+            }
             SenderEvent::ProducerIdReceived(producer) => self.handle_producer_id(producer),
             SenderEvent::Refreshed(result) => {
                 self.refreshing = false;
@@ -267,7 +275,12 @@ impl Sender {
         }
     }
 
-    fn handle_produce_response(&mut self, node: NodeId, batches: Vec<ProducerBatch>, response: Result<ProduceResponse>) {
+    fn handle_produce_response(
+        &mut self,
+        node: NodeId,
+        batches: Vec<ProducerBatch>,
+        response: Result<ProduceResponse>,
+    ) {
         if let Some(link) = self.links.get_mut(&node) {
             link.in_flight -= 1;
         }

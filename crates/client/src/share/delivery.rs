@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use wire::compress::Decompressors;
 
 use super::ShareRecord;
-use super::acknowledgement::{AcknowledgeType, PartitionKey, AcknowledgementRange, coalesce};
+use super::acknowledgement::{AcknowledgeType, AcknowledgementRange, PartitionKey, coalesce};
 use crate::consumer::IsolationLevel;
 use crate::consumer::completed_fetch::{CompletedFetch, scan_batches};
 use crate::error::Result;
@@ -80,9 +80,15 @@ impl Decoder {
         let (end, mut result) = scan_batches(bytes);
         // The leader leaves aborted records out of the acquired ranges.
         let whole = bytes.slice(..end.map_or(0, |end| end.length));
-        let mut chunk = CompletedFetch::new(whole, Vec::new(), IsolationLevel::ReadUncommitted, self.check_crcs);
-        let mut held =
-            AcquiredPartition { key, partition, records: Vec::new(), skipped: Vec::new(), renewed: BTreeMap::new() };
+        let mut chunk =
+            CompletedFetch::new(whole, Vec::new(), IsolationLevel::ReadUncommitted, self.check_crcs);
+        let mut held = AcquiredPartition {
+            key,
+            partition,
+            records: Vec::new(),
+            skipped: Vec::new(),
+            renewed: BTreeMap::new(),
+        };
         // All offsets below `position` have been read. `ahead` is a record beyond the last range.
         let (mut position, mut ahead, mut is_exhausted) = (Offset(0), None, false);
         for range in acquired {
@@ -131,7 +137,8 @@ impl AcquiredPartition {
         let mut ranges = std::mem::take(&mut self.skipped);
         for (offset, status) in &mut self.records {
             let RecordStatus::Acknowledged(outcome) = *status else { continue };
-            *status = if outcome == AcknowledgeType::Renew { RecordStatus::Renewed } else { RecordStatus::Done };
+            *status =
+                if outcome == AcknowledgeType::Renew { RecordStatus::Renewed } else { RecordStatus::Done };
             ranges.push(AcknowledgementRange { first: offset.0, last: offset.0, outcome: Some(outcome) });
         }
         coalesce(&mut ranges);
@@ -140,7 +147,12 @@ impl AcquiredPartition {
 }
 
 impl Delivery {
-    pub(super) fn new(node: NodeId, generation: u64, expires: Instant, partitions: Vec<AcquiredPartition>) -> Self {
+    pub(super) fn new(
+        node: NodeId,
+        generation: u64,
+        expires: Instant,
+        partitions: Vec<AcquiredPartition>,
+    ) -> Self {
         Self { node, generation, expires, partitions }
     }
 
@@ -164,7 +176,11 @@ impl Delivery {
 
     pub(super) fn accept_all(&mut self) {
         for held in &mut self.partitions {
-            replace(&mut held.records, RecordStatus::Unacknowledged, RecordStatus::Acknowledged(AcknowledgeType::Accept));
+            replace(
+                &mut held.records,
+                RecordStatus::Unacknowledged,
+                RecordStatus::Acknowledged(AcknowledgeType::Accept),
+            );
         }
     }
 
@@ -181,7 +197,8 @@ impl Delivery {
 
     /// Takes the acknowledgements that have not been sent.
     pub(super) fn take_ranges(&mut self) -> Vec<(PartitionKey, TopicPartition, Vec<AcknowledgementRange>)> {
-        let all = self.partitions.iter_mut().map(|held| (held.key, held.partition.clone(), held.take_ranges()));
+        let all =
+            self.partitions.iter_mut().map(|held| (held.key, held.partition.clone(), held.take_ranges()));
         all.filter(|(_, _, ranges)| !ranges.is_empty()).collect()
     }
 

@@ -15,7 +15,7 @@ use super::acknowledgement::PartitionKey;
 use super::delivery::Decoder;
 use super::options::ShareConsumerOptions;
 use super::session::Request;
-use super::state::{Response, PartitionResponse};
+use super::state::{PartitionResponse, Response};
 use crate::cluster::{Broker, Cluster};
 use crate::connection::Connection;
 use crate::error::{Error, Result};

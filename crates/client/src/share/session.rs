@@ -16,7 +16,7 @@ use protocol::messages::share_fetch_request::{
 };
 use tokio::time::Instant;
 
-use super::acknowledgement::{Acknowledgements, PartitionKey, AcknowledgementRange};
+use super::acknowledgement::{AcknowledgementRange, Acknowledgements, PartitionKey};
 use super::options::{AcquireMode, ShareConsumerOptions};
 use crate::cluster::Backoff;
 use crate::record::TopicPartition;
@@ -86,7 +86,8 @@ impl ShareSession {
         wait: Duration,
     ) -> Request {
         let added = wanted.keys().filter(|key| !self.partitions.contains_key(key));
-        let mut rows: BTreeMap<PartitionKey, &[AcknowledgementRange]> = added.map(|key| (*key, &[][..])).collect();
+        let mut rows: BTreeMap<PartitionKey, &[AcknowledgementRange]> =
+            added.map(|key| (*key, &[][..])).collect();
         let sent = self.take_queued();
         rows.extend(sent.iter().map(|one| (one.key, &one.ranges[..])));
         let batch = |run: &AcknowledgementRange| fetch::AcknowledgementBatch {
@@ -97,7 +98,10 @@ impl ShareSession {
         let rows = rows.into_iter().map(|((topic, partition_index), ranges)| {
             (
                 topic,
-                FetchPartition { partition_index, acknowledgement_batches: ranges.iter().map(batch).collect() },
+                FetchPartition {
+                    partition_index,
+                    acknowledgement_batches: ranges.iter().map(batch).collect(),
+                },
             )
         });
         let forgotten = self.partitions.keys().filter(|key| !wanted.contains_key(key)).copied();

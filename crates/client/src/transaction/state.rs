@@ -8,7 +8,7 @@
 //! A state that waits for a response is entered before the request is sent, so it persists if the call is
 //! cancelled.
 
-use super::{TransactionResult, TransactionError};
+use super::{TransactionError, TransactionResult};
 use crate::error::Error;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

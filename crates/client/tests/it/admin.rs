@@ -115,7 +115,8 @@ impl Cluster {
         ];
         let row = |key: ApiKey| {
             let api = key.api().unwrap();
-            let max_version = if key == ApiKey::FIND_COORDINATOR { self.find_coordinator_version } else { api.max };
+            let max_version =
+                if key == ApiKey::FIND_COORDINATOR { self.find_coordinator_version } else { api.max };
             ApiVersion { api_key: key.0, min_version: api.min, max_version }
         };
         ApiVersionsResponse { api_keys: served.map(row).to_vec(), ..Default::default() }
@@ -160,8 +161,13 @@ async fn a_coordinator_is_followed_until_it_answers() {
         let deleted = admin.delete_consumer_groups(&["g"]).await.remove("g").unwrap();
         assert_eq!(deleted.unwrap_err().code(), Some(ErrorCode::NON_EMPTY_GROUP));
         let requests = cluster.requests.lock().unwrap().clone();
-        let deletes: Vec<_> = requests.iter().filter(|(key, _)| *key == DELETE).map(|(_, node)| *node).collect();
-        assert_eq!((requests.len(), deletes), (script.len(), vec![1, 2, 2]), "FindCoordinator v{find_coordinator_version}");
+        let deletes: Vec<_> =
+            requests.iter().filter(|(key, _)| *key == DELETE).map(|(_, node)| *node).collect();
+        assert_eq!(
+            (requests.len(), deletes),
+            (script.len(), vec![1, 2, 2]),
+            "FindCoordinator v{find_coordinator_version}"
+        );
     }
 }
 

@@ -3,6 +3,6 @@
 mod admin;
 mod corrupt_log;
 mod faults;
-mod groups;
 mod follower_fetch;
+mod groups;
 mod server;

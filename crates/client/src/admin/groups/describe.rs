@@ -14,7 +14,7 @@ use wire::reader::Reader;
 
 use super::{GroupState, GroupType};
 use crate::admin::Admin;
-use crate::admin::coordinators::{GroupOutcomes, CoordinatorHandler, GroupOutcome};
+use crate::admin::coordinators::{CoordinatorHandler, GroupOutcome, GroupOutcomes};
 use crate::cluster::{Broker, Cluster};
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;

@@ -8,7 +8,7 @@ use protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity}
 
 use super::MemberDescription;
 use crate::admin::Admin;
-use crate::admin::coordinators::{GroupOutcomes, CoordinatorHandler, GroupOutcome};
+use crate::admin::coordinators::{CoordinatorHandler, GroupOutcome, GroupOutcomes};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 

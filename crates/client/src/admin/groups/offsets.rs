@@ -15,7 +15,7 @@ use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRe
 use protocol::messages::offset_fetch_response::OffsetFetchResponse;
 
 use crate::admin::Admin;
-use crate::admin::coordinators::{GroupOutcomes, CoordinatorHandler, GroupOutcome};
+use crate::admin::coordinators::{CoordinatorHandler, GroupOutcome, GroupOutcomes};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -42,7 +42,10 @@ const LAST_VERSION_WITH_NAMES: i16 = 9;
 
 impl Admin {
     /// Returns all committed offsets of each group, as one result per group.
-    pub async fn list_consumer_group_offsets(&self, groups: &[&str]) -> HashMap<String, Result<CommittedOffsets>> {
+    pub async fn list_consumer_group_offsets(
+        &self,
+        groups: &[&str],
+    ) -> HashMap<String, Result<CommittedOffsets>> {
         self.call_coordinators(groups, &Fetch).await
     }
 
@@ -79,7 +82,12 @@ impl CoordinatorHandler for Fetch {
 
     const OPERATION: &'static str = "listing offsets of groups";
 
-    async fn call(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<GroupOutcomes<CommittedOffsets>> {
+    async fn call(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        groups: Vec<String>,
+    ) -> Result<GroupOutcomes<CommittedOffsets>> {
         let connection = cluster.connection(node).await?;
         let version = connection.version_of::<OffsetFetchRequest>()?.min(LAST_VERSION_WITH_NAMES);
         let time = cluster.options().request_timeout;
@@ -147,7 +155,12 @@ impl CoordinatorHandler for Commit<'_> {
 
     const OPERATION: &'static str = "altering offsets of a group";
 
-    async fn call(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<GroupOutcomes<PartitionResults>> {
+    async fn call(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        groups: Vec<String>,
+    ) -> Result<GroupOutcomes<PartitionResults>> {
         let connection = cluster.connection(node).await?;
         let version = connection.version_of::<OffsetCommitRequest>()?.min(LAST_VERSION_WITH_NAMES);
         let row = |(partition, offset): (&TopicPartition, &Offset)| {
@@ -208,7 +221,12 @@ impl CoordinatorHandler for Delete<'_> {
 
     const OPERATION: &'static str = "deleting offsets of a group";
 
-    async fn call(&self, cluster: &Cluster, node: NodeId, groups: Vec<String>) -> Result<GroupOutcomes<PartitionResults>> {
+    async fn call(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        groups: Vec<String>,
+    ) -> Result<GroupOutcomes<PartitionResults>> {
         let mut outcomes = Vec::new();
         for group_id in groups {
             let row = |partition: &TopicPartition| {

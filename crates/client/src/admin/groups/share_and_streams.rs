@@ -13,7 +13,7 @@ use protocol::messages::streams_group_describe_response as streams;
 use super::describe::{broker_of, of_topics};
 use super::{ConsumerGroupDescription, GroupState, GroupType, MemberDescription};
 use crate::admin::Admin;
-use crate::admin::coordinators::{GroupOutcomes, CoordinatorHandler, GroupOutcome};
+use crate::admin::coordinators::{CoordinatorHandler, GroupOutcome, GroupOutcomes};
 use crate::call::Call;
 use crate::cluster::{Broker, Cluster};
 use crate::error::Result;
@@ -136,7 +136,9 @@ impl<R: DescribeCall> CoordinatorHandler for Describe<R> {
         let coordinator = broker_of(cluster, node)?;
         let rows = R::rows(cluster.call(node, &R::of(groups)).await?, &coordinator).into_iter();
         Ok(rows
-            .map(|(id, code, message, description)| (id, GroupOutcome::from_code_and_message(code, message, description)))
+            .map(|(id, code, message, description)| {
+                (id, GroupOutcome::from_code_and_message(code, message, description))
+            })
             .collect())
     }
 }

@@ -15,7 +15,7 @@ use protocol::messages::describe_share_group_offsets_request::{
 
 use super::offsets::by_topic;
 use crate::admin::Admin;
-use crate::admin::coordinators::{GroupOutcomes, CoordinatorHandler, GroupOutcome};
+use crate::admin::coordinators::{CoordinatorHandler, GroupOutcome, GroupOutcomes};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -117,7 +117,10 @@ impl CoordinatorHandler for List {
                     });
                 }
             }
-            (group.group_id, GroupOutcome::from_code_and_message(group.error_code, group.error_message, offsets))
+            (
+                group.group_id,
+                GroupOutcome::from_code_and_message(group.error_code, group.error_message, offsets),
+            )
         });
         Ok(groups.collect())
     }
@@ -160,7 +163,10 @@ impl CoordinatorHandler for Alter<'_> {
                     (partition, Error::check(row.error_code, row.error_message))
                 }));
             }
-            outcomes.push((group_id, GroupOutcome::from_code_and_message(response.error_code, response.error_message, results)));
+            outcomes.push((
+                group_id,
+                GroupOutcome::from_code_and_message(response.error_code, response.error_message, results),
+            ));
         }
         Ok(outcomes)
     }
@@ -191,7 +197,10 @@ impl CoordinatorHandler for Delete<'_> {
             let rows = response.responses.into_iter();
             let results =
                 rows.map(|row| (row.topic_name, Error::check(row.error_code, row.error_message))).collect();
-            outcomes.push((group_id, GroupOutcome::from_code_and_message(response.error_code, response.error_message, results)));
+            outcomes.push((
+                group_id,
+                GroupOutcome::from_code_and_message(response.error_code, response.error_message, results),
+            ));
         }
         Ok(outcomes)
     }

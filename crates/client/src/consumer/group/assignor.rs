@@ -82,7 +82,11 @@ impl Assignor {
     }
 
     /// Assigns the topics' partitions to the members that subscribe to them.
-    pub(super) fn assign(self, partition_counts: &PartitionCounts, members: &[MemberSubscription]) -> GroupAssignment {
+    pub(super) fn assign(
+        self,
+        partition_counts: &PartitionCounts,
+        members: &[MemberSubscription],
+    ) -> GroupAssignment {
         let mut members: Vec<&MemberSubscription> = members.iter().collect();
         members.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
         let assignment = match self {
@@ -131,7 +135,10 @@ fn range(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) ->
         let mut next = 0;
         for (index, member) in (0..).zip(&subscribers) {
             let end = next + size / count + i32::from(index < size % count);
-            assignments.get_mut(&member.id).expect("every member has an entry").extend(partitions(topic, next..end));
+            assignments
+                .get_mut(&member.id)
+                .expect("every member has an entry")
+                .extend(partitions(topic, next..end));
             next = end;
         }
     }
@@ -149,7 +156,10 @@ fn round_robin(partition_counts: &PartitionCounts, members: &[&MemberSubscriptio
             while !members[turn % members.len()].topics.contains(topic) {
                 turn += 1;
             }
-            assignments.get_mut(&members[turn % members.len()].id).expect("every member has an entry").push(partition);
+            assignments
+                .get_mut(&members[turn % members.len()].id)
+                .expect("every member has an entry")
+                .push(partition);
             turn += 1;
         }
     }

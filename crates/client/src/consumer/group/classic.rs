@@ -26,11 +26,11 @@ use protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestA
 use regex_lite::Regex;
 use tokio::time::Instant;
 
-use super::rebalance_events::ApplicationState;
 use super::assignor::{Assignor, MemberSubscription, PartitionCounts};
 use super::embedded_protocol;
-use super::member::{Membership, MemberStatus, Action, Subscription};
+use super::member::{Action, MemberStatus, Membership, Subscription};
 use super::options::GroupOptions;
+use super::rebalance_events::ApplicationState;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
@@ -199,7 +199,8 @@ impl ClassicMember {
     }
 
     pub(super) fn on_commit_error(&mut self, code: ErrorCode, epoch: i32) -> bool {
-        let is_generation_error = matches!(code, ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION);
+        let is_generation_error =
+            matches!(code, ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION);
         if self.state != MemberState::Stable || self.generation != epoch {
             return is_generation_error && !self.has_left();
         }
@@ -226,7 +227,9 @@ impl ClassicMember {
     }
 
     pub(super) fn has_missing_topics(&self) -> bool {
-        self.leader_snapshot.as_ref().is_some_and(|(topics, partition_counts)| partition_counts.len() < topics.len())
+        self.leader_snapshot
+            .as_ref()
+            .is_some_and(|(topics, partition_counts)| partition_counts.len() < topics.len())
     }
 
     pub(super) fn next(&mut self, now: Instant) -> Action {
@@ -261,7 +264,10 @@ impl ClassicMember {
             MemberState::Stable => {
                 let refresh_at = self.pattern.as_ref().and_then(|pattern| pattern.refresh_at);
                 Action::Wait(
-                    [self.heartbeat_at, self.application.poll_deadline(), refresh_at].into_iter().flatten().min(),
+                    [self.heartbeat_at, self.application.poll_deadline(), refresh_at]
+                        .into_iter()
+                        .flatten()
+                        .min(),
                 )
             }
         }
@@ -279,7 +285,10 @@ impl ClassicMember {
                     group = self.group_id,
                     "the application did not poll within max.poll.interval.ms: leaving"
                 );
-                self.leave_group(self.options.group_instance_id.is_none(), "consumer poll timeout has expired.");
+                self.leave_group(
+                    self.options.group_instance_id.is_none(),
+                    "consumer poll timeout has expired.",
+                );
                 self.application.lose_all();
             }
             return None;

@@ -25,10 +25,10 @@ use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbea
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use tokio::time::Instant;
 
-use super::rebalance_events::ApplicationState;
 use super::classic::ClassicMember;
-use super::member::{ActionResult, Membership, MemberStatus, Action, Subscription};
+use super::member::{Action, ActionResult, MemberStatus, Membership, Subscription};
 use super::options::GroupOptions;
+use super::rebalance_events::ApplicationState;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
@@ -130,7 +130,9 @@ impl ConsumerMember {
 
     fn leave_group(&mut self, epoch: Option<i32>) {
         self.state = match (&self.state, epoch) {
-            (MemberState::Joining | MemberState::Member { .. }, Some(epoch)) => MemberState::Leaving { epoch },
+            (MemberState::Joining | MemberState::Member { .. }, Some(epoch)) => {
+                MemberState::Leaving { epoch }
+            }
             _ => MemberState::Unjoined,
         };
         self.forget_assignment();
@@ -153,12 +155,18 @@ impl ConsumerMember {
     }
 
     pub(super) fn failure(&self) -> Option<Error> {
-        if let MemberState::Failed(error) = &self.state { Some(error.clone()) } else { self.authorization_error.clone() }
+        if let MemberState::Failed(error) = &self.state {
+            Some(error.clone())
+        } else {
+            self.authorization_error.clone()
+        }
     }
 
     pub(super) fn status(&self) -> MemberStatus {
         match self.state {
-            MemberState::Member { epoch } => MemberStatus::Member { member_id: self.member_id.clone(), epoch },
+            MemberState::Member { epoch } => {
+                MemberStatus::Member { member_id: self.member_id.clone(), epoch }
+            }
             _ => MemberStatus::Unjoined,
         }
     }
@@ -192,7 +200,9 @@ impl ConsumerMember {
                 Action::ConsumerHeartbeat(self.heartbeat(epoch))
             }
             MemberState::Member { .. } => self.reconcile().unwrap_or_else(|| {
-                Action::Wait([self.heartbeat_at, self.application.poll_deadline()].into_iter().flatten().min())
+                Action::Wait(
+                    [self.heartbeat_at, self.application.poll_deadline()].into_iter().flatten().min(),
+                )
             }),
         }
     }
@@ -207,7 +217,11 @@ impl ConsumerMember {
             "the application did not poll within max.poll.interval.ms: leaving"
         );
         let dynamic = self.options.group_instance_id.is_none();
-        self.leave_group(Some(if dynamic { LEAVE_GROUP_MEMBER_EPOCH } else { LEAVE_GROUP_STATIC_MEMBER_EPOCH }));
+        self.leave_group(Some(if dynamic {
+            LEAVE_GROUP_MEMBER_EPOCH
+        } else {
+            LEAVE_GROUP_STATIC_MEMBER_EPOCH
+        }));
         self.application.lose_all();
     }
 
@@ -241,7 +255,8 @@ impl ConsumerMember {
             return None;
         }
         let unknown = self.target.keys().filter(|id| !self.names.contains_key(id));
-        let unknown: BTreeSet<_> = unknown.filter(|id| !self.unresolved_topics.contains(id)).copied().collect();
+        let unknown: BTreeSet<_> =
+            unknown.filter(|id| !self.unresolved_topics.contains(id)).copied().collect();
         if !unknown.is_empty() {
             return Some(Action::Name(unknown));
         }

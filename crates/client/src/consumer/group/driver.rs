@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Group;
 use super::assignor::PartitionCounts;
-use super::member::{ActionResult, Action};
+use super::member::{Action, ActionResult};
 use crate::call::Call;
 use crate::cluster::{Backoff, Cluster, Metadata};
 use crate::consumer::Shared;
@@ -108,13 +108,15 @@ impl MembershipDriver {
         let time = self.cluster.options().request_timeout;
         match action {
             Action::Join(request) => {
-                let time = time.max(Duration::from_millis(request.rebalance_timeout_ms as u64) + JOIN_GROUP_TIMEOUT_LAPSE);
+                let time = time.max(
+                    Duration::from_millis(request.rebalance_timeout_ms as u64) + JOIN_GROUP_TIMEOUT_LAPSE,
+                );
                 let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
                 Ok(ActionResult::Join(response))
             }
-            Action::Sync(request) => {
-                Ok(ActionResult::Sync(self.call_coordinator(&request, time, |response| response.error_code).await?))
-            }
+            Action::Sync(request) => Ok(ActionResult::Sync(
+                self.call_coordinator(&request, time, |response| response.error_code).await?,
+            )),
             Action::Heartbeat(request) => {
                 let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
                 Ok(ActionResult::Heartbeat(response.error_code))

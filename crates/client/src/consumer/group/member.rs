@@ -24,10 +24,10 @@ use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use tokio::time::Instant;
 
-use super::rebalance_events::ApplicationState;
 use super::assignor::PartitionCounts;
 use super::classic::ClassicMember;
 use super::consumer_protocol::ConsumerMember;
+use super::rebalance_events::ApplicationState;
 use crate::error::{Error, Result};
 
 /// The topics that a member subscribes to.

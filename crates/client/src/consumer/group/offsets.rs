@@ -79,7 +79,8 @@ impl Group {
         offsets: &Offsets,
         assignment_epoch: Option<u64>,
     ) -> std::result::Result<(), CommitFailure> {
-        let (member_id, epoch) = assignment_epoch.map_or(Ok((String::new(), -1)), |assignment_epoch| self.committer(assignment_epoch))?;
+        let (member_id, epoch) = assignment_epoch
+            .map_or(Ok((String::new(), -1)), |assignment_epoch| self.committer(assignment_epoch))?;
         let (node, connection) = self.coordinator.connection().await?;
         let (metadata, time) = (cluster.metadata(), cluster.options().request_timeout);
         let names = offsets.keys().map(|partition| &partition.topic);
@@ -100,8 +101,12 @@ impl Group {
         if is_coordinator_lost(code) || code == ErrorCode::REQUEST_TIMED_OUT {
             self.coordinator.mark_unknown(node);
         }
-        let can_retry = assignment_epoch.is_some() && self.update_member(|member| member.on_commit_error(code, epoch));
-        Err(CommitFailure { error: Error::refused(code, commit_error_message(code)), can_retry: code.retriable() || can_retry })
+        let can_retry =
+            assignment_epoch.is_some() && self.update_member(|member| member.on_commit_error(code, epoch));
+        Err(CommitFailure {
+            error: Error::refused(code, commit_error_message(code)),
+            can_retry: code.retriable() || can_retry,
+        })
     }
 
     /// Returns the member ID and epoch to commit with. Fails if the assignment was lost since
@@ -152,8 +157,10 @@ impl Group {
         for partition in partitions {
             topics.entry(&partition.topic).or_default().push(partition.partition.0);
         }
-        let mut request =
-            OffsetFetchRequest { require_stable: version >= FIRST_STABLE_VERSION, ..OffsetFetchRequest::default() };
+        let mut request = OffsetFetchRequest {
+            require_stable: version >= FIRST_STABLE_VERSION,
+            ..OffsetFetchRequest::default()
+        };
         if version >= FIRST_VERSION_WITH_GROUPS {
             let row = |(name, partition_indexes): (&Arc<str>, Vec<i32>)| OffsetFetchRequestTopics {
                 name: name.to_string(),

@@ -48,7 +48,14 @@ enum PollTimer {
 impl ApplicationState {
     pub(super) fn new(max_poll_interval: Duration) -> Self {
         let (partitions, queue) = (BTreeSet::new(), VecDeque::new());
-        Self { poll_timer: PollTimer::Expired, max_poll_interval, partitions, queue, last_event_id: 0, assignment_epoch: 0 }
+        Self {
+            poll_timer: PollTimer::Expired,
+            max_poll_interval,
+            partitions,
+            queue,
+            last_event_id: 0,
+            assignment_epoch: 0,
+        }
     }
 
     /// Suspends the poll timer while the application is inside `poll`.

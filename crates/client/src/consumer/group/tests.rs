@@ -20,7 +20,7 @@ use protocol::messages::sync_group_response::SyncGroupResponse;
 use tokio::time::Instant;
 
 use super::assignor::MemberSubscription;
-use super::member::{ActionResult, Action};
+use super::member::{Action, ActionResult};
 use super::*;
 use crate::error::Error;
 use crate::record::TopicPartition;
@@ -179,7 +179,8 @@ impl Script {
         match action {
             Action::Join(request) => {
                 let metadata = request.protocols[0].metadata.clone();
-                let me = embedded_protocol::candidate(Assignor::Range, String::new(), None, metadata).unwrap();
+                let me =
+                    embedded_protocol::candidate(Assignor::Range, String::new(), None, metadata).unwrap();
                 format!("join {}{}", request.member_id, list(&me.owned)).trim_end().to_owned()
             }
             Action::Sync(request) => {

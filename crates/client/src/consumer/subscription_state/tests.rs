@@ -156,7 +156,10 @@ fn a_subscribed_topic_that_cannot_be_read_is_an_error_when_there_is_nothing_else
     let metadata = Metadata::default().with(MetadataResponse { topics: vec![topic], ..Default::default() });
     let mut state = state(&[(0, plain(0, &["a"]))], IsolationLevel::ReadUncommitted, &[]);
     state.subscribed = ["a/b".into()].into();
-    assert!(state.plan(Instant::now(), &Metadata::default(), 1).needs_metadata, "metadata has not been requested yet");
+    assert!(
+        state.plan(Instant::now(), &Metadata::default(), 1).needs_metadata,
+        "metadata has not been requested yet"
+    );
     assert!(state.plan(Instant::now(), &metadata, 1).refused);
     assert_eq!(take(&mut state, 10), ["0@0=a"]);
     assert_eq!(state.take(10).unwrap_err().to_string(), "Invalid topics: [a/b]");
@@ -181,7 +184,10 @@ fn a_nearer_replica_is_asked_for_its_time_and_while_it_is_there() {
     let mut check = |ms: u64, brokers: &[i32], expect: i32| {
         let plan = state.plan(now + Duration::from_millis(ms), &metadata(brokers), 1);
         assert_eq!(plan.fetches.into_keys().collect::<Vec<_>>(), [NodeId(expect)], "{ms} {brokers:?}");
-        state.assigned(&partition).unwrap().set_preferred_replica(NodeId(2), now + Duration::from_millis(100));
+        state
+            .assigned(&partition)
+            .unwrap()
+            .set_preferred_replica(NodeId(2), now + Duration::from_millis(100));
     };
     check(0, &[1, 2], 1);
     check(99, &[1, 2], 2);

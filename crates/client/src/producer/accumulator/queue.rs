@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::AccumulatorSettings;
 use super::sequences::SequenceTracker;
-use crate::producer::batch::{ProducerBatch, ProducerIdAndEpoch, BatchId};
+use crate::producer::batch::{BatchId, ProducerBatch, ProducerIdAndEpoch};
 use crate::record::{Record, TopicPartition};
 
 /// Upper bound on a new batch's initial buffer, in bytes. The buffer grows as needed.
@@ -37,12 +37,22 @@ impl PartitionQueue {
     }
 
     /// Returns the last batch if it has room for the record.
-    pub(super) fn last_with_room(&mut self, record: &Record, timestamp: i64, limit: usize) -> Option<&mut ProducerBatch> {
+    pub(super) fn last_with_room(
+        &mut self,
+        record: &Record,
+        timestamp: i64,
+        limit: usize,
+    ) -> Option<&mut ProducerBatch> {
         self.queued.back_mut().filter(|batch| batch.has_room(record, timestamp, limit))
     }
 
     /// Creates an empty batch at the back of the queue.
-    pub(super) fn begin(&mut self, serial: u64, settings: &AccumulatorSettings, now: Instant) -> &ProducerBatch {
+    pub(super) fn begin(
+        &mut self,
+        serial: u64,
+        settings: &AccumulatorSettings,
+        now: Instant,
+    ) -> &ProducerBatch {
         let capacity = settings.batch_size.min(MAX_INITIAL_CAPACITY);
         let batch = ProducerBatch::new(self.partition.clone(), serial, settings.compression, capacity, now)
             .in_transaction(settings.transactional);
@@ -62,7 +72,12 @@ impl PartitionQueue {
     }
 
     /// Returns when the first batch is ready, or `None` if the queue is empty or must wait for a response.
-    pub(super) fn ready_at(&self, now: Instant, skip_linger: bool, settings: &AccumulatorSettings) -> Option<Instant> {
+    pub(super) fn ready_at(
+        &self,
+        now: Instant,
+        skip_linger: bool,
+        settings: &AccumulatorSettings,
+    ) -> Option<Instant> {
         let front = self.queued.front()?;
         let sent_before = front.attempts > 0;
         let blocked = if self.sequences.epoch_bump_pending() {
@@ -91,7 +106,10 @@ impl PartitionQueue {
 
     /// Ensures that the partition has a producer ID. See [`SequenceTracker::ensure_producer_id`].
     pub(super) fn ensure_producer_id(&mut self, latest: &mut Option<ProducerIdAndEpoch>) -> bool {
-        debug_assert!(!self.sequences.epoch_bump_pending() || self.in_flight.is_empty(), "an epoch bump waits for the in-flight batches");
+        debug_assert!(
+            !self.sequences.epoch_bump_pending() || self.in_flight.is_empty(),
+            "an epoch bump waits for the in-flight batches"
+        );
         let sent_before = self.queued.iter_mut().filter(|batch| batch.producer_state.is_some());
         self.sequences.ensure_producer_id(latest, sent_before)
     }

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use base::ids::Sequence;
 
 use super::next_epoch;
-use crate::producer::batch::{ProducerBatch, ProducerIdAndEpoch, BatchId};
+use crate::producer::batch::{BatchId, ProducerBatch, ProducerIdAndEpoch};
 
 /// Number of batches per producer and partition that a broker retains for deduplication (KIP-98).
 const NUM_BATCHES_TO_RETAIN: usize = 5;
@@ -85,7 +85,10 @@ impl SequenceTracker {
     /// Assigns the next sequence numbers to the batch. Does nothing for a non-idempotent producer.
     pub(super) fn assign_sequence(&mut self, batch: &mut ProducerBatch) {
         let Some(producer) = self.producer else { return };
-        assert!(self.window.back().is_none_or(|(newest, _)| *newest < batch.id), "sequence numbers are assigned in batch ID order");
+        assert!(
+            self.window.back().is_none_or(|(newest, _)| *newest < batch.id),
+            "sequence numbers are assigned in batch ID order"
+        );
         batch.set_producer_state(producer, self.next);
         self.next = self.next.advanced(batch.record_count());
         self.window.push_back((batch.id, true));
@@ -122,7 +125,10 @@ impl SequenceTracker {
     /// gap. If a later batch was acknowledged there is no gap: the broker appended this batch and no longer
     /// retains its metadata.
     pub(super) fn request_epoch_bump(&mut self, batch: &ProducerBatch) -> bool {
-        assert!(self.window.front().is_none_or(|(_, unacked)| *unacked), "the window starts with an unacknowledged batch");
+        assert!(
+            self.window.front().is_none_or(|(_, unacked)| *unacked),
+            "the window starts with an unacknowledged batch"
+        );
         let oldest = self.window.front().is_some_and(|(id, _)| *id == batch.id);
         let later_acked = self.last_acked.is_some_and(|(newest, _)| newest > batch.id);
         let requested = oldest && !later_acked && !self.epoch_bump_pending;

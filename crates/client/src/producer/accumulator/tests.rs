@@ -172,14 +172,22 @@ fn retries_keep_the_order() {
     assert_eq!(serials(&fixture.drain().0), [0u64; 0]);
     fixture.accumulator.finish(&again[0], true);
     assert_eq!(serials(&fixture.drain().0), [3]);
-    assert_eq!(epochs_and_sequences(&fixture.at(50).drain().0), [(0, 4)], "the fourth follows with the next sequence");
+    assert_eq!(
+        epochs_and_sequences(&fixture.at(50).drain().0),
+        [(0, 4)],
+        "the fourth follows with the next sequence"
+    );
 }
 
 #[test]
 fn the_first_batch_of_an_epoch_is_sent_alone() {
     let mut fixture = Fixture::new(true);
     let first = fixture.send(3);
-    assert_eq!(epochs_and_sequences(&first), [(0, 0)], "the broker could append the second without the first");
+    assert_eq!(
+        epochs_and_sequences(&first),
+        [(0, 0)],
+        "the broker could append the second without the first"
+    );
     fixture.accumulator.finish(&first[0], true);
     assert_eq!(epochs_and_sequences(&fixture.send(0)), [(0, 1), (0, 2)]);
     assert_eq!(Fixture::new(false).send(3).len(), 3);
@@ -195,7 +203,11 @@ fn retries_stay_within_the_brokers_five_retained_batches() {
     sent.iter().for_each(|batch| fixture.accumulator.finish(batch, true));
     fixture.reenqueue(oldest);
     let again = fixture.send(0);
-    assert_eq!(epochs_and_sequences(&again), [(0, 1)], "a sixth batch would evict its metadata on the broker");
+    assert_eq!(
+        epochs_and_sequences(&again),
+        [(0, 1)],
+        "a sixth batch would evict its metadata on the broker"
+    );
     assert!(
         !fixture.accumulator.request_epoch_bump(&again[0]),
         "a later batch was acknowledged, so there is no gap"
@@ -245,7 +257,11 @@ fn after_a_failed_batch_the_epoch_is_bumped_only_on_a_sequence_gap() {
         fixture.accumulator.finish(&sent.remove(0), false);
         fixture.reenqueue(sent.remove(0));
         let mut again = fixture.send(1);
-        assert_eq!(epochs_and_sequences(&again), [(0, 2)], "no new batch is sent while the sequence is unresolved");
+        assert_eq!(
+            epochs_and_sequences(&again),
+            [(0, 2)],
+            "no new batch is sent while the sequence is unresolved"
+        );
         if !broker_has_it {
             assert!(fixture.accumulator.request_epoch_bump(&again[0]));
             fixture.reenqueue(again.remove(0));

@@ -21,8 +21,11 @@ fn topic_id() -> TopicId {
 impl Fixture {
     fn new(leaders: &[i32], mode: AcquireMode) -> Self {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(100));
-        let mut state =
-            ShareConsumeState::new(ShareConsumerOptions::new("", "g").acquire_mode(mode), "m".to_owned(), backoff);
+        let mut state = ShareConsumeState::new(
+            ShareConsumerOptions::new("", "g").acquire_mode(mode),
+            "m".to_owned(),
+            backoff,
+        );
         state.subscribe(["t".into()].into());
         state.assignment = (0..leaders.len() as i32).map(|index| (topic_id(), index)).collect();
         let mut fixture = Self { state, metadata: Metadata::default(), now: Instant::now() };

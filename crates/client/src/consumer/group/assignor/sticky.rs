@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{MemberSubscription, GroupAssignment, PartitionCounts, empty_assignment, partitions};
+use super::{GroupAssignment, MemberSubscription, PartitionCounts, empty_assignment, partitions};
 use crate::record::TopicPartition;
 
 /// An assignment under construction.
@@ -47,7 +47,10 @@ pub(super) fn assign(partition_counts: &PartitionCounts, members: &[&MemberSubsc
 
 /// Like `assign`, but withholds partitions that another member must revoke first. The next rebalance assigns
 /// them.
-pub(super) fn assign_cooperatively(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> GroupAssignment {
+pub(super) fn assign_cooperatively(
+    partition_counts: &PartitionCounts,
+    members: &[&MemberSubscription],
+) -> GroupAssignment {
     let owners = owners(partition_counts, members);
     let mut assignments = assign(partition_counts, members);
     for (index, member) in members.iter().enumerate() {
@@ -61,11 +64,17 @@ pub(super) fn assign_cooperatively(partition_counts: &PartitionCounts, members: 
 }
 
 /// Returns the owner of each claimed partition: the member with the highest generation, or `None` on a tie.
-fn owners(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> BTreeMap<TopicPartition, Option<usize>> {
+fn owners(
+    partition_counts: &PartitionCounts,
+    members: &[&MemberSubscription],
+) -> BTreeMap<TopicPartition, Option<usize>> {
     let mut claims: BTreeMap<TopicPartition, (i32, Option<usize>)> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
         for partition in &member.owned {
-            if !partition_counts.get(&partition.topic).is_some_and(|size| (0..*size).contains(&partition.partition.0)) {
+            if !partition_counts
+                .get(&partition.topic)
+                .is_some_and(|size| (0..*size).contains(&partition.partition.0))
+            {
                 continue;
             }
             let claim = claims.entry(partition.clone()).or_insert((i32::MIN, None));

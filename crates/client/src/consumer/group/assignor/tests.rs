@@ -23,7 +23,8 @@ fn text(assignments: GroupAssignment) -> String {
 }
 
 fn check(assignor: Assignor, partition_counts: &[(&str, i32)], members: &[&str], expect: &str) {
-    let partition_counts: PartitionCounts = partition_counts.iter().map(|(topic, size)| ((*topic).into(), *size)).collect();
+    let partition_counts: PartitionCounts =
+        partition_counts.iter().map(|(topic, size)| ((*topic).into(), *size)).collect();
     let mut members: Vec<_> = members.iter().map(|text| member(text)).collect();
     for _ in 0..members.len() {
         assert_eq!(text(assignor.assign(&partition_counts, &members)), expect, "{assignor:?} of {members:?}");
@@ -33,7 +34,9 @@ fn check(assignor: Assignor, partition_counts: &[(&str, i32)], members: &[&str],
 
 #[test]
 fn range_gives_neighbours_to_the_same_member() {
-    let check = |partition_counts: &[_], members: &[_], expect| check(Assignor::Range, partition_counts, members, expect);
+    let check = |partition_counts: &[_], members: &[_], expect| {
+        check(Assignor::Range, partition_counts, members, expect)
+    };
     check(&[("x", 3), ("y", 3)], &["a: x y", "b: x y"], "a: x0 x1 y0 y1 | b: x2 y2");
     check(&[("x", 1)], &["a: x", "b: x"], "a: x0 | b:");
     check(&[("x", 2), ("y", 2)], &["a: x", "b: x y"], "a: x0 | b: x1 y0 y1");
@@ -45,7 +48,9 @@ fn range_gives_neighbours_to_the_same_member() {
 
 #[test]
 fn round_robin_deals_out_in_turn() {
-    let check = |partition_counts: &[_], members: &[_], expect| check(Assignor::RoundRobin, partition_counts, members, expect);
+    let check = |partition_counts: &[_], members: &[_], expect| {
+        check(Assignor::RoundRobin, partition_counts, members, expect)
+    };
     check(&[("x", 3), ("y", 3)], &["a: x y", "b: x y"], "a: x0 x2 y1 | b: x1 y0 y2");
     check(&[("x", 1), ("y", 2), ("z", 3)], &["a: x", "b: x y", "c: x y z"], "a: x0 | b: y0 | c: y1 z0 z1 z2");
     check(&[("x", 2), ("y", 1)], &["a: x"], "a: x0 x1");
@@ -53,7 +58,9 @@ fn round_robin_deals_out_in_turn() {
 
 #[test]
 fn sticky_balances_and_moves_as_little_as_it_can() {
-    let check = |partition_counts: &[_], members: &[_], expect| check(Assignor::Sticky, partition_counts, members, expect);
+    let check = |partition_counts: &[_], members: &[_], expect| {
+        check(Assignor::Sticky, partition_counts, members, expect)
+    };
     check(&[("x", 3), ("y", 3)], &["a: x y", "b: x y"], "a: x0 x2 y1 | b: x1 y0 y2");
     // A member joins, a member leaves, partitions are added.
     check(&[("x", 4)], &["a: x: x0 x2: 1", "b: x: x1 x3: 1", "c: x"], "a: x0 x2 | b: x1 | c: x3");
@@ -72,8 +79,9 @@ fn sticky_balances_and_moves_as_little_as_it_can() {
 
 #[test]
 fn cooperative_sticky_withholds_partitions_until_they_are_revoked() {
-    let check =
-        |partition_counts: &[_], members: &[_], expect| check(Assignor::CooperativeSticky, partition_counts, members, expect);
+    let check = |partition_counts: &[_], members: &[_], expect| {
+        check(Assignor::CooperativeSticky, partition_counts, members, expect)
+    };
     check(&[("x", 4)], &["a: x: x0 x2: 1", "b: x: x1 x3: 1", "c: x"], "a: x0 x2 | b: x1 | c:");
     check(&[("x", 4)], &["a: x: x0 x2: 2", "b: x: x1: 2", "c: x:: 2"], "a: x0 x2 | b: x1 | c: x3");
     check(&[("x", 3)], &["a: x: x0 x1: 2", "b: x: x1 x2: 2"], "a: x0 | b: x2");
@@ -83,7 +91,8 @@ fn cooperative_sticky_withholds_partitions_until_they_are_revoked() {
 #[test]
 fn sticky_stays_balanced_whatever_comes() {
     let mut random = crate::random::Random::from_seed(7);
-    let partition_counts: PartitionCounts = [("x", 7), ("y", 4), ("z", 12)].map(|(topic, size)| (topic.into(), size)).into();
+    let partition_counts: PartitionCounts =
+        [("x", 7), ("y", 4), ("z", 12)].map(|(topic, size)| (topic.into(), size)).into();
     let mut members: Vec<MemberSubscription> = Vec::new();
     for round in 0..300 {
         if members.len() < 2 || (members.len() < 9 && random.below(2) == 0) {
@@ -100,9 +109,13 @@ fn sticky_stays_balanced_whatever_comes() {
         }
         let assignments = Assignor::Sticky.assign(&partition_counts, &members);
         let subscribers = |topic: &Arc<str>| members.iter().filter(|one| one.topics.contains(topic)).count();
-        let expected: i32 = partition_counts.iter().filter(|(topic, _)| subscribers(topic) > 0).map(|(_, size)| size).sum();
+        let expected: i32 =
+            partition_counts.iter().filter(|(topic, _)| subscribers(topic) > 0).map(|(_, size)| size).sum();
         let all: BTreeSet<_> = assignments.values().flatten().collect();
-        assert_eq!((all.len(), assignments.values().flatten().count()), (expected as usize, expected as usize));
+        assert_eq!(
+            (all.len(), assignments.values().flatten().count()),
+            (expected as usize, expected as usize)
+        );
         for member in &members {
             for partition in &assignments[&member.id] {
                 assert!(member.topics.contains(&partition.topic));

@@ -8,7 +8,7 @@ use protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use tokio::time::Instant;
 
-use super::{ClassicMember, PROTOCOL_TYPE, MemberState};
+use super::{ClassicMember, MemberState, PROTOCOL_TYPE};
 use crate::consumer::group::assignor::{Assignor, PartitionCounts};
 use crate::consumer::group::embedded_protocol;
 use crate::consumer::group::member::ActionResult;
@@ -21,7 +21,9 @@ impl ClassicMember {
             (ActionResult::Join(response), MemberState::Joining) => self.on_join(response),
             (ActionResult::Sync(response), MemberState::Syncing(_)) => self.on_sync(now, response),
             (ActionResult::Heartbeat(code), MemberState::Stable) => self.on_heartbeat(now, code),
-            (ActionResult::PartitionCounts(partition_counts), MemberState::Leading { .. }) => self.perform_assignment(partition_counts),
+            (ActionResult::PartitionCounts(partition_counts), MemberState::Leading { .. }) => {
+                self.perform_assignment(partition_counts)
+            }
             (ActionResult::Topics(all), _) => {
                 if let Some(pattern) = &mut self.pattern {
                     pattern.refresh_at = Some(now + self.metadata_max_age);
@@ -83,8 +85,9 @@ impl ClassicMember {
         );
         self.state = if response.leader == self.member_id {
             let members = response.members.into_iter();
-            let members = members
-                .map(|row| embedded_protocol::candidate(assignor, row.member_id, row.group_instance_id, row.metadata));
+            let members = members.map(|row| {
+                embedded_protocol::candidate(assignor, row.member_id, row.group_instance_id, row.metadata)
+            });
             MemberState::Leading { members: members.collect::<Result<_>>()?, skip: response.skip_assignment }
         } else {
             MemberState::Syncing(Vec::new())
@@ -96,7 +99,8 @@ impl ClassicMember {
     fn perform_assignment(&mut self, partition_counts: PartitionCounts) {
         let MemberState::Leading { members, skip } = &self.state else { return };
         let topics = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
-        let assignments = if *skip { Ok(Vec::new()) } else { assignments(self.assignor, &partition_counts, members) };
+        let assignments =
+            if *skip { Ok(Vec::new()) } else { assignments(self.assignor, &partition_counts, members) };
         self.leader_snapshot = Some((topics, partition_counts));
         match assignments {
             Ok(assignments) => self.state = MemberState::Syncing(assignments),
@@ -114,7 +118,9 @@ impl ClassicMember {
                 Err(error) => self.fail(error),
             },
             ErrorCode::REBALANCE_IN_PROGRESS => self.state = MemberState::Joining,
-            code @ (ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => self.reset_and_rejoin(code),
+            code @ (ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => {
+                self.reset_and_rejoin(code)
+            }
             code if code.retriable() => self.retry_after_backoff(),
             code => self.fail(Error::refused(code, None)),
         }
