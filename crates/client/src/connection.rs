@@ -68,7 +68,7 @@ struct Outgoing {
 #[derive(Debug)]
 enum Completion {
     /// When its response arrives.
-    Answer(InFlightRequest),
+    Response(InFlightRequest),
     /// When it has been written to the socket, since it gets no response.
     Written(oneshot::Sender<Result<()>>),
 }

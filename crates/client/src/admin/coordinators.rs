@@ -32,7 +32,7 @@ pub(super) enum GroupOutcome<T> {
 
 impl<T> GroupOutcome<T> {
     /// Classifies a group-level error code.
-    pub(super) fn refused(code: ErrorCode, message: Option<String>) -> Self {
+    pub(super) fn from_error(code: ErrorCode, message: Option<String>) -> Self {
         let error = Error::refused(code, message);
         match code {
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => Self::Retry(error),
@@ -46,12 +46,12 @@ impl<T> GroupOutcome<T> {
     /// Completes with `result` if `code` is NONE, and otherwise classifies the error with the broker's
     /// message.
     pub(super) fn from_code_and_message(code: ErrorCode, message: Option<String>, result: T) -> Self {
-        if code.is_none() { Self::Completed(Ok(result)) } else { Self::refused(code, message) }
+        if code.is_none() { Self::Completed(Ok(result)) } else { Self::from_error(code, message) }
     }
 
     /// Like `from_code_and_message`, for responses without an error message.
     pub(super) fn from_code(code: ErrorCode, result: impl FnOnce() -> T) -> Self {
-        if code.is_none() { Self::Completed(Ok(result())) } else { Self::refused(code, None) }
+        if code.is_none() { Self::Completed(Ok(result())) } else { Self::from_error(code, None) }
     }
 }
 

@@ -112,15 +112,19 @@ impl Admin {
         self.cluster.retry("asking for metadata", || async { self.cluster.refresh().await }).await?;
         let mut groups = Vec::new();
         for (node, broker) in &self.cluster.metadata().brokers {
-            let ask = || async { list(&self.cluster, *node, &request, types).await };
-            let listed = self.cluster.retry("listing groups", ask).await.map_err(|error| match error {
-                Error::Refused { code, message } => {
-                    let at =
-                        format!("{} (id: {node} rack: {} isFenced: false)", broker.address(), rack(broker));
-                    Error::Refused { code, message: format!("Error listing groups on {at}: {message}") }
-                }
-                error => error,
-            })?;
+            let attempt = || async { list(&self.cluster, *node, &request, types).await };
+            let listed =
+                self.cluster.retry("listing groups", attempt).await.map_err(|error| match error {
+                    Error::Refused { code, message } => {
+                        let at = format!(
+                            "{} (id: {node} rack: {} isFenced: false)",
+                            broker.address(),
+                            rack(broker)
+                        );
+                        Error::Refused { code, message: format!("Error listing groups on {at}: {message}") }
+                    }
+                    error => error,
+                })?;
             groups.extend(listed.into_iter().map(listing));
         }
         Ok(groups)

@@ -252,8 +252,8 @@ impl Admin {
 
     async fn describe_by_metadata(&self, names: &[Arc<str>]) -> Result<Rows> {
         let what = "describing topics";
-        let asked = || async { self.cluster.ask_metadata(Some(names), false).await };
-        let response = self.cluster.retry(what, asked).await?;
+        let attempt = || async { self.cluster.ask_metadata(Some(names), false).await };
+        let response = self.cluster.retry(what, attempt).await?;
         let mut rows = Rows::new();
         for topic in response.topics {
             let name: Arc<str> = topic.name.clone().unwrap_or_default().into();

@@ -112,7 +112,7 @@ impl Fetcher {
         let metadata = self.cluster.metadata();
         let prefetch_bytes = self.options.max_partition_fetch_bytes;
         let plan = self.shared.state().plan(now, &metadata, prefetch_bytes);
-        if plan.refused {
+        if plan.has_new_error {
             self.shared.application_wakeup.notify_waiters();
         }
         let stale = plan.needs_metadata || now >= self.cluster.stale_at();

@@ -291,8 +291,8 @@ impl Consumer {
         partitions: &[TopicPartition],
     ) -> Result<HashMap<TopicPartition, Option<OffsetAndMetadata>>> {
         let group = &self.group_runtime.as_ref().ok_or_else(no_group)?.group;
-        let ask = || group.committed_once(&self.cluster, partitions);
-        self.cluster.retry("asking for committed offsets", ask).await
+        let attempt = || group.committed_once(&self.cluster, partitions);
+        self.cluster.retry("asking for committed offsets", attempt).await
     }
 
     /// Returns the consumer's group membership, or `None` without a `group.id`.

@@ -153,7 +153,7 @@ pub(super) struct SubscriptionState {
     /// The explicitly subscribed topics.
     pub(super) subscribed: BTreeSet<Arc<str>>,
     /// A non-retriable metadata error of a subscribed topic.
-    refused: Option<Error>,
+    subscription_error: Option<Error>,
     versions: u64,
     /// The partition after which the next poll starts, for fairness.
     last: Option<TopicPartition>,
@@ -172,7 +172,7 @@ pub(super) struct FetchPlan {
     /// Partitions that need their committed offset, with their position versions.
     pub(super) committed: Vec<(TopicPartition, u64)>,
     /// Whether a partition or subscribed topic has a new error to report.
-    pub(super) refused: bool,
+    pub(super) has_new_error: bool,
     /// Whether a partition's leader or a subscribed topic is missing from the metadata.
     pub(super) needs_metadata: bool,
     /// The earliest end of a retry backoff.
@@ -217,14 +217,14 @@ impl SubscriptionState {
 
     /// Returns the fetches and lookups to start at `now`. `prefetch_bytes` is the buffer limit per partition.
     pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata, prefetch_bytes: i32) -> FetchPlan {
-        let error = self.subscribed.iter().find_map(|topic| refused(metadata, topic));
+        let error = self.subscribed.iter().find_map(|topic| fatal_topic_error(metadata, topic));
         let mut plan = FetchPlan {
             // The topic's metadata has not been requested yet.
             needs_metadata: self.subscribed.iter().any(|topic| !metadata.topics.contains_key(topic)),
-            refused: error.is_some() && self.refused.is_none(),
+            has_new_error: error.is_some() && self.subscription_error.is_none(),
             ..FetchPlan::default()
         };
-        self.refused = error;
+        self.subscription_error = error;
         for (partition, assigned) in &mut self.partitions {
             if let Some(at) = assigned.not_before.filter(|at| *at > now) {
                 plan.wake = Some(plan.wake.map_or(at, |wake| wake.min(at)));
@@ -233,9 +233,9 @@ impl SubscriptionState {
             if assigned.error.is_some() {
                 continue;
             }
-            if let Some(error) = refused(metadata, &partition.topic) {
+            if let Some(error) = fatal_topic_error(metadata, &partition.topic) {
                 assigned.error = Some(error);
-                plan.refused = true;
+                plan.has_new_error = true;
                 continue;
             }
             let leader = metadata.leader(partition);
@@ -316,7 +316,7 @@ impl SubscriptionState {
                 break;
             }
         }
-        match &self.refused {
+        match &self.subscription_error {
             Some(error) if records.is_empty() => Err(error.clone()),
             _ => Ok(records),
         }
@@ -324,7 +324,7 @@ impl SubscriptionState {
 }
 
 /// Returns the topic's metadata error if it is not retriable.
-fn refused(metadata: &Metadata, topic: &Arc<str>) -> Option<Error> {
+fn fatal_topic_error(metadata: &Metadata, topic: &Arc<str>) -> Option<Error> {
     let code = metadata.topics.get(topic)?.error;
     (!code.is_none() && !code.retriable()).then(|| Error::refused_topic(code, topic))
 }

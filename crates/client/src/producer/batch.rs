@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn halves_stand_in_the_place_of_the_whole() {
+    async fn a_split_batch_keeps_its_sequences_and_deliveries() {
         let mut batch =
             ProducerBatch::new(TopicPartition::new("t", 0), 8, Compression::Lz4(9), 0, Instant::now());
         let (reported, value_of) =

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_kept_until_enough_went_there() {
+    fn the_sticky_partition_switches_after_enough_bytes() {
         let mut sticky = StickyPartitioner::new();
         let mut random = Random::from_seed(1);
         let candidates = || (0..50).map(|n| Candidate { partition: PartitionIndex(n), queued: 0 }).collect();

@@ -133,7 +133,7 @@ fn damaged() -> Bytes {
 }
 
 #[tokio::test]
-async fn whole_records_come_first_then_the_error_with_its_place() {
+async fn valid_records_precede_the_error_that_names_the_offset() {
     for (failure, code) in [
         (Failure::Damage, None),
         (Failure::Partition(ErrorCode::CORRUPT_MESSAGE), Some(ErrorCode::CORRUPT_MESSAGE)),

@@ -85,7 +85,7 @@ async fn every_record_is_appended_once_and_in_order() {
 /// A batch's response is lost. Its retry fails while later batches succeed. Its next retry is followed by new
 /// batches, and the response is lost again. The broker must still deduplicate the final retry.
 #[tokio::test]
-async fn a_batch_that_others_have_passed_is_still_recognised() {
+async fn a_retry_overtaken_by_later_batches_is_still_deduplicated() {
     let places = (3..7).flat_map(|a| (a + 4..a + 7).map(move |b| (a, b)));
     let places = places.flat_map(|(a, b)| (b + 4..b + 9).map(move |c| [a, b, c]));
     all(places.map(|[a, b, c]| async move {
@@ -117,7 +117,7 @@ async fn a_broker_that_forgets_its_producers_gets_a_new_epoch_if_it_wants_one() 
 }
 
 #[tokio::test]
-async fn what_is_lost_is_reported_and_the_rest_goes_on() {
+async fn a_failed_batch_is_reported_and_later_batches_continue() {
     all((1..=10).map(|seed| async move {
         let broker = Broker::start(seed, &[Fault::RefusePermanently, Fault::Refuse]).await;
         let producer = options(&broker).build().await.unwrap();

@@ -105,7 +105,7 @@ fn record(offset: i64) -> bytes::Bytes {
 }
 
 #[tokio::test]
-async fn a_nearer_replica_is_read_until_it_fails() {
+async fn a_preferred_read_replica_is_used_until_it_fails() {
     for failure in
         [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::OFFSET_OUT_OF_RANGE]
     {

@@ -103,7 +103,9 @@ impl CoordinatorHandler for Describe {
                             others.insert(row.group_id, row.error_message);
                         }
                         ErrorCode::UNSUPPORTED_VERSION => _ = others.insert(row.group_id, None),
-                        code => outcomes.push((row.group_id, GroupOutcome::refused(code, row.error_message))),
+                        code => {
+                            outcomes.push((row.group_id, GroupOutcome::from_error(code, row.error_message)))
+                        }
                     }
                 }
             }
@@ -122,9 +124,9 @@ impl CoordinatorHandler for Describe {
                 ErrorCode::NONE => described_classic(row, &broker),
                 ErrorCode::GROUP_ID_NOT_FOUND => {
                     let message = others.remove(&row.group_id).flatten().or(row.error_message);
-                    (row.group_id, GroupOutcome::refused(row.error_code, message))
+                    (row.group_id, GroupOutcome::from_error(row.error_code, message))
                 }
-                code => (row.group_id, GroupOutcome::refused(code, row.error_message)),
+                code => (row.group_id, GroupOutcome::from_error(code, row.error_message)),
             });
         }
         Ok(outcomes)

@@ -202,7 +202,7 @@ impl CoordinatorHandler for Commit<'_> {
 fn commit_outcome(rows: impl Iterator<Item = (TopicPartition, ErrorCode)>) -> GroupOutcome<PartitionResults> {
     let mut done = PartitionResults::new();
     for (partition, code) in rows {
-        match GroupOutcome::<()>::refused(code, None) {
+        match GroupOutcome::<()>::from_error(code, None) {
             GroupOutcome::CoordinatorMoved(error) => return GroupOutcome::CoordinatorMoved(error),
             GroupOutcome::Retry(error) => return GroupOutcome::Retry(error),
             GroupOutcome::Completed(_) if code == ErrorCode::REBALANCE_IN_PROGRESS => {

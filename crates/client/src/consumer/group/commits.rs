@@ -68,8 +68,8 @@ impl CommitTask {
         loop {
             let tried = self.group.commit_once(&self.cluster, offsets, assignment_epoch).await;
             let Err(CommitFailure { error, can_retry }) = tried else { return Ok(()) };
-            let gone = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::UNKNOWN_TOPIC_ID];
-            let topic_deleted = automatic && error.code().is_some_and(|code| gone.contains(&code));
+            let unknown_topic = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::UNKNOWN_TOPIC_ID];
+            let topic_deleted = automatic && error.code().is_some_and(|code| unknown_topic.contains(&code));
             let Some(deadline) = deadline.filter(|_| can_retry && !topic_deleted) else { return Err(error) };
             let wake = Instant::now() + backoff.next();
             if wake >= deadline && error.retriable() {

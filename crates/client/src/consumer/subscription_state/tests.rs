@@ -112,7 +112,7 @@ fn aborted_transactions_are_seen_only_when_uncommitted() {
 }
 
 #[test]
-fn a_broken_batch_is_an_error_after_what_stands_before_it() {
+fn records_before_a_corrupt_batch_are_returned_first() {
     let mut bytes = BytesMut::from(&join(&[plain(0, &["a"]), plain(1, &["b"])])[..]);
     let last = bytes.len() - 2;
     bytes[last] ^= 1;
@@ -160,13 +160,13 @@ fn a_subscribed_topic_that_cannot_be_read_is_an_error_when_there_is_nothing_else
         state.plan(Instant::now(), &Metadata::default(), 1).needs_metadata,
         "metadata has not been requested yet"
     );
-    assert!(state.plan(Instant::now(), &metadata, 1).refused);
+    assert!(state.plan(Instant::now(), &metadata, 1).has_new_error);
     assert_eq!(take(&mut state, 10), ["0@0=a"]);
     assert_eq!(state.take(10).unwrap_err().to_string(), "Invalid topics: [a/b]");
 }
 
 #[test]
-fn a_nearer_replica_is_asked_for_its_time_and_while_it_is_there() {
+fn a_preferred_read_replica_is_used_until_it_expires_or_disappears() {
     let broker = |node_id| MetadataResponseBroker { node_id, ..Default::default() };
     let led = |leader_id| MetadataResponsePartition { leader_id, ..Default::default() };
     let metadata = |brokers: &[i32]| {

@@ -23,7 +23,7 @@ pub(super) fn assign(partition_counts: &PartitionCounts, members: &[&MemberSubsc
     let owners = owners(partition_counts, members);
     for (partition, owner) in &owners {
         if let Some(index) = owner.filter(|index| members[*index].topics.contains(&partition.topic)) {
-            balance.give(index, partition.clone());
+            balance.add(index, partition.clone());
         }
     }
     for partition in partition_counts.iter().flat_map(|(topic, size)| partitions(topic, 0..*size)) {
@@ -32,7 +32,7 @@ pub(super) fn assign(partition_counts: &PartitionCounts, members: &[&MemberSubsc
             continue;
         }
         if let Some(index) = balance.least_loaded(&partition) {
-            balance.give(index, partition);
+            balance.add(index, partition);
         }
     }
     while balance.improve() {}
@@ -89,7 +89,7 @@ fn owners(
 }
 
 impl Balance<'_> {
-    fn give(&mut self, index: usize, partition: TopicPartition) {
+    fn add(&mut self, index: usize, partition: TopicPartition) {
         self.assignments[index].insert((partition.partition.0, partition));
     }
 

@@ -86,7 +86,7 @@ fn an_unknown_member_loses_its_partitions() {
 }
 
 #[test]
-fn a_coordinator_that_is_not_there_is_asked_again_after_a_pause() {
+fn an_unavailable_coordinator_is_retried_after_a_backoff() {
     check(
         &[],
         "
@@ -192,7 +192,7 @@ fn a_pattern_means_the_topics_that_match_as_a_whole() {
 }
 
 #[test]
-fn a_member_that_leaves_says_so_unless_it_is_static() {
+fn only_a_dynamic_member_sends_leave_group() {
     check_from_begin(&[], "leave => leave m\n left => wait\n subscribe x => join");
     check_from_begin(&[("group.instance.id", "i")], "leave => wait\n subscribe x => join");
     check(&[], "subscribe x => wait\n poll => join\n leave => wait");

@@ -119,7 +119,7 @@ fn a_topic_that_is_forbidden_may_be_allowed_later() {
 }
 
 #[test]
-fn a_topic_without_a_name_keeps_no_other_waiting() {
+fn an_unresolved_topic_id_does_not_block_other_topics() {
     check_from_begin(
         &[],
         "
@@ -154,7 +154,7 @@ fn an_application_that_does_not_poll_is_out_until_it_does() {
 }
 
 #[test]
-fn the_coordinator_finds_out_what_a_pattern_means() {
+fn a_pattern_is_sent_to_the_coordinator() {
     check_from_begin(
         &[],
         "
