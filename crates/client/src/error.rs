@@ -134,7 +134,8 @@ pub(crate) fn is_stale_metadata(code: ErrorCode) -> bool {
     )
 }
 
-/// A rejected certificate also counts as `SASL_AUTHENTICATION_FAILED`, because the protocol has no code for it.
+/// A rejected certificate also counts as `SASL_AUTHENTICATION_FAILED`, because the protocol has no code for
+/// it.
 impl From<security::Error> for Error {
     fn from(error: security::Error) -> Self {
         match error {

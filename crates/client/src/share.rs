@@ -176,7 +176,8 @@ impl ShareConsumer {
         self.shared.state().lock_timeout
     }
 
-    /// Returns a channel with the result of every acknowledgement from now on, including those that a poll sends.
+    /// Returns a channel with the result of every acknowledgement from now on, including those that a poll
+    /// sends.
     pub fn acknowledgement_results(&mut self) -> mpsc::UnboundedReceiver<Acknowledged> {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.shared.state().results = Some(sender);
@@ -265,11 +266,12 @@ impl ShareConsumer {
         self.send_acknowledgements();
     }
 
-    /// Sends explicit acknowledgements, releases all other records and leaves the group. In implicit mode, commit first to
-    /// accept the records of the last poll.
+    /// Sends explicit acknowledgements, releases all other records and leaves the group. In implicit mode,
+    /// commit first to accept the records of the last poll.
     ///
     /// # Errors
-    /// The first error of those acknowledgements; [`Error::TimedOut`] if a leader does not respond in `request.timeout.ms`.
+    /// The first error of those acknowledgements; [`Error::TimedOut`] if a leader does not respond in
+    /// `request.timeout.ms`.
     pub async fn close(mut self) -> Result<()> {
         let sent = self.delivery.take().map(|mut last| self.shared.state().queue(&mut last, Instant::now()));
         self.shared.state().close();

@@ -20,7 +20,8 @@
 //! `transaction.version` 2, the default in new clusters since Apache Kafka 4.0.
 //!
 //! Invariant: a transaction commits only after every record sent in it is acknowledged. A commit flushes the
-//! producer, and fails if any record of the transaction failed.
+//! producer, and fails if any record of the transaction failed (test `only_complete_transactions_commit`, in
+//! the `streams` crate).
 
 mod offsets;
 mod state;
@@ -96,7 +97,8 @@ pub struct TransactionalProducer {
     state: TransactionState,
     /// Where the consumer of `process` continues if the current transaction commits.
     pending_positions: HashMap<TopicPartition, Offset>,
-    /// Positions that were committed after their `process` call had been cancelled and had rewound the consumer.
+    /// Positions that were committed after their `process` call had been cancelled and had rewound the
+    /// consumer.
     committed_positions: HashMap<TopicPartition, Offset>,
 }
 

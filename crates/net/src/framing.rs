@@ -135,7 +135,8 @@ impl Framing {
         result
     }
 
-    /// Like [`Framing::read`], but memory grows only with the bytes that arrive, whatever size a frame claims.
+    /// Like [`Framing::read`], but memory grows only with the bytes that arrive, whatever size a frame
+    /// claims.
     pub(crate) fn read_incrementally<R>(&mut self, read: impl FnOnce(&mut BytesMut, usize) -> R) -> R {
         const STEP: usize = 1024;
         if self.buffer.spare_capacity() == 0 {

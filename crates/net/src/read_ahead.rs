@@ -228,8 +228,9 @@ mod tests {
         polls > 1
     }
 
-    /// Runs the test on a new cold file. A non-blocking read of a cold page starts its I/O, so a thread that is preempted
-    /// inside that call finds the page cached. A test that loses this race is repeated; a real fault fails every attempt.
+    /// Runs the test on a new cold file. A non-blocking read of a cold page starts its I/O, so a thread that
+    /// is preempted inside that call finds the page cached. A test that loses this race is repeated; a real
+    /// fault fails every attempt.
     fn run(chunks: usize, test: impl AsyncFn(Arc<dyn RangeFile>)) {
         let attempt = || {
             let Some(file) = (0..5).find_map(|_| cold_file(chunks)) else {

@@ -1,4 +1,5 @@
-//! Socket settings that an operator has chosen. Without them the kernel sizes the buffers, which is usually best.
+//! Socket settings that an operator has chosen. Without them the kernel sizes the buffers, which is usually
+//! best.
 
 use std::io;
 use std::os::fd::AsFd;

@@ -1,4 +1,5 @@
-//! Access control lists. A call with several items returns the first error; the other items may have succeeded.
+//! Access control lists. A call with several items returns the first error; the other items may have
+//! succeeded.
 
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
@@ -87,7 +88,8 @@ impl Admin {
 }
 
 impl Admin {
-    /// Returns `super.users` and `allow.everyone.if.no.acl.found` of a broker. Apache Kafka does not reveal them.
+    /// Returns `super.users` and `allow.everyone.if.no.acl.found` of a broker. Apache Kafka does not reveal
+    /// them.
     pub async fn authorizer_policy(&self) -> Option<security::acl::Policy> {
         use base::config::health_keys::{ALLOW_EVERYONE, SUPER_USERS};
         let broker = *self.cluster().metadata().brokers.keys().next()?;

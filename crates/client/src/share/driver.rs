@@ -166,7 +166,8 @@ async fn acknowledge(
     Ok(Response { is_fetch: false, lock_timeout: millis(response.acquisition_lock_timeout_ms), rows })
 }
 
-/// Adopts a leader that a response names (KIP-951). The fields default to 0, so only one with an endpoint counts.
+/// Adopts a leader that a response names (KIP-951). The fields default to 0, so only one with an endpoint
+/// counts.
 fn learn_leader(cluster: &Cluster, key: PartitionKey, (leader, epoch): (i32, i32), brokers: &[Broker]) {
     let Some(broker) = brokers.iter().find(|broker| broker.id.0 == leader) else { return };
     if let Some(name) = cluster.metadata().name_of(key.0) {

@@ -1,4 +1,5 @@
-//! The task that keeps a share consumer in its group. Partitions are shared, so an assignment applies at once, without revocation.
+//! The task that keeps a share consumer in its group. Partitions are shared, so an assignment applies at
+//! once, without revocation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,8 +24,9 @@ use crate::error::{Error, Result};
 const JOINING_EPOCH: i32 = 0;
 const LEAVING_EPOCH: i32 = -1;
 
-/// The first heartbeat interval of a member without partitions; it doubles up to the group's interval. The coordinator assigns
-/// a topic only after its share state is initialized, which usually takes a few milliseconds.
+/// The first heartbeat interval of a member without partitions; it doubles up to the group's interval. The
+/// coordinator assigns a topic only after its share state is initialized, which usually takes a few
+/// milliseconds.
 const FIRST_INTERVAL: Duration = Duration::from_millis(25);
 
 type Topics = BTreeSet<Arc<str>>;
@@ -85,7 +87,8 @@ impl ShareMember {
 
     /// Sends one heartbeat, and returns the time until the next.
     async fn heartbeat(&mut self, topics: Topics) -> Result<Duration> {
-        // After a failure the subscription is sent again, which also makes the coordinator repeat the assignment.
+        // After a failure the subscription is sent again, which also makes the coordinator repeat the
+        // assignment.
         let is_new = std::mem::take(&mut self.confirmed) != topics;
         let response = self.call(self.epoch, is_new.then_some(&topics)).await?;
         (self.epoch, self.confirmed) = (response.member_epoch, topics);

@@ -240,7 +240,8 @@ impl ShareConsumeState {
                 || Err(Error::Corrupt(format!("The response has no result for {}", sent.partition)));
             let result = row.map_or_else(missing, |row| row.acknowledged.clone());
             is_stale |= result.as_ref().is_err_and(Error::needs_metadata);
-            // After a leader change the records are no longer acquired, so only other errors are worth a retry.
+            // After a leader change the records are no longer acquired, so only other errors are worth a
+            // retry.
             if now < sent.deadline
                 && result.as_ref().is_err_and(|error| error.retriable() && !error.needs_metadata())
             {

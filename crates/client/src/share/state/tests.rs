@@ -52,7 +52,8 @@ impl Fixture {
         });
     }
 
-    /// The requests after any backoff, as `node kind epoch [(partition, acknowledgement batches)] -[forgotten]`.
+    /// The requests after any backoff, as `node kind epoch [(partition, acknowledgement batches)]
+    /// -[forgotten]`.
     fn requests(&mut self) -> Vec<String> {
         self.now += Duration::from_millis(200);
         let show = |(node, _, request)| match request {
