@@ -10,7 +10,7 @@ use std::sync::Arc;
 use base::ids::{ProducerEpoch, ProducerId, Sequence};
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
-use wire::batch::{BATCH_HEADER_SIZE, ProducerBatch as WireBatch};
+use wire::batch::{BATCH_HEADER_SIZE, Batch as WireBatch};
 use wire::builder::BatchBuilder;
 use wire::compress::{Compression, Compressors, Decompressors};
 use wire::record::{RecordHeader, Records};

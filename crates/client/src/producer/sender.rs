@@ -132,7 +132,7 @@ impl Sender {
     }
 
     fn plan(&mut self) -> DrainResult {
-        let skip_linger = self.shared.waiting.load(Ordering::Relaxed) > 0;
+        let skip_linger = self.shared.memory_waiters.load(Ordering::Relaxed) > 0;
         let metadata = self.cluster.metadata();
         let (links, max_in_flight) = (&self.links, self.options.max_in_flight);
         let capacity = |node: NodeId| match links.get(&node) {
