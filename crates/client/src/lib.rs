@@ -1,4 +1,4 @@
-//! Producer, consumer, share consumer and admin for any Kafka cluster, on tokio.
+//! Producer, consumer, share consumer and admin client for any Kafka cluster, on tokio.
 //!
 //! ```no_run
 //! use client::{Consumer, Producer, Record, TopicPartition};
@@ -21,12 +21,13 @@
 //! # }
 //! ```
 //!
-//! The way of a record out: [`producer`] picks a partition, the accumulator batches, the sender gives batches to the
-//! leader's [`connection`]. The way of a record in: one fetch loop per leader keeps a session and a bounded buffer ahead
-//! of [`Consumer::poll`]. Nothing here polls by time: every wait ends by an answer, a record or a deadline.
+//! To produce, [`producer`] picks a partition, an accumulator batches the records, and a sender task writes
+//! the batches to the leader's [`connection`]. To consume, a fetcher task keeps one fetch session per leader
+//! and a bounded prefetch buffer for [`Consumer::poll`]. Waits end on a response, a record or a deadline.
 //!
-//! Invariant: what this crate reports as delivered was acknowledged by the leader as [`Acks`] asked; with idempotence
-//! (the default) a record that is reported delivered stands in its partition once, and in the order of `send`.
+//! A record is reported as delivered only after the acknowledgement that [`Acks`] requires. With idempotence
+//! (the default), such a record is in its partition exactly once and in `send` order (test
+//! `every_record_is_appended_once_and_in_order`).
 
 pub mod admin;
 pub mod call;

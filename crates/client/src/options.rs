@@ -1,39 +1,40 @@
-//! What every client needs to know: where the cluster is, how long to wait, how often to try.
+//! Configuration common to all clients: bootstrap servers, timeouts and backoffs.
 //!
-//! Names and defaults are those of Kafka's client configs; [`ClientOptions::set`] takes them by those names, so that a
-//! `client.properties` can be handed over line by line.
+//! Names and defaults follow Kafka's client configs. [`ClientOptions::set`] accepts Kafka's names, so a
+//! `client.properties` file can be applied line by line.
 
 use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// Options that producer, consumer and admin share.
+/// Options common to the producer, the consumers and the admin client.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// Any brokers of the cluster, `host:port` each; one that answers is enough (`bootstrap.servers`).
+    /// Brokers to discover the cluster from, each as `host:port`. One reachable broker suffices
+    /// (`bootstrap.servers`).
     pub bootstrap_servers: Vec<String>,
-    /// What this client calls itself in the server's logs and quotas (`client.id`).
+    /// The client's name in broker logs and quotas (`client.id`).
     pub client_id: String,
-    /// How long one request may take before its connection is given up (`request.timeout.ms`).
+    /// How long to wait for a response before closing the connection (`request.timeout.ms`).
     pub request_timeout: Duration,
-    /// How long a call may take with all its retries (`default.api.timeout.ms`).
+    /// Time limit of a call, including its retries (`default.api.timeout.ms`).
     pub api_timeout: Duration,
-    /// How long one attempt to connect may take (`socket.connection.setup.timeout.ms`).
+    /// Time limit of one connection attempt (`socket.connection.setup.timeout.ms`).
     pub connect_timeout: Duration,
-    /// The wait before the second attempt to connect to a broker; doubles (`reconnect.backoff.ms`).
+    /// Initial wait after a failed connection attempt. It doubles with each failure (`reconnect.backoff.ms`).
     pub reconnect_backoff: Duration,
-    /// The longest such wait (`reconnect.backoff.max.ms`).
+    /// Upper bound of the reconnect backoff (`reconnect.backoff.max.ms`).
     pub reconnect_backoff_max: Duration,
-    /// The wait before a request is sent again; doubles (`retry.backoff.ms`).
+    /// Initial wait before retrying a request. It doubles with each failure (`retry.backoff.ms`).
     pub retry_backoff: Duration,
-    /// The longest such wait (`retry.backoff.max.ms`).
+    /// Upper bound of the retry backoff (`retry.backoff.max.ms`).
     pub retry_backoff_max: Duration,
-    /// After this time metadata is asked for again without need (`metadata.max.age.ms`).
+    /// Age at which metadata is refreshed even if no error has occurred (`metadata.max.age.ms`).
     pub metadata_max_age: Duration,
 }
 
 impl ClientOptions {
-    /// Kafka's defaults, with brokers as `host:port,host:port`.
+    /// Returns options with Kafka's defaults. `bootstrap_servers` has the form `host:port,host:port`.
     pub fn new(bootstrap_servers: &str) -> Self {
         Self {
             bootstrap_servers: list(bootstrap_servers),
@@ -49,10 +50,11 @@ impl ClientOptions {
         }
     }
 
-    /// Sets an option by Kafka's name; false when it is none of these.
+    /// Sets an option by its Kafka name. Returns false if there is no such option.
     ///
     /// # Errors
-    /// A value that is not of the option's type, or a setting that is not built.
+    /// If the value cannot be parsed, or if `security.protocol` is not `PLAINTEXT`: use
+    /// [`Secured`](crate::Secured) for TLS and SASL.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         match name {
             "bootstrap.servers" => self.bootstrap_servers = list(value),
@@ -81,12 +83,12 @@ fn list(value: &str) -> Vec<String> {
     value.split(',').map(str::trim).filter(|server| !server.is_empty()).map(str::to_owned).collect()
 }
 
-/// A value of any type that reads from text.
+/// Parses the value of the config `name`.
 pub(crate) fn parse<T: std::str::FromStr>(name: &str, value: &str) -> Result<T> {
     value.trim().parse().map_err(|_| invalid(name, value))
 }
 
-/// A number of milliseconds.
+/// Parses the value of the config `name` as milliseconds.
 pub(crate) fn parse_ms(name: &str, value: &str) -> Result<Duration> {
     parse(name, value).map(Duration::from_millis)
 }

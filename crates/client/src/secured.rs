@@ -14,7 +14,7 @@ use crate::options::invalid;
 use crate::{Admin, ClientOptions, Cluster, Consumer, ConsumerOptions, Producer, ProducerOptions};
 
 const PROTOCOL: &str = "security.protocol";
-/// The settings that a broker does not have. Most are librdkafka's.
+/// Security settings that are not broker configs. Most come from librdkafka.
 const CLIENT_ONLY: [&str; 15] = [
     "ssl.crl.location",
     PROTOCOL,
@@ -33,12 +33,14 @@ const CLIENT_ONLY: [&str; 15] = [
     "ssl.key.location",
 ];
 
-/// `security.protocol` with the `ssl.*`, `sasl.*` and `config.providers` settings. The default is plaintext. `Debug` shows no values.
+/// `security.protocol` with the `ssl.*`, `sasl.*` and `config.providers` settings. The default is plaintext.
+/// `Debug` shows no values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Security(Settings);
 
 impl Security {
-    /// Sets an option by Kafka's name; returns false if it is not a security setting. Files are read when a client is built.
+    /// Sets an option by Kafka's name; returns false if it is not a security setting. Files are read when a
+    /// client is built.
     ///
     /// # Errors
     /// An unknown `security.protocol`.
@@ -53,7 +55,7 @@ impl Security {
         Ok(is_known)
     }
 
-    /// Whether [`Self::set`] takes this setting.
+    /// Returns whether [`Self::set`] accepts this setting.
     pub fn is_setting(name: &str) -> bool {
         let is_shared = ["ssl.", "sasl.", "security.providers"].iter().any(|prefix| name.starts_with(prefix))
             && base::config::BROKER.get(name).is_some();
@@ -63,7 +65,7 @@ impl Security {
     /// Checks a setting that arrived through an API, such as a connector's override.
     ///
     /// # Errors
-    /// It chooses a config provider, or a token URL that the operator has not allowed.
+    /// If the setting selects a config provider, or a token URL that the operator has not allowed.
     pub fn check_untrusted(name: &str, value: &str) -> Result<()> {
         const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
         let is_allowed = || {
@@ -81,7 +83,7 @@ impl Security {
         Ok(())
     }
 
-    /// The settings, secrets included.
+    /// Returns all settings, including secrets.
     pub fn properties(&self) -> &base::config::Properties {
         self.0.properties()
     }

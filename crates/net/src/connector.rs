@@ -49,7 +49,8 @@ impl Connector {
         })
     }
 
-    /// Secures a connection to `address` and also returns when its login must be renewed. The caller bounds the time.
+    /// Runs the TLS handshake and SASL login on a connection to `address`. Also returns when to
+    /// re-authenticate. The caller applies the timeout.
     pub async fn secure(&self, stream: TcpStream, address: &str) -> Result<(Transport, Option<Instant>)> {
         let mut transport = match &self.tls {
             Some(tls) => Transport::connect_tls(stream, tls.clone(), host_of(address))
@@ -86,12 +87,12 @@ impl std::fmt::Debug for Connector {
     }
 }
 
-/// Whether the size of a frame is really the start of a TLS handshake or alert.
+/// Returns whether a frame's size prefix is really the start of a TLS handshake or alert record.
 pub fn is_tls_record(size: usize) -> bool {
     matches!(size >> 16, 0x1503 | 0x1603)
 }
 
-/// Returns the body of the response.
+/// Sends a request frame, and returns the response without its correlation ID.
 async fn exchange(transport: &mut Transport, request: &[u8]) -> io::Result<Vec<u8>> {
     transport.write_all(request).await?;
     transport.flush().await?;

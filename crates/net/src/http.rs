@@ -1,4 +1,5 @@
-//! The HTTP client. It follows no redirects and ignores proxy variables: a request goes only to the configured server or proxy.
+//! The HTTP client. It follows no redirects and ignores proxy variables: a request goes only to the
+//! configured server or proxy.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -11,7 +12,8 @@ pub use security::Settings;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns a client that trusts [`system_roots`]. Its pooled connections belong to the runtime that opened them.
+/// Returns a client that trusts [`system_roots`]. Its pooled connections belong to the runtime that opened
+/// them.
 pub fn client() -> Client {
     static TLS: LazyLock<ClientConfig> = LazyLock::new(|| {
         #[expect(deprecated, reason = "the other provider costs five times its build")]
@@ -30,7 +32,8 @@ pub fn client_with(tls: ClientConfig) -> Client {
     build(tls, None)
 }
 
-/// Returns a client that sends all requests through the HTTP proxy at this URL or `host:port`. An empty user means no login.
+/// Returns a client that sends all requests through the HTTP proxy at this URL or `host:port`. An empty user
+/// means no login.
 ///
 /// # Errors
 /// An invalid address.
@@ -57,14 +60,14 @@ fn build(tls: ClientConfig, proxy: Option<Proxy>) -> Client {
         .expect("reqwest uses the same rustls")
 }
 
-/// The public CAs and those that the system trusts. Honors `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+/// Returns the public CAs and those that the system trusts. Honors `SSL_CERT_FILE` and `SSL_CERT_DIR`.
 pub fn system_roots() -> RootCertStore {
     let mut store: RootCertStore = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
     store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     store
 }
 
-/// The root cause of a failed request, without the URL, which may hold a secret.
+/// Returns the root cause of a failed request, without the URL, which may hold a secret.
 pub fn describe(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut cause: &dyn std::error::Error = &error;
@@ -103,7 +106,8 @@ pub fn client_for(settings: &Settings) -> security::Result<Client> {
     security::tls::client_config(settings, crate::system::SYSTEM).map(client_with)
 }
 
-/// Like [`client_for`], with all requests going through the HTTP proxy at this URL or `host:port`. An empty user means no login.
+/// Like [`client_for`], with all requests going through the HTTP proxy at this URL or `host:port`. An empty
+/// user means no login.
 ///
 /// # Errors
 /// A store that cannot be read, or an invalid address.

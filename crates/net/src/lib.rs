@@ -1,8 +1,8 @@
-//! Sockets: framing, memory permits, replies in request order, ranges of files sent by the kernel.
+//! The network layer: Kafka framing, request memory permits, ordered responses, sendfile, TLS and SASL login.
 //!
-//! Knows bytes and frames; of messages only those by which a [`peer`] is asked. What a frame means is decided by a
-//! [`session::Session`]; this crate only drives
-//! it, and the simulator drives the same sessions without this crate's tokio parts.
+//! The server side handles only bytes and frames. A [`session::Session`] interprets the frames, and this
+//! crate drives it over a socket; the simulator drives the same sessions without tokio. Only the outgoing
+//! side ([`peer`], [`connector`]) encodes Kafka messages itself.
 
 pub mod clock;
 pub mod connection;

@@ -1,4 +1,4 @@
-//! The files and variables of this machine, for loading security settings.
+//! The host's files and environment variables, for loading security settings.
 #![expect(clippy::disallowed_methods, reason = "this is the implementation that pure crates are given")]
 
 use std::io::{self, Read};
@@ -10,7 +10,7 @@ use security::Environment;
 /// The largest key store, keytab or secret file.
 const FILE_MAX: u64 = 16 << 20;
 
-/// This machine.
+/// The [`Environment`] of the host that the process runs on.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct System;

@@ -26,9 +26,9 @@ use crate::identity_provider::request_token;
 use crate::peer::request_frame;
 use crate::system::SYSTEM;
 
-/// Of both requests; Kafka has it since 2.2.
+/// The version of both SaslHandshake and SaslAuthenticate. Kafka has supported it since 2.2.
 const VERSION: i16 = 1;
-/// The part of its lifetime after which a login is renewed.
+/// The fraction of the session lifetime after which the client re-authenticates.
 const RENEWAL: f64 = 0.85;
 
 pub(super) struct Authenticator {
@@ -95,7 +95,7 @@ impl Authenticator {
         Ok(token.0.clone())
     }
 
-    /// The next login starts with a fresh token or ticket.
+    /// Discards the cached token and Kerberos tickets, so that the next login obtains fresh ones.
     fn forget(&self) {
         #[cfg(feature = "kerberos")]
         if let ClientCredentials::Gssapi(initiator) = &self.credentials {
@@ -121,7 +121,7 @@ impl Login {
         Some((header, Bytes::copy_from_slice(frame.memory())))
     }
 
-    /// Takes the body of the response to the last request.
+    /// Handles the body of the response to the last request.
     pub fn on_response(&mut self, body: Reader) -> Result<()> {
         let message = match self.first_message.take() {
             Some(message) => self.check_handshake(&decode(body)?).map(|()| Some(message))?,
@@ -132,7 +132,7 @@ impl Login {
         Ok(())
     }
 
-    /// When a complete login must be renewed.
+    /// Returns when a completed login must re-authenticate, if its session expires.
     pub fn renew_at(&self) -> Option<Instant> {
         self.renew_at
     }
