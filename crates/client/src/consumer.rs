@@ -1,10 +1,10 @@
-//! Reading records: of partitions that the application names, or of its share of what a group reads.
+//! The consumer: reads manually assigned partitions, or the partitions that a consumer group assigns to it.
 //!
 //! ```text
-//! poll ──► state (chunks fetched ahead, per partition) ◄── fetcher task ──► leaders, one session each
-//!  └─────► group (partitions that come and go, commits) ◄── its tasks ────► the group's coordinator
+//! poll ──► subscription state (prefetched records) ◄── fetcher task ──► leaders, one fetch session each
+//!  └─────► group (rebalances, offset commits) ◄─────── group tasks ───► group coordinator
 //! ```
-//! Invariant: records of a partition come out in the order of their offsets, each once between two seeks.
+//! Between two seeks, `poll` returns each record of a partition once, in offset order.
 //!
 //! ```no_run
 //! use client::{AutoOffsetReset, Consumer};
@@ -24,15 +24,15 @@
 //! # }
 //! ```
 
-pub(crate) mod chunk;
+pub(crate) mod completed_fetch;
+mod fetch_session;
 mod fetcher;
 mod group;
+mod offset_reset;
 mod options;
 mod request;
-mod reset;
-mod session;
-mod state;
-mod subscribed;
+mod subscribe_and_commit;
+mod subscription_state;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -47,8 +47,8 @@ pub use group::{
     Assignor, GroupMetadata, GroupOptions, GroupProtocol, Membership, OffsetAndMetadata, RebalanceListener,
     Told,
 };
+pub use offset_reset::AutoOffsetReset;
 pub use options::{ConsumerOptions, IsolationLevel};
-pub use reset::AutoOffsetReset;
 
 use crate::admin::{ListedOffset, OffsetSpec, list_offsets};
 use crate::cluster::Cluster;
@@ -56,37 +56,38 @@ use crate::error::{Error, Result};
 use crate::record::{ConsumerRecord, TopicPartition};
 use fetcher::Fetcher;
 use group::Group;
-use state::{Assigned, Position, State, no_position};
-use subscribed::{Side, mixed};
+use subscribe_and_commit::{GroupRuntime, mixed_subscription_error};
+use subscription_state::{Position, SubscriptionState, TopicPartitionState, no_position};
 
-/// A consumer. Fetching goes on in the background, ahead of [`Consumer::poll`], until it is dropped.
+/// A Kafka consumer. A background task prefetches records for [`Consumer::poll`] until the consumer is
+/// dropped.
 pub struct Consumer {
     cluster: Cluster,
     options: ConsumerOptions,
     shared: Arc<Shared>,
     task: AbortHandle,
-    side: Option<Side>,
+    group_runtime: Option<GroupRuntime>,
 }
 
 struct Shared {
-    state: Mutex<State>,
-    /// For the fetcher: assignment, positions or room changed.
-    news: Notify,
-    /// For the application: records, positions or errors came.
-    arrived: Notify,
+    state: Mutex<SubscriptionState>,
+    /// Wakes the fetcher after a change to the assignment, a position or the free buffer space.
+    wakeup: Notify,
+    /// Wakes the application when records, positions, errors or rebalance events arrive.
+    application_wakeup: Notify,
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SubscriptionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// As good as for ever; a longer time would not fit into the clock.
-pub(crate) const LONGEST_POLL: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Upper bound on a poll timeout, so that adding it to an `Instant` cannot overflow.
+pub(crate) const MAX_POLL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Consumer {
-    /// Options with Kafka's defaults; `build` connects.
+    /// Returns options with Kafka's defaults. Call [`ConsumerOptions::build`] to connect.
     pub fn builder(bootstrap_servers: &str) -> ConsumerOptions {
         ConsumerOptions::new(bootstrap_servers)
     }
@@ -97,24 +98,27 @@ impl Consumer {
         options.group.validate()?;
         let cluster = security.attach(options.client.clone()).connect().await?;
         let group = Group::new(&cluster, &options).await?.map(Arc::new);
-        let shared =
-            Arc::new(Shared { state: Mutex::default(), news: Notify::new(), arrived: Notify::new() });
+        let shared = Arc::new(Shared {
+            state: Mutex::default(),
+            wakeup: Notify::new(),
+            application_wakeup: Notify::new(),
+        });
         let fetcher = Fetcher::new(cluster.clone(), options.clone(), shared.clone(), group.clone());
         let task = tokio::spawn(fetcher.run()).abort_handle();
         let interval = options.group.auto_commit_interval;
-        let side = group.map(|group| Side::start(&cluster, group, &shared, interval));
-        Ok(Self { cluster, options, shared, task, side })
+        let group_runtime = group.map(|group| GroupRuntime::start(&cluster, group, &shared, interval));
+        Ok(Self { cluster, options, shared, task, group_runtime })
     }
 
-    /// The cluster that it reads from.
+    /// Returns the cluster handle that this consumer uses.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// All partitions of a topic; waits for one that does not exist yet until `api_timeout` is over.
+    /// Returns all partitions of a topic. Waits up to `api_timeout` for a topic that does not exist yet.
     ///
     /// # Errors
-    /// Those of [`Cluster::topic`].
+    /// The same as [`Cluster::topic`].
     pub async fn partitions_of(&self, topic: &str) -> Result<Vec<TopicPartition>> {
         let deadline = Instant::now() + self.options.client.api_timeout;
         let topic = self.cluster.topic(topic, false, deadline).await?;
@@ -122,14 +126,15 @@ impl Consumer {
         Ok(all.map(|row| TopicPartition { topic: topic.name.clone(), partition: row.index }).collect())
     }
 
-    /// Reads exactly these partitions from now on. Those that were read before keep their positions; new ones begin where the
-    /// group of `group.id` has committed, or else where `auto.offset.reset` says, unless a seek follows.
+    /// Replaces the manual assignment. Partitions that stay assigned keep their positions. Unless a seek
+    /// follows, a new partition starts at the committed offset of `group.id`, or else as `auto.offset.reset`
+    /// specifies.
     ///
     /// # Errors
     /// [`Error::Invalid`] for an empty topic name, and after [`Consumer::subscribe`].
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) -> Result<()> {
-        if self.side.as_ref().is_some_and(|side| side.subscribed) {
-            return Err(mixed());
+        if self.group_runtime.as_ref().is_some_and(|group_runtime| group_runtime.subscribed) {
+            return Err(mixed_subscription_error());
         }
         let partitions: Vec<_> = partitions.into_iter().collect();
         for partition in &partitions {
@@ -141,21 +146,21 @@ impl Consumer {
             self.cluster.track(&partition.topic);
         }
         let position = match self.options.auto_offset_reset.spec() {
-            _ if self.side.is_some() => Position::Committed,
+            _ if self.group_runtime.is_some() => Position::Committed,
             Some(spec) => Position::Unresolved(spec),
             None => Position::Missing,
         };
         self.shared.state().assign(partitions, position);
-        self.shared.news.notify_one();
+        self.shared.wakeup.notify_one();
         Ok(())
     }
 
-    /// What is assigned, in order.
+    /// Returns the assigned partitions, sorted.
     pub fn assignment(&self) -> Vec<TopicPartition> {
         self.shared.state().partitions.keys().cloned().collect()
     }
 
-    /// Reads the partition from this offset on.
+    /// Sets the offset of the next record that `poll` returns for the partition.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a negative offset or a partition that is not assigned.
@@ -164,11 +169,12 @@ impl Consumer {
             return Err(Error::Invalid("seek offset must not be a negative number".to_owned()));
         }
         self.shared.state().seek(partition, Position::At(offset))?;
-        self.shared.news.notify_one();
+        self.shared.wakeup.notify_one();
         Ok(())
     }
 
-    /// Reads these partitions, or all when there are none, from their first record on.
+    /// Seeks to the log start offset of the given partitions, or of all assigned partitions if the slice is
+    /// empty.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a partition that is not assigned.
@@ -176,7 +182,8 @@ impl Consumer {
         self.seek_to(partitions, OffsetSpec::Earliest)
     }
 
-    /// Reads of these partitions, or of all when there are none, what is written from now on.
+    /// Seeks to the end of the given partitions, or of all assigned partitions if the slice is empty. The
+    /// offset is looked up in the background; call [`Consumer::position`] to wait for it.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a partition that is not assigned.
@@ -191,11 +198,11 @@ impl Consumer {
             state.seek(partition, Position::Unresolved(spec))?;
         }
         drop(state);
-        self.shared.news.notify_one();
+        self.shared.wakeup.notify_one();
         Ok(())
     }
 
-    /// Gives nothing of these partitions until [`Consumer::resume`].
+    /// Stops fetching and returning records of these partitions until [`Consumer::resume`].
     ///
     /// # Errors
     /// [`Error::Invalid`] for a partition that is not assigned.
@@ -204,7 +211,7 @@ impl Consumer {
         partitions.iter().try_for_each(|partition| state.assigned(partition).map(|one| one.paused = true))
     }
 
-    /// Goes on with these partitions.
+    /// Resumes partitions that [`Consumer::pause`] paused.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a partition that is not assigned.
@@ -214,19 +221,21 @@ impl Consumer {
             .iter()
             .try_for_each(|partition| state.assigned(partition).map(|one| one.paused = false))?;
         drop(state);
-        self.shared.news.notify_one();
+        self.shared.wakeup.notify_one();
         Ok(())
     }
 
-    /// The offset of the next record that `poll` gives of this partition; waits until it is known.
+    /// Returns the offset of the next record that `poll` will return for the partition, waiting until it is
+    /// known.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a partition that is not assigned or has no position, [`Error::TimedOut`] after `api_timeout`.
+    /// [`Error::Invalid`] if the partition is not assigned or has no position; [`Error::TimedOut`] after
+    /// `api_timeout`.
     pub async fn position(&self, partition: &TopicPartition) -> Result<Offset> {
         let time = self.options.client.api_timeout;
         let deadline = Instant::now() + time;
         loop {
-            let arrived = self.shared.arrived.notified();
+            let application_wakeup = self.shared.application_wakeup.notified();
             {
                 let mut state = self.shared.state();
                 let assigned = state.assigned(partition)?;
@@ -237,7 +246,7 @@ impl Consumer {
                     (Position::Unresolved(_) | Position::Committed, None) => {}
                 }
             }
-            if timeout_at(deadline, arrived).await.is_err() {
+            if timeout_at(deadline, application_wakeup).await.is_err() {
                 return Err(Error::TimedOut(format!(
                     "Timeout of {} ms expired before the position for partition {partition} could be determined",
                     time.as_millis()
@@ -246,15 +255,15 @@ impl Consumer {
         }
     }
 
-    /// The partition's high watermark as the last answer told; nothing before the first one.
+    /// Returns the partition's high watermark from the latest Fetch response, or `None` before the first one.
     pub fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
         let state = self.shared.state();
         let known = state.partitions.get(partition)?.high_watermark;
         (known != Offset::NONE).then_some(known)
     }
 
-    /// How many records `poll` has not given yet of what can be read of this partition, as the last answer told; nothing before
-    /// the first one.
+    /// Returns the distance from the position to the high watermark, or to the last stable offset under
+    /// `read_committed`, as of the latest Fetch response. Returns `None` while either is unknown.
     pub fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         let state = self.shared.state();
         let assigned = state.partitions.get(partition)?;
@@ -266,64 +275,69 @@ impl Consumer {
         (end != Offset::NONE).then_some((end.0 - offset.0).max(0))
     }
 
-    /// The next records: as soon as there are any, none when `timeout` is over before. A member of a group takes part in it by
-    /// this call; one that does not call it for `max.poll.interval.ms` is out.
+    /// Returns the next records as soon as any are available, or an empty vector after `timeout`.
+    ///
+    /// For a group member this call also runs rebalances and auto-commits. A member that does not poll within
+    /// `max.poll.interval.ms` loses its partitions.
     ///
     /// # Errors
-    /// What is wrong with a partition: an answer that is not retried, bytes that are not what they should be, a position
-    /// that does not exist under `auto.offset.reset=none`. It comes again until a seek or another assignment. What is wrong with
-    /// the membership: it comes again until another [`Consumer::subscribe`]. What the listener returned.
+    /// - A partition error: a non-retriable error code, corrupt data, or a missing or out-of-range position
+    ///   under `auto.offset.reset=none`. It is returned again until a seek, or until the partition is
+    ///   unassigned.
+    /// - A fatal group error. It is returned again until the next [`Consumer::subscribe`].
+    /// - An error from the [`RebalanceListener`].
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>> {
-        let deadline = Instant::now() + timeout.min(LONGEST_POLL);
+        let deadline = Instant::now() + timeout.min(MAX_POLL_TIMEOUT);
         let shared = self.shared.clone();
         let _polling = self.enter_poll();
         loop {
-            let arrived = shared.arrived.notified();
-            if !self.follow_group(deadline).await? {
+            let application_wakeup = shared.application_wakeup.notified();
+            if !self.run_rebalance_events(deadline).await? {
                 return Ok(Vec::new());
             }
-            let commit_at = self.commit_automatically();
+            let commit_at = self.maybe_auto_commit();
             let records = shared.state().take(self.options.max_poll_records)?;
             if !records.is_empty() {
-                // There may be room again.
-                shared.news.notify_one();
+                // Buffer space may have been freed.
+                shared.wakeup.notify_one();
                 return Ok(records);
             }
             let wake = commit_at.map_or(deadline, |at| at.min(deadline));
-            if timeout_at(wake, arrived).await.is_err() && Instant::now() >= deadline {
+            if timeout_at(wake, application_wakeup).await.is_err() && Instant::now() >= deadline {
                 return Ok(Vec::new());
             }
         }
     }
 
-    /// The partitions that are read no further, each with the offset of the record that is missing and the reason: what
-    /// [`Consumer::poll`] fails with, one after the other. A seek behind the damage goes on.
+    /// Returns each failed partition with its position and the error that [`Consumer::poll`] reports for it.
+    /// Seek past a corrupt record to continue.
     pub fn failures(&self) -> Vec<(TopicPartition, Offset, Error)> {
         let state = self.shared.state();
-        let failed = |(partition, assigned): (&TopicPartition, &Assigned)| {
+        let failed = |(partition, assigned): (&TopicPartition, &TopicPartitionState)| {
             assigned.error.clone().map(|error| (partition.clone(), assigned.offset(), error))
         };
         state.partitions.iter().filter_map(failed).collect()
     }
 
-    /// For each partition the first record whose timestamp is the given one or later; nothing when there is none.
+    /// Returns, for each partition, the first offset whose timestamp is at or after the given one, or `None`
+    /// if there is no such record.
     ///
     /// # Errors
-    /// When the leader of a partition refuses or does not answer in time.
+    /// If a partition's leader returns an error or does not respond in time.
     pub async fn offsets_for_times(
         &self,
         times: &[(TopicPartition, i64)],
     ) -> Result<HashMap<TopicPartition, Option<ListedOffset>>> {
-        let asked: Vec<_> =
+        let requested: Vec<_> =
             times.iter().map(|(partition, time)| (partition.clone(), OffsetSpec::Timestamp(*time))).collect();
-        let listed = self.list(&asked).await?;
+        let listed = self.list(&requested).await?;
         Ok(listed.into_iter().map(|(key, one)| (key, (one.offset != Offset::NONE).then_some(one))).collect())
     }
 
-    /// The first offset of each partition.
+    /// Returns the log start offset of each partition.
     ///
     /// # Errors
-    /// When the leader of a partition refuses or does not answer in time.
+    /// If a partition's leader returns an error or does not respond in time.
     pub async fn beginning_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -331,10 +345,10 @@ impl Consumer {
         self.offsets(partitions, OffsetSpec::Earliest).await
     }
 
-    /// The end of each partition: the high watermark, or under read_committed the last stable offset.
+    /// Returns each partition's high watermark, or its last stable offset under `read_committed`.
     ///
     /// # Errors
-    /// When the leader of a partition refuses or does not answer in time.
+    /// If a partition's leader returns an error or does not respond in time.
     pub async fn end_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -347,15 +361,15 @@ impl Consumer {
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> Result<HashMap<TopicPartition, Offset>> {
-        let asked: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-        Ok(self.list(&asked).await?.into_iter().map(|(partition, one)| (partition, one.offset)).collect())
+        let requested: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+        Ok(self.list(&requested).await?.into_iter().map(|(partition, one)| (partition, one.offset)).collect())
     }
 
     async fn list(
         &self,
-        asked: &[(TopicPartition, OffsetSpec)],
+        requested: &[(TopicPartition, OffsetSpec)],
     ) -> Result<HashMap<TopicPartition, ListedOffset>> {
-        let listed = list_offsets(&self.cluster, asked, self.options.isolation_level.code()).await?;
+        let listed = list_offsets(&self.cluster, requested, self.options.isolation_level.code()).await?;
         listed.into_iter().map(|(partition, one)| one.map(|one| (partition, one))).collect()
     }
 }

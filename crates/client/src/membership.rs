@@ -1,7 +1,7 @@
-//! Membership in a classic group of any protocol type: for programs that share out other things than partitions, as the workers of
-//! Kafka Connect do. Consumers have their own.
+//! Membership in a classic group of any protocol type, for programs that distribute work other than
+//! partitions, such as Kafka Connect workers. [`Consumer`](crate::Consumer) has its own implementation.
 //!
-//! The caller joins, syncs and sends heartbeats; what it shares out, and in which bytes, is its own.
+//! The caller drives JoinGroup, SyncGroup and Heartbeat, and defines the format of metadata and assignments.
 
 mod offsets;
 
@@ -24,20 +24,20 @@ use crate::consumer::GroupMetadata;
 use crate::coordinator::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
 
-/// Which group, and how patient it is.
+/// The group and timeouts of a [`GroupMember`].
 #[derive(Clone, Debug)]
 pub struct MembershipOptions {
-    /// The group's id.
+    /// The group ID.
     pub group_id: String,
-    /// What its members share out: `connect`.
+    /// The protocol type, such as `connect`.
     pub protocol_type: String,
-    /// A member that is silent for so long is out.
+    /// Time without a heartbeat after which the coordinator removes the member.
     pub session_timeout: Duration,
-    /// How long a rebalance waits for members.
+    /// How long a rebalance waits for members to rejoin.
     pub rebalance_timeout: Duration,
 }
 
-/// A member, or one that wants to be.
+/// A member of a classic group. It is outside the group until [`GroupMember::join`] succeeds.
 #[derive(Debug)]
 pub struct GroupMember {
     cluster: Cluster,
@@ -49,27 +49,27 @@ pub struct GroupMember {
     protocol: String,
 }
 
-/// A generation that the member is in.
+/// The result of a successful JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct Joined {
-    /// Counts the rebalances.
+    /// The generation, which increases with every rebalance.
     pub generation: i32,
-    /// The protocol that all members have.
+    /// The protocol that the coordinator selected from those that all members support.
     pub protocol: String,
-    /// The member that decides.
+    /// The member ID of the group leader, which computes the assignment.
     pub leader: String,
-    /// Ids and metadata of all members, for the leader; nobody else is told.
+    /// The IDs and metadata of all members. Empty unless this member is the leader.
     pub members: Vec<(String, Bytes)>,
 }
 
-/// The first version of LeaveGroup that names members in a list.
-const FIRST_WITH_MEMBERS: i16 = 3;
+/// The first LeaveGroup version with a `members` list.
+const FIRST_VERSION_WITH_MEMBERS: i16 = 3;
 
-/// What a join may take beyond the group's patience.
-const JOIN_LAPSE: Duration = Duration::from_secs(5);
+/// Margin added to the rebalance timeout when waiting for a JoinGroup response.
+const JOIN_GROUP_TIMEOUT_LAPSE: Duration = Duration::from_secs(5);
 
 impl GroupMember {
-    /// Outside of its group so far.
+    /// Returns a member that has not joined yet.
     pub fn new(cluster: Cluster, options: MembershipOptions) -> Self {
         let coordinator = Coordinator::new(cluster.clone(), CoordinatorType::Group, options.group_id.clone());
         Self {
@@ -83,18 +83,19 @@ impl GroupMember {
         }
     }
 
-    /// A static member (`group.instance.id`, KIP-345): it takes the place of the one that had this id, and its share.
+    /// Makes the member static (`group.instance.id`, KIP-345). It replaces the previous member with this
+    /// instance ID and inherits its assignment.
     #[must_use]
     pub fn with_instance_id(self, instance_id: Option<String>) -> Self {
         Self { instance_id, ..self }
     }
 
-    /// Its id; empty before the first join.
+    /// Returns the member ID, which is empty before the first join.
     pub fn id(&self) -> &str {
         &self.member_id
     }
 
-    /// As whom it commits offsets in a transaction.
+    /// Returns the membership to pass to [`Transaction::send_offsets`](crate::Transaction::send_offsets).
     pub fn metadata(&self) -> GroupMetadata {
         GroupMetadata {
             group_id: self.options.group_id.clone(),
@@ -104,10 +105,11 @@ impl GroupMember {
         }
     }
 
-    /// Takes part in the next generation, with the metadata that it has under each protocol, best first. Waits for the others.
+    /// Joins the next generation, and waits until the join phase completes. `protocols` lists protocol names
+    /// with their metadata, in order of preference.
     ///
     /// # Errors
-    /// What the coordinator says; `UNKNOWN_MEMBER_ID` after [`GroupMember::forget`] is a new beginning.
+    /// The coordinator's error. After `UNKNOWN_MEMBER_ID`, call [`GroupMember::forget`] and join again.
     pub async fn join(&mut self, protocols: &[(&str, Bytes)]) -> Result<Joined> {
         let protocol = |(name, metadata): &(&str, Bytes)| JoinGroupRequestProtocol {
             name: (*name).to_owned(),
@@ -124,21 +126,21 @@ impl GroupMember {
                 protocols: protocols.iter().map(protocol).collect(),
                 ..Default::default()
             };
-            let time = self.options.rebalance_timeout + JOIN_LAPSE;
-            let answer = self.ask(&request, time, |answer| answer.error_code).await?;
-            if answer.error_code == ErrorCode::MEMBER_ID_REQUIRED {
-                self.member_id = answer.member_id;
+            let time = self.options.rebalance_timeout + JOIN_GROUP_TIMEOUT_LAPSE;
+            let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
+            if response.error_code == ErrorCode::MEMBER_ID_REQUIRED {
+                self.member_id = response.member_id;
                 continue;
             }
-            Error::check(answer.error_code, None)?;
-            self.member_id = answer.member_id;
-            self.generation = answer.generation_id;
-            self.protocol = answer.protocol_name.unwrap_or_default();
+            Error::check(response.error_code, None)?;
+            self.member_id = response.member_id;
+            self.generation = response.generation_id;
+            self.protocol = response.protocol_name.unwrap_or_default();
             return Ok(Joined {
                 generation: self.generation,
                 protocol: self.protocol.clone(),
-                leader: answer.leader,
-                members: answer
+                leader: response.leader,
+                members: response
                     .members
                     .into_iter()
                     .map(|member| (member.member_id, member.metadata))
@@ -147,10 +149,11 @@ impl GroupMember {
         }
     }
 
-    /// Gives what the leader decided for each member, nothing from the others, and gets what was decided for this one.
+    /// Sends SyncGroup and returns this member's assignment. The leader passes the assignments of all
+    /// members; the others pass none.
     ///
     /// # Errors
-    /// What the coordinator says; `REBALANCE_IN_PROGRESS` when there is a newer generation already.
+    /// The coordinator's error, such as `REBALANCE_IN_PROGRESS` if another rebalance has begun.
     pub async fn sync(&self, assignments: Vec<(String, Bytes)>) -> Result<Bytes> {
         let assignment = |(member_id, assignment)| SyncGroupRequestAssignment { member_id, assignment };
         let request = SyncGroupRequest {
@@ -163,15 +166,16 @@ impl GroupMember {
             ..Default::default()
         };
         let time = self.cluster.options().request_timeout;
-        let answer = self.ask(&request, time, |answer| answer.error_code).await?;
-        Error::check(answer.error_code, None)?;
-        Ok(answer.assignment)
+        let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
+        Error::check(response.error_code, None)?;
+        Ok(response.assignment)
     }
 
-    /// Says that it is alive.
+    /// Sends one heartbeat.
     ///
     /// # Errors
-    /// `REBALANCE_IN_PROGRESS`: join again. `UNKNOWN_MEMBER_ID`, `ILLEGAL_GENERATION`: the group went on without it.
+    /// `REBALANCE_IN_PROGRESS` if the member must rejoin; `UNKNOWN_MEMBER_ID` or `ILLEGAL_GENERATION` if it
+    /// is no longer in the current generation.
     pub async fn heartbeat(&self) -> Result<()> {
         let request = HeartbeatRequest {
             group_id: self.options.group_id.clone(),
@@ -180,80 +184,87 @@ impl GroupMember {
             ..Default::default()
         };
         let time = self.options.session_timeout;
-        let answer = self.ask(&request, time, |answer| answer.error_code).await?;
-        Error::check(answer.error_code, None)
+        let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
+        Error::check(response.error_code, None)
     }
 
-    /// Leaves, so that the others need not miss it first.
+    /// Leaves the group, so that it rebalances without waiting for the session timeout.
     ///
     /// # Errors
-    /// When the coordinator does not answer.
+    /// If the coordinator does not respond or rejects the request.
     pub async fn leave(&mut self) -> Result<()> {
         let member = std::mem::take(&mut self.member_id);
         if member.is_empty() { Ok(()) } else { self.remove(&member).await }
     }
 
-    /// Takes out a member that is known to be gone. Whoever may read as the group may do so, in the group or not.
+    /// Removes a member that is known to be dead. The caller needs READ permission on the group, but need not
+    /// be a member.
     ///
     /// # Errors
-    /// When the coordinator does not answer.
+    /// If the coordinator does not respond or rejects the request.
     pub async fn remove(&self, member_id: &str) -> Result<()> {
         let (node, connection) = self.coordinator.connection().await?;
         let version = connection.version_of::<LeaveGroupRequest>()?;
         let mut request = LeaveGroupRequest { group_id: self.options.group_id.clone(), ..Default::default() };
-        if version < FIRST_WITH_MEMBERS {
+        if version < FIRST_VERSION_WITH_MEMBERS {
             request.member_id = member_id.to_owned();
         } else {
             request.members = vec![MemberIdentity { member_id: member_id.to_owned(), ..Default::default() }];
         }
-        let answer = connection.call_as(version, &request, self.cluster.options().request_timeout).await;
-        let answer = self.told(node, answer, |answer| answer.error_code)?;
-        Error::check(answer.error_code, None)
+        let response = connection.call_as(version, &request, self.cluster.options().request_timeout).await;
+        let response = self.check_coordinator(node, response, |response| response.error_code)?;
+        Error::check(response.error_code, None)
     }
 
-    /// Ids of all members, each with the metadata that it joined with; that is empty while the group shares something out.
+    /// Returns the ID and JoinGroup metadata of every member. The metadata is empty during a rebalance.
     ///
     /// # Errors
-    /// When the coordinator does not answer.
+    /// If the coordinator does not respond or rejects the request.
     pub async fn members(&self) -> Result<Vec<(String, Bytes)>> {
         let request =
             DescribeGroupsRequest { groups: vec![self.options.group_id.clone()], ..Default::default() };
         let (node, connection) = self.coordinator.connection().await?;
-        let answer = connection.call(&request, self.cluster.options().request_timeout).await;
+        let response = connection.call(&request, self.cluster.options().request_timeout).await;
         let code = |group: Option<&DescribedGroup>| group.map_or(ErrorCode::NONE, |group| group.error_code);
-        let mut answer = self.told(node, answer, |answer| code(answer.groups.first()))?;
-        Error::check(code(answer.groups.first()), None)?;
-        let members = answer.groups.pop().map(|group| group.members).unwrap_or_default();
+        let mut response =
+            self.check_coordinator(node, response, |response| code(response.groups.first()))?;
+        Error::check(code(response.groups.first()), None)?;
+        let members = response.groups.pop().map(|group| group.members).unwrap_or_default();
         Ok(members.into_iter().map(|member| (member.member_id, member.member_metadata)).collect())
     }
 
-    /// The group does not know it any more: the next join is that of a new member.
+    /// Resets the member ID and generation, so that the next join is as a new member.
     pub fn forget(&mut self) {
         self.member_id.clear();
         self.generation = -1;
     }
 
-    async fn ask<R: Call>(
+    async fn call_coordinator<R: Call>(
         &self,
         request: &R,
         time: Duration,
         code: impl Fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response> {
         let (node, connection) = self.coordinator.membership_connection().await?;
-        let answer = connection.call(request, time).await;
-        self.told(node, answer, code)
+        let response = connection.call(request, time).await;
+        self.check_coordinator(node, response, code)
     }
 
-    /// The answer, after a look at whether this was the coordinator.
-    fn told<T>(&self, node: NodeId, answer: Result<T>, code: impl Fn(&T) -> ErrorCode) -> Result<T> {
-        let lost = match &answer {
-            Ok(answer) => is_coordinator_lost(code(answer)),
+    /// Passes a response through, marking the coordinator unknown if it has moved or is unreachable.
+    fn check_coordinator<T>(
+        &self,
+        node: NodeId,
+        response: Result<T>,
+        code: impl Fn(&T) -> ErrorCode,
+    ) -> Result<T> {
+        let lost = match &response {
+            Ok(response) => is_coordinator_lost(code(response)),
             Err(error) => error.retriable(),
         };
         if lost {
-            self.coordinator.lost(node);
+            self.coordinator.mark_unknown(node);
         }
-        answer
+        response
     }
 }
 

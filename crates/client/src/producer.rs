@@ -1,11 +1,12 @@
-//! Sending records: batched by partition, acknowledged, in order, once.
+//! The producer: batches records by partition and sends them to the partition leaders.
 //!
 //! ```text
-//! send ──► partitioner ──► accumulator (batch per partition) ──► sender task ──► leader
-//!   ▲ waits for memory                                              │
-//!   └────────────── delivery, memory given back ◄───────────────────┘
+//! send ──► partitioner ──► accumulator (batches per partition) ──► sender task ──► leader
+//!   ▲ waits for buffer memory                                         │
+//!   └────────────── batch completes, memory is released ◄─────────────┘
 //! ```
-//! Invariant: memory of records that are not done never exceeds `buffer_memory`, except for one record that is larger.
+//! Invariant: incomplete records never hold more than `buffer_memory` bytes, except that a single larger
+//! record is admitted alone. A semaphore with one permit per byte enforces this.
 
 mod accumulator;
 mod batch;
@@ -22,7 +23,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) use batch::Identity;
+pub(crate) use batch::ProducerIdAndEpoch;
 pub use delivery::Delivery;
 pub use options::{Acks, ProducerOptions};
 pub use partitioner::{murmur2, partition_of_key};
@@ -31,12 +32,14 @@ use crate::cluster::{Cluster, Topic};
 use crate::error::{Error, Result};
 use crate::random::Random;
 use crate::record::{Record, RecordMetadata};
-use accumulator::{Accumulator, Settings};
+use accumulator::{AccumulatorSettings, RecordAccumulator};
 use batch::Callback;
 use sender::Sender;
 
-/// A handle; cheap to clone, to be used from many tasks. When the last one is dropped, what was sent before is still
-/// delivered in the background; [`Producer::close`] waits for it.
+/// A Kafka producer. Clones are cheap, share one buffer and can be used from many tasks.
+///
+/// When the last clone is dropped, buffered records are still delivered in the background. Call
+/// [`Producer::close`] to wait for them.
 #[derive(Clone, Debug)]
 pub struct Producer {
     inner: Arc<Inner>,
@@ -50,41 +53,41 @@ struct Inner {
     finished: watch::Receiver<bool>,
 }
 
-/// What the handles and the sender share.
+/// State shared by the producer handles and the sender task.
 #[derive(Debug)]
 struct Shared {
-    accumulator: Mutex<Accumulator>,
-    /// Bytes of `buffer_memory` that are free.
+    accumulator: Mutex<RecordAccumulator>,
+    /// One permit for each free byte of `buffer_memory`.
     memory: Semaphore,
-    /// How many wait for memory: then batches go at once.
-    waiting: AtomicUsize,
-    /// There is something new in the accumulator.
-    news: Notify,
+    /// Number of `send` calls waiting for memory. While it is positive, batches do not linger.
+    memory_waiters: AtomicUsize,
+    /// Wakes the sender task after a change to the accumulator.
+    sender_wakeup: Notify,
     /// The sender has removed a batch from the accumulator.
     batch_finished: Notify,
     transactional_id: Option<String>,
     /// First delivery error of the current transaction.
-    lost: Mutex<Option<Error>>,
+    delivery_error: Mutex<Option<Error>>,
 }
 
 impl Shared {
-    fn accumulator(&self) -> MutexGuard<'_, Accumulator> {
+    fn accumulator(&self) -> MutexGuard<'_, RecordAccumulator> {
         self.accumulator.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lost(&self) -> MutexGuard<'_, Option<Error>> {
-        self.lost.lock().unwrap_or_else(PoisonError::into_inner)
+    fn delivery_error(&self) -> MutexGuard<'_, Option<Error>> {
+        self.delivery_error.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// How soon a flush notices a batch that was removed without a notification, as in an abort.
 const FLUSH_RECHECK: std::time::Duration = std::time::Duration::from_millis(1);
 
-/// What a record costs in a batch besides key, value and headers, at most.
+/// Upper bound on a record's encoded size in bytes, excluding key, value and headers.
 const RECORD_OVERHEAD: usize = 36;
 
 impl Producer {
-    /// Options with Kafka's defaults; `build` connects.
+    /// Returns options with Kafka's defaults. Call [`ProducerOptions::build`] to connect.
     pub fn builder(bootstrap_servers: &str) -> ProducerOptions {
         ProducerOptions::new(bootstrap_servers)
     }
@@ -95,7 +98,7 @@ impl Producer {
     ) -> Result<Self> {
         let idempotent = options.validated()?;
         let cluster = security.attach(options.client.clone()).connect().await?;
-        let settings = Settings {
+        let settings = AccumulatorSettings {
             batch_size: options.batch_size,
             linger: options.linger,
             compression: options.compression,
@@ -105,17 +108,17 @@ impl Producer {
             transactional: transactional_id.is_some(),
         };
         let shared = Arc::new(Shared {
-            accumulator: Mutex::new(Accumulator::new(settings, Random::new())),
+            accumulator: Mutex::new(RecordAccumulator::new(settings, Random::new())),
             memory: Semaphore::new(options.buffer_memory.min(Semaphore::MAX_PERMITS)),
-            waiting: AtomicUsize::new(0),
-            news: Notify::new(),
+            memory_waiters: AtomicUsize::new(0),
+            sender_wakeup: Notify::new(),
             batch_finished: Notify::new(),
             transactional_id,
-            lost: Mutex::default(),
+            delivery_error: Mutex::default(),
         });
         let (done, finished) = watch::channel(false);
         let sender = Sender::new(cluster.clone(), options.clone(), shared.clone());
-        let end = EndGuard { shared: shared.clone(), done };
+        let end = SenderExitGuard { shared: shared.clone(), done };
         tokio::spawn(async move {
             let _end = end;
             sender.run().await;
@@ -123,26 +126,26 @@ impl Producer {
         Ok(Self { inner: Arc::new(Inner { cluster, options, shared, finished }) })
     }
 
-    /// The cluster that it writes to.
+    /// Returns the cluster handle that this producer uses.
     pub fn cluster(&self) -> &Cluster {
         &self.inner.cluster
     }
 
-    /// Gives a record to the producer; ready when it is in a batch. The delivery that comes back is ready when the record
-    /// is acknowledged or lost. Waits, `max_block` at most, for metadata of a new topic and for memory.
+    /// Appends a record to a batch and returns a [`Delivery`], which resolves when the record is acknowledged
+    /// or fails. Waits at most `max_block` for topic metadata and buffer memory.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] after `max_block`; [`Error::Invalid`] for a record that is too large or a partition that does
-    /// not exist; [`Error::Refused`] for a topic name that cannot be one.
+    /// [`Error::TimedOut`] after `max_block`; [`Error::Invalid`] if the record is too large or the partition
+    /// does not exist; [`Error::Refused`] if the topic name is invalid.
     pub async fn send(&self, record: Record) -> Result<Delivery> {
         self.send_inner(record, None).await
     }
 
-    /// The same with a callback instead of a future, for those who send many records and keep none of them. It is called
-    /// once, on the producer's own task: it must not block.
+    /// Like [`Producer::send`], but reports the result to a callback instead of a future. The callback is
+    /// called once, normally on the sender task, and must not block.
     ///
     /// # Errors
-    /// Those of [`Producer::send`]; the callback is not called then.
+    /// The same as [`Producer::send`]. The callback is not called if this returns an error.
     pub async fn send_then(
         &self,
         record: Record,
@@ -152,7 +155,7 @@ impl Producer {
     }
 
     async fn send_inner(&self, record: Record, callback: Option<Callback>) -> Result<Delivery> {
-        // Whoever sends in a loop finds room most of the time and would never let the sender's task have its turn.
+        // A caller that sends in a loop rarely has to wait, and would otherwise starve the sender task.
         tokio::task::coop::consume_budget().await;
         let inner = &self.inner;
         let now = Instant::now();
@@ -164,7 +167,7 @@ impl Producer {
         match appended {
             Ok(appended) => {
                 if appended.wake {
-                    inner.shared.news.notify_one();
+                    inner.shared.sender_wakeup.notify_one();
                 }
                 Ok(appended.delivery)
             }
@@ -181,7 +184,7 @@ impl Producer {
             return Ok(topic.clone());
         }
         let time = self.inner.options.max_block;
-        // Boxed, because the future of each send is copied and would have the size of this rare one.
+        // Boxed so that this rare path does not enlarge the future of every `send`.
         let fetch = Box::pin(self.inner.cluster.topic(&record.topic, true, now + time));
         fetch.await.map_err(|error| match error {
             Error::TimedOut(_) => Error::TimedOut(format!(
@@ -193,7 +196,7 @@ impl Producer {
         })
     }
 
-    /// Takes memory for the record; it is given back when its batch is done.
+    /// Reserves buffer memory for a record. The memory is released when its batch completes.
     async fn reserve(&self, size: usize, now: Instant) -> Result<()> {
         let permits = u32::try_from(self.permits(size)).expect("records are smaller than 2 GiB");
         let shared = &self.inner.shared;
@@ -201,12 +204,12 @@ impl Producer {
             permit.forget();
             return Ok(());
         }
-        shared.waiting.fetch_add(1, Ordering::Relaxed);
-        let waiting = WaitGuard(shared);
-        shared.news.notify_one();
+        shared.memory_waiters.fetch_add(1, Ordering::Relaxed);
+        let memory_waiters = WaitGuard(shared);
+        shared.sender_wakeup.notify_one();
         let time = self.inner.options.max_block;
         let permit = Box::pin(timeout_at(now + time, shared.memory.acquire_many(permits))).await;
-        drop(waiting);
+        drop(memory_waiters);
         match permit {
             Ok(Ok(permit)) => {
                 permit.forget();
@@ -220,42 +223,43 @@ impl Producer {
         }
     }
 
-    /// A record larger than all memory takes all of it.
+    /// Returns the permits for `size` bytes. A record larger than `buffer_memory` takes all of them.
     fn permits(&self, size: usize) -> usize {
         size.min(self.inner.options.buffer_memory)
     }
 
-    /// A transaction is over: what is sent from now on belongs to the next one.
-    pub(crate) fn begin_epoch(&self, identity: Identity) {
-        self.inner.shared.accumulator().begin_epoch(identity);
-        *self.inner.shared.lost() = None;
+    /// Installs the producer ID and epoch for the next transaction, and clears the last delivery error.
+    pub(crate) fn begin_epoch(&self, producer: ProducerIdAndEpoch) {
+        self.inner.shared.accumulator().begin_epoch(producer);
+        *self.inner.shared.delivery_error() = None;
     }
 
-    /// Why a record of the transaction was lost, if one was.
-    pub(crate) fn lost(&self) -> Option<Error> {
-        self.inner.shared.lost().clone()
+    /// Returns the first delivery error of the current transaction, if any.
+    pub(crate) fn delivery_error(&self) -> Option<Error> {
+        self.inner.shared.delivery_error().clone()
     }
 
-    /// Nothing that still waits is sent: its transaction is aborted.
-    pub(crate) fn give_up(&self) {
+    /// Fails all queued batches because their transaction is being aborted.
+    pub(crate) fn abort_queued_batches(&self) {
         let shared = &self.inner.shared;
-        let given_up = shared.accumulator().give_up();
-        for mut batch in given_up {
+        let aborted = shared.accumulator().abort_queued_batches();
+        for mut batch in aborted {
             batch.complete(Err(Error::Invalid("The transaction was aborted.".to_owned())));
             shared.accumulator().finish(&batch, false);
             shared.memory.add_permits(self.permits(batch.reserved));
         }
     }
 
-    /// Sends everything that waits at once, and waits until all that was sent before is delivered or lost.
+    /// Sends all buffered records without lingering, and waits until every record sent before this call has
+    /// been acknowledged or has failed.
     pub async fn flush(&self) {
         let shared = &self.inner.shared;
         let last = shared.accumulator().begin_flush();
         let _end = FlushGuard(shared);
-        shared.news.notify_one();
+        shared.sender_wakeup.notify_one();
         loop {
             let batch_finished = shared.batch_finished.notified();
-            let oldest = shared.accumulator().unfinished_up_to(last);
+            let oldest = shared.accumulator().oldest_incomplete_up_to(last);
             match oldest {
                 Some(outcome) => outcome.wait().await,
                 None => return,
@@ -268,29 +272,30 @@ impl Producer {
         }
     }
 
-    /// Takes no more records, and waits until all that was sent is delivered or lost.
+    /// Stops accepting records, on all clones, and waits until every buffered record has been acknowledged or
+    /// has failed.
     ///
     /// # Errors
-    /// None so far; the deliveries say what became of their records.
+    /// Currently never fails. Each [`Delivery`] reports the result of its own record.
     pub async fn close(self) -> Result<()> {
         self.inner.shared.accumulator().close();
-        self.inner.shared.news.notify_one();
+        self.inner.shared.sender_wakeup.notify_one();
         let mut finished = self.inner.finished.clone();
         let _ = finished.wait_for(|done| *done).await;
         Ok(())
     }
 }
 
-/// Ends a wait for memory, also when its future is dropped.
+/// Decrements `Shared::memory_waiters`, even if the `send` future is dropped.
 struct WaitGuard<'a>(&'a Shared);
 
 impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+        self.0.memory_waiters.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Ends a flush also when its future is dropped.
+/// Ends a flush, even if its future is dropped.
 struct FlushGuard<'a>(&'a Shared);
 
 impl Drop for FlushGuard<'_> {
@@ -302,17 +307,17 @@ impl Drop for FlushGuard<'_> {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.shared.accumulator().close();
-        self.shared.news.notify_one();
+        self.shared.sender_wakeup.notify_one();
     }
 }
 
-/// Says that the sender's task has ended, however that came.
-struct EndGuard {
+/// Fails the queued batches and signals termination when the sender task ends, panics or is cancelled.
+struct SenderExitGuard {
     shared: Arc<Shared>,
     done: watch::Sender<bool>,
 }
 
-impl Drop for EndGuard {
+impl Drop for SenderExitGuard {
     fn drop(&mut self) {
         let batches = self.shared.accumulator().fail(&Error::Closed);
         drop(batches);
@@ -321,8 +326,8 @@ impl Drop for EndGuard {
     }
 }
 
-/// Returns the size that a record counts for against `max.request.size`. A failed send dooms its transaction, so a caller that
-/// wants to skip oversized records checks them first.
+/// Returns the size that a record counts for against `max.request.size`. A failed send dooms its transaction,
+/// so a caller that wants to skip oversized records checks them first.
 ///
 /// # Errors
 /// [`Error::Invalid`] if the size exceeds `limit`.

@@ -1,12 +1,14 @@
-//! The consumer of a share group (KIP-932): members share partitions, and each record is acknowledged on its own.
+//! The consumer of a share group (KIP-932): members share partitions and acknowledge records individually.
 //!
 //! ```text
-//! poll, commit ──► state (acquired records, queued acknowledgements) ◄── driver task ──► leaders, one session each
+//! poll, commit ──► state (acquired records, queued acknowledgements) ◄── driver ──► leaders, one session each
 //!                    ▲ assignment
 //!                  membership task ──► the group's coordinator
 //! ```
-//! Invariant: records are acquired only on behalf of a poll, and an acknowledgement is reported as successful only after the
-//! partition's leader has confirmed it. A record without such a confirmation may be delivered again.
+//! Invariant: records are acquired only on behalf of a poll, and an acknowledgement is reported as successful
+//! only after the partition's leader has confirmed it (test
+//! `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch`). A record without that
+//! confirmation may be delivered again.
 //!
 //! ```no_run
 //! use client::share::{AcknowledgeType, AcknowledgementMode, ShareConsumer};
@@ -53,14 +55,14 @@ pub use options::{AcknowledgementMode, AcquireMode, ShareConsumerOptions};
 
 use crate::Secured;
 use crate::cluster::Cluster;
-use crate::consumer::LONGEST_POLL;
+use crate::consumer::MAX_POLL_TIMEOUT;
 use crate::error::{Error, Result};
 use crate::random::Random;
 use crate::record::{ConsumerRecord, TopicPartition};
 use delivery::Delivery;
-use driver::Driver;
-use membership::Member;
-use state::State;
+use driver::ShareFetchDriver;
+use membership::ShareMember;
+use state::ShareConsumeState;
 
 /// A record that a share consumer has acquired. Dereferences to the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +70,7 @@ use state::State;
 pub struct ShareRecord {
     /// The record.
     pub record: ConsumerRecord,
-    /// How often the group has acquired it, including this time.
+    /// How many times the record has been delivered to the group, including this time.
     pub delivery_count: i16,
 }
 
@@ -95,7 +97,7 @@ pub struct ShareConsumer {
 }
 
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<ShareConsumeState>,
     /// Wakes the driver: the assignment, the demand for records or the queued acknowledgements changed.
     work: Notify,
     /// Wakes a poll: records or an error arrived.
@@ -103,22 +105,22 @@ struct Shared {
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ShareConsumeState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Stops fetching when a poll returns or is cancelled.
-struct Polling<'a>(&'a Shared);
+struct PollGuard<'a>(&'a Shared);
 
-impl Drop for Polling<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
         self.0.state().end_poll();
     }
 }
 
 impl ShareConsumer {
-    /// Options with Kafka's defaults; `build` connects.
+    /// Returns options with Kafka's defaults. Call [`ShareConsumerOptions::build`] to connect.
     pub fn builder(bootstrap_servers: &str, group_id: impl Into<String>) -> ShareConsumerOptions {
         ShareConsumerOptions::new(bootstrap_servers, group_id)
     }
@@ -127,22 +129,23 @@ impl ShareConsumer {
         options.validate()?;
         let cluster = security.attach(options.client.clone()).connect().await?;
         let member_id = Random::new().uuid().to_string();
-        let state = Mutex::new(State::new(options.clone(), member_id.clone(), cluster.backoff()));
+        let state = Mutex::new(ShareConsumeState::new(options.clone(), member_id.clone(), cluster.backoff()));
         let shared = Arc::new(Shared { state, work: Notify::new(), arrived: Notify::new() });
         let (subscription, topics) = watch::channel(BTreeSet::new());
         let (mut driver, mut membership) = (JoinSet::new(), JoinSet::new());
-        driver.spawn(Driver::new(cluster.clone(), &options, shared.clone()).run());
-        membership
-            .spawn(Member::new(cluster.clone(), &options, member_id.clone(), shared.clone()).run(topics));
+        driver.spawn(ShareFetchDriver::new(cluster.clone(), &options, shared.clone()).run());
+        membership.spawn(
+            ShareMember::new(cluster.clone(), &options, member_id.clone(), shared.clone()).run(topics),
+        );
         Ok(Self { cluster, options, member_id, shared, subscription, delivery: None, driver, membership })
     }
 
-    /// The cluster that it reads from.
+    /// Returns the cluster handle that this consumer uses.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// Its id in the group.
+    /// Returns the consumer's member ID.
     pub fn member_id(&self) -> &str {
         &self.member_id
     }
@@ -163,34 +166,37 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// The partitions that it fetches from. Other members may fetch from them too.
+    /// Returns the assigned partitions. Other members may be assigned the same ones.
     pub fn assignment(&self) -> Vec<TopicPartition> {
         self.shared.state().assigned(&self.cluster.metadata()).0.into_values().collect()
     }
 
-    /// How long acquired records stay locked, as the last response reported.
+    /// Returns the acquisition lock duration that a leader last reported.
     pub fn acquisition_lock_timeout(&self) -> Option<Duration> {
         self.shared.state().lock_timeout
     }
 
-    /// Returns a channel with the result of every acknowledgement from now on, including those that a poll sends.
+    /// Returns a channel with the result of every acknowledgement from now on, including those that a poll
+    /// sends.
     pub fn acknowledgement_results(&mut self) -> mpsc::UnboundedReceiver<Acknowledged> {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.shared.state().results = Some(sender);
         receiver
     }
 
-    /// Sends the acknowledgements for the last poll and waits at most `time` for records. In implicit mode that accepts all
-    /// records of the last poll. Renewed records are returned again, before any new ones. Cancelling a poll loses no record.
+    /// Sends the acknowledgements for the last poll and waits at most `time` for records. In implicit mode
+    /// that accepts all records of the last poll. Renewed records are returned again, before any new ones.
+    /// Cancelling a poll loses no record.
     ///
     /// # Errors
-    /// [`Error::Invalid`] without a subscription, or in explicit mode if a record of the last poll is not acknowledged;
-    /// [`Error::Refused`] if the group or a topic cannot be read; [`Error::Corrupt`] for damaged records, which are released.
+    /// [`Error::Invalid`] without a subscription, or in explicit mode if a record of the last poll is not
+    /// acknowledged; [`Error::Refused`] if the group or a topic cannot be read; [`Error::Corrupt`] for
+    /// corrupt records, which are released.
     pub async fn poll(&mut self, time: Duration) -> Result<Vec<ShareRecord>> {
         if self.subscription.borrow().is_empty() {
             return Err(Error::Invalid("Consumer is not subscribed to any topics.".to_owned()));
         }
-        let deadline = Instant::now() + time.min(LONGEST_POLL);
+        let deadline = Instant::now() + time.min(MAX_POLL_TIMEOUT);
         self.accept_implicitly();
         if let Some(delivery) = &self.delivery {
             if delivery.has_unacknowledged() {
@@ -206,10 +212,10 @@ impl ShareConsumer {
             return Ok(renewed);
         }
         let shared = self.shared.clone();
-        let _polling = Polling(&shared);
+        let _polling = PollGuard(&shared);
         loop {
             let arrived = shared.arrived.notified();
-            // One critical section, so that the acknowledgements travel with the next fetch.
+            // One critical section, so that the acknowledgements are piggybacked on the next fetch.
             let taken = {
                 let mut state = shared.state();
                 if let Some(mut last) = self.delivery.take() {
@@ -260,11 +266,12 @@ impl ShareConsumer {
         self.send_acknowledgements();
     }
 
-    /// Sends explicit acknowledgements, releases all other records and leaves the group. In implicit mode, commit first to
-    /// accept the records of the last poll.
+    /// Sends explicit acknowledgements, releases all other records and leaves the group. In implicit mode,
+    /// commit first to accept the records of the last poll.
     ///
     /// # Errors
-    /// The first error of those acknowledgements; [`Error::TimedOut`] if a leader does not respond in `request.timeout.ms`.
+    /// The first error of those acknowledgements; [`Error::TimedOut`] if a leader does not respond in
+    /// `request.timeout.ms`.
     pub async fn close(mut self) -> Result<()> {
         let sent = self.delivery.take().map(|mut last| self.shared.state().queue(&mut last, Instant::now()));
         self.shared.state().close();

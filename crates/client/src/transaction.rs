@@ -1,4 +1,4 @@
-//! Transactions: records to many partitions, and how far a group has read, all of them or none.
+//! Transactions: atomic writes of records to many partitions, together with consumer group offsets.
 //!
 //! ```no_run
 //! use client::{Consumer, Producer, Record};
@@ -15,11 +15,13 @@
 //! }
 //! # }
 //! ```
-//! Every transaction has an epoch of its own (KIP-890): partitions take part by being written to, and the end of one
-//! transaction can never be taken for that of the next. The cluster's `transaction.version` must be 2 for that, as it is in
-//! new clusters from Apache Kafka 4.0 on.
+//! Every transaction has its own producer epoch (KIP-890). A Produce request adds its partition to the
+//! transaction implicitly, and a late request cannot be mistaken for part of the next transaction. This needs
+//! `transaction.version` 2, the default in new clusters since Apache Kafka 4.0.
 //!
-//! Invariant: a transaction is committed only when every record that was sent in it is acknowledged.
+//! Invariant: a transaction commits only after every record sent in it is acknowledged. A commit flushes the
+//! producer, and fails if any record of the transaction failed (test `only_complete_transactions_commit`, in
+//! the `streams` crate).
 
 mod offsets;
 mod state;
@@ -35,23 +37,23 @@ use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use crate::consumer::{Consumer, GroupMetadata, OffsetAndMetadata};
 use crate::coordinator::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
-use crate::producer::{Delivery, Identity, Producer, ProducerOptions};
+use crate::producer::{Delivery, Producer, ProducerIdAndEpoch, ProducerOptions};
 use crate::record::{ConsumerRecord, Record, RecordMetadata, TopicPartition};
-use state::{Operation, State};
+use state::{Operation, TransactionState};
 
-/// The feature that says how transactions end, and its level from which on each has an epoch of its own.
+/// The feature and minimum level at which every transaction has its own producer epoch (KIP-890).
 const FEATURE: (&str, i16) = ("transaction.version", 2);
 
-/// What went wrong with a transaction, sorted by what can be done.
+/// A transaction error, classified by how the caller can recover.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
-    /// The same call may be made again.
+    /// The same call can be retried.
     #[error("{0}")]
     Retriable(Error),
-    /// The transaction can only be aborted; the next one may succeed.
+    /// The transaction must be aborted. The next one may succeed.
     #[error("{0}")]
     Abortable(Error),
-    /// This producer is of no use any more: another one has its transactional id, or it may not do what it wants.
+    /// The producer is unusable, for example because it was fenced or is not authorized.
     #[error("{0}")]
     Fatal(Error),
 }
@@ -82,44 +84,46 @@ fn is_fatal(code: ErrorCode) -> bool {
     )
 }
 
-type Outcome<T> = std::result::Result<T, TransactionError>;
+type TransactionResult<T> = std::result::Result<T, TransactionError>;
 
-/// A producer whose records are part of transactions. Only the newest one with the same transactional id can write.
+/// A transactional producer. Creating one fences all earlier producers with the same transactional ID.
 #[derive(Debug)]
 pub struct TransactionalProducer {
     producer: Producer,
     coordinator: Coordinator,
     id: String,
-    identity: Identity,
+    producer_id_and_epoch: ProducerIdAndEpoch,
     groups: HashMap<String, Coordinator>,
-    state: State,
+    state: TransactionState,
     /// Where the consumer of `process` continues if the current transaction commits.
     pending_positions: HashMap<TopicPartition, Offset>,
-    /// Positions that were committed after their `process` call had been cancelled and had rewound the consumer.
+    /// Positions that were committed after their `process` call had been cancelled and had rewound the
+    /// consumer.
     committed_positions: HashMap<TopicPartition, Offset>,
 }
 
-/// A transaction under way. One that is dropped is aborted before the next one begins, unless
-/// [`TransactionalProducer::current`] takes it up again.
+/// An open transaction. If it is dropped, it is aborted before the next one begins, unless
+/// [`TransactionalProducer::current`] resumes it.
 #[derive(Debug)]
 pub struct Transaction<'a> {
     producer: &'a mut TransactionalProducer,
 }
 
 impl ProducerOptions {
-    /// Connects and gives a producer of transactions. Whoever had the transactional id before is fenced, and the transaction
-    /// aborted that it left open.
+    /// Connects and returns a transactional producer, like Java's `initTransactions`. This fences the
+    /// previous producer with the same transactional ID and aborts its open transaction.
     ///
     /// # Errors
-    /// Options that do not fit together, no server that answers in time, or a cluster whose `transaction.version` is below 2.
-    pub async fn transactional(self, id: impl Into<String>) -> Outcome<TransactionalProducer> {
+    /// If the options conflict, no broker responds in time, or the cluster's `transaction.version` is below
+    /// 2.
+    pub async fn transactional(self, id: impl Into<String>) -> TransactionResult<TransactionalProducer> {
         crate::Secured::from(self).transactional(id).await
     }
 }
 
 impl crate::Secured<ProducerOptions> {
     /// Like [`ProducerOptions::transactional`].
-    pub async fn transactional(mut self, id: impl Into<String>) -> Outcome<TransactionalProducer> {
+    pub async fn transactional(mut self, id: impl Into<String>) -> TransactionResult<TransactionalProducer> {
         let id = id.into();
         if id.is_empty() {
             return Err(TransactionError::Fatal(Error::Invalid("transactional.id is empty".to_owned())));
@@ -136,70 +140,72 @@ impl crate::Secured<ProducerOptions> {
             ))));
         }
         let coordinator = Coordinator::new(cluster, CoordinatorType::Transaction, id.clone());
-        let none = Identity { id: ProducerId::NONE, epoch: ProducerEpoch::NONE };
+        let none = ProducerIdAndEpoch { id: ProducerId::NONE, epoch: ProducerEpoch::NONE };
         let groups = HashMap::new();
         let mut own = TransactionalProducer {
             producer,
             coordinator,
             id,
-            identity: none,
+            producer_id_and_epoch: none,
             groups,
-            state: State::Ready,
+            state: TransactionState::Ready,
             pending_positions: HashMap::new(),
             committed_positions: HashMap::new(),
         };
-        own.begin_epoch(timeout_ms).await?;
+        own.init_producer_id(timeout_ms).await?;
         Ok(own)
     }
 }
 
 impl TransactionalProducer {
-    /// Its transactional id.
+    /// Returns the transactional ID.
     pub fn transactional_id(&self) -> &str {
         &self.id
     }
 
-    /// The cluster that it writes to.
+    /// Returns the cluster handle that this producer uses.
     pub fn cluster(&self) -> &crate::Cluster {
         self.producer.cluster()
     }
 
-    /// The transaction that was begun and has not ended, for programs that do other things between its records.
+    /// Returns the open transaction, if any, so that a caller need not hold a [`Transaction`] between sends.
     pub fn current(&mut self) -> Option<Transaction<'_>> {
-        (self.state != State::Ready).then_some(Transaction { producer: self })
+        (self.state != TransactionState::Ready).then_some(Transaction { producer: self })
     }
 
-    /// Begins a transaction. Nothing is asked of the cluster before its first record.
+    /// Begins a transaction. No request is sent before its first record or offsets.
     ///
     /// # Errors
-    /// Those of [`Transaction::abort`], when the transaction before was dropped.
-    pub async fn begin(&mut self) -> Outcome<Transaction<'_>> {
+    /// The same as [`Transaction::abort`], if the previous transaction was left open.
+    pub async fn begin(&mut self) -> TransactionResult<Transaction<'_>> {
         self.finish_previous().await?;
-        self.state = State::Empty;
+        self.state = TransactionState::Empty;
         Ok(Transaction { producer: self })
     }
 
-    /// Polls once, sends what `transform` returns for each record, and commits that together with the group's offsets, so that every
-    /// record has its effect once. Returns the number of records processed. The consumer should use `read_committed`.
+    /// Polls once, sends the records that `transform` returns for each input record, and commits them
+    /// together with the group's offsets, for exactly-once processing. Returns the number of records
+    /// processed. The consumer should use `read_committed`.
     ///
     /// Cancel safe: after a failed or dropped call, the next call reads the uncommitted records again.
     ///
     /// # Errors
-    /// [`TransactionError::Fatal`] if the producer is fenced, [`TransactionError::Abortable`] if a retry cannot help (an oversized
-    /// record, for example), and the consumer's errors. A transient failure returns `Ok(0)`.
+    /// [`TransactionError::Fatal`] if the producer is fenced, [`TransactionError::Abortable`] if a retry
+    /// cannot help (an oversized record, for example), and the consumer's errors. A transient failure returns
+    /// `Ok(0)`.
     pub async fn process(
         &mut self,
         consumer: &mut Consumer,
         timeout: Duration,
         mut transform: impl FnMut(&ConsumerRecord) -> Vec<Record>,
-    ) -> Outcome<usize> {
+    ) -> TransactionResult<usize> {
         self.finish_previous().await?;
         seek_all(consumer, &mut self.committed_positions);
         let records = consumer.poll(timeout).await?;
         if records.is_empty() {
             return Ok(0);
         }
-        let mut rewind = Rewind { consumer, positions: firsts(&records) };
+        let mut rewind = Rewind { consumer, positions: first_offsets(&records) };
         let written = self.begin().await?.write(rewind.consumer, &records, &mut transform).await;
         match written {
             Ok(()) => {
@@ -220,8 +226,8 @@ impl TransactionalProducer {
     }
 
     /// Completes a commit whose outcome is unknown, and aborts any other open transaction.
-    async fn finish_previous(&mut self) -> Outcome<()> {
-        if self.state == State::Committing {
+    async fn finish_previous(&mut self) -> TransactionResult<()> {
+        if self.state == TransactionState::Committing {
             match self.end(true).await {
                 Err(TransactionError::Abortable(_)) => {}
                 result => return result,
@@ -230,81 +236,81 @@ impl TransactionalProducer {
         self.end(false).await
     }
 
-    /// Fails unless the operation is valid now, delivery errors included.
-    fn permit(&mut self, operation: Operation) -> Outcome<()> {
-        if self.state == State::Open
-            && let Some(error) = self.producer.lost()
+    /// Moves to the failed state after a delivery error, then checks that the operation is valid.
+    fn check_operation(&mut self, operation: Operation) -> TransactionResult<()> {
+        if self.state == TransactionState::Open
+            && let Some(error) = self.producer.delivery_error()
         {
-            self.state = State::Failed(error);
+            self.state = TransactionState::Failed(error);
         }
-        self.state.permit(operation)
+        self.state.check_operation(operation)
     }
 
-    /// Ends what is open, and waits until all is done.
+    /// Closes the producer. First completes a commit whose outcome is unknown, or aborts any other open
+    /// transaction.
     ///
     /// # Errors
-    /// Those of [`Transaction::abort`].
-    pub async fn close(mut self) -> Outcome<()> {
+    /// The same as [`Transaction::abort`].
+    pub async fn close(mut self) -> TransactionResult<()> {
         self.finish_previous().await?;
         self.producer.close().await.map_err(TransactionError::from)
     }
 
-    async fn begin_epoch(&mut self, timeout_ms: i32) -> Outcome<()> {
+    async fn init_producer_id(&mut self, timeout_ms: i32) -> TransactionResult<()> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
             transaction_timeout_ms: timeout_ms,
             ..InitProducerIdRequest::default()
         };
         let coordinator = &self.coordinator;
-        let answer = self.producer.cluster().retry("asking for a producer id", || async {
-            ask(coordinator, &request, |answer| answer.error_code).await
+        let response = self.producer.cluster().retry("asking for a producer id", || async {
+            call_coordinator(coordinator, &request, |response| response.error_code).await
         });
-        let answer = answer.await?;
-        self.identify(answer.producer_id, answer.producer_epoch);
+        let response = response.await?;
+        self.set_producer_id(response.producer_id, response.producer_epoch);
         Ok(())
     }
 
-    fn identify(&mut self, id: i64, epoch: i16) {
-        self.identity = Identity { id: ProducerId(id), epoch: ProducerEpoch(epoch) };
-        self.producer.begin_epoch(self.identity);
+    fn set_producer_id(&mut self, id: i64, epoch: i16) {
+        self.producer_id_and_epoch = ProducerIdAndEpoch { id: ProducerId(id), epoch: ProducerEpoch(epoch) };
+        self.producer.begin_epoch(self.producer_id_and_epoch);
     }
 
-    /// Tells the coordinator how the transaction ends; the answer brings the epoch of the next one.
-    async fn end(&mut self, committed: bool) -> Outcome<()> {
+    /// Commits or aborts with EndTxn. The response carries the producer epoch for the next transaction.
+    async fn end(&mut self, committed: bool) -> TransactionResult<()> {
         let operation = if committed { Operation::Commit } else { Operation::Abort };
-        self.permit(operation)?;
-        if matches!(self.state, State::Ready | State::Empty) {
+        self.check_operation(operation)?;
+        if matches!(self.state, TransactionState::Ready | TransactionState::Empty) {
             self.ended(committed);
             return Ok(());
         }
         if !committed {
-            self.state = State::Aborting;
-            self.producer.give_up();
+            self.state = TransactionState::Aborting;
+            self.producer.abort_queued_batches();
         }
         self.producer.flush().await;
         if committed {
-            self.permit(operation)?;
-            self.state = State::Committing;
+            self.check_operation(operation)?;
+            self.state = TransactionState::Committing;
         }
         let request = EndTxnRequest {
             transactional_id: self.id.clone(),
-            producer_id: self.identity.id.0,
-            producer_epoch: self.identity.epoch.0,
+            producer_id: self.producer_id_and_epoch.id.0,
+            producer_epoch: self.producer_id_and_epoch.epoch.0,
             committed,
         };
-        let (coordinator, doing) = (&self.coordinator, if committed { "committing" } else { "aborting" });
-        let answer = self
-            .producer
-            .cluster()
-            .retry(doing, || async { ask(coordinator, &request, |answer| answer.error_code).await });
-        let response = answer.await.map_err(|error| self.state.fail(error))?;
+        let (coordinator, action) = (&self.coordinator, if committed { "committing" } else { "aborting" });
+        let response = self.producer.cluster().retry(action, || async {
+            call_coordinator(coordinator, &request, |response| response.error_code).await
+        });
+        let response = response.await.map_err(|error| self.state.fail(error))?;
         self.ended(committed);
-        self.identify(response.producer_id, response.producer_epoch);
+        self.set_producer_id(response.producer_id, response.producer_epoch);
         Ok(())
     }
 
     fn ended(&mut self, committed: bool) {
-        self.state = State::Ready;
+        self.state = TransactionState::Ready;
         let positions = std::mem::take(&mut self.pending_positions);
         if committed {
             self.committed_positions.extend(positions);
@@ -316,67 +322,67 @@ impl Transaction<'_> {
     /// Sends a record as part of the transaction; see [`Producer::send`].
     ///
     /// # Errors
-    /// Those of [`Producer::send`]. After any of them the transaction can only be aborted.
-    pub async fn send(&mut self, record: Record) -> Outcome<Delivery> {
-        self.producer.permit(Operation::Send)?;
+    /// The same as [`Producer::send`]. After any error the transaction must be aborted.
+    pub async fn send(&mut self, record: Record) -> TransactionResult<Delivery> {
+        self.producer.check_operation(Operation::Send)?;
         self.producer.state.sent(self.producer.producer.send(record).await)
     }
 
-    /// The same with a callback instead of a future; see [`Producer::send_then`].
+    /// Like [`Transaction::send`], but with a callback instead of a future; see [`Producer::send_then`].
     ///
     /// # Errors
-    /// Those of [`Producer::send`]; the callback is not called then.
+    /// The same as [`Producer::send`]. The callback is not called if this returns an error.
     pub async fn send_then(
         &mut self,
         record: Record,
         delivered: impl FnOnce(Result<RecordMetadata>) + Send + 'static,
-    ) -> Outcome<()> {
-        self.producer.permit(Operation::Send)?;
+    ) -> TransactionResult<()> {
+        self.producer.check_operation(Operation::Send)?;
         self.producer.state.sent(self.producer.producer.send_then(record, delivered).await)
     }
 
-    /// How far a group has read becomes part of the transaction.
+    /// Adds a consumer group's offsets to the transaction, like Java's `sendOffsetsToTransaction`.
     ///
     /// # Errors
-    /// [`TransactionError::Abortable`] when the member that read is none any more.
+    /// [`TransactionError::Abortable`] if `group` describes a stale member or generation.
     pub async fn send_offsets(
         &mut self,
         offsets: HashMap<TopicPartition, OffsetAndMetadata>,
         group: &GroupMetadata,
-    ) -> Outcome<()> {
+    ) -> TransactionResult<()> {
         let own = &mut *self.producer;
-        own.permit(Operation::SendOffsets)?;
+        own.check_operation(Operation::SendOffsets)?;
         if offsets.is_empty() {
             return Ok(());
         }
-        own.state = State::SendingOffsets;
+        own.state = TransactionState::SendingOffsets;
         let cluster = own.producer.cluster().clone();
         let coordinator = own.groups.entry(group.group_id.clone()).or_insert_with(|| {
             Coordinator::new(cluster.clone(), CoordinatorType::Group, group.group_id.clone())
         });
-        let request = offsets::request(&own.id, own.identity, group, offsets);
+        let request = offsets::request(&own.id, own.producer_id_and_epoch, group, offsets);
         let sent = cluster.retry("sending offsets to a transaction", || async {
-            ask(coordinator, &request, offsets::first_error).await
+            call_coordinator(coordinator, &request, offsets::first_error).await
         });
         sent.await.map_err(|error| own.state.fail(error))?;
-        own.state = State::Open;
+        own.state = TransactionState::Open;
         Ok(())
     }
 
-    /// Waits until every record is acknowledged and makes all of them count. After [`TransactionError::Retriable`] it may be
-    /// called again.
+    /// Waits until every record is acknowledged, then commits the transaction. Can be called again after
+    /// [`TransactionError::Retriable`].
     ///
     /// # Errors
-    /// [`TransactionError::Abortable`] when a record was lost.
-    pub async fn commit(&mut self) -> Outcome<()> {
+    /// [`TransactionError::Abortable`] if a record could not be delivered.
+    pub async fn commit(&mut self) -> TransactionResult<()> {
         self.producer.end(true).await
     }
 
-    /// Nothing of the transaction counts.
+    /// Aborts the transaction. Records that have not been sent yet fail.
     ///
     /// # Errors
-    /// [`TransactionError::Fatal`] when another producer has the id; then it is aborted already.
-    pub async fn abort(&mut self) -> Outcome<()> {
+    /// [`TransactionError::Fatal`] if the producer was fenced, which has already aborted the transaction.
+    pub async fn abort(&mut self) -> TransactionResult<()> {
         self.producer.end(false).await
     }
 
@@ -385,11 +391,11 @@ impl Transaction<'_> {
         consumer: &Consumer,
         records: &[ConsumerRecord],
         transform: &mut impl FnMut(&ConsumerRecord) -> Vec<Record>,
-    ) -> Outcome<()> {
+    ) -> TransactionResult<()> {
         let mut read = HashMap::new();
         for record in records {
-            for made in transform(record) {
-                self.send(made).await?;
+            for output in transform(record) {
+                self.send(output).await?;
             }
             let partition = TopicPartition { topic: record.topic.clone(), partition: record.partition };
             let next = OffsetAndMetadata {
@@ -426,7 +432,7 @@ fn seek_all(consumer: &mut Consumer, positions: &mut HashMap<TopicPartition, Off
     }
 }
 
-/// Whether the same records may succeed in a new transaction.
+/// Returns whether the same records may succeed in a new transaction.
 fn is_transient(error: &Error) -> bool {
     const CODES: [ErrorCode; 9] = [
         ErrorCode::ILLEGAL_GENERATION,
@@ -444,30 +450,30 @@ fn is_transient(error: &Error) -> bool {
         || error.code().is_some_and(|code| CODES.contains(&code))
 }
 
-/// The first offset of each partition.
-fn firsts(records: &[ConsumerRecord]) -> HashMap<TopicPartition, Offset> {
-    let mut firsts = HashMap::new();
+/// Returns the first offset of each partition.
+fn first_offsets(records: &[ConsumerRecord]) -> HashMap<TopicPartition, Offset> {
+    let mut first_offsets = HashMap::new();
     for record in records {
         let partition = TopicPartition { topic: record.topic.clone(), partition: record.partition };
-        firsts.entry(partition).or_insert(record.offset);
+        first_offsets.entry(partition).or_insert(record.offset);
     }
-    firsts
+    first_offsets
 }
 
-/// Asks a coordinator once. One that is none any more is looked for again.
-pub(crate) async fn ask<R: crate::Call>(
+/// Sends one request to a coordinator. Marks the coordinator unknown if the response says that it has moved.
+pub(crate) async fn call_coordinator<R: crate::Call>(
     coordinator: &Coordinator,
     request: &R,
     code_of: impl Fn(&R::Response) -> ErrorCode,
 ) -> Result<R::Response> {
     let (node, connection) = coordinator.connection().await?;
-    let answer = connection.call(request, coordinator.request_timeout()).await?;
-    let code = code_of(&answer);
+    let response = connection.call(request, coordinator.request_timeout()).await?;
+    let code = code_of(&response);
     if is_coordinator_lost(code) {
-        coordinator.lost(node);
+        coordinator.mark_unknown(node);
     }
     Error::check(code, None)?;
-    Ok(answer)
+    Ok(response)
 }
 
 #[cfg(test)]

@@ -1,12 +1,18 @@
-//! Another node, as this one asks it: dialled when there is something to ask, asked in order, given up in time.
+//! The client side of inter-node requests: connects on demand, pipelines requests in order and times them
+//! out.
 //!
 //! ```text
-//!  call ─► queued ─► dialled (not before the back-off is over) ─► ApiVersions ─► sent ─► answered
-//!                └─► refused: all that is queued fails            └─► closed, or late: all that was sent fails
+//!  call ─► queued ─► connect (after backoff) ─► ApiVersions ─► in flight ─► response
+//!                └─► failed: queued calls fail            └─► closed or timed out: in-flight calls fail
 //! ```
-//! A [`PeerSession`] is a [`Session`] turned round: requests are its output and answers its frames, so the same driver serves
-//! both ends. Invariants: each call is answered once; what was sent and not answered may have been carried out, and says so
-//! ([`PeerError::Lost`]).
+//! A [`PeerSession`] is a [`Session`] in reverse: its outputs are requests and its frames are responses, so
+//! one connection driver serves both ends.
+//!
+//! Invariants:
+//! - A peer has at most one connection (asserted in [`Peer::connected`]).
+//! - A call's callback runs at most once, since it is an `FnOnce`.
+//! - A request that was sent and got no response may have been processed, and fails with [`PeerError::Lost`]
+//!   (test `an_in_flight_request_fails_as_lost`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -26,41 +32,42 @@ use wire::reader::Reader;
 use crate::identity::Identity;
 use crate::session::{Close, Frame, Session};
 
-/// The pause after a first failure; each further one doubles it.
+/// Reconnect backoff after the first failure. It doubles with each further one.
 const BACKOFF_MS: i64 = 20;
-/// The longest pause.
+/// Upper bound of the reconnect backoff.
 const BACKOFF_MS_MAX: i64 = 1_000;
-/// Requests that may be under way on one connection. Kafka takes them up one after the other.
-const PIPELINE: usize = 5;
-/// How long a node may take to say which versions it has.
-const GREETING_MS: i64 = 5_000;
+/// Maximum number of in-flight requests per connection. Kafka processes them one at a time.
+const MAX_IN_FLIGHT: usize = 5;
+/// Timeout of the initial ApiVersions request.
+const HANDSHAKE_TIMEOUT_MS: i64 = 5_000;
 
-/// The pause between two log lines about the same connection.
+/// Minimum interval between warnings about the same peer.
 const LOG_INTERVAL_MS: i64 = 30_000;
 
-/// What happens with an answer.
+/// The callback that receives a call's response or error.
 pub type OnAnswer = Box<dyn FnOnce(Result<Response, PeerError>) + Send>;
 
-/// Something to ask another node.
+/// A request to another node, with its deadline and callback.
 pub struct Call {
-    /// The question. It is sent in the highest version that both nodes know.
+    /// The request. It is sent in the highest version that both nodes support.
     pub request: Request,
-    /// When it is given up, with the connection: answers come in order, so that behind a late one none is of use.
+    /// The request's deadline, which is enforced once it is in flight. A timeout closes the connection,
+    /// because all later responses would wait behind the late one.
     pub deadline: MonoTime,
-    /// Told once. No lock of the caller's may be held where it is submitted.
+    /// Called once with the result. The caller must hold none of its own locks when it submits the call.
     pub on_answer: OnAnswer,
 }
 
-/// Why there is no answer.
+/// Why a call got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerError {
-    /// Nothing was sent: the machine is there and says that nobody listens, so the process is gone.
+    /// Not sent: the host refused the connection, so the process is not running.
     Refused(String),
-    /// Nothing was sent: there was no answer, or not in time.
+    /// Not sent: connecting, the TLS or SASL handshake, or version negotiation failed or timed out.
     Unreachable(String),
-    /// It was sent; whether it was carried out is not known.
+    /// Sent, but the connection failed or timed out. The request may have been processed.
     Lost(String),
-    /// The other node has no version of the request that this one knows.
+    /// Not sent: the nodes have no common version that can express the request.
     Unsupported(ApiKey),
 }
 
@@ -76,59 +83,59 @@ pub enum Route {
     Controller,
 }
 
-/// Another node: a handle that any thread may ask.
+/// A thread-safe handle for sending requests to another node.
 pub struct Peer {
     route: Route,
     address: String,
     client_id: String,
-    state: Mutex<State>,
+    state: Mutex<PeerState>,
 }
 
 #[derive(Default)]
-struct State {
+struct PeerState {
     queued: VecDeque<Call>,
     is_connected: bool,
     /// The node that should be at the address, if that is known.
     expected: Option<NodeId>,
-    /// No connection problem is logged before this.
+    /// Connection warnings are suppressed until this time.
     quiet_until: MonoTime,
-    /// Failures in a row.
+    /// Number of consecutive connection failures.
     failures: u32,
-    /// Not dialled before this.
+    /// End of the reconnect backoff.
     dial_at: MonoTime,
-    /// Wakes whoever is to look for what is queued: the dialler, or the connection.
+    /// Wakes the task that takes queued calls: the dialer, or the open connection.
     waker: Option<Waker>,
 }
 
 /// One connection to another node.
 pub struct PeerSession {
     peer: Arc<Peer>,
-    /// The versions that the other node has, once it has said so.
+    /// The peer's version range for each API key, once ApiVersions has completed.
     versions: Option<BTreeMap<i16, (i16, i16)>>,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<InFlightRequest>,
     next_correlation_id: i32,
     outputs: VecDeque<Output>,
-    /// When the greeting is given up.
-    greeted_until: Option<MonoTime>,
+    /// Deadline of the ApiVersions handshake, while it is in progress.
+    handshake_deadline: Option<MonoTime>,
     now: MonoTime,
-    why_closed: Option<String>,
+    close_reason: Option<String>,
     /// When the login is about to expire. Requests in flight complete, and later ones use a new connection.
     pub(crate) retire_at: Option<MonoTime>,
     /// The node that responded, if it identified itself.
     node: Option<NodeId>,
 }
 
-/// What was sent and waits for its answer.
-struct Pending {
+/// An in-flight request.
+struct InFlightRequest {
     key: ApiKey,
     version: i16,
     correlation_id: i32,
-    /// `None`: the greeting.
+    /// The call's deadline and callback; `None` for the ApiVersions handshake.
     call: Option<(MonoTime, OnAnswer)>,
 }
 
 impl Peer {
-    /// The node that listens at `address`, `host:port`. It knows this one as `client_id`.
+    /// Returns a handle to the node at `address` (`host:port`). Requests carry `client_id`.
     pub fn new(address: impl Into<String>, client_id: impl Into<String>) -> Arc<Self> {
         Self::by_route(Route::Plaintext, address, client_id)
     }
@@ -143,23 +150,24 @@ impl Peer {
         })
     }
 
-    /// The kind of its listener.
+    /// Returns the kind of listener at the peer's address.
     pub fn route(&self) -> Route {
         self.route
     }
 
-    /// Where it listens.
+    /// Returns the peer's address as `host:port`.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Sets the node that should be at the address. A connection to another one is closed after each response, so that the name
-    /// is resolved again. The response is still delivered, because the expectation may be the stale part.
+    /// Sets the node expected at the address. A connection to a different node is closed after each response,
+    /// so that the host name is resolved again. The response is still delivered, because the expectation
+    /// itself may be stale.
     pub fn expect_node(&self, node: Option<NodeId>) {
         self.state().expected = node;
     }
 
-    /// Logs no connection problems: failures are expected.
+    /// Suppresses connection warnings, for a peer that is expected to fail.
     pub fn silence(&self) {
         self.state().quiet_until = MonoTime(u64::MAX);
     }
@@ -172,7 +180,7 @@ impl Peer {
         }
     }
 
-    /// Asks.
+    /// Queues a call and wakes the peer's driver.
     pub fn call(&self, call: Call) {
         let waker = {
             let mut state = self.state();
@@ -182,7 +190,8 @@ impl Peer {
         waker.as_ref().map(Waker::wake_by_ref);
     }
 
-    /// When it is to be dialled; `None` while there is nothing to ask, or a connection. `waker` is called when that changes.
+    /// Returns when to connect, or `None` if no call is queued or a connection is open. While disconnected,
+    /// registers `waker` for the next call.
     pub fn next_dial(&self, waker: &Waker) -> Option<MonoTime> {
         let mut state = self.state();
         if state.is_connected {
@@ -192,7 +201,8 @@ impl Peer {
         (!state.queued.is_empty()).then_some(state.dial_at)
     }
 
-    /// It could not be dialled; whether for certain nobody listens there.
+    /// Reports a failed connection attempt: fails all queued calls and starts the backoff. `is_certain` means
+    /// that the host refused the connection.
     pub fn refused(&self, is_certain: bool, why: &dyn fmt::Display, now: Now) {
         let failed = {
             let mut state = self.state();
@@ -205,7 +215,8 @@ impl Peer {
         failed.into_iter().for_each(|call| (call.on_answer)(Err(error.clone())));
     }
 
-    /// It was dialled. `waker` makes the connection's driver look again.
+    /// Reports a successful connection, and returns its session with an ApiVersions request queued. `waker`
+    /// wakes the connection's driver.
     pub fn connected(self: &Arc<Self>, now: Now, waker: Waker) -> PeerSession {
         let mut state = self.state();
         assert!(!std::mem::replace(&mut state.is_connected, true), "one connection at a time");
@@ -217,23 +228,23 @@ impl Peer {
             pending: VecDeque::new(),
             next_correlation_id: 0,
             outputs: VecDeque::new(),
-            greeted_until: Some(now.mono.plus_ms(GREETING_MS)),
+            handshake_deadline: Some(now.mono.plus_ms(HANDSHAKE_TIMEOUT_MS)),
             now: now.mono,
-            why_closed: None,
+            close_reason: None,
             retire_at: None,
             node: None,
         };
         let latest = ApiKey::API_VERSIONS.api().map_or(0, |api| api.max);
-        session.greet(latest);
+        session.send_api_versions(latest);
         session
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PeerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl PeerState {
     fn fail(&mut self, now: MonoTime) {
         let pause_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
         self.failures += 1;
@@ -251,21 +262,21 @@ impl fmt::Display for PeerError {
 }
 
 impl PeerSession {
-    fn greet(&mut self, version: i16) {
+    fn send_api_versions(&mut self, version: i16) {
         let request = Request::ApiVersions(Identity::request());
-        let output = self.frame(&request, version).expect("every version of ApiVersions can be said");
+        let output = self.frame(&request, version).expect("ApiVersions encodes in every version");
         self.send(output, ApiKey::API_VERSIONS, version, None);
     }
 
-    /// Sends the frame that was made last.
+    /// Queues the output of the last `frame` call, and marks its request as in flight.
     fn send(&mut self, output: Output, key: ApiKey, version: i16, call: Option<(MonoTime, OnAnswer)>) {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id = (correlation_id + 1) & i32::MAX;
         self.outputs.push_back(output);
-        self.pending.push_back(Pending { key, version, correlation_id, call });
+        self.pending.push_back(InFlightRequest { key, version, correlation_id, call });
     }
 
-    /// The next request as a frame.
+    /// Encodes a request with the next correlation ID.
     fn frame(&self, request: &Request, version: i16) -> Result<Output, String> {
         let header = RequestHeader {
             api_key: request.api_key(),
@@ -282,16 +293,16 @@ impl PeerSession {
 
     fn send_or_retire(&mut self) -> Result<(), Close> {
         if !self.is_retired() {
-            self.take_queued();
+            self.send_queued();
         } else if self.pending.is_empty() {
             return self.close("the login is about to expire".to_owned());
         }
         Ok(())
     }
 
-    /// Sends what is queued, as far as the connection takes it.
-    fn take_queued(&mut self) {
-        while self.versions.is_some() && self.pending.len() < PIPELINE {
+    /// Sends queued calls up to the in-flight limit, once versions are negotiated.
+    fn send_queued(&mut self) {
+        while self.versions.is_some() && self.pending.len() < MAX_IN_FLIGHT {
             let Some(Call { request, deadline, on_answer }) = self.peer.state().queued.pop_front() else {
                 return;
             };
@@ -310,47 +321,47 @@ impl PeerSession {
         }
     }
 
-    /// The highest version that both nodes know.
+    /// Returns the highest version that both nodes support.
     fn version_of(&self, key: ApiKey) -> Option<i16> {
         let (api, (min, max)) = (key.api()?, self.versions.as_ref()?.get(&key.0)?);
         let version = api.max.min(*max);
         (version >= api.min.max(*min)).then_some(version)
     }
 
-    fn on_greeting(&mut self, version: i16, mut body: Reader) -> Result<(), String> {
-        // One that does not have our version says so in version 0 and names its own (KIP-511).
-        let answer = match greeting(&mut body.clone(), 0) {
+    fn on_api_versions(&mut self, version: i16, mut body: Reader) -> Result<(), String> {
+        // A node that lacks the version responds in version 0 with its own range (KIP-511).
+        let response = match decode_api_versions(&mut body.clone(), 0) {
             Ok(old) if old.error_code == ErrorCode::UNSUPPORTED_VERSION => old,
-            _ => greeting(&mut body, version)?,
+            _ => decode_api_versions(&mut body, version)?,
         };
-        if answer.error_code == ErrorCode::UNSUPPORTED_VERSION && version > 0 {
-            let named = answer.api_keys.iter().find(|api| api.api_key == ApiKey::API_VERSIONS.0);
-            self.greet(named.map_or(0, |api| api.max_version.clamp(0, version - 1)));
+        if response.error_code == ErrorCode::UNSUPPORTED_VERSION && version > 0 {
+            let named = response.api_keys.iter().find(|api| api.api_key == ApiKey::API_VERSIONS.0);
+            self.send_api_versions(named.map_or(0, |api| api.max_version.clamp(0, version - 1)));
             return Ok(());
         }
-        if answer.error_code != ErrorCode::NONE {
-            return Err(format!("it refused to say which versions it has: {}", answer.error_code));
+        if response.error_code != ErrorCode::NONE {
+            return Err(format!("it refused to say which versions it has: {}", response.error_code));
         }
-        let rows = answer.api_keys.iter();
+        let rows = response.api_keys.iter();
         self.versions = Some(rows.map(|api| (api.api_key, (api.min_version, api.max_version))).collect());
-        self.greeted_until = None;
-        self.node = Identity::read(&answer).map(|identity| identity.node);
+        self.handshake_deadline = None;
+        self.node = Identity::read(&response).map(|identity| identity.node);
         Ok(())
     }
 
-    fn take_answer(&mut self, frame: Frame) -> Result<(), String> {
+    fn handle_response(&mut self, frame: Frame) -> Result<(), String> {
         let mut body = Reader::new(frame.bytes);
         let Some(pending) = self.pending.pop_front() else {
-            return Err("it sent an answer that nobody asked for".to_owned());
+            return Err("it sent a response with no request in flight".to_owned());
         };
-        let Pending { key, version, correlation_id, call } = pending;
+        let InFlightRequest { key, version, correlation_id, call } = pending;
         let id = decode_response_header(key, version, &mut body).map_err(|error| error.to_string());
         let checked = id.and_then(|id| match id == correlation_id {
             true => Ok(()),
             false => Err(format!("it answered {id} where {correlation_id} was asked")),
         });
         let Some((_, on_answer)) = call else {
-            return checked.and_then(|()| self.on_greeting(version, body));
+            return checked.and_then(|()| self.on_api_versions(version, body));
         };
         let response = checked.and_then(|()| {
             Response::decode(key, version, &mut body).map_err(|error| format!("unreadable {key}: {error}"))
@@ -382,20 +393,20 @@ impl PeerSession {
         Err(problem)
     }
 
-    /// When the oldest question is given up.
+    /// Returns the earliest deadline of the in-flight requests and the handshake.
     fn deadline(&self) -> Option<MonoTime> {
-        let asked = self.pending.iter().filter_map(|pending| pending.call.as_ref().map(|(at, _)| *at));
-        asked.chain(self.greeted_until).min()
+        let deadlines = self.pending.iter().filter_map(|pending| pending.call.as_ref().map(|(at, _)| *at));
+        deadlines.chain(self.handshake_deadline).min()
     }
 
     fn close<T>(&mut self, why: String) -> Result<T, Close> {
         let why = format!("{}: {why}", self.peer.address);
-        self.why_closed = Some(why.clone());
+        self.close_reason = Some(why.clone());
         Err(Close(why))
     }
 }
 
-/// Encodes a request with its size.
+/// Encodes a request with its size prefix.
 pub(crate) fn request_frame(header: &RequestHeader, request: &Request) -> Result<Output, String> {
     let mut output = Output::with_capacity(128);
     output.put_i32(0);
@@ -406,9 +417,9 @@ pub(crate) fn request_frame(header: &RequestHeader, request: &Request) -> Result
     Ok(output)
 }
 
-fn greeting(body: &mut Reader, version: i16) -> Result<ApiVersionsResponse, String> {
-    let answer = ApiVersionsResponse::decode(body, version);
-    answer.map_err(|error| format!("it does not speak Kafka's protocol: {error}"))
+fn decode_api_versions(body: &mut Reader, version: i16) -> Result<ApiVersionsResponse, String> {
+    let response = ApiVersionsResponse::decode(body, version);
+    response.map_err(|error| format!("it does not speak Kafka's protocol: {error}"))
 }
 
 impl Session for PeerSession {
@@ -418,7 +429,7 @@ impl Session for PeerSession {
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
         self.now = now.mono;
-        if let Err(why) = self.take_answer(frame) {
+        if let Err(why) = self.handle_response(frame) {
             return self.close(why);
         }
         self.send_or_retire()
@@ -445,21 +456,21 @@ impl Session for PeerSession {
 
 impl Drop for PeerSession {
     fn drop(&mut self) {
-        let unheard = {
+        let unsent = {
             let mut state = self.peer.state();
             state.is_connected = false;
             if self.versions.is_none() || !self.pending.is_empty() {
                 state.fail(self.now);
             }
-            // A node that never greeted is not there for whoever waits either.
+            // If the ApiVersions handshake never completed, the queued calls fail as unreachable too.
             if self.versions.is_none() { std::mem::take(&mut state.queued) } else { VecDeque::new() }
         };
-        let why = self.why_closed.take();
+        let why = self.close_reason.take();
         let why = why.unwrap_or_else(|| format!("{} closed the connection", self.peer.address));
         for (_, on_answer) in self.pending.drain(..).filter_map(|pending| pending.call) {
             on_answer(Err(PeerError::Lost(why.clone())));
         }
-        unheard.into_iter().for_each(|call| (call.on_answer)(Err(PeerError::Unreachable(why.clone()))));
+        unsent.into_iter().for_each(|call| (call.on_answer)(Err(PeerError::Unreachable(why.clone()))));
     }
 }
 

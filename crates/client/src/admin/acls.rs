@@ -1,4 +1,5 @@
-//! Access control lists. A call with several items returns the first error; the other items may have succeeded.
+//! Access control lists. A call with several items returns the first error; the other items may have
+//! succeeded.
 
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
@@ -9,7 +10,7 @@ use super::Admin;
 use crate::error::{Error, Result};
 
 impl Admin {
-    /// Creates ACLs. One that exists already is no error.
+    /// Creates ACLs. Creating one that already exists succeeds.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<()> {
         let creations = acls.iter().cloned().map(|acl| AclCreation {
             resource_type: acl.resource_type as i8,
@@ -87,7 +88,8 @@ impl Admin {
 }
 
 impl Admin {
-    /// Returns `super.users` and `allow.everyone.if.no.acl.found` of a broker. Apache Kafka does not reveal them.
+    /// Returns `super.users` and `allow.everyone.if.no.acl.found` of a broker. Apache Kafka does not reveal
+    /// them.
     pub async fn authorizer_policy(&self) -> Option<security::acl::Policy> {
         use base::config::health_keys::{ALLOW_EVERYONE, SUPER_USERS};
         let broker = *self.cluster().metadata().brokers.keys().next()?;

@@ -1,9 +1,10 @@
-//! Questions about groups, each asked of the broker that coordinates the group.
+//! Routes admin requests about groups to their coordinators, with retries, like Java's `AdminApiDriver`.
 //!
 //! ```text
-//! groups ──FindCoordinator──► groups by broker ──the question──► answered
-//!   ▲                                                  │
-//!   └── the broker does not coordinate them any more ──┴── it is still loading: ask it again
+//! groups ──FindCoordinator──► groups by broker ──request──► completed
+//!   ▲                               ▲               │
+//!   │                               └── loading ────┤
+//!   └──────────── coordinator moved ────────────────┘
 //! ```
 
 use std::collections::{BTreeMap, HashMap};
@@ -18,79 +19,82 @@ use crate::cluster::Cluster;
 use crate::coordinator::{CoordinatorType, find_coordinators};
 use crate::error::{Error, Result};
 
-/// What one attempt told about a group.
+/// The outcome of one attempt for one group.
 #[derive(Debug)]
-pub(super) enum Told<T> {
-    /// This is the answer.
-    Answer(Result<T>),
-    /// The coordinator is not ready yet.
-    Again(Error),
-    /// Another broker has to be found.
-    Moved(Error),
+pub(super) enum GroupOutcome<T> {
+    /// The final result.
+    Completed(Result<T>),
+    /// The coordinator is still loading; retry it.
+    Retry(Error),
+    /// The coordinator has moved or is unreachable; look it up again.
+    CoordinatorMoved(Error),
 }
 
-impl<T> Told<T> {
-    /// What an error code about the whole group means.
-    pub(super) fn refused(code: ErrorCode, message: Option<String>) -> Self {
+impl<T> GroupOutcome<T> {
+    /// Classifies a group-level error code.
+    pub(super) fn from_error(code: ErrorCode, message: Option<String>) -> Self {
         let error = Error::refused(code, message);
         match code {
-            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => Self::Again(error),
-            ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::NOT_COORDINATOR => Self::Moved(error),
-            _ => Self::Answer(Err(error)),
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => Self::Retry(error),
+            ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::NOT_COORDINATOR => {
+                Self::CoordinatorMoved(error)
+            }
+            _ => Self::Completed(Err(error)),
         }
     }
 
-    /// The result, or the error with the server's message.
-    pub(super) fn explained(code: ErrorCode, message: Option<String>, result: T) -> Self {
-        if code.is_none() { Self::Answer(Ok(result)) } else { Self::refused(code, message) }
+    /// Completes with `result` if `code` is NONE, and otherwise classifies the error with the broker's
+    /// message.
+    pub(super) fn from_code_and_message(code: ErrorCode, message: Option<String>, result: T) -> Self {
+        if code.is_none() { Self::Completed(Ok(result)) } else { Self::from_error(code, message) }
     }
 
-    /// The answer, or what the error code means when there is one.
-    pub(super) fn checked(code: ErrorCode, answer: impl FnOnce() -> T) -> Self {
-        if code.is_none() { Self::Answer(Ok(answer())) } else { Self::refused(code, None) }
+    /// Like `from_code_and_message`, for responses without an error message.
+    pub(super) fn from_code(code: ErrorCode, result: impl FnOnce() -> T) -> Self {
+        if code.is_none() { Self::Completed(Ok(result())) } else { Self::from_error(code, None) }
     }
 }
 
-/// Groups with what was told about each; a group that is missing is asked about again.
-pub(super) type AllTold<T> = Vec<(String, Told<T>)>;
+/// The outcome for each group. A group that is missing from the list is retried.
+pub(super) type GroupOutcomes<T> = Vec<(String, GroupOutcome<T>)>;
 
-/// A question that a coordinator answers for its groups.
-pub(super) trait Question: Sync {
-    /// What is known of a group afterwards.
-    type Answer: Send;
+/// One admin operation that group coordinators serve.
+pub(super) trait CoordinatorHandler: Sync {
+    /// The result for one group.
+    type Output: Send;
 
-    /// For messages: `listing offsets`.
-    const DOING: &'static str;
+    /// Describes the operation in timeout messages, such as `listing offsets`.
+    const OPERATION: &'static str;
 
-    /// Asks one broker about groups that it coordinates, once.
-    fn ask(
+    /// Makes one attempt on one broker for groups that it coordinates.
+    fn call(
         &self,
         cluster: &Cluster,
         node: NodeId,
         groups: Vec<String>,
-    ) -> impl Future<Output = Result<AllTold<Self::Answer>>> + Send;
+    ) -> impl Future<Output = Result<GroupOutcomes<Self::Output>>> + Send;
 }
 
-/// Where the groups are that have no answer yet.
-type Open = BTreeMap<String, Option<NodeId>>;
+/// The groups without a result yet, each with its coordinator if known.
+type PendingGroups = BTreeMap<String, Option<NodeId>>;
 
 impl Admin {
-    /// Asks until each group has an answer or `api_timeout` is over.
-    pub(super) async fn ask_coordinators<Q: Question>(
+    /// Runs the operation until every group has a result or `api_timeout` expires.
+    pub(super) async fn call_coordinators<Q: CoordinatorHandler>(
         &self,
         groups: &[&str],
-        question: &Q,
-    ) -> HashMap<String, Result<Q::Answer>> {
+        handler: &Q,
+    ) -> HashMap<String, Result<Q::Output>> {
         let time = self.cluster.options().api_timeout;
         let deadline = Instant::now() + time;
         let mut backoff = self.cluster.backoff();
-        let mut open: Open = groups.iter().map(|group| ((*group).to_owned(), None)).collect();
-        let mut answers = HashMap::new();
+        let mut pending: PendingGroups = groups.iter().map(|group| ((*group).to_owned(), None)).collect();
+        let mut results = HashMap::new();
         let mut last = None;
-        while !open.is_empty() {
-            let round = self.ask_round(question, &mut open, &mut answers, &mut last);
+        while !pending.is_empty() {
+            let round = self.run_round(handler, &mut pending, &mut results, &mut last);
             let wake = match timeout_at(deadline, round).await {
-                Ok(()) if open.is_empty() => break,
+                Ok(()) if pending.is_empty() => break,
                 Ok(()) => Instant::now() + backoff.next(),
                 Err(_) => deadline,
             };
@@ -100,54 +104,59 @@ impl Admin {
             sleep_until(wake).await;
         }
         let why = last.map(|error: Error| format!(": {error}")).unwrap_or_default();
-        let late = format!("Timed out after {} ms {}{why}", time.as_millis(), Q::DOING);
-        answers.extend(open.into_keys().map(|group| (group, Err(Error::TimedOut(late.clone())))));
-        answers
+        let timeout_message = format!("Timed out after {} ms {}{why}", time.as_millis(), Q::OPERATION);
+        results
+            .extend(pending.into_keys().map(|group| (group, Err(Error::TimedOut(timeout_message.clone())))));
+        results
     }
 
-    /// The same for one group.
-    pub(super) async fn ask_coordinator<Q: Question>(&self, group: &str, question: &Q) -> Result<Q::Answer> {
-        let mut answers = self.ask_coordinators(&[group], question).await;
-        answers.remove(group).expect("each group has an answer")
-    }
-
-    async fn ask_round<Q: Question>(
+    /// Runs the operation for a single group.
+    pub(super) async fn call_coordinator<Q: CoordinatorHandler>(
         &self,
-        question: &Q,
-        open: &mut Open,
-        answers: &mut HashMap<String, Result<Q::Answer>>,
+        group: &str,
+        handler: &Q,
+    ) -> Result<Q::Output> {
+        let mut results = self.call_coordinators(&[group], handler).await;
+        results.remove(group).expect("every group has a result")
+    }
+
+    async fn run_round<Q: CoordinatorHandler>(
+        &self,
+        handler: &Q,
+        pending: &mut PendingGroups,
+        results: &mut HashMap<String, Result<Q::Output>>,
         last: &mut Option<Error>,
     ) {
-        let unplaced: Vec<String> =
-            open.iter().filter(|(_, node)| node.is_none()).map(|(group, _)| group.clone()).collect();
-        if !unplaced.is_empty() {
-            for (group, told) in find(&self.cluster, unplaced).await {
-                match told {
-                    Told::Answer(Ok(node)) => _ = open.insert(group, Some(node)),
-                    Told::Answer(Err(error)) => {
-                        open.remove(&group);
-                        answers.insert(group, Err(error));
+        let without_coordinator: Vec<String> =
+            pending.iter().filter(|(_, node)| node.is_none()).map(|(group, _)| group.clone()).collect();
+        if !without_coordinator.is_empty() {
+            for (group, outcomes) in find(&self.cluster, without_coordinator).await {
+                match outcomes {
+                    GroupOutcome::Completed(Ok(node)) => _ = pending.insert(group, Some(node)),
+                    GroupOutcome::Completed(Err(error)) => {
+                        pending.remove(&group);
+                        results.insert(group, Err(error));
                     }
-                    Told::Again(error) | Told::Moved(error) => *last = Some(error),
+                    GroupOutcome::Retry(error) | GroupOutcome::CoordinatorMoved(error) => *last = Some(error),
                 }
             }
         }
         let mut by_node: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
-        for (group, node) in &*open {
+        for (group, node) in &*pending {
             if let Some(node) = node {
                 by_node.entry(*node).or_default().push(group.clone());
             }
         }
         for (node, groups) in by_node {
-            for (group, told) in self.ask_node(question, node, groups).await {
-                match told {
-                    Told::Answer(answer) => {
-                        open.remove(&group);
-                        answers.insert(group, answer);
+            for (group, outcomes) in self.call_node(handler, node, groups).await {
+                match outcomes {
+                    GroupOutcome::Completed(result) => {
+                        pending.remove(&group);
+                        results.insert(group, result);
                     }
-                    Told::Again(error) => *last = Some(error),
-                    Told::Moved(error) => {
-                        open.insert(group, None);
+                    GroupOutcome::Retry(error) => *last = Some(error),
+                    GroupOutcome::CoordinatorMoved(error) => {
+                        pending.insert(group, None);
                         *last = Some(error);
                     }
                 }
@@ -155,54 +164,55 @@ impl Admin {
         }
     }
 
-    /// A broker that does not answer coordinates nothing.
-    async fn ask_node<Q: Question>(
+    /// Makes one attempt on one broker. After a retriable failure, its groups' coordinators are looked up
+    /// again.
+    async fn call_node<Q: CoordinatorHandler>(
         &self,
-        question: &Q,
+        handler: &Q,
         node: NodeId,
         groups: Vec<String>,
-    ) -> AllTold<Q::Answer> {
+    ) -> GroupOutcomes<Q::Output> {
         if !self.cluster.metadata().brokers.contains_key(&node) {
             let _ = self.cluster.refresh().await;
         }
-        match question.ask(&self.cluster, node, groups.clone()).await {
-            Ok(told) => told,
+        match handler.call(&self.cluster, node, groups.clone()).await {
+            Ok(outcomes) => outcomes,
             Err(error) => {
-                let told = |group| match error.retriable() {
-                    true => (group, Told::Moved(error.clone())),
-                    false => (group, Told::Answer(Err(error.clone()))),
+                let outcomes = |group| match error.retriable() {
+                    true => (group, GroupOutcome::CoordinatorMoved(error.clone())),
+                    false => (group, GroupOutcome::Completed(Err(error.clone()))),
                 };
-                groups.into_iter().map(told).collect()
+                groups.into_iter().map(outcomes).collect()
             }
         }
     }
 }
 
-/// Asks any broker who coordinates the groups.
-async fn find(cluster: &Cluster, groups: Vec<String>) -> AllTold<NodeId> {
+/// Sends FindCoordinator for the groups to any broker.
+async fn find(cluster: &Cluster, groups: Vec<String>) -> GroupOutcomes<NodeId> {
     let mut found = match find_coordinators(cluster, CoordinatorType::Group, &groups).await {
         Ok(found) => found,
         Err(error) => groups.iter().map(|group| (group.clone(), Err(error.clone()))).collect(),
     };
-    let told = |group: String| {
-        let told = found.remove(&group).map(|found| coordinator(&group, found));
-        told.map(|told| (group, told))
+    let outcomes = |group: String| {
+        let outcomes = found.remove(&group).map(|found| coordinator(&group, found));
+        outcomes.map(|outcomes| (group, outcomes))
     };
-    groups.into_iter().filter_map(told).collect()
+    groups.into_iter().filter_map(outcomes).collect()
 }
 
-/// What was said of a group's coordinator, in the words of Kafka's admin.
-fn coordinator(group: &str, found: Result<NodeId>) -> Told<NodeId> {
+/// Classifies a FindCoordinator result, with the error messages of Kafka's Java admin client.
+fn coordinator(group: &str, found: Result<NodeId>) -> GroupOutcome<NodeId> {
     let key = format!("`CoordinatorKey(idValue='{group}', type=GROUP)`");
     let (code, text) = match found {
-        Err(error) if error.retriable() => return Told::Again(error),
+        Err(error) if error.retriable() => return GroupOutcome::Retry(error),
         Err(Error::Refused { code: code @ ErrorCode::GROUP_AUTHORIZATION_FAILED, .. }) => {
             (code, format!("FindCoordinator request for groupId {key} failed due to authorization failure"))
         }
         Err(Error::Refused { code, .. }) => {
             (code, format!("FindCoordinator request for key {key} failed due to an unexpected error"))
         }
-        found => return Told::Answer(found),
+        found => return GroupOutcome::Completed(found),
     };
-    Told::Answer(Err(Error::refused(code, Some(text))))
+    GroupOutcome::Completed(Err(Error::refused(code, Some(text))))
 }

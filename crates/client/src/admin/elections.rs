@@ -1,4 +1,4 @@
-//! Who leads partitions, and which brokers have them.
+//! Leader elections and partition reassignments.
 
 use std::collections::BTreeMap;
 
@@ -14,23 +14,23 @@ use super::Admin;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// Which leader an election looks for.
+/// The type of a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
-    /// The first replica of the assignment, if it is in sync.
+    /// Elects the first replica of the assignment, if it is in the ISR.
     Preferred,
-    /// Any replica that is alive, though records may be lost. Only partitions without a leader get one.
+    /// Elects any live replica for a partition without a leader. Records may be lost.
     Unclean,
 }
 
-/// A partition on its way to other brokers.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    /// All brokers that have it or are to have it.
+    /// The current replicas, including those being added and removed.
     pub replicas: Vec<NodeId>,
-    /// Those that get it.
+    /// The replicas being added.
     pub adding: Vec<NodeId>,
-    /// Those that lose it.
+    /// The replicas being removed.
     pub removing: Vec<NodeId>,
 }
 
@@ -38,10 +38,11 @@ pub struct Reassignment {
 type Results = Vec<(TopicPartition, Result<()>)>;
 
 impl Admin {
-    /// Elects leaders; without `partitions`, for all that have another one. Gives what came of it, in order.
+    /// Triggers leader elections for `partitions`, or for all eligible partitions if `None`. Returns a result
+    /// per partition, sorted.
     ///
     /// # Errors
-    /// When the controller does not answer in time, or refuses as a whole.
+    /// If the controller does not respond in time or rejects the whole request.
     pub async fn elect_leaders(
         &self,
         election: ElectionType,
@@ -60,10 +61,10 @@ impl Admin {
             topic_partitions: by_topic,
             timeout_ms: self.timeout_ms(),
         };
-        let answer = self.ask_controller("electing leaders", &request).await?;
-        Error::check(answer.error_code, None)?;
+        let response = self.send_to_controller("electing leaders", &request).await?;
+        Error::check(response.error_code, None)?;
         let mut results = Results::new();
-        for topic in answer.replica_election_results {
+        for topic in response.replica_election_results {
             results.extend(topic.partition_result.into_iter().map(|row| {
                 let partition = TopicPartition::new(topic.topic.as_str(), row.partition_id);
                 (partition, Error::check(row.error_code, row.error_message))
@@ -73,12 +74,13 @@ impl Admin {
         Ok(results)
     }
 
-    /// Gives partitions to other brokers, the preferred leader first; `None` calls off what is under way. The answer says what
-    /// was begun, in order; [`Admin::list_reassignments`] how it goes on.
+    /// Starts reassignments to the target replicas, preferred leader first. A target of `None` cancels the
+    /// partition's reassignment. Returns a result per partition, sorted; [`Admin::list_reassignments`] shows
+    /// the progress.
     ///
     /// # Errors
-    /// When the controller does not answer in time; [`Error::Unsupported`] when the server cannot forbid another number of
-    /// replicas.
+    /// If the controller does not respond in time. [`Error::Unsupported`] if `allow_other_factor` is false
+    /// and the broker is too old to forbid a change of replication factor.
     pub async fn alter_reassignments(
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<NodeId>>>,
@@ -99,10 +101,10 @@ impl Admin {
             allow_replication_factor_change: allow_other_factor,
             topics,
         };
-        let answer = self.ask_controller("reassigning partitions", &request).await?;
-        Error::check(answer.error_code, answer.error_message)?;
+        let response = self.send_to_controller("reassigning partitions", &request).await?;
+        Error::check(response.error_code, response.error_message)?;
         let mut results = Results::new();
-        for topic in answer.responses {
+        for topic in response.responses {
             results.extend(topic.partitions.into_iter().map(|row| {
                 let partition = TopicPartition::new(topic.name.as_str(), row.partition_index);
                 (partition, Error::check(row.error_code, row.error_message))
@@ -112,17 +114,17 @@ impl Admin {
         Ok(results)
     }
 
-    /// Partitions on their way to other brokers.
+    /// Returns the reassignments in progress.
     ///
     /// # Errors
-    /// When the controller does not answer in time.
+    /// If the controller does not respond in time.
     pub async fn list_reassignments(&self) -> Result<BTreeMap<TopicPartition, Reassignment>> {
         let request = ListPartitionReassignmentsRequest { timeout_ms: self.timeout_ms(), topics: None };
-        let answer = self.ask_controller("listing reassignments", &request).await?;
-        Error::check(answer.error_code, answer.error_message)?;
+        let response = self.send_to_controller("listing reassignments", &request).await?;
+        Error::check(response.error_code, response.error_message)?;
         let nodes = |ids: Vec<i32>| ids.into_iter().map(NodeId).collect();
         let mut all = BTreeMap::new();
-        for topic in answer.topics {
+        for topic in response.topics {
             all.extend(topic.partitions.into_iter().map(|row| {
                 let moved = Reassignment {
                     replicas: nodes(row.replicas),
@@ -136,7 +138,8 @@ impl Admin {
     }
 }
 
-/// Whether the partition had its leader already.
+/// Returns whether the error is ELECTION_NOT_NEEDED: the partition already has the leader that the election
+/// asked for.
 pub fn is_not_needed(error: &Error) -> bool {
     matches!(error, Error::Refused { code: ErrorCode::ELECTION_NOT_NEEDED, .. })
 }

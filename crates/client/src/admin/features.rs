@@ -1,4 +1,4 @@
-//! Features: which levels a node supports, and which the cluster has.
+//! Supported and finalized feature levels (KIP-584).
 
 use std::collections::BTreeMap;
 
@@ -9,61 +9,62 @@ use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeatur
 use super::Admin;
 use crate::error::{Error, Result};
 
-/// What [`Admin::describe_features`] tells.
+/// The result of [`Admin::describe_features`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeatureDescription {
     /// The lowest and the highest level that the node supports, by feature.
     pub supported: BTreeMap<String, (i16, i16)>,
-    /// The level that the cluster has, by feature.
+    /// The cluster's finalized level, by feature.
     pub finalized: BTreeMap<String, i16>,
-    /// The offset of the metadata that says so.
+    /// The finalized features epoch, which is an offset in the metadata log.
     pub epoch: i64,
 }
 
-/// Which way a level is to go.
+/// The direction of a feature level update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum UpgradeType {
-    /// Upwards.
+    /// Raises the level.
     Upgrade = 1,
-    /// Downwards, if nothing is lost by it.
+    /// Lowers the level only if no metadata is lost.
     SafeDowngrade = 2,
-    /// Downwards in any case.
+    /// Lowers the level even if metadata is lost.
     UnsafeDowngrade = 3,
 }
 
 impl Admin {
-    /// The features of a node, or of any.
+    /// Returns the features that `node` reports, or that any node reports if `None`.
     ///
     /// # Errors
-    /// It cannot be reached.
+    /// If the node cannot be reached.
     pub async fn describe_features(&self, node: Option<NodeId>) -> Result<FeatureDescription> {
         let request = ApiVersionsRequest {
             client_software_name: "ottla".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        let answer = self.cluster.retry("describing features", || async {
-            let answer = match node {
+        let response = self.cluster.retry("describing features", || async {
+            let response = match node {
                 Some(node) => self.cluster.call(node, &request).await?,
                 None => self.cluster.call_any(&request).await?,
             };
-            Error::check(answer.error_code, None)?;
-            Ok(answer)
+            Error::check(response.error_code, None)?;
+            Ok(response)
         });
-        let answer = answer.await?;
-        let supported = answer.supported_features.into_iter();
-        let finalized = answer.finalized_features.into_iter();
+        let response = response.await?;
+        let supported = response.supported_features.into_iter();
+        let finalized = response.finalized_features.into_iter();
         Ok(FeatureDescription {
             supported: supported.map(|one| (one.name, (one.min_version, one.max_version))).collect(),
             finalized: finalized.map(|one| (one.name, one.max_version_level)).collect(),
-            epoch: answer.finalized_features_epoch,
+            epoch: response.finalized_features_epoch,
         })
     }
 
-    /// Changes levels, all or none; with `only_check` it is only said whether they could be.
+    /// Updates finalized feature levels atomically, in a single attempt. With `only_check` the update is only
+    /// validated.
     ///
     /// # Errors
-    /// A node does not support one, or something would be lost.
+    /// If a node does not support a level, or a safe downgrade would lose metadata.
     pub async fn update_features(
         &self,
         levels: &BTreeMap<String, i16>,
@@ -81,7 +82,7 @@ impl Admin {
             validate_only: only_check,
             ..UpdateFeaturesRequest::default()
         };
-        let answer = self.cluster.call_any(&request).await?;
-        Error::check(answer.error_code, answer.error_message)
+        let response = self.cluster.call_any(&request).await?;
+        Error::check(response.error_code, response.error_message)
     }
 }

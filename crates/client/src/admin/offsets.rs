@@ -1,4 +1,4 @@
-//! Finding offsets by time or by name.
+//! ListOffsets: looks up offsets by timestamp or by position in the log.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, PoisonError};
@@ -13,33 +13,33 @@ use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// Which offset is meant.
+/// The offset to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// The first that is there: the log start offset.
+    /// The log start offset.
     Earliest,
-    /// The next that will be given out; under read_committed the last stable offset.
+    /// The high watermark, or the last stable offset under `read_committed`.
     Latest,
-    /// That of the record with the greatest timestamp (KIP-734).
+    /// The offset of the record with the largest timestamp (KIP-734).
     MaxTimestamp,
-    /// The first that is on the broker's own disk (KIP-405).
+    /// The local log start offset (KIP-405).
     EarliestLocal,
-    /// The last that is in remote storage (KIP-1005).
+    /// The highest offset in remote storage (KIP-1005).
     LatestTiered,
-    /// The first that waits for its copy to remote storage (KIP-1023).
+    /// The first offset that has not been copied to remote storage (KIP-1023).
     EarliestPendingUpload,
-    /// That of the first record whose timestamp is this or later, in ms since the epoch.
+    /// The offset of the first record with this timestamp or a later one, in ms since the Unix epoch.
     Timestamp(i64),
 }
 
-/// What a partition answered.
+/// The ListOffsets result for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedOffset {
-    /// The offset; [`Offset::NONE`] when no record is meant.
+    /// The offset, or [`Offset::NONE`] if no record matches.
     pub offset: Offset,
-    /// The record's timestamp when it was looked for; else -1.
+    /// The record's timestamp for a lookup by timestamp, and otherwise -1.
     pub timestamp: i64,
-    /// The epoch of the record's leader; [`LeaderEpoch::NONE`] when unknown.
+    /// The leader epoch of the offset, or [`LeaderEpoch::NONE`] if unknown.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -56,7 +56,7 @@ impl OffsetSpec {
         }
     }
 
-    /// The first version of ListOffsets that can say it.
+    /// Returns the first ListOffsets version that supports this lookup.
     fn version(self) -> i16 {
         match self {
             Self::MaxTimestamp => 7,
@@ -68,14 +68,15 @@ impl OffsetSpec {
     }
 }
 
-/// Partitions with their answers.
-pub(crate) type Listed = HashMap<TopicPartition, Result<ListedOffset>>;
+/// ListOffsets results by partition.
+pub(crate) type ListedOffsets = HashMap<TopicPartition, Result<ListedOffset>>;
 
 impl Admin {
-    /// The offsets meant, each partition from its leader. One result per partition.
+    /// Looks up offsets on the partitions' leaders, under `read_uncommitted`. Returns one result per
+    /// partition.
     ///
     /// # Errors
-    /// When metadata cannot be had.
+    /// If metadata cannot be fetched.
     pub async fn list_offsets(
         &self,
         partitions: &[(TopicPartition, OffsetSpec)],
@@ -84,26 +85,27 @@ impl Admin {
     }
 }
 
-/// Asks each leader for its partitions, all leaders at once; again for those that moved, until `api_timeout` is over.
+/// Queries all leaders concurrently, and retries partitions with retriable errors until `api_timeout`
+/// expires.
 pub(crate) async fn list_offsets(
     cluster: &Cluster,
     partitions: &[(TopicPartition, OffsetSpec)],
     isolation_level: i8,
-) -> Result<Listed> {
+) -> Result<ListedOffsets> {
     for (partition, _) in partitions {
         cluster.track(&partition.topic);
     }
     if partitions.iter().any(|(partition, _)| cluster.metadata().leader(partition).is_none()) {
         cluster.retry("asking for metadata", || async { cluster.refresh().await }).await?;
     }
-    let listed = Mutex::new(Listed::new());
+    let listed = Mutex::new(ListedOffsets::new());
     let finished = cluster.retry("listing offsets", || async {
-        let open = still_open(partitions, &listed.lock().unwrap_or_else(PoisonError::into_inner));
-        let answers = offsets_once(cluster, open, isolation_level).await;
-        let mut errors = answers.values().filter_map(|one| one.as_ref().err());
-        let again = errors.find(|error| error.retriable_read()).cloned();
-        listed.lock().unwrap_or_else(PoisonError::into_inner).extend(answers);
-        again.map_or(Ok(()), Err)
+        let pending = pending_partitions(partitions, &listed.lock().unwrap_or_else(PoisonError::into_inner));
+        let results = offsets_once(cluster, pending, isolation_level).await;
+        let mut errors = results.values().filter_map(|one| one.as_ref().err());
+        let retriable = errors.find(|error| error.retriable_read()).cloned();
+        listed.lock().unwrap_or_else(PoisonError::into_inner).extend(results);
+        retriable.map_or(Ok(()), Err)
     });
     match finished.await {
         Ok(()) | Err(Error::TimedOut(_)) => Ok(listed.into_inner().unwrap_or_else(PoisonError::into_inner)),
@@ -111,27 +113,27 @@ pub(crate) async fn list_offsets(
     }
 }
 
-/// Partitions without an answer, or with one that another attempt may better.
-fn still_open(
+/// Returns the partitions that have no result yet, or a retriable error.
+fn pending_partitions(
     partitions: &[(TopicPartition, OffsetSpec)],
-    listed: &Listed,
+    listed: &ListedOffsets,
 ) -> Vec<(TopicPartition, OffsetSpec)> {
-    let open = |partition| match listed.get(partition) {
+    let pending = |partition| match listed.get(partition) {
         None => true,
         Some(Ok(_)) => false,
         Some(Err(error)) => error.retriable_read(),
     };
-    partitions.iter().filter(|(partition, _)| open(partition)).cloned().collect()
+    partitions.iter().filter(|(partition, _)| pending(partition)).cloned().collect()
 }
 
-/// Asks each leader once.
+/// Sends one ListOffsets request to each leader, without retries.
 pub(crate) async fn offsets_once(
     cluster: &Cluster,
     partitions: Vec<(TopicPartition, OffsetSpec)>,
     isolation_level: i8,
-) -> Listed {
+) -> ListedOffsets {
     let metadata = cluster.metadata();
-    let mut listed = Listed::new();
+    let mut listed = ListedOffsets::new();
     let mut by_leader: BTreeMap<NodeId, Vec<(TopicPartition, OffsetSpec)>> = BTreeMap::new();
     for (partition, spec) in partitions {
         match metadata.leader(&partition) {
@@ -145,31 +147,31 @@ pub(crate) async fn offsets_once(
             }
         }
     }
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (leader, partitions) in by_leader {
         let cluster = cluster.clone();
-        asked.spawn(async move {
-            let answer = ask_leader(&cluster, leader, &partitions, isolation_level).await;
-            answer.unwrap_or_else(|error| {
+        requests.spawn(async move {
+            let response = list_offsets_on_leader(&cluster, leader, &partitions, isolation_level).await;
+            response.unwrap_or_else(|error| {
                 partitions.into_iter().map(|(partition, _)| (partition, Err(error.clone()))).collect()
             })
         });
     }
-    while let Some(answer) = asked.join_next().await {
-        listed.extend(answer.unwrap_or_default());
+    while let Some(response) = requests.join_next().await {
+        listed.extend(response.unwrap_or_default());
     }
     listed
 }
 
-async fn ask_leader(
+async fn list_offsets_on_leader(
     cluster: &Cluster,
     leader: NodeId,
     partitions: &[(TopicPartition, OffsetSpec)],
     isolation_level: i8,
-) -> Result<Listed> {
+) -> Result<ListedOffsets> {
     let connection = cluster.connection(leader).await?;
     let version = connection.version_of::<ListOffsetsRequest>()?;
-    let mut listed = Listed::new();
+    let mut listed = ListedOffsets::new();
     let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
     let metadata = cluster.metadata();
     for (partition, spec) in partitions {
@@ -198,8 +200,8 @@ async fn ask_leader(
     if request.topics.is_empty() {
         return Ok(listed);
     }
-    let answer = connection.call_as(version, &request, time).await?;
-    for topic in answer.topics {
+    let response = connection.call_as(version, &request, time).await?;
+    for topic in response.topics {
         let name: std::sync::Arc<str> = topic.name.into();
         for row in topic.partitions {
             let partition = TopicPartition::new(name.clone(), row.partition_index);

@@ -1,7 +1,8 @@
-//! What is known of the cluster at one moment: brokers, topics, leaders. A value; a new answer makes a new one.
+//! Immutable snapshots of cluster metadata: brokers, topics and partition leaders.
 //!
-//! Invariant: for a topic with the same id, a partition's leader epoch never goes back (KIP-320): an answer of a broker that
-//! lags behind does not undo what a fresher one said.
+//! Invariant: while a topic keeps its ID, a cached partition's leader epoch never decreases (KIP-320), so a
+//! lagging broker's response cannot undo a newer one (tests `a_leader_epoch_never_goes_back` and
+//! `a_leader_hint_is_applied_only_with_a_newer_epoch`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,70 +15,70 @@ use protocol::messages::metadata_response::{
 
 use crate::record::TopicPartition;
 
-/// The cluster as last heard of.
+/// A snapshot of the client's cached cluster metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
-    /// Counts up with every change; local to this client.
+    /// Incremented by every update. Local to this client.
     pub version: u64,
-    /// The cluster's id.
+    /// The cluster ID.
     pub cluster_id: Option<String>,
-    /// Where requests for the controller go.
+    /// The node to send controller requests to.
     pub controller: Option<NodeId>,
-    /// Brokers that are alive.
+    /// The live brokers.
     pub brokers: BTreeMap<NodeId, Broker>,
-    /// Topics that were asked for, by name.
+    /// The topics that this client has requested, by name.
     pub topics: HashMap<Arc<str>, Arc<Topic>>,
 }
 
 /// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// Its id.
+    /// The broker ID.
     pub id: NodeId,
-    /// The name or address that it advertises.
+    /// The advertised host name or address.
     pub host: String,
-    /// The port that it advertises.
+    /// The advertised port.
     pub port: i32,
-    /// Where it stands (`broker.rack`).
+    /// The broker's rack (`broker.rack`).
     pub rack: Option<String>,
 }
 
-/// A topic.
+/// A topic's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: Arc<str>,
-    /// Its id; [`TopicId::ZERO`] from servers that do not tell.
+    /// The topic ID; [`TopicId::ZERO`] if the broker does not report it.
     pub id: TopicId,
-    /// Why nothing else is known of it; [`ErrorCode::NONE`] when all is well.
+    /// The topic-level error, or [`ErrorCode::NONE`].
     pub error: ErrorCode,
-    /// Whether the brokers keep it for themselves.
+    /// Whether the topic is internal, like `__consumer_offsets`.
     pub internal: bool,
-    /// Its partitions, lowest index first.
+    /// The partitions, sorted by index.
     pub partitions: Vec<Partition>,
 }
 
-/// A partition.
+/// A partition's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
-    /// Its index.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// What is wrong with it.
+    /// The partition-level error, or [`ErrorCode::NONE`].
     pub error: ErrorCode,
-    /// Who leads it.
+    /// The leader, if there is one.
     pub leader: Option<NodeId>,
-    /// Since when; [`LeaderEpoch::NONE`] when unknown.
+    /// The leader epoch; [`LeaderEpoch::NONE`] if unknown.
     pub leader_epoch: LeaderEpoch,
     /// All replicas; the first is the preferred leader.
     pub replicas: Vec<NodeId>,
-    /// Replicas that are in sync.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
     /// Replicas that are offline.
     pub offline_replicas: Vec<NodeId>,
 }
 
 impl Broker {
-    /// `host:port`.
+    /// Returns `host:port`, with an IPv6 host in brackets.
     pub fn address(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)
@@ -88,52 +89,53 @@ impl Broker {
 }
 
 impl Topic {
-    /// The partition with this index.
+    /// Returns the partition with this index.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
-        let place = self.partitions.binary_search_by_key(&index, |partition| partition.index).ok()?;
-        self.partitions.get(place)
+        let index = self.partitions.binary_search_by_key(&index, |partition| partition.index).ok()?;
+        self.partitions.get(index)
     }
 }
 
 impl Metadata {
-    /// The partition, when its topic is known.
+    /// Returns a partition's metadata, if it is cached.
     pub fn partition(&self, partition: &TopicPartition) -> Option<&Partition> {
         self.topics.get(&partition.topic)?.partition(partition.partition)
     }
 
-    /// The partition's leader, when it is known and alive.
+    /// Returns a partition's leader, if it is known and is a live broker.
     pub fn leader(&self, partition: &TopicPartition) -> Option<NodeId> {
         self.partition(partition)?.leader.filter(|leader| self.brokers.contains_key(leader))
     }
 
-    /// The name of the topic with this id.
+    /// Returns the name of the cached topic with this ID.
     pub fn name_of(&self, id: TopicId) -> Option<&Arc<str>> {
         self.topics.values().find(|topic| topic.id == id).map(|topic| &topic.name)
     }
 
-    /// This and what an answer says. Topics that the answer does not name stay as they are.
-    pub(crate) fn with(&self, answer: MetadataResponse) -> Self {
+    /// Returns a snapshot updated with a Metadata response. Topics missing from the response are retained.
+    pub(crate) fn with(&self, response: MetadataResponse) -> Self {
         let mut next = Self {
             version: self.version + 1,
-            cluster_id: answer.cluster_id.or_else(|| self.cluster_id.clone()),
-            controller: node(answer.controller_id),
+            cluster_id: response.cluster_id.or_else(|| self.cluster_id.clone()),
+            controller: node(response.controller_id),
             brokers: BTreeMap::new(),
             topics: self.topics.clone(),
         };
-        for broker in answer.brokers {
+        for broker in response.brokers {
             let id = NodeId(broker.node_id);
             next.brokers.insert(id, Broker { id, host: broker.host, port: broker.port, rack: broker.rack });
         }
-        for topic in answer.topics {
+        for topic in response.topics {
             let Some(name) = topic.name.as_deref().map(Arc::<str>::from) else { continue };
-            let known = self.topics.get(&name);
-            let topic = merge(name.clone(), topic, known.map(Arc::as_ref));
+            let cached = self.topics.get(&name);
+            let topic = merge(name.clone(), topic, cached.map(Arc::as_ref));
             next.topics.insert(name, Arc::new(topic));
         }
         next
     }
 
-    /// This with another leader for one partition, as Produce and Fetch report it (KIP-951); `None` when it is no news.
+    /// Returns a snapshot with a leader hint from a Produce or Fetch response applied (KIP-951). Returns
+    /// `None` if the epoch is not newer or the leader's address is unknown.
     pub(crate) fn with_leader(
         &self,
         partition: &TopicPartition,
@@ -141,8 +143,8 @@ impl Metadata {
         epoch: LeaderEpoch,
         endpoint: Option<Broker>,
     ) -> Option<Self> {
-        let known = self.partition(partition)?;
-        if leader.0 < 0 || epoch <= known.leader_epoch {
+        let cached = self.partition(partition)?;
+        if leader.0 < 0 || epoch <= cached.leader_epoch {
             return None;
         }
         let mut next = self.clone();
@@ -160,15 +162,15 @@ impl Metadata {
     }
 }
 
-fn merge(name: Arc<str>, topic: MetadataResponseTopic, known: Option<&Topic>) -> Topic {
+fn merge(name: Arc<str>, topic: MetadataResponseTopic, cached: Option<&Topic>) -> Topic {
     let id = TopicId(topic.topic_id);
-    let known = known.filter(|known| known.id == id);
+    let cached = cached.filter(|cached| cached.id == id);
     let mut partitions: Vec<Partition> = topic.partitions.into_iter().map(partition).collect();
     partitions.sort_by_key(|partition| partition.index);
     for partition in &mut partitions {
-        if let Some(fresher) = known
-            .and_then(|known| known.partition(partition.index))
-            .filter(|known| known.leader_epoch > partition.leader_epoch)
+        if let Some(fresher) = cached
+            .and_then(|cached| cached.partition(partition.index))
+            .filter(|cached| cached.leader_epoch > partition.leader_epoch)
         {
             *partition = fresher.clone();
         }
@@ -197,7 +199,7 @@ mod tests {
     use super::*;
     use protocol::messages::metadata_response::MetadataResponseBroker;
 
-    fn answer(leader: i32, epoch: i32) -> MetadataResponse {
+    fn response(leader: i32, epoch: i32) -> MetadataResponse {
         let broker = |node_id| MetadataResponseBroker {
             node_id,
             host: "h".to_owned(),
@@ -223,20 +225,20 @@ mod tests {
     #[test]
     fn a_leader_epoch_never_goes_back() {
         let partition = TopicPartition::new("t", 0);
-        let fresh = Metadata::default().with(answer(2, 5));
+        let fresh = Metadata::default().with(response(2, 5));
         assert_eq!(fresh.leader(&partition), Some(NodeId(2)));
-        let stale = fresh.with(answer(1, 4));
+        let stale = fresh.with(response(1, 4));
         assert_eq!(stale.leader(&partition), Some(NodeId(2)));
-        let newer = stale.with(answer(1, 6));
+        let newer = stale.with(response(1, 6));
         assert_eq!(newer.leader(&partition), Some(NodeId(1)));
     }
 
     #[test]
-    fn a_leader_that_an_answer_names_is_taken_only_when_newer() {
+    fn a_leader_hint_is_applied_only_with_a_newer_epoch() {
         let partition = TopicPartition::new("t", 0);
-        let known = Metadata::default().with(answer(1, 5));
+        let cached = Metadata::default().with(response(1, 5));
         let check = |leader, epoch, expect: Option<i32>| {
-            let next = known.with_leader(&partition, NodeId(leader), LeaderEpoch(epoch), None);
+            let next = cached.with_leader(&partition, NodeId(leader), LeaderEpoch(epoch), None);
             assert_eq!(next.and_then(|next| next.leader(&partition)), expect.map(NodeId), "{leader} {epoch}");
         };
         check(2, 6, Some(2));
@@ -244,7 +246,7 @@ mod tests {
         check(-1, 7, None);
         check(3, 7, None);
         let third = Broker { id: NodeId(3), host: "c".to_owned(), port: 1, rack: None };
-        let next = known.with_leader(&partition, NodeId(3), LeaderEpoch(6), Some(third)).unwrap();
+        let next = cached.with_leader(&partition, NodeId(3), LeaderEpoch(6), Some(third)).unwrap();
         assert_eq!(next.leader(&partition), Some(NodeId(3)));
     }
 }

@@ -1,43 +1,44 @@
-//! Which partition a record goes to.
+//! The default partitioner.
 //!
-//! With a key: the hash that every Kafka client uses, so that all of them put equal keys into the same partition.
-//! Without: one partition for about `batch.size` bytes, then another one, chosen so that brokers which fall behind get
-//! less (KIP-480, KIP-794).
+//! A keyed record is partitioned by murmur2, as in Kafka's Java client. Keyless records stick to one
+//! partition for about `batch.size` bytes and then switch, preferring partitions with short queues so that
+//! slow brokers receive less (KIP-480, KIP-794).
 
 use base::ids::PartitionIndex;
 
 use crate::random::Random;
 
-/// Kafka's murmur2, seed 0x9747b28c.
+/// Returns Kafka's murmur2 hash of `bytes` (seed 0x9747b28c).
 pub fn murmur2(bytes: &[u8]) -> i32 {
     wire::murmur2::murmur2(bytes)
 }
 
-/// The partition of a key, among all partitions of the topic whether or not they have a leader now.
+/// Returns the partition for a key. `partitions` is the topic's partition count, including partitions without
+/// a leader, and must be positive.
 pub fn partition_of_key(key: &[u8], partitions: usize) -> PartitionIndex {
     PartitionIndex((murmur2(key) & i32::MAX) % partitions as i32)
 }
 
 /// The partition that keyless records of one topic stick to.
 #[derive(Debug)]
-pub(crate) struct Sticky {
+pub(crate) struct StickyPartitioner {
     current: Option<PartitionIndex>,
     produced: usize,
 }
 
-/// A partition that records could go to, and how many batches already wait for it.
+/// A partition that keyless records may switch to, with its number of queued batches.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Candidate {
     pub(crate) partition: PartitionIndex,
-    pub(crate) waiting: usize,
+    pub(crate) queued: usize,
 }
 
-impl Sticky {
+impl StickyPartitioner {
     pub(crate) fn new() -> Self {
         Self { current: None, produced: 0 }
     }
 
-    /// The partition to use now. `candidates` are asked for only when it is time for another one; there is at least one.
+    /// Returns the current partition. `candidates` is called only to switch, and must return at least one.
     pub(crate) fn partition(
         &mut self,
         random: &mut Random,
@@ -46,8 +47,8 @@ impl Sticky {
         *self.current.get_or_insert_with(|| choose(&candidates(), random))
     }
 
-    /// Counts what went to the current partition; leaves it once `limit` bytes did and a batch is full, so that switching
-    /// does not leave half-empty batches behind, or at twice the limit in any case.
+    /// Counts bytes appended to the current partition. Switches after `limit` bytes once a batch is full, so
+    /// that no half-empty batch is left behind, or unconditionally after twice the limit.
     pub(crate) fn appended(&mut self, bytes: usize, batch_is_full: bool, limit: usize) {
         self.produced += bytes;
         if (self.produced >= limit && batch_is_full) || self.produced >= 2 * limit {
@@ -55,16 +56,16 @@ impl Sticky {
         }
     }
 
-    /// Chooses anew next time.
+    /// Makes the next call to `partition` choose again.
     pub(crate) fn forget(&mut self) {
         (self.current, self.produced) = (None, 0);
     }
 }
 
-/// At random, where a partition with fewer waiting batches is likelier: its weight is the longest queue + 1 - its own.
+/// Picks a partition at random, with weight `longest queue + 1 - own queue`.
 fn choose(candidates: &[Candidate], random: &mut Random) -> PartitionIndex {
-    let longest = candidates.iter().map(|one| one.waiting).max().unwrap_or(0);
-    let weight = |one: &Candidate| longest + 1 - one.waiting;
+    let longest = candidates.iter().map(|one| one.queued).max().unwrap_or(0);
+    let weight = |one: &Candidate| longest + 1 - one.queued;
     let mut point = random.below(candidates.iter().map(weight).sum());
     for one in candidates {
         match point.checked_sub(weight(one)) {
@@ -106,12 +107,12 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_kept_until_enough_went_there() {
-        let mut sticky = Sticky::new();
+    fn the_sticky_partition_switches_after_enough_bytes() {
+        let mut sticky = StickyPartitioner::new();
         let mut random = Random::from_seed(1);
-        let candidates = || (0..50).map(|n| Candidate { partition: PartitionIndex(n), waiting: 0 }).collect();
+        let candidates = || (0..50).map(|n| Candidate { partition: PartitionIndex(n), queued: 0 }).collect();
         let first = sticky.partition(&mut random, candidates);
-        let mut steps = |sticky: &mut Sticky, bytes, full, expect_same: bool| {
+        let mut steps = |sticky: &mut StickyPartitioner, bytes, full, expect_same: bool| {
             let before = sticky.partition(&mut random, candidates);
             sticky.appended(bytes, full, 100);
             assert_eq!(sticky.current == Some(before), expect_same, "{bytes} {full}");
@@ -129,7 +130,7 @@ mod tests {
     fn the_choice_prefers_short_queues() {
         let mut random = Random::from_seed(7);
         let candidates =
-            [(0, 9), (1, 0), (2, 5)].map(|(n, waiting)| Candidate { partition: PartitionIndex(n), waiting });
+            [(0, 9), (1, 0), (2, 5)].map(|(n, queued)| Candidate { partition: PartitionIndex(n), queued });
         let mut counts = [0; 3];
         for _ in 0..16_000 {
             counts[choose(&candidates, &mut random).0 as usize] += 1;

@@ -1,4 +1,4 @@
-//! Acknowledgements on their way to a leader, and their results.
+//! Pending share group acknowledgements, and their results.
 
 use base::ids::{Offset, TopicId};
 use tokio::sync::oneshot;
@@ -35,21 +35,21 @@ pub struct Acknowledged {
 
 /// Consecutive offsets with the same outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Run {
+pub(super) struct AcknowledgementRange {
     pub(super) first: i64,
     pub(super) last: i64,
     /// `None` is a gap: acquired offsets without a record, such as transaction markers or compacted records.
     pub(super) outcome: Option<AcknowledgeType>,
 }
 
-impl Run {
-    /// The acknowledge type on the wire.
+impl AcknowledgementRange {
+    /// Returns the acknowledge type's wire code.
     pub(super) fn code(self) -> i8 {
         self.outcome.map_or(0, |outcome| outcome as i8)
     }
 }
 
-/// A partition as share requests name it.
+/// A topic ID and partition index, which is how share requests identify a partition.
 pub(super) type PartitionKey = (TopicId, i32);
 
 /// The acknowledgements of one partition that are sent together.
@@ -57,29 +57,29 @@ pub(super) type PartitionKey = (TopicId, i32);
 pub(super) struct Acknowledgements {
     pub(super) key: PartitionKey,
     pub(super) partition: TopicPartition,
-    /// Ascending and without overlap.
-    pub(super) runs: Vec<Run>,
-    /// Retriable errors are retried until then.
+    /// Sorted by offset, without overlap.
+    pub(super) ranges: Vec<AcknowledgementRange>,
+    /// Retriable errors are retried until this time.
     pub(super) deadline: Instant,
     pub(super) done: oneshot::Sender<Result<()>>,
 }
 
 impl Acknowledgements {
     pub(super) fn has_renewals(&self) -> bool {
-        self.runs.iter().any(|run| run.outcome == Some(AcknowledgeType::Renew))
+        self.ranges.iter().any(|run| run.outcome == Some(AcknowledgeType::Renew))
     }
 
-    /// The acknowledged offsets, without gaps.
+    /// Returns the acknowledged offsets, excluding gaps.
     pub(super) fn offsets(&self) -> Vec<Offset> {
-        let runs = self.runs.iter().filter(|run| run.outcome.is_some());
-        runs.flat_map(|run| run.first..=run.last).map(Offset).collect()
+        let ranges = self.ranges.iter().filter(|run| run.outcome.is_some());
+        ranges.flat_map(|run| run.first..=run.last).map(Offset).collect()
     }
 }
 
-/// Sorts runs and joins neighbors with the same outcome.
-pub(super) fn coalesce(runs: &mut Vec<Run>) {
-    runs.sort_by_key(|run| run.first);
-    runs.dedup_by(|next, run| {
+/// Sorts the ranges and merges adjacent ones with the same outcome.
+pub(super) fn coalesce(ranges: &mut Vec<AcknowledgementRange>) {
+    ranges.sort_by_key(|run| run.first);
+    ranges.dedup_by(|next, run| {
         let is_continuation = run.outcome == next.outcome && run.last + 1 == next.first;
         if is_continuation {
             run.last = next.last;

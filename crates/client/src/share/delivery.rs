@@ -1,7 +1,8 @@
 //! The records that one fetch acquired, and the outcome that the application has set for each.
 //!
-//! Invariant: every acquired offset is either held for the application, or acknowledged on its behalf: as a gap if the log has no
-//! record there, and as released if the record could not be read.
+//! Invariant: every acquired offset is either held for the application or acknowledged on its behalf: as a
+//! gap if the log has no record there (test
+//! `only_acquired_records_are_delivered_and_missing_offsets_are_gaps`), and as released if the record could not be read (test `records_that_cannot_be_read_are_released`).
 
 use std::collections::BTreeMap;
 
@@ -12,41 +13,41 @@ use tokio::time::Instant;
 use wire::compress::Decompressors;
 
 use super::ShareRecord;
-use super::acknowledgement::{AcknowledgeType, PartitionKey, Run, coalesce};
+use super::acknowledgement::{AcknowledgeType, AcknowledgementRange, PartitionKey, coalesce};
 use crate::consumer::IsolationLevel;
-use crate::consumer::chunk::{Chunk, end_of};
+use crate::consumer::completed_fetch::{CompletedFetch, scan_batches};
 use crate::error::Result;
 use crate::record::TopicPartition;
 
-/// What a consumer holds from one response.
+/// The records acquired by one ShareFetch response.
 #[derive(Debug)]
 pub(super) struct Delivery {
     pub(super) node: NodeId,
-    /// The generation of the share session. Its records cannot be acknowledged in a later one.
+    /// The generation of the share session. The records cannot be acknowledged in a later one.
     pub(super) generation: u64,
     /// When the acquisition locks expire.
     pub(super) expires: Instant,
-    partitions: Vec<Held>,
+    partitions: Vec<AcquiredPartition>,
 }
 
 /// The acquired offsets of one partition.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct AcquiredPartition {
     key: PartitionKey,
     partition: TopicPartition,
-    /// Ascending.
-    records: Vec<(Offset, Status)>,
+    /// Sorted by offset.
+    records: Vec<(Offset, RecordStatus)>,
     /// Acquired offsets that the application does not see.
-    skipped: Vec<Run>,
+    skipped: Vec<AcknowledgementRange>,
     renewed: BTreeMap<Offset, ShareRecord>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Status {
+enum RecordStatus {
     Unacknowledged,
     /// Acknowledged by the application, and not sent yet.
     Acknowledged(AcknowledgeType),
-    /// Its renewal was sent.
+    /// A Renew acknowledgement was sent.
     Renewed,
     /// No longer held.
     Done,
@@ -63,24 +64,31 @@ impl Decoder {
         Self { decompressors: Decompressors::new(), check_crcs }
     }
 
-    /// Appends the acquired records of a partition to `records`. Those in front of a damaged batch are still delivered.
+    /// Appends a partition's acquired records to `records`. Records before a corrupt batch are still
+    /// delivered.
     pub(super) fn decode(
         &mut self,
         (key, partition): (PartitionKey, TopicPartition),
         bytes: &Bytes,
         mut acquired: Vec<AcquiredRecords>,
         records: &mut Vec<ShareRecord>,
-    ) -> (Held, Result<()>) {
+    ) -> (AcquiredPartition, Result<()>) {
         acquired.retain(|range| {
             0 <= range.first_offset && range.first_offset <= range.last_offset && range.last_offset < i64::MAX
         });
         acquired.sort_by_key(|range| range.first_offset);
-        let (end, mut result) = end_of(bytes);
+        let (end, mut result) = scan_batches(bytes);
         // The leader leaves aborted records out of the acquired ranges.
         let whole = bytes.slice(..end.map_or(0, |end| end.length));
-        let mut chunk = Chunk::new(whole, Vec::new(), IsolationLevel::ReadUncommitted, self.check_crcs);
-        let mut held =
-            Held { key, partition, records: Vec::new(), skipped: Vec::new(), renewed: BTreeMap::new() };
+        let mut chunk =
+            CompletedFetch::new(whole, Vec::new(), IsolationLevel::ReadUncommitted, self.check_crcs);
+        let mut held = AcquiredPartition {
+            key,
+            partition,
+            records: Vec::new(),
+            skipped: Vec::new(),
+            renewed: BTreeMap::new(),
+        };
         // All offsets below `position` have been read. `ahead` is a record beyond the last range.
         let (mut position, mut ahead, mut is_exhausted) = (Offset(0), None, false);
         for range in acquired {
@@ -100,7 +108,7 @@ impl Decoder {
                     Ok(Some(read)) => {
                         let offset = read.record.offset;
                         held.skip(next, offset.0 - 1, None);
-                        held.records.push((offset, Status::Unacknowledged));
+                        held.records.push((offset, RecordStatus::Unacknowledged));
                         let record = read.into_record(&held.partition);
                         records.push(ShareRecord { record, delivery_count: range.delivery_count });
                         next = offset.0 + 1;
@@ -118,41 +126,47 @@ impl Decoder {
     }
 }
 
-impl Held {
+impl AcquiredPartition {
     fn skip(&mut self, first: i64, last: i64, outcome: Option<AcknowledgeType>) {
         if first <= last {
-            self.skipped.push(Run { first, last, outcome });
+            self.skipped.push(AcknowledgementRange { first, last, outcome });
         }
     }
 
-    fn take_runs(&mut self) -> Vec<Run> {
-        let mut runs = std::mem::take(&mut self.skipped);
+    fn take_ranges(&mut self) -> Vec<AcknowledgementRange> {
+        let mut ranges = std::mem::take(&mut self.skipped);
         for (offset, status) in &mut self.records {
-            let Status::Acknowledged(outcome) = *status else { continue };
-            *status = if outcome == AcknowledgeType::Renew { Status::Renewed } else { Status::Done };
-            runs.push(Run { first: offset.0, last: offset.0, outcome: Some(outcome) });
+            let RecordStatus::Acknowledged(outcome) = *status else { continue };
+            *status =
+                if outcome == AcknowledgeType::Renew { RecordStatus::Renewed } else { RecordStatus::Done };
+            ranges.push(AcknowledgementRange { first: offset.0, last: offset.0, outcome: Some(outcome) });
         }
-        coalesce(&mut runs);
-        runs
+        coalesce(&mut ranges);
+        ranges
     }
 }
 
 impl Delivery {
-    pub(super) fn new(node: NodeId, generation: u64, expires: Instant, partitions: Vec<Held>) -> Self {
+    pub(super) fn new(
+        node: NodeId,
+        generation: u64,
+        expires: Instant,
+        partitions: Vec<AcquiredPartition>,
+    ) -> Self {
         Self { node, generation, expires, partitions }
     }
 
     /// Returns false if the record is not held.
     pub(super) fn acknowledge(&mut self, record: &ShareRecord, outcome: AcknowledgeType) -> bool {
-        let is_its = |held: &&mut Held| {
+        let matches_record = |held: &&mut AcquiredPartition| {
             held.partition.partition == record.partition && held.partition.topic == record.topic
         };
-        let Some(held) = self.partitions.iter_mut().find(is_its) else { return false };
+        let Some(held) = self.partitions.iter_mut().find(matches_record) else { return false };
         let found = held.records.binary_search_by_key(&record.offset, |(offset, _)| *offset);
-        let Some(index) = found.ok().filter(|index| held.records[*index].1 != Status::Done) else {
+        let Some(index) = found.ok().filter(|index| held.records[*index].1 != RecordStatus::Done) else {
             return false;
         };
-        held.records[index].1 = Status::Acknowledged(outcome);
+        held.records[index].1 = RecordStatus::Acknowledged(outcome);
         match outcome {
             AcknowledgeType::Renew => held.renewed.insert(record.offset, record.clone()),
             _ => held.renewed.remove(&record.offset),
@@ -162,7 +176,11 @@ impl Delivery {
 
     pub(super) fn accept_all(&mut self) {
         for held in &mut self.partitions {
-            replace(&mut held.records, Status::Unacknowledged, Status::Acknowledged(AcknowledgeType::Accept));
+            replace(
+                &mut held.records,
+                RecordStatus::Unacknowledged,
+                RecordStatus::Acknowledged(AcknowledgeType::Accept),
+            );
         }
     }
 
@@ -170,7 +188,7 @@ impl Delivery {
         self.partitions
             .iter()
             .flat_map(|held| &held.records)
-            .any(|(_, status)| *status == Status::Unacknowledged)
+            .any(|(_, status)| *status == RecordStatus::Unacknowledged)
     }
 
     pub(super) fn has_renewals(&self) -> bool {
@@ -178,31 +196,32 @@ impl Delivery {
     }
 
     /// Takes the acknowledgements that have not been sent.
-    pub(super) fn take_runs(&mut self) -> Vec<(PartitionKey, TopicPartition, Vec<Run>)> {
-        let all = self.partitions.iter_mut().map(|held| (held.key, held.partition.clone(), held.take_runs()));
-        all.filter(|(_, _, runs)| !runs.is_empty()).collect()
+    pub(super) fn take_ranges(&mut self) -> Vec<(PartitionKey, TopicPartition, Vec<AcknowledgementRange>)> {
+        let all =
+            self.partitions.iter_mut().map(|held| (held.key, held.partition.clone(), held.take_ranges()));
+        all.filter(|(_, _, ranges)| !ranges.is_empty()).collect()
     }
 
     /// Takes the renewed records, which have to be acknowledged again.
     pub(super) fn take_renewed(&mut self) -> Vec<ShareRecord> {
         let mut records = Vec::new();
         for held in self.partitions.iter_mut().filter(|held| !held.renewed.is_empty()) {
-            replace(&mut held.records, Status::Renewed, Status::Unacknowledged);
+            replace(&mut held.records, RecordStatus::Renewed, RecordStatus::Unacknowledged);
             records.extend(std::mem::take(&mut held.renewed).into_values());
         }
         records
     }
 
-    /// Gives up the renewed records of a partition whose acknowledgements failed.
+    /// Drops the renewed records of a partition whose acknowledgements failed.
     pub(super) fn forget_renewed(&mut self, partition: &TopicPartition) {
         for held in self.partitions.iter_mut().filter(|held| held.partition == *partition) {
-            replace(&mut held.records, Status::Renewed, Status::Done);
+            replace(&mut held.records, RecordStatus::Renewed, RecordStatus::Done);
             held.renewed.clear();
         }
     }
 }
 
-fn replace(records: &mut [(Offset, Status)], old: Status, new: Status) {
+fn replace(records: &mut [(Offset, RecordStatus)], old: RecordStatus, new: RecordStatus) {
     records.iter_mut().filter(|(_, status)| *status == old).for_each(|(_, status)| *status = new);
 }
 
@@ -215,7 +234,7 @@ pub(super) mod tests {
     use super::AcknowledgeType::{Accept, Reject, Release, Renew};
     use super::*;
 
-    /// Batches, each given as base offset and record count.
+    /// Builds batches, each given as base offset and record count.
     pub(in crate::share) fn batches(batches: &[(i64, usize)]) -> Vec<u8> {
         let batch = |(base, count): &(i64, usize)| {
             let mut builder = BatchBuilder::new(Compression::None).base_offset(Offset(*base));
@@ -237,9 +256,9 @@ pub(super) mod tests {
         (Delivery::new(NodeId(1), 0, Instant::now(), vec![held]), records, result)
     }
 
-    fn runs(delivery: &mut Delivery) -> Vec<(i64, i64, Option<AcknowledgeType>)> {
-        let runs = delivery.take_runs().into_iter().flat_map(|(_, _, runs)| runs);
-        runs.map(|run| (run.first, run.last, run.outcome)).collect()
+    fn ranges(delivery: &mut Delivery) -> Vec<(i64, i64, Option<AcknowledgeType>)> {
+        let ranges = delivery.take_ranges().into_iter().flat_map(|(_, _, ranges)| ranges);
+        ranges.map(|run| (run.first, run.last, run.outcome)).collect()
     }
 
     #[test]
@@ -251,10 +270,10 @@ pub(super) mod tests {
         delivery.accept_all();
         let accept = Some(Accept);
         assert_eq!(
-            runs(&mut delivery),
+            ranges(&mut delivery),
             [(1, 1, accept), (3, 3, accept), (4, 5, None), (7, 7, None), (8, 9, accept)]
         );
-        assert_eq!(runs(&mut delivery), []);
+        assert_eq!(ranges(&mut delivery), []);
     }
 
     #[test]
@@ -266,7 +285,7 @@ pub(super) mod tests {
         for (bytes, is_ok) in [(damaged, false), (truncated, true)] {
             let (mut delivery, records, result) = decode(bytes, &[(0, 3, 1), (6, 7, 1)]);
             assert_eq!((records.len(), result.is_ok()), (2, is_ok));
-            assert_eq!(runs(&mut delivery), [(2, 3, Some(Release)), (6, 7, Some(Release))]);
+            assert_eq!(ranges(&mut delivery), [(2, 3, Some(Release)), (6, 7, Some(Release))]);
         }
     }
 
@@ -275,10 +294,10 @@ pub(super) mod tests {
         let (mut delivery, records, _) = decode(batches(&[(0, 3)]), &[(0, 2, 1)]);
         assert!(delivery.acknowledge(&records[0], Reject) && delivery.acknowledge(&records[1], Renew));
         assert!(delivery.has_unacknowledged() && delivery.acknowledge(&records[2], Renew));
-        assert_eq!(runs(&mut delivery), [(0, 0, Some(Reject)), (1, 2, Some(Renew))]);
+        assert_eq!(ranges(&mut delivery), [(0, 0, Some(Reject)), (1, 2, Some(Renew))]);
         assert!(!delivery.acknowledge(&records[0], Accept) && delivery.acknowledge(&records[1], Accept));
         assert_eq!(delivery.take_renewed(), records[2..]);
         assert!(delivery.has_unacknowledged());
-        assert_eq!(runs(&mut delivery), [(1, 1, Some(Accept))]);
+        assert_eq!(ranges(&mut delivery), [(1, 1, Some(Accept))]);
     }
 }

@@ -1,4 +1,5 @@
-//! The task that keeps a share consumer in its group. Partitions are shared, so an assignment applies at once, without revocation.
+//! The task that keeps a share consumer in its group. Partitions are shared, so an assignment applies at
+//! once, without revocation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,20 +17,21 @@ use super::acknowledgement::PartitionKey;
 use super::driver::millis;
 use super::options::ShareConsumerOptions;
 use crate::cluster::{Backoff, Cluster};
-use crate::consumer::LONGEST_POLL;
+use crate::consumer::MAX_POLL_TIMEOUT;
 use crate::coordinator::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
 
 const JOINING_EPOCH: i32 = 0;
 const LEAVING_EPOCH: i32 = -1;
 
-/// The first heartbeat interval of a member without partitions; it doubles up to the group's interval. The coordinator assigns
-/// a topic only after its share state is initialized, which usually takes a few milliseconds.
+/// The first heartbeat interval of a member without partitions; it doubles up to the group's interval. The
+/// coordinator assigns a topic only after its share state is initialized, which usually takes a few
+/// milliseconds.
 const FIRST_INTERVAL: Duration = Duration::from_millis(25);
 
 type Topics = BTreeSet<Arc<str>>;
 
-pub(super) struct Member {
+pub(super) struct ShareMember {
     coordinator: Coordinator,
     shared: Arc<Shared>,
     group_id: String,
@@ -38,13 +40,13 @@ pub(super) struct Member {
     epoch: i32,
     /// The subscription that the coordinator is known to have.
     confirmed: Topics,
-    /// Whether the coordinator may have this member, even if no response said so.
+    /// Whether the coordinator may have registered this member, even if no response confirmed it.
     may_be_member: bool,
     retry: Backoff,
     unassigned: Backoff,
 }
 
-impl Member {
+impl ShareMember {
     pub(super) fn new(
         cluster: Cluster,
         options: &ShareConsumerOptions,
@@ -53,7 +55,7 @@ impl Member {
     ) -> Self {
         Self {
             retry: cluster.backoff(),
-            unassigned: Backoff::new(FIRST_INTERVAL, LONGEST_POLL),
+            unassigned: Backoff::new(FIRST_INTERVAL, MAX_POLL_TIMEOUT),
             coordinator: Coordinator::new(cluster, CoordinatorType::Group, options.group_id.clone()),
             shared,
             group_id: options.group_id.clone(),
@@ -71,7 +73,7 @@ impl Member {
             let topics = subscription.borrow_and_update().clone();
             let wait = if topics.is_empty() {
                 self.leave().await;
-                LONGEST_POLL
+                MAX_POLL_TIMEOUT
             } else {
                 self.heartbeat(topics).await.unwrap_or_else(|error| self.on_error(error))
             };
@@ -83,9 +85,10 @@ impl Member {
         }
     }
 
-    /// Returns the time until the next heartbeat.
+    /// Sends one heartbeat, and returns the time until the next.
     async fn heartbeat(&mut self, topics: Topics) -> Result<Duration> {
-        // After a failure the subscription is sent again, which also makes the coordinator repeat the assignment.
+        // After a failure the subscription is sent again, which also makes the coordinator repeat the
+        // assignment.
         let is_new = std::mem::take(&mut self.confirmed) != topics;
         let response = self.call(self.epoch, is_new.then_some(&topics)).await?;
         (self.epoch, self.confirmed) = (response.member_epoch, topics);
@@ -101,7 +104,7 @@ impl Member {
         Ok(if is_unassigned { self.unassigned.next().min(interval) } else { interval })
     }
 
-    /// Returns the time until the next attempt.
+    /// Handles a failed heartbeat, and returns the time until the next attempt.
     fn on_error(&mut self, error: Error) -> Duration {
         tracing::debug!(group = self.group_id, %error, "share group heartbeat failed");
         let is_fenced = match error.code() {
@@ -157,7 +160,7 @@ impl Member {
             .as_ref()
             .map_or_else(Error::retriable, |response| is_coordinator_lost(response.error_code))
         {
-            self.coordinator.lost(node);
+            self.coordinator.mark_unknown(node);
         }
         let mut response = response?;
         Error::check(response.error_code, response.error_message.take())?;

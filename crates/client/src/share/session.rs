@@ -1,7 +1,8 @@
 //! The share session with one leader: its epoch, its partitions and the requests that continue it.
 //!
-//! Invariant: one request in flight, because each request advances the epoch. A session lives on one connection; when that
-//! closes, the leader releases the session's records.
+//! Invariant: at most one request is in flight, because each request advances the epoch (asserted in
+//! `take_queued`). A session is bound to one connection; when that closes, the leader releases the session's
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use protocol::messages::share_fetch_request::{
 };
 use tokio::time::Instant;
 
-use super::acknowledgement::{Acknowledgements, PartitionKey, Run};
+use super::acknowledgement::{AcknowledgementRange, Acknowledgements, PartitionKey};
 use super::options::{AcquireMode, ShareConsumerOptions};
 use crate::cluster::Backoff;
 use crate::record::TopicPartition;
@@ -35,7 +36,7 @@ pub(super) enum Request {
 }
 
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct ShareSession {
     /// Incremented whenever the session ends.
     pub(super) generation: u64,
     /// The epoch of the next request.
@@ -49,7 +50,7 @@ pub(super) struct Session {
     pub(super) backoff: Backoff,
 }
 
-impl Session {
+impl ShareSession {
     pub(super) fn new(backoff: Backoff) -> Self {
         let (partitions, queued) = (Partitions::new(), VecDeque::new());
         Self {
@@ -67,7 +68,8 @@ impl Session {
         self.epoch != OPENING_EPOCH
     }
 
-    /// Whether a fetch of these partitions can carry all queued acknowledgements. A fetch with a renewal acquires nothing.
+    /// Returns whether a fetch of these partitions can carry all queued acknowledgements. Renewals are never
+    /// piggybacked, because a fetch with a renewal acquires nothing.
     pub(super) fn can_piggyback(&self, wanted: &Partitions) -> bool {
         let mut seen = BTreeSet::new();
         self.queued
@@ -75,7 +77,7 @@ impl Session {
             .all(|one| wanted.contains_key(&one.key) && !one.has_renewals() && seen.insert(one.key))
     }
 
-    /// Fetches `wanted`, naming only the changes to the session.
+    /// Builds a ShareFetch request for `wanted`, listing only the changes to the session.
     pub(super) fn fetch(
         &mut self,
         options: &ShareConsumerOptions,
@@ -84,18 +86,22 @@ impl Session {
         wait: Duration,
     ) -> Request {
         let added = wanted.keys().filter(|key| !self.partitions.contains_key(key));
-        let mut rows: BTreeMap<PartitionKey, &[Run]> = added.map(|key| (*key, &[][..])).collect();
+        let mut rows: BTreeMap<PartitionKey, &[AcknowledgementRange]> =
+            added.map(|key| (*key, &[][..])).collect();
         let sent = self.take_queued();
-        rows.extend(sent.iter().map(|one| (one.key, &one.runs[..])));
-        let batch = |run: &Run| fetch::AcknowledgementBatch {
+        rows.extend(sent.iter().map(|one| (one.key, &one.ranges[..])));
+        let batch = |run: &AcknowledgementRange| fetch::AcknowledgementBatch {
             first_offset: run.first,
             last_offset: run.last,
             acknowledge_types: vec![run.code()],
         };
-        let rows = rows.into_iter().map(|((topic, partition_index), runs)| {
+        let rows = rows.into_iter().map(|((topic, partition_index), ranges)| {
             (
                 topic,
-                FetchPartition { partition_index, acknowledgement_batches: runs.iter().map(batch).collect() },
+                FetchPartition {
+                    partition_index,
+                    acknowledgement_batches: ranges.iter().map(batch).collect(),
+                },
             )
         });
         let forgotten = self.partitions.keys().filter(|key| !wanted.contains_key(key)).copied();
@@ -121,16 +127,16 @@ impl Session {
         Request::Fetch(request)
     }
 
-    /// Sends queued acknowledgements without fetching.
+    /// Builds a ShareAcknowledge request from the queued acknowledgements.
     pub(super) fn acknowledge(&mut self, options: &ShareConsumerOptions, member_id: &str) -> Request {
         let sent = self.take_queued();
-        let batch = |run: &Run| acknowledge::AcknowledgementBatch {
+        let batch = |run: &AcknowledgementRange| acknowledge::AcknowledgementBatch {
             first_offset: run.first,
             last_offset: run.last,
             acknowledge_types: vec![run.code()],
         };
         let rows = sent.iter().map(|one| {
-            let acknowledgement_batches = one.runs.iter().map(batch).collect();
+            let acknowledgement_batches = one.ranges.iter().map(batch).collect();
             (one.key.0, AcknowledgePartition { partition_index: one.key.1, acknowledgement_batches })
         });
         let request = ShareAcknowledgeRequest {
@@ -168,8 +174,9 @@ impl Session {
         self.not_before = Some(now + self.backoff.next());
     }
 
-    /// Takes the oldest entry of each partition: a request names a partition once.
+    /// Takes the oldest queued entry of each partition, since a request can list a partition only once.
     fn take_queued(&mut self) -> Vec<Acknowledgements> {
+        assert!(self.in_flight.is_none(), "a share session has one request in flight");
         let mut seen = BTreeSet::new();
         let (taken, kept): (Vec<_>, Vec<_>) = self.queued.drain(..).partition(|one| seen.insert(one.key));
         self.queued = kept.into();

@@ -1,7 +1,8 @@
 //! Decides which request goes to which leader, and applies the responses. No I/O.
 //!
-//! Invariant: a fetch is sent only while the application holds no records and none wait for it. Acknowledgements therefore never
-//! queue behind a fetch that waits for data.
+//! Invariant: a fetch is sent only while the application holds no records and none are buffered for it (test
+//! `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch`). Acknowledgements therefore
+//! never queue behind a fetch that waits for data.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,13 +19,13 @@ use super::ShareRecord;
 use super::acknowledgement::{Acknowledged, Acknowledgements, PartitionKey};
 use super::delivery::{Decoder, Delivery};
 use super::options::{AcquireMode, ShareConsumerOptions};
-use super::session::{Partitions, Request, Session};
+use super::session::{Partitions, Request, ShareSession};
 use crate::cluster::{Backoff, Metadata};
-use crate::consumer::LONGEST_POLL;
+use crate::consumer::MAX_POLL_TIMEOUT;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// The wait of a fetch while leaders take turns and another one may have records.
+/// The fetch wait time in `record_limit` mode while another leader may have records.
 const SHORT_WAIT: Duration = Duration::from_millis(10);
 
 /// A response to ShareFetch or ShareAcknowledge.
@@ -32,21 +33,22 @@ const SHORT_WAIT: Duration = Duration::from_millis(10);
 pub(super) struct Response {
     pub(super) is_fetch: bool,
     pub(super) lock_timeout: Option<Duration>,
-    pub(super) rows: Vec<Row>,
+    pub(super) rows: Vec<PartitionResponse>,
 }
 
-/// The part of a response about one partition.
+/// One partition of a response.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct PartitionResponse {
     pub(super) key: PartitionKey,
     pub(super) acknowledged: Result<()>,
     pub(super) fetched: Result<(Bytes, Vec<AcquiredRecords>)>,
 }
 
-/// What the driver has to do.
+/// The requests and wakeups that the driver must schedule.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
-    /// Each with whether it continues a session, and so needs that session's connection.
+pub(super) struct RequestPlan {
+    /// The requests to send. The flag is set if one continues a session, and so needs that session's
+    /// connection.
     pub(super) requests: Vec<(NodeId, bool, Request)>,
     pub(super) needs_metadata: bool,
     /// When a backoff ends.
@@ -54,22 +56,23 @@ pub(super) struct Plan {
     pub(super) is_closed: bool,
 }
 
-pub(super) struct State {
+pub(super) struct ShareConsumeState {
     options: ShareConsumerOptions,
     member_id: String,
     /// The backoff of a new session.
     backoff: Backoff,
     subscription: BTreeSet<Arc<str>>,
     pub(super) assignment: BTreeSet<PartitionKey>,
-    sessions: BTreeMap<NodeId, Session>,
+    sessions: BTreeMap<NodeId, ShareSession>,
     /// Acquired and not yet returned by a poll.
     ready: VecDeque<(Delivery, Vec<ShareRecord>)>,
-    /// The next poll returns this.
+    /// The error for the next poll to return.
     pub(super) error: Option<Error>,
     pub(super) lock_timeout: Option<Duration>,
     pub(super) results: Option<mpsc::UnboundedSender<Acknowledged>>,
     is_polling: bool,
-    /// A poll found no records since the last plan. One that does not wait still causes a fetch.
+    /// Whether a poll found no records since the last plan, so that a poll with a zero timeout still causes a
+    /// fetch.
     has_polled: bool,
     is_closing: bool,
     /// The leader that was fetched from last, when leaders take turns.
@@ -78,7 +81,7 @@ pub(super) struct State {
     empty_fetches: usize,
 }
 
-impl State {
+impl ShareConsumeState {
     pub(super) fn new(options: ShareConsumerOptions, member_id: String, backoff: Backoff) -> Self {
         Self {
             options,
@@ -103,7 +106,7 @@ impl State {
         self.subscription = topics;
     }
 
-    /// The assigned partitions of subscribed topics, and whether the metadata names all assigned topics.
+    /// Returns the assigned partitions of subscribed topics, and whether all assigned topic IDs are resolved.
     pub(super) fn assigned(&self, metadata: &Metadata) -> (Partitions, bool) {
         let (mut partitions, mut is_complete) = (Partitions::new(), true);
         for key in &self.assignment {
@@ -118,7 +121,7 @@ impl State {
         (partitions, is_complete)
     }
 
-    /// Takes the oldest delivery whose locks are still held, or else asks for a fetch.
+    /// Takes the oldest delivery whose locks have not expired, or else requests a fetch.
     pub(super) fn poll(&mut self, now: Instant) -> Result<Option<(Delivery, Vec<ShareRecord>)>> {
         if let Some(error) = self.error.take() {
             return Err(error);
@@ -137,17 +140,17 @@ impl State {
         self.is_closing = true;
     }
 
-    /// Queues the unsent acknowledgements of a delivery, and returns where each partition's result arrives.
+    /// Queues the unsent acknowledgements of a delivery, and returns a receiver for each partition's result.
     pub(super) fn queue(
         &mut self,
         delivery: &mut Delivery,
         now: Instant,
     ) -> Vec<(TopicPartition, oneshot::Receiver<Result<()>>)> {
         let (mut receivers, deadline) = (Vec::new(), now + self.options.client.api_timeout);
-        for (key, partition, runs) in delivery.take_runs() {
+        for (key, partition, ranges) in delivery.take_ranges() {
             let (done, receiver) = oneshot::channel();
             receivers.push((partition.clone(), receiver));
-            let acknowledgements = Acknowledgements { key, partition, runs, deadline, done };
+            let acknowledgements = Acknowledgements { key, partition, ranges, deadline, done };
             match self.sessions.get_mut(&delivery.node) {
                 Some(session) if session.generation == delivery.generation => {
                     session.queued.push_back(acknowledgements)
@@ -161,9 +164,9 @@ impl State {
         receivers
     }
 
-    pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata) -> Plan {
+    pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata) -> RequestPlan {
         let (assigned, is_complete) = self.assigned(metadata);
-        let mut plan = Plan { needs_metadata: !is_complete, ..Plan::default() };
+        let mut plan = RequestPlan { needs_metadata: !is_complete, ..RequestPlan::default() };
         let mut leaders: BTreeMap<NodeId, Partitions> = BTreeMap::new();
         for (key, partition) in assigned {
             let Some(node) = metadata.leader(&partition) else {
@@ -171,7 +174,7 @@ impl State {
                 continue;
             };
             leaders.entry(node).or_default().insert(key, partition);
-            self.sessions.entry(node).or_insert_with(|| Session::new(self.backoff.clone()));
+            self.sessions.entry(node).or_insert_with(|| ShareSession::new(self.backoff.clone()));
         }
         for session in self.sessions.values_mut() {
             session.not_before = session.not_before.filter(|at| *at > now);
@@ -203,11 +206,11 @@ impl State {
             };
             plan.requests.push((*node, is_open, request));
         }
-        plan.is_closed = self.is_closing && !self.sessions.values().any(Session::is_open);
+        plan.is_closed = self.is_closing && !self.sessions.values().any(ShareSession::is_open);
         plan
     }
 
-    /// The next leader that is not backing off; none while the last one's request is in flight.
+    /// Returns the next leader that is not backing off, or `None` while the last one's request is in flight.
     fn next_turn(&self, leaders: &BTreeMap<NodeId, Partitions>) -> Option<NodeId> {
         if self.last_turn.is_some_and(|node| self.sessions[&node].in_flight.is_some()) {
             return None;
@@ -237,7 +240,8 @@ impl State {
                 || Err(Error::Corrupt(format!("The response has no result for {}", sent.partition)));
             let result = row.map_or_else(missing, |row| row.acknowledged.clone());
             is_stale |= result.as_ref().is_err_and(Error::needs_metadata);
-            // After a leader change the records are no longer acquired, so only other errors are worth a retry.
+            // After a leader change the records are no longer acquired, so only other errors are worth a
+            // retry.
             if now < sent.deadline
                 && result.as_ref().is_err_and(|error| error.retriable() && !error.needs_metadata())
             {
@@ -270,7 +274,7 @@ impl State {
         } else {
             session.backoff.reset();
         }
-        let expires = now + self.lock_timeout.unwrap_or(LONGEST_POLL);
+        let expires = now + self.lock_timeout.unwrap_or(MAX_POLL_TIMEOUT);
         let mut delivery = Delivery::new(node, session.generation, expires, held);
         self.sessions.insert(node, session);
         if records.is_empty() {

@@ -1,5 +1,5 @@
-//! Members of a group against a coordinator that refuses, drops connections and takes members for dead: every record is read,
-//! and nobody commits what is somebody else's.
+//! Group members against a coordinator that returns errors, drops connections and expires members. Every
+//! record is consumed, and no member commits a partition that it does not own.
 
 mod broker;
 
@@ -16,7 +16,7 @@ use client::{
 };
 use tokio::task::JoinSet;
 
-/// Options that do not make a test wait.
+/// Returns options with minimal backoffs.
 fn options(broker: &Broker) -> ConsumerOptions {
     let mut options = Consumer::builder(&broker.address()).group_id("g").max_poll_records(7);
     let short = Duration::from_millis(1);
@@ -38,7 +38,7 @@ fn is_finished(broker: &Broker) -> bool {
 
 type Seen = Arc<Mutex<BTreeSet<String>>>;
 
-/// Polls, and commits if nobody else does, until `until` says that it is enough.
+/// Polls until `until` returns true, committing after each poll if `commits` is set.
 async fn read(consumer: &mut Consumer, commits: bool, seen: &Seen, until: impl Fn() -> bool) {
     let give_up = Instant::now() + Duration::from_secs(100);
     while !until() {
@@ -69,7 +69,7 @@ async fn a_group_reads_everything_whatever_happens_to_its_members() {
                     let mut consumer = options.build().await.unwrap();
                     consumer.subscribe(["t"]).unwrap();
                     if number == 0 {
-                        // This one is gone without a word.
+                        // This member is dropped without leaving the group.
                         let enough = seen.clone();
                         read(&mut consumer, commits, &seen, || enough.lock().unwrap().len() > 50).await;
                         return;
@@ -91,7 +91,7 @@ async fn a_group_reads_everything_whatever_happens_to_its_members() {
 }
 
 #[tokio::test]
-async fn who_closes_leaves_what_it_read_committed() {
+async fn close_commits_consumed_offsets() {
     let broker = Broker::start(1, 0).await;
     let mut consumer = options(&broker).build().await.unwrap();
     consumer.subscribe(["t"]).unwrap();
@@ -104,7 +104,7 @@ async fn who_closes_leaves_what_it_read_committed() {
 }
 
 #[tokio::test]
-async fn commits_come_in_order_with_their_notes() {
+async fn commits_are_ordered_and_keep_their_metadata() {
     let broker = Broker::start(1, 0).await;
     let mut consumer = options(&broker).auto_commit(false).build().await.unwrap();
     consumer.assign([partition(0)]).unwrap();
@@ -121,7 +121,7 @@ async fn commits_come_in_order_with_their_notes() {
     let note = committed[&partition(0)].clone().unwrap();
     assert_eq!((note.offset, note.metadata.as_str()), (Offset(50), "note 50"));
     assert_eq!(committed[&partition(1)], None);
-    // The next consumer of the group goes on there.
+    // The group's next consumer resumes at the committed offset.
     let mut next = options(&broker).build().await.unwrap();
     next.assign([partition(0)]).unwrap();
     assert_eq!(next.position(&partition(0)).await.unwrap(), Offset(50));
@@ -129,7 +129,7 @@ async fn commits_come_in_order_with_their_notes() {
     assert_eq!((records[0].offset, next.lag(&partition(0))), (Offset(50), Some(3)));
 }
 
-/// Commits what goes, and writes down what it hears.
+/// Records its callbacks, commits on revocation and seeks on assignment.
 #[derive(Default)]
 struct Listener(Arc<Mutex<Vec<(&'static str, usize)>>>);
 
@@ -151,11 +151,11 @@ impl RebalanceListener for Listener {
 }
 
 #[tokio::test]
-async fn a_listener_may_commit_what_goes_and_seek_in_what_comes() {
+async fn a_listener_may_commit_revoked_and_seek_assigned_partitions() {
     let broker = Broker::start(1, 0).await;
     let mut consumer = options(&broker).auto_commit(false).build().await.unwrap();
-    let heard = Arc::new(Mutex::new(Vec::new()));
-    consumer.on_rebalance(Listener(heard.clone())).unwrap();
+    let events = Arc::new(Mutex::new(Vec::new()));
+    consumer.on_rebalance(Listener(events.clone())).unwrap();
     consumer.subscribe(["t"]).unwrap();
     let seen = Seen::default();
     read(&mut consumer, false, &seen, || seen.lock().unwrap().len() == 20).await;
@@ -163,7 +163,7 @@ async fn a_listener_may_commit_what_goes_and_seek_in_what_comes() {
     let mut second = options(&broker).build().await.unwrap();
     second.subscribe(["t"]).unwrap();
     let both = async {
-        let first = read(&mut consumer, false, &seen, || heard.lock().unwrap().len() == 3);
+        let first = read(&mut consumer, false, &seen, || events.lock().unwrap().len() == 3);
         tokio::join!(first, async {
             while second.assignment().len() < 2 {
                 second.poll(Duration::from_millis(20)).await.unwrap();
@@ -172,14 +172,14 @@ async fn a_listener_may_commit_what_goes_and_seek_in_what_comes() {
     };
     both.await;
     consumer.unsubscribe().await.unwrap();
-    let heard = heard.lock().unwrap().clone();
-    assert_eq!(heard, [("assigned", 4), ("revoked", 2), ("assigned", 0), ("revoked", 2)]);
+    let events = events.lock().unwrap().clone();
+    assert_eq!(events, [("assigned", 4), ("revoked", 2), ("assigned", 0), ("revoked", 2)]);
     assert!(is_finished(&broker));
     assert_eq!(broker.members().len(), 1);
 }
 
 #[tokio::test]
-async fn what_needs_a_group_says_so() {
+async fn group_operations_fail_without_a_group_id() {
     let broker = Broker::start(1, 0).await;
     let mut options = options(&broker);
     options.group.group_id = None;

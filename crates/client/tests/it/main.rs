@@ -1,8 +1,8 @@
-//! The client against scripted brokers, which fail where a test wants it and assert what a real one lets pass.
+//! The client against scripted brokers, which inject faults and assert what a real broker does not check.
 
 mod admin;
-mod damage;
+mod corrupt_log;
 mod faults;
+mod follower_fetch;
 mod groups;
-mod nearest;
 mod server;

@@ -1,4 +1,4 @@
-//! Groups of consumers with their members, of either protocol.
+//! Describes consumer groups of either protocol.
 
 use std::collections::HashMap;
 
@@ -14,95 +14,98 @@ use wire::reader::Reader;
 
 use super::{GroupState, GroupType};
 use crate::admin::Admin;
-use crate::admin::coordinators::{AllTold, Question, Told};
+use crate::admin::coordinators::{CoordinatorHandler, GroupOutcome, GroupOutcomes};
 use crate::cluster::{Broker, Cluster};
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// What is known of a group of consumers.
+/// A consumer group and its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupDescription {
-    /// Its id.
+    /// The group ID.
     pub group_id: String,
-    /// By which protocol it is kept together.
+    /// The group type.
     pub group_type: GroupType,
-    /// Its state.
+    /// The group state.
     pub state: GroupState,
-    /// How partitions are given out; empty without members.
+    /// The assignor's name. Empty for a classic group without members.
     pub assignor: String,
-    /// Who coordinates it.
+    /// The group coordinator.
     pub coordinator: Broker,
-    /// The group's epoch; nothing in classic groups.
+    /// The group epoch; `None` for classic groups.
     pub group_epoch: Option<i32>,
-    /// The epoch for which partitions were given out; nothing in classic groups.
+    /// The group epoch for which the target assignment was computed; `None` for classic groups.
     pub target_assignment_epoch: Option<i32>,
-    /// Its members, in the server's order.
+    /// The members, in the broker's order.
     pub members: Vec<MemberDescription>,
 }
 
-/// A member of a group of consumers.
+/// A member of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberDescription {
-    /// Its id.
+    /// The member ID.
     pub member_id: String,
-    /// Its name, when it is a static member (`group.instance.id`).
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// Where it stands; nothing in classic groups.
+    /// The member's `client.rack`; `None` for classic groups.
     pub rack_id: Option<String>,
-    /// What its client calls itself.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it connects from.
+    /// The host that the member connects from.
     pub host: String,
-    /// What it reads.
+    /// The member's current assignment.
     pub assignment: Vec<TopicPartition>,
-    /// What it will read; nothing in classic groups.
+    /// The member's target assignment; `None` for classic groups.
     pub target_assignment: Option<Vec<TopicPartition>>,
-    /// The epoch it has reached; nothing in classic groups.
+    /// The member epoch; `None` for classic groups.
     pub member_epoch: Option<i32>,
-    /// Whether it speaks the protocol of KIP-848; nothing when the server does not tell.
+    /// Whether the member uses the consumer protocol (KIP-848); `None` if the broker does not report it.
     pub upgraded: Option<bool>,
 }
 
 impl Admin {
-    /// Groups of consumers with their members. One result per group.
+    /// Describes consumer groups and their members. Returns one result per group.
     pub async fn describe_consumer_groups(
         &self,
         groups: &[&str],
     ) -> HashMap<String, Result<ConsumerGroupDescription>> {
-        self.ask_coordinators(groups, &Describe).await
+        self.call_coordinators(groups, &Describe).await
     }
 }
 
-/// ConsumerGroupDescribe first; DescribeGroups for what is no group of that protocol.
+/// Sends ConsumerGroupDescribe, then DescribeGroups for the groups that do not use that protocol.
 struct Describe;
 
-impl Question for Describe {
-    type Answer = ConsumerGroupDescription;
+impl CoordinatorHandler for Describe {
+    type Output = ConsumerGroupDescription;
 
-    const DOING: &'static str = "describing groups";
+    const OPERATION: &'static str = "describing groups";
 
-    async fn ask(
+    async fn call(
         &self,
         cluster: &Cluster,
         node: NodeId,
         groups: Vec<String>,
-    ) -> Result<AllTold<ConsumerGroupDescription>> {
+    ) -> Result<GroupOutcomes<ConsumerGroupDescription>> {
         let broker = broker_of(cluster, node)?;
         let request =
             ConsumerGroupDescribeRequest { group_ids: groups.clone(), include_authorized_operations: false };
-        let mut told = Vec::new();
-        // Groups to ask about again, each with what was said of it: that is more than DescribeGroups says.
+        let mut outcomes = Vec::new();
+        // Groups to retry with DescribeGroups, each with its first error message, which is the more detailed
+        // one.
         let mut others: HashMap<String, Option<String>> = HashMap::new();
         match cluster.call(node, &request).await {
-            Ok(answer) => {
-                for row in answer.groups {
+            Ok(response) => {
+                for row in response.groups {
                     match row.error_code {
-                        ErrorCode::NONE => told.push(described(row, &broker)),
+                        ErrorCode::NONE => outcomes.push(described(row, &broker)),
                         ErrorCode::GROUP_ID_NOT_FOUND => {
                             others.insert(row.group_id, row.error_message);
                         }
                         ErrorCode::UNSUPPORTED_VERSION => _ = others.insert(row.group_id, None),
-                        code => told.push((row.group_id, Told::refused(code, row.error_message))),
+                        code => {
+                            outcomes.push((row.group_id, GroupOutcome::from_error(code, row.error_message)))
+                        }
                     }
                 }
             }
@@ -110,23 +113,23 @@ impl Question for Describe {
             Err(error) => return Err(error),
         }
         if others.is_empty() {
-            return Ok(told);
+            return Ok(outcomes);
         }
         let request = DescribeGroupsRequest {
             groups: others.keys().cloned().collect(),
             include_authorized_operations: false,
         };
         for row in cluster.call(node, &request).await?.groups {
-            told.push(match row.error_code {
+            outcomes.push(match row.error_code {
                 ErrorCode::NONE => described_classic(row, &broker),
                 ErrorCode::GROUP_ID_NOT_FOUND => {
                     let message = others.remove(&row.group_id).flatten().or(row.error_message);
-                    (row.group_id, Told::refused(row.error_code, message))
+                    (row.group_id, GroupOutcome::from_error(row.error_code, message))
                 }
-                code => (row.group_id, Told::refused(code, row.error_message)),
+                code => (row.group_id, GroupOutcome::from_error(code, row.error_message)),
             });
         }
-        Ok(told)
+        Ok(outcomes)
     }
 }
 
@@ -135,9 +138,9 @@ pub(super) fn broker_of(cluster: &Cluster, node: NodeId) -> Result<Broker> {
     broker.ok_or_else(|| Error::Unavailable(format!("Broker {node} is not available.")))
 }
 
-type OneTold = (String, Told<ConsumerGroupDescription>);
+type DescribeOutcome = (String, GroupOutcome<ConsumerGroupDescription>);
 
-fn described(row: DescribedGroup, coordinator: &Broker) -> OneTold {
+fn described(row: DescribedGroup, coordinator: &Broker) -> DescribeOutcome {
     let description = ConsumerGroupDescription {
         group_id: row.group_id.clone(),
         group_type: GroupType::Consumer,
@@ -148,7 +151,7 @@ fn described(row: DescribedGroup, coordinator: &Broker) -> OneTold {
         target_assignment_epoch: Some(row.assignment_epoch),
         members: row.members.into_iter().map(member).collect(),
     };
-    (row.group_id, Told::Answer(Ok(description)))
+    (row.group_id, GroupOutcome::Completed(Ok(description)))
 }
 
 fn member(row: Member) -> MemberDescription {
@@ -178,10 +181,10 @@ pub(super) fn of_topics(rows: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<T
     .collect()
 }
 
-fn described_classic(row: classic::DescribedGroup, coordinator: &Broker) -> OneTold {
+fn described_classic(row: classic::DescribedGroup, coordinator: &Broker) -> DescribeOutcome {
     if !["", "consumer"].contains(&row.protocol_type.as_str()) {
         let text = format!("GroupId {} is not a consumer group ({}).", row.group_id, row.protocol_type);
-        return (row.group_id, Told::Answer(Err(Error::Invalid(text))));
+        return (row.group_id, GroupOutcome::Completed(Err(Error::Invalid(text))));
     }
     let members: Result<Vec<_>> = row.members.into_iter().map(classic_member).collect();
     let description = members.map(|members| ConsumerGroupDescription {
@@ -194,13 +197,13 @@ fn described_classic(row: classic::DescribedGroup, coordinator: &Broker) -> OneT
         target_assignment_epoch: None,
         members,
     });
-    (row.group_id, Told::Answer(description))
+    (row.group_id, GroupOutcome::Completed(description))
 }
 
 fn classic_member(row: DescribedGroupMember) -> Result<MemberDescription> {
     let mut assignment = Vec::new();
     if !row.member_assignment.is_empty() {
-        // A version stands before it; a later one only appends fields.
+        // The assignment starts with its version. Newer versions only append fields.
         let mut reader = Reader::new(row.member_assignment);
         let version = reader.i16()?.min(ConsumerProtocolAssignment::SCHEMA.max);
         let read = ConsumerProtocolAssignment::decode(&mut reader, version)?;

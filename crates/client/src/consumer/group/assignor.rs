@@ -1,7 +1,8 @@
-//! Who of a classic group reads what, decided by its leader: Kafka's four assignors as pure functions.
+//! Kafka's four client-side assignors, as pure functions. The leader of a classic group runs one of them.
 //!
-//! Invariant: a partition goes to one member at most, and to one that asked for its topic; equal arguments give equal
-//! answers, in whatever order the members come.
+//! Invariants:
+//! - A partition is assigned to at most one member, which subscribes to its topic (asserted in `assign`).
+//! - The result does not depend on the order of the members (checked by `check` in every assignor test).
 
 mod sticky;
 
@@ -14,39 +15,40 @@ use crate::record::TopicPartition;
 /// One of Kafka's assignors (`partition.assignment.strategy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Neighbouring partitions of each topic together; equal partitions of topics of equal size to the same member.
+    /// Assigns each member a contiguous range of each topic, so topics of equal size are co-partitioned.
     Range,
-    /// All partitions dealt out in turn.
+    /// Assigns all partitions to the members in turn.
     RoundRobin,
-    /// Balanced, and as few partitions as possible change hands; everybody stops for a rebalance.
+    /// Balances partitions while moving as few as possible. Rebalances are eager: all partitions are revoked.
     Sticky,
-    /// The same, but only partitions that change hands stop (KIP-429). Where it is the only one, the group is cooperative.
+    /// Like `Sticky`, but revokes only the partitions that move (KIP-429). The member rebalances
+    /// cooperatively only if this is its sole assignor.
     CooperativeSticky,
 }
 
-/// A member as its leader sees it.
+/// A member's subscription, as the group leader decodes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Candidate {
+pub(super) struct MemberSubscription {
     pub(super) id: String,
     pub(super) instance_id: Option<String>,
     pub(super) topics: BTreeSet<Arc<str>>,
-    /// What it read in `generation`.
+    /// The partitions that the member owned in `generation`.
     pub(super) owned: Vec<TopicPartition>,
-    /// -1 when it does not know any.
+    /// The generation of `owned`, or -1 if unknown.
     pub(super) generation: i32,
 }
 
 /// Partition counts of topics.
-pub(super) type Sizes = BTreeMap<Arc<str>, i32>;
+pub(super) type PartitionCounts = BTreeMap<Arc<str>, i32>;
 
-/// Partitions by member id; every member is there.
-pub(super) type Shares = BTreeMap<String, Vec<TopicPartition>>;
+/// Assigned partitions by member ID. Every member has an entry.
+pub(super) type GroupAssignment = BTreeMap<String, Vec<TopicPartition>>;
 
 impl Assignor {
-    /// All of them.
+    /// All assignors.
     pub const ALL: [Self; 4] = [Self::Range, Self::RoundRobin, Self::Sticky, Self::CooperativeSticky];
 
-    /// Its name on the wire.
+    /// Returns the assignor's protocol name in JoinGroup.
     pub fn name(self) -> &'static str {
         match self {
             Self::Range => "range",
@@ -56,7 +58,7 @@ impl Assignor {
         }
     }
 
-    /// Its class in Kafka's Java client, without the package.
+    /// Returns the assignor's class name in Kafka's Java client, without the package.
     fn class(self) -> &'static str {
         match self {
             Self::Range => "RangeAssignor",
@@ -66,7 +68,7 @@ impl Assignor {
         }
     }
 
-    /// A list of class names as a properties file has them, or of names on the wire.
+    /// Parses a comma-separated list of Java class names or protocol names.
     pub(super) fn parse_list(text: &str) -> Result<Vec<Self>> {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
         let one = |name: &str| {
@@ -79,28 +81,45 @@ impl Assignor {
         names.map(one).collect()
     }
 
-    /// Shares out all partitions of `sizes`.
-    pub(super) fn assign(self, sizes: &Sizes, members: &[Candidate]) -> Shares {
-        let mut members: Vec<&Candidate> = members.iter().collect();
-        members.sort_by(|a, b| in_order(a).cmp(&in_order(b)));
-        match self {
-            Self::Range => range(sizes, &members),
-            Self::RoundRobin => round_robin(sizes, &members),
-            Self::Sticky => sticky::assign(sizes, &members),
-            Self::CooperativeSticky => sticky::assign_cooperatively(sizes, &members),
-        }
+    /// Assigns the topics' partitions to the members that subscribe to them.
+    pub(super) fn assign(
+        self,
+        partition_counts: &PartitionCounts,
+        members: &[MemberSubscription],
+    ) -> GroupAssignment {
+        let mut members: Vec<&MemberSubscription> = members.iter().collect();
+        members.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
+        let assignment = match self {
+            Self::Range => range(partition_counts, &members),
+            Self::RoundRobin => round_robin(partition_counts, &members),
+            Self::Sticky => sticky::assign(partition_counts, &members),
+            Self::CooperativeSticky => sticky::assign_cooperatively(partition_counts, &members),
+        };
+        debug_assert!(is_valid(&assignment, &members), "each partition has at most one owner, a subscriber");
+        assignment
     }
 }
 
-/// Static members come first, by their own names: a restart, which gives another member id, changes nothing.
-fn in_order(member: &Candidate) -> (bool, &str) {
+/// Returns whether every assigned partition appears once, under a member that subscribes to its topic.
+fn is_valid(assignment: &GroupAssignment, members: &[&MemberSubscription]) -> bool {
+    let mut seen = BTreeSet::new();
+    assignment.iter().all(|(id, partitions)| {
+        partitions.iter().all(|partition| {
+            seen.insert(partition)
+                && members.iter().any(|member| member.id == *id && member.topics.contains(&partition.topic))
+        })
+    })
+}
+
+/// Sorts static members first, by instance ID, so that a restart with a new member ID keeps the assignment.
+fn sort_key(member: &MemberSubscription) -> (bool, &str) {
     match &member.instance_id {
         Some(instance_id) => (false, instance_id),
         None => (true, &member.id),
     }
 }
 
-fn nothing(members: &[&Candidate]) -> Shares {
+fn empty_assignment(members: &[&MemberSubscription]) -> GroupAssignment {
     members.iter().map(|member| (member.id.clone(), Vec::new())).collect()
 }
 
@@ -108,25 +127,28 @@ fn partitions(topic: &Arc<str>, indexes: std::ops::Range<i32>) -> impl Iterator<
     indexes.map(|index| TopicPartition::new(topic.clone(), index))
 }
 
-fn range(sizes: &Sizes, members: &[&Candidate]) -> Shares {
-    let mut shares = nothing(members);
-    for (topic, size) in sizes {
-        let readers: Vec<_> = members.iter().filter(|member| member.topics.contains(topic)).collect();
-        let count = readers.len() as i32;
+fn range(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> GroupAssignment {
+    let mut assignments = empty_assignment(members);
+    for (topic, size) in partition_counts {
+        let subscribers: Vec<_> = members.iter().filter(|member| member.topics.contains(topic)).collect();
+        let count = subscribers.len() as i32;
         let mut next = 0;
-        for (place, member) in (0..).zip(&readers) {
-            let end = next + size / count + i32::from(place < size % count);
-            shares.get_mut(&member.id).expect("every member is there").extend(partitions(topic, next..end));
+        for (index, member) in (0..).zip(&subscribers) {
+            let end = next + size / count + i32::from(index < size % count);
+            assignments
+                .get_mut(&member.id)
+                .expect("every member has an entry")
+                .extend(partitions(topic, next..end));
             next = end;
         }
     }
-    shares
+    assignments
 }
 
-fn round_robin(sizes: &Sizes, members: &[&Candidate]) -> Shares {
-    let mut shares = nothing(members);
+fn round_robin(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> GroupAssignment {
+    let mut assignments = empty_assignment(members);
     let mut turn = 0;
-    for (topic, size) in sizes {
+    for (topic, size) in partition_counts {
         if !members.iter().any(|member| member.topics.contains(topic)) {
             continue;
         }
@@ -134,11 +156,14 @@ fn round_robin(sizes: &Sizes, members: &[&Candidate]) -> Shares {
             while !members[turn % members.len()].topics.contains(topic) {
                 turn += 1;
             }
-            shares.get_mut(&members[turn % members.len()].id).expect("every member is there").push(partition);
+            assignments
+                .get_mut(&members[turn % members.len()].id)
+                .expect("every member has an entry")
+                .push(partition);
             turn += 1;
         }
     }
-    shares
+    assignments
 }
 
 #[cfg(test)]

@@ -1,146 +1,167 @@
-//! The queue of one partition: what waits, what is in flight, and when the next batch is to be sent.
+//! One partition's queued and in-flight batches, and the rules for when the next batch is ready.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Settings;
-use super::sequences::Sequences;
-use crate::producer::batch::{Batch, Identity, Number};
+use super::AccumulatorSettings;
+use super::sequences::SequenceTracker;
+use crate::producer::batch::{BatchId, ProducerBatch, ProducerIdAndEpoch};
 use crate::record::{Record, TopicPartition};
 
-/// Bytes that a batch begins with at most; it grows when it needs more.
-const FIRST_CAPACITY: usize = 64 * 1024;
+/// Upper bound on a new batch's initial buffer, in bytes. The buffer grows as needed.
+const MAX_INITIAL_CAPACITY: usize = 64 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(super) struct PartitionQueue {
     pub(super) partition: TopicPartition,
-    /// In the order of their numbers.
-    pub(super) waiting: VecDeque<Batch>,
-    /// Numbers of batches in flight.
-    in_flight: Vec<Number>,
-    /// Nothing is sent before.
+    /// Queued batches, sorted by ID.
+    pub(super) queued: VecDeque<ProducerBatch>,
+    /// IDs of the batches in flight.
+    in_flight: Vec<BatchId>,
+    /// End of the retry backoff, before which nothing is sent.
     not_before: Option<Instant>,
-    sequences: Sequences,
+    sequences: SequenceTracker,
 }
 
-impl Queue {
+impl PartitionQueue {
     pub(super) fn new(partition: TopicPartition) -> Self {
         Self {
             partition,
-            waiting: VecDeque::new(),
+            queued: VecDeque::new(),
             in_flight: Vec::new(),
             not_before: None,
-            sequences: Sequences::new(),
+            sequences: SequenceTracker::new(),
         }
     }
 
-    /// The batch that takes the record, if there is one with room.
-    pub(super) fn open_for(&mut self, record: &Record, timestamp: i64, limit: usize) -> Option<&mut Batch> {
-        self.waiting.back_mut().filter(|batch| batch.has_room(record, timestamp, limit))
+    /// Returns the last batch if it has room for the record.
+    pub(super) fn last_with_room(
+        &mut self,
+        record: &Record,
+        timestamp: i64,
+        limit: usize,
+    ) -> Option<&mut ProducerBatch> {
+        self.queued.back_mut().filter(|batch| batch.has_room(record, timestamp, limit))
     }
 
-    /// Begins a batch at the back.
-    pub(super) fn begin(&mut self, begun: u64, settings: &Settings, now: Instant) -> &Batch {
-        let capacity = settings.batch_size.min(FIRST_CAPACITY);
-        let batch = Batch::new(self.partition.clone(), begun, settings.compression, capacity, now)
+    /// Creates an empty batch at the back of the queue.
+    pub(super) fn begin(
+        &mut self,
+        serial: u64,
+        settings: &AccumulatorSettings,
+        now: Instant,
+    ) -> &ProducerBatch {
+        let capacity = settings.batch_size.min(MAX_INITIAL_CAPACITY);
+        let batch = ProducerBatch::new(self.partition.clone(), serial, settings.compression, capacity, now)
             .in_transaction(settings.transactional);
-        self.waiting.push_back(batch);
-        self.waiting.back().expect("it was pushed just now")
+        self.queued.push_back(batch);
+        self.queued.back().expect("a batch was just pushed")
     }
 
-    /// Sequences start again, under an epoch that is given.
+    /// Resets the sequence numbers for a new producer epoch.
     pub(super) fn begin_epoch(&mut self) {
-        debug_assert!(self.in_flight.is_empty(), "a transaction ends when all of it is done");
-        self.sequences = Sequences::new();
+        debug_assert!(self.in_flight.is_empty(), "a transaction ends with no batch in flight");
+        self.sequences = SequenceTracker::new();
     }
 
-    /// Whether something is missing that only another epoch can make up for.
-    pub(super) fn is_bumping(&self) -> bool {
-        self.sequences.bumping()
+    /// Returns whether a sequence gap requires an epoch bump.
+    pub(super) fn needs_epoch_bump(&self) -> bool {
+        self.sequences.epoch_bump_pending()
     }
 
-    /// When the front is to be sent; `None` when that waits for an answer.
-    pub(super) fn due(&self, now: Instant, hurry: bool, settings: &Settings) -> Option<Instant> {
-        let front = self.waiting.front()?;
+    /// Returns when the first batch is ready, or `None` if the queue is empty or must wait for a response.
+    pub(super) fn ready_at(
+        &self,
+        now: Instant,
+        skip_linger: bool,
+        settings: &AccumulatorSettings,
+    ) -> Option<Instant> {
+        let front = self.queued.front()?;
         let sent_before = front.attempts > 0;
-        let blocked = if self.sequences.bumping() {
+        let blocked = if self.sequences.epoch_bump_pending() {
             !self.in_flight.is_empty()
         } else if sent_before {
-            self.in_flight.iter().any(|number| *number < front.number)
+            self.in_flight.iter().any(|id| *id < front.id)
         } else {
-            !self.sequences.may_go_on()
+            !self.sequences.can_send_new_batch()
         };
         if blocked {
             return None;
         }
-        let full = self.waiting.len() > 1 || front.size() >= settings.batch_size;
-        let due = if sent_before || full || hurry { now } else { front.created + settings.linger };
-        Some(self.not_before.map_or(due, |at| due.max(at)))
+        let full = self.queued.len() > 1 || front.size() >= settings.batch_size;
+        let ready_at = if sent_before || full || skip_linger { now } else { front.created + settings.linger };
+        Some(self.not_before.map_or(ready_at, |at| ready_at.max(at)))
     }
 
-    /// Takes out what waited too long.
-    pub(super) fn expire(&mut self, now: Instant, timeout: Duration, expired: &mut Vec<Batch>) {
-        while self.waiting.front().is_some_and(|front| front.created + timeout <= now) {
-            let batch = self.waiting.pop_front().expect("there is a front");
-            self.sequences.lose(batch.number);
+    /// Moves the batches that have exceeded the delivery timeout to `expired`.
+    pub(super) fn expire(&mut self, now: Instant, timeout: Duration, expired: &mut Vec<ProducerBatch>) {
+        while self.queued.front().is_some_and(|front| front.created + timeout <= now) {
+            let batch = self.queued.pop_front().expect("the queue is not empty");
+            self.sequences.mark_failed(batch.id);
             expired.push(batch);
         }
     }
 
-    /// Makes sure that there is a producer id, of `free` if the queue has none; false when that is missing too.
-    pub(super) fn identified(&mut self, free: &mut Option<Identity>) -> bool {
-        debug_assert!(!self.sequences.bumping() || self.in_flight.is_empty(), "it is not due before");
-        let sent_before = self.waiting.iter_mut().filter(|batch| batch.stamped.is_some());
-        self.sequences.identified(free, sent_before)
+    /// Ensures that the partition has a producer ID. See [`SequenceTracker::ensure_producer_id`].
+    pub(super) fn ensure_producer_id(&mut self, latest: &mut Option<ProducerIdAndEpoch>) -> bool {
+        debug_assert!(
+            !self.sequences.epoch_bump_pending() || self.in_flight.is_empty(),
+            "an epoch bump waits for the in-flight batches"
+        );
+        let sent_before = self.queued.iter_mut().filter(|batch| batch.producer_state.is_some());
+        self.sequences.ensure_producer_id(latest, sent_before)
     }
 
-    /// Takes the front out to be sent.
-    pub(super) fn take(&mut self) -> Batch {
-        let mut batch = self.waiting.pop_front().expect("it is due");
-        if batch.stamped.is_none() {
-            self.sequences.give(&mut batch);
+    /// Removes the first batch, assigns its sequence numbers if it has none, and marks it in flight.
+    pub(super) fn take(&mut self) -> ProducerBatch {
+        let mut batch = self.queued.pop_front().expect("a ready queue is not empty");
+        if batch.producer_state.is_none() {
+            assert!(self.sequences.can_send_new_batch(), "a new batch must fit the sequence window");
+            self.sequences.assign_sequence(&mut batch);
         }
         batch.attempts += 1;
-        self.in_flight.push(batch.number);
+        self.in_flight.push(batch.id);
         self.not_before = None;
         batch
     }
 
-    /// Puts a batch back in its place. One behind others goes after them anyway and does not hold them up.
-    pub(super) fn requeue(&mut self, batch: Batch, at: Instant) {
-        self.resolve(batch.number);
-        let place = self.waiting.partition_point(|other| other.number < batch.number);
-        self.waiting.insert(place, batch);
-        if place == 0 {
+    /// Reinserts a batch in ID order. Its backoff applies only if it becomes the first batch, so that it does
+    /// not delay earlier batches.
+    pub(super) fn reenqueue(&mut self, batch: ProducerBatch, at: Instant) {
+        self.remove_in_flight(batch.id);
+        let index = self.queued.partition_point(|other| other.id < batch.id);
+        self.queued.insert(index, batch);
+        debug_assert!(self.queued.iter().is_sorted_by(|a, b| a.id < b.id), "the queue is sorted by batch ID");
+        if index == 0 {
             self.not_before = Some(self.not_before.map_or(at, |before| before.max(at)));
         }
     }
 
-    /// Puts halves in the place of the whole, which was in flight.
-    pub(super) fn replace(&mut self, whole: Number, halves: [Batch; 2], at: Instant) {
-        self.resolve(whole);
-        self.sequences.halve(whole, [halves[0].number, halves[1].number]);
-        halves.into_iter().for_each(|half| self.requeue(half, at));
+    /// Replaces the in-flight batch `whole` with its halves.
+    pub(super) fn replace(&mut self, whole: BatchId, halves: [ProducerBatch; 2], at: Instant) {
+        self.remove_in_flight(whole);
+        self.sequences.split(whole, [halves[0].id, halves[1].id]);
+        halves.into_iter().for_each(|half| self.reenqueue(half, at));
     }
 
-    /// Forgets a batch that is done.
-    pub(super) fn finish(&mut self, batch: &Batch, delivered: bool) {
-        self.resolve(batch.number);
+    /// Records that a batch was acknowledged or has failed.
+    pub(super) fn finish(&mut self, batch: &ProducerBatch, delivered: bool) {
+        self.remove_in_flight(batch.id);
         if delivered {
-            self.sequences.deliver(batch);
+            self.sequences.mark_acked(batch);
         } else {
-            self.sequences.lose(batch.number);
+            self.sequences.mark_failed(batch.id);
         }
     }
 
-    /// See [`Sequences::bump_epoch_for`].
-    pub(super) fn bump_epoch_for(&mut self, batch: &Batch) -> bool {
-        self.sequences.bump_epoch_for(batch)
+    /// See [`SequenceTracker::request_epoch_bump`].
+    pub(super) fn request_epoch_bump(&mut self, batch: &ProducerBatch) -> bool {
+        self.sequences.request_epoch_bump(batch)
     }
 
-    fn resolve(&mut self, number: Number) {
-        self.in_flight.retain(|other| *other != number);
+    fn remove_in_flight(&mut self, id: BatchId) {
+        self.in_flight.retain(|other| *other != id);
     }
 }

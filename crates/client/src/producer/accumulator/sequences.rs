@@ -1,138 +1,154 @@
-//! Who writes to a partition, and which sequences are out: given to batches whose fate may still be unknown.
+//! One partition's idempotent producer state: producer ID, epoch and unacknowledged sequence numbers.
 //!
 //! ```text
-//!           oldest whose fate is unknown      newest
-//!     out [ open, delivered, delivered, open ] ◄── next
+//!            oldest unacknowledged        newest
+//!     window [ unacked, acked, acked, unacked ] ◄── next
 //! ```
-//! Invariants: `out` begins with an open batch; a new one enters only while `out` is shorter than what a broker remembers
-//! of a producer. So a broker recognises whatever is sent again, and when it calls the oldest out of order, something is
-//! missing before that one.
+//! Invariants:
+//! - `window` starts with an unacknowledged batch (asserted in `request_epoch_bump`).
+//! - A new batch is sent only while `window` is shorter than the number of batches that a broker retains per
+//!   producer (test `retries_stay_within_the_brokers_five_retained_batches`).
+//!
+//! The broker therefore deduplicates every retry, and an out-of-order error for the oldest batch means that
+//! there is a sequence gap before it.
 
 use std::collections::VecDeque;
 
 use base::ids::Sequence;
 
 use super::next_epoch;
-use crate::producer::batch::{Batch, Identity, Number};
+use crate::producer::batch::{BatchId, ProducerBatch, ProducerIdAndEpoch};
 
-/// Batches of each producer that a broker remembers in a partition, to recognise them when they come again (KIP-98).
-const REMEMBERED: usize = 5;
+/// Number of batches per producer and partition that a broker retains for deduplication (KIP-98).
+const NUM_BATCHES_TO_RETAIN: usize = 5;
 
 #[derive(Debug)]
-pub(super) struct Sequences {
-    /// Who writes to this partition.
-    identity: Option<Identity>,
+pub(super) struct SequenceTracker {
+    /// The producer ID and epoch in use for this partition.
+    producer: Option<ProducerIdAndEpoch>,
     next: Sequence,
-    /// Batches from the oldest open one on, in the order of their sequences, and whether they are open.
-    out: VecDeque<(Number, bool)>,
-    /// The newest batch of this identity that was delivered, and its last sequence.
-    delivered: Option<(Number, Sequence)>,
-    /// A batch is lost: whether the broker has it is unknown, and so is the sequence that it expects, until the batches
-    /// behind it are done.
+    /// Batches from the oldest unacknowledged one on, in sequence order. The flag is true if unacknowledged.
+    window: VecDeque<(BatchId, bool)>,
+    /// The newest batch acknowledged under this producer epoch, and its last sequence number.
+    last_acked: Option<(BatchId, Sequence)>,
+    /// A batch failed and may or may not have been appended. The sequence number that the broker expects is
+    /// unknown until the later batches complete.
     unresolved: bool,
-    /// Sequences start again under the next epoch as soon as nothing is in flight.
-    bumping: bool,
+    /// The epoch is to be bumped, and sequence numbers restarted at 0, once nothing is in flight.
+    epoch_bump_pending: bool,
 }
 
-impl Sequences {
+impl SequenceTracker {
     pub(super) fn new() -> Self {
         Self {
-            identity: None,
+            producer: None,
             next: Sequence(0),
-            out: VecDeque::new(),
-            delivered: None,
+            window: VecDeque::new(),
+            last_acked: None,
             unresolved: false,
-            bumping: false,
+            epoch_bump_pending: false,
         }
     }
 
-    pub(super) fn bumping(&self) -> bool {
-        self.bumping
+    pub(super) fn epoch_bump_pending(&self) -> bool {
+        self.epoch_bump_pending
     }
 
-    /// Whether a new batch may follow those that are out. Behind the first one of an identity none may: a broker that does
-    /// not know a producer lets it begin with any sequence, so the second would be taken without the first.
-    pub(super) fn may_go_on(&self) -> bool {
-        let known = self.delivered.is_some() && !self.unresolved;
-        self.out.is_empty() || known && self.out.len() < REMEMBERED
+    /// Returns whether a new batch may be sent. Nothing may follow an epoch's first batch until that is
+    /// acknowledged: a broker accepts any sequence number from an unknown producer, so it could append the
+    /// second batch without the first.
+    pub(super) fn can_send_new_batch(&self) -> bool {
+        let known = self.last_acked.is_some() && !self.unresolved;
+        self.window.is_empty() || known && self.window.len() < NUM_BATCHES_TO_RETAIN
     }
 
-    /// Makes sure that there is a producer id, of `free` if there is none; false when that is missing too. `sent_before`
-    /// are the batches that have a sequence, all of them: a new epoch numbers them anew.
-    pub(super) fn identified<'a>(
+    /// Ensures that the partition has a producer ID, taking it from `latest` and applying a pending epoch
+    /// bump. Returns false if a new producer ID is needed. `sent_before` must yield every batch that has
+    /// sequence numbers, because a bump reassigns them.
+    pub(super) fn ensure_producer_id<'a>(
         &mut self,
-        free: &mut Option<Identity>,
-        sent_before: impl Iterator<Item = &'a mut Batch>,
+        latest: &mut Option<ProducerIdAndEpoch>,
+        sent_before: impl Iterator<Item = &'a mut ProducerBatch>,
     ) -> bool {
-        if self.bumping {
-            let Some(current) = *free else { return false };
-            *free = next_epoch(current);
-            let Some(next) = *free else { return false };
-            *self = Self { identity: Some(next), ..Self::new() };
-            sent_before.for_each(|batch| self.give(batch));
-        } else if self.identity.is_none() {
-            self.identity = *free;
+        if self.epoch_bump_pending {
+            let Some(current) = *latest else { return false };
+            *latest = next_epoch(current);
+            let Some(next) = *latest else { return false };
+            *self = Self { producer: Some(next), ..Self::new() };
+            sent_before.for_each(|batch| self.assign_sequence(batch));
+        } else if self.producer.is_none() {
+            self.producer = *latest;
         }
-        self.identity.is_some()
+        self.producer.is_some()
     }
 
-    /// Gives the batch the next sequences. Without a producer id it needs none.
-    pub(super) fn give(&mut self, batch: &mut Batch) {
-        let Some(identity) = self.identity else { return };
-        batch.stamp(identity, self.next);
+    /// Assigns the next sequence numbers to the batch. Does nothing for a non-idempotent producer.
+    pub(super) fn assign_sequence(&mut self, batch: &mut ProducerBatch) {
+        let Some(producer) = self.producer else { return };
+        assert!(
+            self.window.back().is_none_or(|(newest, _)| *newest < batch.id),
+            "sequence numbers are assigned in batch ID order"
+        );
+        batch.set_producer_state(producer, self.next);
         self.next = self.next.advanced(batch.record_count());
-        self.out.push_back((batch.number, true));
+        self.window.push_back((batch.id, true));
     }
 
-    /// The broker has the batch.
-    pub(super) fn deliver(&mut self, batch: &Batch) {
-        let Some(place) = self.place(batch.number) else { return };
-        self.out[place].1 = false;
-        let (_, first) = batch.stamped.expect("it is out, so it has a sequence");
-        if self.delivered.is_none_or(|(newest, _)| newest < batch.number) {
-            self.delivered = Some((batch.number, first.advanced(batch.record_count() - 1)));
+    /// Records that the broker acknowledged the batch.
+    pub(super) fn mark_acked(&mut self, batch: &ProducerBatch) {
+        let Some(index) = self.index(batch.id) else { return };
+        self.window[index].1 = false;
+        let (_, first) = batch.producer_state.expect("a batch in the window has a sequence number");
+        if self.last_acked.is_none_or(|(newest, _)| newest < batch.id) {
+            self.last_acked = Some((batch.id, first.advanced(batch.record_count() - 1)));
         }
-        self.settle();
+        self.trim_window();
     }
 
-    /// The batch is given up; perhaps the broker has it.
-    pub(super) fn lose(&mut self, number: Number) {
-        let Some(place) = self.place(number) else { return };
-        self.out.remove(place);
+    /// Records that the batch failed. The broker may still have appended it.
+    pub(super) fn mark_failed(&mut self, id: BatchId) {
+        let Some(index) = self.index(id) else { return };
+        self.window.remove(index);
         self.unresolved = true;
-        self.settle();
+        self.trim_window();
     }
 
-    /// Two stand in the place of one, with its sequences.
-    pub(super) fn halve(&mut self, whole: Number, halves: [Number; 2]) {
-        let Some(place) = self.place(whole) else { return };
-        self.out[place].0 = halves[0];
-        self.out.insert(place + 1, (halves[1], true));
+    /// Replaces a split batch with its halves, which share its sequence range.
+    pub(super) fn split(&mut self, whole: BatchId, halves: [BatchId; 2]) {
+        let Some(index) = self.index(whole) else { return };
+        self.window[index].0 = halves[0];
+        self.window.insert(index + 1, (halves[1], true));
     }
 
-    /// The broker calls this batch out of order. When nothing before it can fill the gap, a new epoch closes it; gives
-    /// whether that begins now. When something behind it was delivered, there is no gap: the broker had this one, and does
-    /// not remember.
-    pub(super) fn bump_epoch_for(&mut self, batch: &Batch) -> bool {
-        let oldest = self.out.front().is_some_and(|(number, _)| *number == batch.number);
-        let passed = self.delivered.is_some_and(|(newest, _)| newest > batch.number);
-        let begins = oldest && !passed && !self.bumping;
-        self.bumping |= begins;
-        begins
+    /// Handles an out-of-order sequence error for `batch`, and returns whether it newly requests an epoch
+    /// bump (KIP-360). It does so only for the oldest unacknowledged batch, since no retry can then fill the
+    /// gap. If a later batch was acknowledged there is no gap: the broker appended this batch and no longer
+    /// retains its metadata.
+    pub(super) fn request_epoch_bump(&mut self, batch: &ProducerBatch) -> bool {
+        assert!(
+            self.window.front().is_none_or(|(_, unacked)| *unacked),
+            "the window starts with an unacknowledged batch"
+        );
+        let oldest = self.window.front().is_some_and(|(id, _)| *id == batch.id);
+        let later_acked = self.last_acked.is_some_and(|(newest, _)| newest > batch.id);
+        let requested = oldest && !later_acked && !self.epoch_bump_pending;
+        self.epoch_bump_pending |= requested;
+        requested
     }
 
-    fn place(&self, number: Number) -> Option<usize> {
-        self.out.iter().position(|(other, _)| *other == number)
+    fn index(&self, id: BatchId) -> Option<usize> {
+        self.window.iter().position(|(other, _)| *other == id)
     }
 
-    fn settle(&mut self) {
-        while self.out.front().is_some_and(|(_, open)| !open) {
-            self.out.pop_front();
+    fn trim_window(&mut self) {
+        while self.window.front().is_some_and(|(_, unacked)| !unacked) {
+            self.window.pop_front();
         }
-        if self.out.is_empty() && self.unresolved {
+        if self.window.is_empty() && self.unresolved {
             self.unresolved = false;
-            // The newest of all was delivered: the broker has what was lost, too.
-            self.bumping |= self.delivered.is_none_or(|(_, last)| last.advanced(1) != self.next);
+            // If the newest batch was acknowledged, the broker also has the failed ones and no bump is
+            // needed.
+            self.epoch_bump_pending |= self.last_acked.is_none_or(|(_, last)| last.advanced(1) != self.next);
         }
     }
 }

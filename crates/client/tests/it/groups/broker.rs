@@ -1,7 +1,8 @@
-//! A broker in memory with a topic `t` that is written already, and a coordinator of one group (KIP-848) that fails by chance.
+//! An in-memory broker with a prefilled topic `t`, and a coordinator for one KIP-848 group with random
+//! faults.
 //!
-//! Invariants that it asserts: a member commits only partitions that it was given and has not yet given up, and no commit
-//! goes back.
+//! It asserts that a member commits only partitions that it owns or is still revoking, and that no committed
+//! offset decreases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -42,13 +43,13 @@ use wire::compress::Compression;
 use wire::piece::Piece;
 use wire::reader::Reader;
 
-use crate::server::{Answer, Script, listen, respond, versions};
+use crate::server::{Reply, Script, listen, respond, versions};
 
 pub(crate) const PARTITIONS: i32 = 4;
 /// Records of each partition; their values are `PARTITION-OFFSET`.
 pub(crate) const RECORDS: i64 = 60;
 const BATCH: i64 = 10;
-/// Heartbeats come every 10 ms.
+/// The session timeout. The heartbeat interval is 10 ms.
 const SESSION: Duration = Duration::from_millis(300);
 const TOPIC_ID: Uuid = Uuid::from_u128(7777);
 
@@ -63,13 +64,13 @@ const SERVED: [ApiKey; 8] = [
     ApiKey::CONSUMER_GROUP_HEARTBEAT,
 ];
 
-/// What may happen to a request to the coordinator.
+/// A fault injected into a coordinator request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Refuse(ErrorCode),
     DropBefore,
     DropAfter,
-    /// The member is taken for dead.
+    /// The member is removed, as if its session had expired.
     Forget,
 }
 
@@ -90,7 +91,7 @@ pub(crate) struct Broker {
 struct State {
     port: u16,
     random: u64,
-    /// One request in so many meets a fault; none when 0.
+    /// A fault is injected into one request in this many; 0 disables faults.
     faults_one_in: u64,
     epoch: i32,
     members: BTreeMap<String, Member>,
@@ -98,19 +99,19 @@ struct State {
 }
 
 struct Member {
-    heard_at: Instant,
+    last_heartbeat: Instant,
     epoch: i32,
-    /// The epoch before, because the answer that told the new one may have been lost.
+    /// The previous epoch, which is still accepted because the response with the new one may have been lost.
     previous: i32,
     assigned: BTreeSet<i32>,
-    /// What it was given and has to give up.
+    /// Partitions pending revocation.
     revoked: BTreeSet<i32>,
 }
 
 impl Member {
     fn new() -> Self {
         let (assigned, revoked) = (BTreeSet::new(), BTreeSet::new());
-        Self { heard_at: Instant::now(), epoch: 0, previous: 0, assigned, revoked }
+        Self { last_heartbeat: Instant::now(), epoch: 0, previous: 0, assigned, revoked }
     }
 }
 
@@ -132,7 +133,7 @@ impl Broker {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// From now on all is well.
+    /// Stops injecting faults.
     pub(crate) fn heal(&self) {
         self.state.lock().unwrap().faults_one_in = 0;
     }
@@ -141,14 +142,14 @@ impl Broker {
         self.state.lock().unwrap().members.keys().cloned().collect()
     }
 
-    /// Offset and note of each partition.
+    /// Returns the committed offset and metadata of each partition.
     pub(crate) fn committed(&self) -> BTreeMap<i32, (i64, String)> {
         self.state.lock().unwrap().committed.clone()
     }
 }
 
 impl Script for State {
-    fn answer(&mut self, header: &RequestHeader, mut body: Reader) -> Answer {
+    fn handle(&mut self, header: &RequestHeader, mut body: Reader) -> Reply {
         let version = header.api_version;
         match header.api_key {
             ApiKey::API_VERSIONS => respond(header, &versions(&SERVED)),
@@ -175,14 +176,14 @@ impl Script for State {
 }
 
 impl State {
-    fn coordinate(&mut self, header: &RequestHeader, mut body: Reader) -> Answer {
+    fn coordinate(&mut self, header: &RequestHeader, mut body: Reader) -> Reply {
         let version = header.api_version;
         let fault = self.fault();
         if fault == Some(Fault::DropBefore) {
-            return Answer::Drop;
+            return Reply::Drop;
         }
         let refusal = if let Some(Fault::Refuse(code)) = fault { code } else { ErrorCode::NONE };
-        let answer = match header.api_key {
+        let response = match header.api_key {
             ApiKey::CONSUMER_GROUP_HEARTBEAT => {
                 let request = ConsumerGroupHeartbeatRequest::decode(&mut body, version).unwrap();
                 if fault == Some(Fault::Forget) {
@@ -200,7 +201,7 @@ impl State {
             }
             other => panic!("{other} is not served"),
         };
-        if fault == Some(Fault::DropAfter) { Answer::Drop } else { answer }
+        if fault == Some(Fault::DropAfter) { Reply::Drop } else { response }
     }
 
     fn fault(&mut self) -> Option<Fault> {
@@ -266,7 +267,7 @@ impl State {
         }
         self.expire();
         let Some(member) = self.members.get_mut(id) else { return refuse(ErrorCode::UNKNOWN_MEMBER_ID) };
-        member.heard_at = Instant::now();
+        member.last_heartbeat = Instant::now();
         if ![member.epoch, member.previous].contains(&request.member_epoch) {
             return refuse(ErrorCode::FENCED_MEMBER_EPOCH);
         }
@@ -286,15 +287,15 @@ impl State {
         }
     }
 
-    /// Members that were silent for too long are out.
+    /// Removes members whose session has timed out.
     fn expire(&mut self) {
         let count = self.members.len();
-        self.members.retain(|_, member| member.heard_at.elapsed() < SESSION);
+        self.members.retain(|_, member| member.last_heartbeat.elapsed() < SESSION);
         self.epoch += i32::from(self.members.len() != count);
     }
 
-    /// Brings a member nearer to its share: first it gives up, then it gets what nobody else has.
-    /// `owned` is what it says that it has; nothing when that is what it said before.
+    /// Moves a member towards its target assignment: it revokes first, then receives the partitions that are
+    /// free. `owned` is what the heartbeat reports, or `None` if unchanged.
     fn reconcile(&mut self, id: &str, owned: Option<BTreeSet<i32>>) {
         let place = self.members.keys().position(|other| other == id).unwrap();
         let count = self.members.len();
@@ -372,8 +373,8 @@ impl State {
     }
 }
 
-/// One batch of each partition.
-fn fetch(header: &RequestHeader, request: &FetchRequest) -> Answer {
+/// Responds with one batch per partition.
+fn fetch(header: &RequestHeader, request: &FetchRequest) -> Reply {
     let mut empty = true;
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
@@ -390,14 +391,14 @@ fn fetch(header: &RequestHeader, request: &FetchRequest) -> Answer {
         let partitions = partitions.collect();
         FetchableTopicResponse { topic_id: topic.topic_id, partitions, ..Default::default() }
     });
-    let answer = FetchResponse { responses: topics.collect(), ..Default::default() };
-    match respond(header, &answer) {
-        Answer::Bytes(bytes) if empty => Answer::Later(bytes, Duration::from_millis(20)),
-        answer => answer,
+    let response = FetchResponse { responses: topics.collect(), ..Default::default() };
+    match respond(header, &response) {
+        Reply::Bytes(bytes) if empty => Reply::Later(bytes, Duration::from_millis(20)),
+        response => response,
     }
 }
 
-/// The batch that holds this offset.
+/// Returns the batch that contains this offset.
 fn batch(partition: i32, offset: i64) -> Bytes {
     let base = offset / BATCH * BATCH;
     let mut builder = BatchBuilder::new(Compression::None).base_offset(Offset(base));
@@ -407,7 +408,7 @@ fn batch(partition: i32, offset: i64) -> Bytes {
     builder.finish()
 }
 
-fn list_offsets(header: &RequestHeader, request: &ListOffsetsRequest) -> Answer {
+fn list_offsets(header: &RequestHeader, request: &ListOffsetsRequest) -> Reply {
     let topics = request.topics.iter().map(|topic| {
         let row = |one: &protocol::messages::list_offsets_request::ListOffsetsPartition| {
             let offset = if one.timestamp == -2 { 0 } else { RECORDS };

@@ -4,7 +4,7 @@ use super::check;
 
 const COOPERATIVE: [(&str, &str); 1] = [("partition.assignment.strategy", "cooperative-sticky")];
 
-/// How every member begins, as the only one, with x0 and x1.
+/// The common prefix: a sole member joins and is assigned x0 and x1.
 const BEGIN: &str = "
     subscribe x                 => wait
     poll                        => join
@@ -59,7 +59,7 @@ fn a_cooperative_member_keeps_what_it_has_until_others_need_it() {
 }
 
 #[test]
-fn whoever_is_not_known_any_more_has_lost_its_partitions() {
+fn an_unknown_member_loses_its_partitions() {
     for settings in [&[][..], &COOPERATIVE] {
         check_from_begin(
             settings,
@@ -86,7 +86,7 @@ fn whoever_is_not_known_any_more_has_lost_its_partitions() {
 }
 
 #[test]
-fn a_coordinator_that_is_not_there_is_asked_again_after_a_pause() {
+fn an_unavailable_coordinator_is_retried_after_a_backoff() {
     check(
         &[],
         "
@@ -112,7 +112,7 @@ fn a_coordinator_that_is_not_there_is_asked_again_after_a_pause() {
 }
 
 #[test]
-fn what_cannot_be_helped_ends_the_membership() {
+fn a_fatal_error_ends_the_membership() {
     for code in ["FENCED_INSTANCE_ID", "GROUP_AUTHORIZATION_FAILED"] {
         let lines = "
             wait 3          => heartbeat 1
@@ -192,7 +192,7 @@ fn a_pattern_means_the_topics_that_match_as_a_whole() {
 }
 
 #[test]
-fn a_member_that_leaves_says_so_unless_it_is_static() {
+fn only_a_dynamic_member_sends_leave_group() {
     check_from_begin(&[], "leave => leave m\n left => wait\n subscribe x => join");
     check_from_begin(&[("group.instance.id", "i")], "leave => wait\n subscribe x => join");
     check(&[], "subscribe x => wait\n poll => join\n leave => wait");

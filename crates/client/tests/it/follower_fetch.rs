@@ -1,4 +1,5 @@
-//! A consumer whose leader knows a nearer replica (KIP-392): it reads there, and from the leader again when that one fails.
+//! Fetching from a follower (KIP-392): the consumer uses the preferred read replica, and the leader again
+//! after an error.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -21,7 +22,7 @@ use wire::compress::Compression;
 use wire::piece::Piece;
 use wire::reader::Reader;
 
-use crate::server::{Answer, Script, listen, respond, versions};
+use crate::server::{Reply, Script, listen, respond, versions};
 
 const TOPIC_ID: Uuid = Uuid::from_u128(7777);
 
@@ -31,11 +32,12 @@ const FOLLOWER: i32 = 2;
 #[derive(Default)]
 struct Shared {
     ports: BTreeMap<i32, u16>,
-    /// Who was asked for which offset.
+    /// The broker and offset of each fetch.
     fetches: Vec<(i32, i64)>,
 }
 
-/// The leader has four records; it sends consumers of the rack `near` to its follower, which has two and then fails.
+/// The leader has four records and redirects consumers in rack `near` to its follower, which serves two and
+/// then fails.
 struct Broker {
     id: i32,
     failure: ErrorCode,
@@ -43,7 +45,7 @@ struct Broker {
 }
 
 impl Script for Broker {
-    fn answer(&mut self, header: &RequestHeader, mut body: Reader) -> Answer {
+    fn handle(&mut self, header: &RequestHeader, mut body: Reader) -> Reply {
         match header.api_key {
             ApiKey::API_VERSIONS => {
                 respond(header, &versions(&[ApiKey::FETCH, ApiKey::METADATA, ApiKey::API_VERSIONS]))
@@ -103,7 +105,7 @@ fn record(offset: i64) -> bytes::Bytes {
 }
 
 #[tokio::test]
-async fn a_nearer_replica_is_read_until_it_fails() {
+async fn a_preferred_read_replica_is_used_until_it_fails() {
     for failure in
         [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::OFFSET_OUT_OF_RANGE]
     {
@@ -131,8 +133,8 @@ async fn a_nearer_replica_is_read_until_it_fails() {
             read.extend(records.into_iter().map(|record| record.offset.0));
         }
         assert_eq!(read, [0, 1, 2, 3]);
-        let asked = shared.lock().unwrap().fetches[..6].to_vec();
+        let requests = shared.lock().unwrap().fetches[..6].to_vec();
         let expect = [(LEADER, 0), (FOLLOWER, 0), (FOLLOWER, 1), (FOLLOWER, 2), (LEADER, 2), (LEADER, 3)];
-        assert_eq!(asked, expect, "{failure}");
+        assert_eq!(requests, expect, "{failure}");
     }
 }

@@ -1,12 +1,13 @@
-//! The partitions of a consumer: where each is read, what is fetched ahead, what is wrong with it. Pure.
+//! The subscription state: each assigned partition's position, prefetched records and error. No I/O.
 //!
 //! ```text
 //!            position            fetch_offset
-//!               │ buffered chunks    │ asked for next
+//!                │ buffered records   │ next fetch
 //! ──────────────▼────────────────────▼──────────► offsets
 //! ```
-//! Invariant: a partition's `version` changes with every seek; an answer that was asked for under another version is
-//! dropped, so that nothing from before a seek is ever given out after it.
+//! Invariant: every seek changes the partition's `version` (asserted in `seek`). The fetcher discards a
+//! response that was requested under another version, so no record fetched before a seek is returned after it
+//! (test `a_seek_drops_what_was_fetched_ahead`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,27 +16,27 @@ use base::ids::{LeaderEpoch, NodeId, Offset};
 use tokio::time::Instant;
 use wire::compress::Decompressors;
 
-use super::chunk::{Chunk, End};
-use super::session::Wanted;
+use super::completed_fetch::{CompletedFetch, FetchEnd};
+use super::fetch_session::PartitionFetchData;
 use crate::admin::OffsetSpec;
 use crate::cluster::Metadata;
 use crate::error::{Error, Result};
 use crate::record::{ConsumerRecord, TopicPartition};
 
-/// Where a partition is read.
+/// A partition's position, or how it is to be determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
-    /// At this offset.
+    /// The offset of the next record to return.
     At(Offset),
-    /// Where the group has committed, when that is found out.
+    /// Awaiting the group's committed offset.
     Committed,
-    /// Where this is found to be.
+    /// Awaiting a ListOffsets lookup.
     Unresolved(OffsetSpec),
-    /// Nobody said, and `auto.offset.reset` is none.
+    /// There is no position, and `auto.offset.reset` is `none`.
     Missing,
 }
 
-pub(super) struct Assigned {
+pub(super) struct TopicPartitionState {
     pub(super) position: Position,
     pub(super) version: u64,
     pub(super) fetch_offset: Offset,
@@ -43,20 +44,20 @@ pub(super) struct Assigned {
     pub(super) paused: bool,
     pub(super) high_watermark: Offset,
     pub(super) last_stable_offset: Offset,
-    /// That of the last record that was given out, or of the commit that it began with.
+    /// Leader epoch of the last record returned, or of the committed offset that the position started from.
     pub(super) position_epoch: LeaderEpoch,
-    /// Its position is being looked for.
+    /// Whether an OffsetFetch or ListOffsets request for the position is in flight.
     pub(super) resolving: bool,
-    /// It is not asked for before.
+    /// End of the retry backoff, before which the partition is not requested.
     pub(super) not_before: Option<Instant>,
-    /// The follower that its leader sent this consumer to, which is nearer, and until when (KIP-392).
-    nearest: Option<(NodeId, Instant)>,
+    /// The preferred read replica that the leader named, and when it expires (KIP-392).
+    preferred_replica: Option<(NodeId, Instant)>,
     pub(super) error: Option<Error>,
-    chunks: VecDeque<(Chunk, usize)>,
+    completed_fetches: VecDeque<(CompletedFetch, usize)>,
     buffered: usize,
 }
 
-impl Assigned {
+impl TopicPartitionState {
     fn new(position: Position, version: u64) -> Self {
         let mut new = Self {
             position,
@@ -69,16 +70,16 @@ impl Assigned {
             position_epoch: LeaderEpoch::NONE,
             resolving: false,
             not_before: None,
-            nearest: None,
+            preferred_replica: None,
             error: None,
-            chunks: VecDeque::new(),
+            completed_fetches: VecDeque::new(),
             buffered: 0,
         };
         new.move_to(position, version);
         new
     }
 
-    /// Reads from there on; what was fetched ahead is dropped.
+    /// Sets the position, and discards prefetched records and any error.
     pub(super) fn move_to(&mut self, position: Position, version: u64) {
         self.position = position;
         self.version = version;
@@ -87,34 +88,35 @@ impl Assigned {
         self.resolving = false;
         self.not_before = None;
         self.error = None;
-        self.chunks.clear();
+        self.completed_fetches.clear();
         self.buffered = 0;
     }
 
-    /// That of the next record, when it is known.
+    /// Returns the offset of the next record, or `Offset::NONE` if the position is unresolved.
     pub(super) fn offset(&self) -> Offset {
         if let Position::At(offset) = self.position { offset } else { Offset::NONE }
     }
 
-    /// The leader knows a nearer replica: that one is asked until `until`.
-    pub(super) fn go_to(&mut self, nearest: NodeId, until: Instant) {
-        self.nearest = Some((nearest, until));
+    /// Fetches from the given replica instead of the leader until `until`.
+    pub(super) fn set_preferred_replica(&mut self, preferred_replica: NodeId, until: Instant) {
+        self.preferred_replica = Some((preferred_replica, until));
     }
 
-    /// The leader is asked again; whether another one was.
-    pub(super) fn go_back(&mut self) -> bool {
-        self.nearest.take().is_some()
+    /// Reverts to fetching from the leader. Returns whether a preferred read replica was set.
+    pub(super) fn clear_preferred_replica(&mut self) -> bool {
+        self.preferred_replica.take().is_some()
     }
 
-    /// Whom to ask for records.
+    /// Returns the broker to fetch from: the preferred read replica if it is unexpired and known, or else the
+    /// leader.
     fn source(&mut self, leader: NodeId, now: Instant, metadata: &Metadata) -> NodeId {
-        self.nearest.take_if(|(node, until)| *until <= now || !metadata.brokers.contains_key(node));
-        self.nearest.map_or(leader, |(node, _)| node)
+        self.preferred_replica.take_if(|(node, until)| *until <= now || !metadata.brokers.contains_key(node));
+        self.preferred_replica.map_or(leader, |(node, _)| node)
     }
 
-    /// Takes what an answer brought.
-    pub(super) fn push(&mut self, chunk: Chunk, end: End) {
-        self.chunks.push_back((chunk, end.length));
+    /// Buffers fetched batches and advances the fetch offset past them.
+    pub(super) fn push(&mut self, chunk: CompletedFetch, end: FetchEnd) {
+        self.completed_fetches.push_back((chunk, end.length));
         self.buffered += end.length;
         self.fetch_offset = end.next_offset;
         self.last_fetched_epoch = end.leader_epoch;
@@ -123,11 +125,11 @@ impl Assigned {
     fn next(
         &mut self,
         partition: &TopicPartition,
-        tools: &mut Decompressors,
+        decompressors: &mut Decompressors,
     ) -> Result<Option<ConsumerRecord>> {
         let Position::At(mut offset) = self.position else { return Ok(None) };
-        while let Some((chunk, length)) = self.chunks.front_mut() {
-            let read = chunk.next(&mut offset, tools);
+        while let Some((chunk, length)) = self.completed_fetches.front_mut() {
+            let read = chunk.next(&mut offset, decompressors);
             self.position = Position::At(offset);
             match read? {
                 Some(read) => {
@@ -136,7 +138,7 @@ impl Assigned {
                 }
                 None => {
                     self.buffered -= *length;
-                    self.chunks.pop_front();
+                    self.completed_fetches.pop_front();
                 }
             }
         }
@@ -144,83 +146,85 @@ impl Assigned {
     }
 }
 
-/// All partitions of a consumer.
+/// The state of all partitions assigned to a consumer.
 #[derive(Default)]
-pub(super) struct State {
-    pub(super) partitions: BTreeMap<TopicPartition, Assigned>,
-    /// Topics that are shared with a group.
+pub(super) struct SubscriptionState {
+    pub(super) partitions: BTreeMap<TopicPartition, TopicPartitionState>,
+    /// The explicitly subscribed topics.
     pub(super) subscribed: BTreeSet<Arc<str>>,
-    /// What is wrong with one of them.
-    refused: Option<Error>,
+    /// A non-retriable metadata error of a subscribed topic.
+    subscription_error: Option<Error>,
     versions: u64,
-    /// The partition that the next poll begins after.
+    /// The partition after which the next poll starts, for fairness.
     last: Option<TopicPartition>,
     decompressors: Decompressors,
 }
 
-/// What is to be asked for now.
+/// The requests that the fetcher should send now.
 #[derive(Default)]
-pub(super) struct Plan {
-    /// By leader, or nearest replica: what is fetched.
-    pub(super) fetches: BTreeMap<NodeId, BTreeMap<TopicPartition, Wanted>>,
-    /// Those of whom some partition is left out because enough of it is fetched ahead.
-    pub(super) left_out: Vec<NodeId>,
-    /// Positions to look for, with the versions under which they are looked for.
+pub(super) struct FetchPlan {
+    /// Partitions to fetch, by leader or preferred read replica.
+    pub(super) fetches: BTreeMap<NodeId, BTreeMap<TopicPartition, PartitionFetchData>>,
+    /// Brokers with a partition that is omitted because it is paused or its buffer is full.
+    pub(super) omitted: Vec<NodeId>,
+    /// Partitions that need a ListOffsets lookup, with their position versions.
     pub(super) unresolved: Vec<(TopicPartition, OffsetSpec, u64)>,
-    /// The same for positions that the group may have committed.
+    /// Partitions that need their committed offset, with their position versions.
     pub(super) committed: Vec<(TopicPartition, u64)>,
-    /// Whether some partition has an error now that it had not before.
-    pub(super) refused: bool,
-    /// Whether some partition has no known leader.
-    pub(super) leaderless: bool,
-    /// When some backoff is over.
+    /// Whether a partition or subscribed topic has a new error to report.
+    pub(super) has_new_error: bool,
+    /// Whether a partition's leader or a subscribed topic is missing from the metadata.
+    pub(super) needs_metadata: bool,
+    /// The earliest end of a retry backoff.
     pub(super) wake: Option<Instant>,
 }
 
-impl State {
-    /// Exactly these partitions; those that stay keep their positions, new ones begin at `position`.
+impl SubscriptionState {
+    /// Replaces the assignment. Retained partitions keep their state, and new ones start at `position`.
     pub(super) fn assign(&mut self, partitions: Vec<TopicPartition>, position: Position) {
         let mut old = std::mem::take(&mut self.partitions);
         for partition in partitions {
             self.versions += 1;
             let kept = old.remove(&partition);
-            let assigned = kept.unwrap_or_else(|| Assigned::new(position, self.versions));
+            let assigned = kept.unwrap_or_else(|| TopicPartitionState::new(position, self.versions));
             self.partitions.insert(partition, assigned);
         }
     }
 
-    /// The partition, if it is assigned.
-    pub(super) fn assigned(&mut self, partition: &TopicPartition) -> Result<&mut Assigned> {
+    /// Returns the state of an assigned partition, or an error if it is not assigned.
+    pub(super) fn assigned(&mut self, partition: &TopicPartition) -> Result<&mut TopicPartitionState> {
         self.partitions
             .get_mut(partition)
             .ok_or_else(|| Error::Invalid(format!("No current assignment for partition {partition}")))
     }
 
-    /// What this node was nearest for is asked of the leaders again.
-    pub(super) fn go_back_from(&mut self, node: NodeId) {
+    /// Reverts every partition whose preferred read replica is `node` to its leader.
+    pub(super) fn clear_preferred_replica_on(&mut self, node: NodeId) {
         for assigned in self.partitions.values_mut() {
-            assigned.nearest.take_if(|(nearest, _)| *nearest == node);
+            assigned.preferred_replica.take_if(|(preferred_replica, _)| *preferred_replica == node);
         }
     }
 
-    /// Reads the partition from there on.
+    /// Sets a partition's position under a new version.
     pub(super) fn seek(&mut self, partition: &TopicPartition, position: Position) -> Result<()> {
         self.versions += 1;
         let version = self.versions;
-        self.assigned(partition)?.move_to(position, version);
+        let assigned = self.assigned(partition)?;
+        assert!(version > assigned.version, "a seek invalidates the fetches in flight");
+        assigned.move_to(position, version);
         Ok(())
     }
 
-    /// What is to be fetched or found out at `now`. `ahead` is how many bytes of a partition are fetched ahead.
-    pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata, ahead: i32) -> Plan {
-        let error = self.subscribed.iter().find_map(|topic| refused(metadata, topic));
-        let mut plan = Plan {
-            // Whether there is such a topic nobody may have asked yet.
-            leaderless: self.subscribed.iter().any(|topic| !metadata.topics.contains_key(topic)),
-            refused: error.is_some() && self.refused.is_none(),
-            ..Plan::default()
+    /// Returns the fetches and lookups to start at `now`. `prefetch_bytes` is the buffer limit per partition.
+    pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata, prefetch_bytes: i32) -> FetchPlan {
+        let error = self.subscribed.iter().find_map(|topic| fatal_topic_error(metadata, topic));
+        let mut plan = FetchPlan {
+            // The topic's metadata has not been requested yet.
+            needs_metadata: self.subscribed.iter().any(|topic| !metadata.topics.contains_key(topic)),
+            has_new_error: error.is_some() && self.subscription_error.is_none(),
+            ..FetchPlan::default()
         };
-        self.refused = error;
+        self.subscription_error = error;
         for (partition, assigned) in &mut self.partitions {
             if let Some(at) = assigned.not_before.filter(|at| *at > now) {
                 plan.wake = Some(plan.wake.map_or(at, |wake| wake.min(at)));
@@ -229,13 +233,13 @@ impl State {
             if assigned.error.is_some() {
                 continue;
             }
-            if let Some(error) = refused(metadata, &partition.topic) {
+            if let Some(error) = fatal_topic_error(metadata, &partition.topic) {
                 assigned.error = Some(error);
-                plan.refused = true;
+                plan.has_new_error = true;
                 continue;
             }
             let leader = metadata.leader(partition);
-            plan.leaderless |= leader.is_none();
+            plan.needs_metadata |= leader.is_none();
             let Some(leader) = leader else { continue };
             match assigned.position {
                 Position::Missing => {}
@@ -248,17 +252,17 @@ impl State {
                     plan.committed.push((partition.clone(), assigned.version));
                 }
                 Position::Unresolved(_) | Position::Committed => {}
-                Position::At(_) if assigned.paused || assigned.buffered >= ahead as usize => {
-                    plan.left_out.push(assigned.source(leader, now, metadata));
+                Position::At(_) if assigned.paused || assigned.buffered >= prefetch_bytes as usize => {
+                    plan.omitted.push(assigned.source(leader, now, metadata));
                 }
                 Position::At(_) => {
                     let (topic, row) = (metadata.topics.get(&partition.topic), metadata.partition(partition));
-                    let wanted = Wanted {
+                    let wanted = PartitionFetchData {
                         topic_id: topic.map(|topic| topic.id).unwrap_or_default(),
                         offset: assigned.fetch_offset,
                         leader_epoch: row.map_or(LeaderEpoch::NONE, |row| row.leader_epoch),
                         last_fetched_epoch: assigned.last_fetched_epoch,
-                        max_bytes: ahead,
+                        max_bytes: prefetch_bytes,
                     };
                     let source = assigned.source(leader, now, metadata);
                     plan.fetches.entry(source).or_default().insert(partition.clone(), wanted);
@@ -268,9 +272,9 @@ impl State {
         plan
     }
 
-    /// At most `most` records that are there, from one partition after the other so that none starves; an error only when
-    /// there is nothing to give before it.
-    pub(super) fn take(&mut self, most: usize) -> Result<Vec<ConsumerRecord>> {
+    /// Returns up to `max_records` buffered records, rotating through the partitions so that none starves. A
+    /// partition's error is returned only if no record has been collected before it.
+    pub(super) fn take(&mut self, max_records: usize) -> Result<Vec<ConsumerRecord>> {
         let mut records = Vec::new();
         let order: Vec<TopicPartition> = match &self.last {
             None => self.partitions.keys().cloned().collect(),
@@ -282,11 +286,11 @@ impl State {
             }
         };
         for partition in order {
-            let assigned = self.partitions.get_mut(&partition).expect("it was there just now");
+            let assigned = self.partitions.get_mut(&partition).expect("the key was just read from this map");
             if assigned.paused {
                 continue;
             }
-            while records.len() < most {
+            while records.len() < max_records {
                 match assigned.next(&partition, &mut self.decompressors) {
                     Ok(Some(record)) => records.push(record),
                     Ok(None) => break,
@@ -298,7 +302,7 @@ impl State {
             }
             if records.is_empty() {
                 if let Some(error) = &assigned.error {
-                    // The others have their turn before it is told again.
+                    // The next poll serves the other partitions before it returns this error again.
                     self.last = Some(partition);
                     return Err(error.clone());
                 }
@@ -308,19 +312,19 @@ impl State {
             } else {
                 self.last = Some(partition);
             }
-            if records.len() >= most {
+            if records.len() >= max_records {
                 break;
             }
         }
-        match &self.refused {
+        match &self.subscription_error {
             Some(error) if records.is_empty() => Err(error.clone()),
             _ => Ok(records),
         }
     }
 }
 
-/// Why a topic cannot be read whatever is tried.
-fn refused(metadata: &Metadata, topic: &Arc<str>) -> Option<Error> {
+/// Returns the topic's metadata error if it is not retriable.
+fn fatal_topic_error(metadata: &Metadata, topic: &Arc<str>) -> Option<Error> {
     let code = metadata.topics.get(topic)?.error;
     (!code.is_none() && !code.retriable()).then(|| Error::refused_topic(code, topic))
 }
