@@ -4,7 +4,8 @@
     .ci/api-check.py            compares the workspace in the current directory with .ci/released-api.txt
     .ci/api-check.py --record   rewrites that file; run it in a checkout of a release
 
-Each line is one fact that a user's code may depend on, with a hash of the signature in rustdoc's JSON. New facts are compatible.
+The API is all that CRATES export, and the protocol messages that `client::Call` sends and returns. Each line is one fact
+that a user's code may depend on, with a hash of the signature in rustdoc's JSON. New facts are compatible.
 A new field of an exhaustive struct, variant of an exhaustive enum or required trait method changes an existing fact.
 """
 import functools
@@ -17,23 +18,31 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-CRATES = ("client", "streams", "connect")
+CRATES = ("client", "streams", "connect", "formats", "sql")
 BASELINE = Path(__file__).with_name("released-api.txt")
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")) / "api-check"
 Item = dict[str, Any]
 
 
 @functools.cache
-def document(*crates: str) -> None:
+def documented() -> frozenset[str]:
+    """Writes rustdoc's JSON for CRATES and the workspace crates below them, and returns their names."""
+    metadata = subprocess.run(["cargo", "metadata", "--no-deps", "--format-version=1"], check=True, stdout=subprocess.PIPE)
+    packages = {one["name"]: one["dependencies"] for one in json.loads(metadata.stdout)["packages"]}
+    crates = list(CRATES)
+    for crate in crates:
+        below = {one["name"] for one in packages[crate] if one["kind"] is None and not one["optional"]}
+        crates.extend(sorted(below.intersection(packages).difference(crates)))
     flags = {"RUSTC_BOOTSTRAP": "1", "RUSTC_WORKSPACE_WRAPPER": "",
              "RUSTDOCFLAGS": "-Zunstable-options --output-format json --document-hidden-items --cap-lints allow"}
     command = ["cargo", "doc", "--quiet", "--lib", "--no-deps", f"--target-dir={TARGET}", *(f"-p{crate}" for crate in crates)]
     subprocess.run(command, env={**os.environ, **flags}, check=True)
+    return frozenset(crates)
 
 
 @functools.cache
 def load(crate: str) -> Item:
-    document(*sorted({*CRATES, crate}))
+    assert crate in documented()
     loaded: Item = json.loads((TARGET / "doc" / f"{crate}.json").read_text())
     return loaded
 
@@ -66,7 +75,7 @@ def resolve(crate: str, target: int | None) -> tuple[str, Item] | None:
     if found := items(crate, [target]):
         return crate, found[0]
     path = load(crate)["paths"].get(str(target), {}).get("path")
-    if not path or not Path("crates", path[0]).is_dir():
+    if not path or path[0] not in documented():
         return None
     found = items(path[0], [key for key, one in load(path[0])["paths"].items() if one["path"] == path])
     return (path[0], found[0]) if found else None
@@ -122,8 +131,42 @@ def facts(crate: str, path: str, item: Item) -> Iterator[str]:
         yield fact(path, inner)
 
 
+def named_types(value: Any) -> Iterator[int]:
+    """The ids of all types that a piece of rustdoc's JSON names."""
+    if isinstance(value, dict):
+        if "resolved_path" in value:
+            yield value["resolved_path"]["id"]
+        value = list(value.values())
+    if isinstance(value, list):
+        for one in value:
+            yield from named_types(one)
+
+
+def messages() -> Iterator[str]:
+    """The facts of the requests and responses of `client::Call`, and of the structs nested in them."""
+    [call] = [one for one in load("client")["index"].values() if one["name"] == "Call" and "trait" in one["inner"]]
+    pending: list[tuple[str, int]] = []
+    for block in (one["inner"]["impl"] for one in items("client", call["inner"]["trait"]["implementations"])):
+        signature = [block["for"], [one["inner"] for one in items("client", block["items"])]]
+        yield fact(f"client::Call accepts {normalized(block['for'])['resolved_path']['path']}", signature)
+        pending.extend(("client", one) for one in named_types(signature))
+    seen = set()
+    while pending:
+        found = resolve(*pending.pop())
+        if not found or found[0] != "protocol" or found[1]["id"] in seen or "struct" not in found[1]["inner"]:
+            continue
+        crate, item = found
+        seen.add(item["id"])
+        # Every message derives the same traits, so only its fields are recorded.
+        path = "::".join(load(crate)["paths"][str(item["id"])]["path"])
+        yield from (line for line in facts(crate, path, item) if " implements " not in line)
+        fields = items(crate, members(item["inner"]["struct"])[0])
+        pending.extend((crate, one) for one in named_types([field["inner"] for field in fields]))
+
+
 def main() -> int:
     offered = {line for crate in CRATES for line in facts(crate, crate, items(crate, [load(crate)["root"]])[0])}
+    offered.update(messages())
     if sys.argv[1:] == ["--record"]:
         BASELINE.write_text("".join(f"{line}\n" for line in sorted(offered)))
     released = BASELINE.read_text().splitlines()
