@@ -77,6 +77,16 @@ impl TransactionCoordinator {
         &self.settings
     }
 
+    /// Sends the markers of each prepared transaction that has no marker state.
+    fn resume_ending(&mut self, context: Context<'_>, decision: &mut Decision) {
+        let untracked = context.transactions.ending().filter(|id| !self.pending_markers.contains_key(*id));
+        for id in untracked.cloned().collect::<Vec<_>>() {
+            if let Some(transaction) = context.transactions.get(&id) {
+                self.send_markers(context, &id, transaction, decision);
+            }
+        }
+    }
+
     fn record(&self, id: &TransactionalId, transaction: &Transaction) -> Record {
         transaction.record(id, self.settings.transaction_version)
     }
@@ -124,12 +134,7 @@ impl Soft for TransactionCoordinator {
     fn elected(&mut self, view: View<'_, Transactions>, now: Now) -> Decision {
         let context = Context::new(&view, now);
         let mut decision = Decision::nothing();
-        let ending: Vec<_> = context.transactions.ending().cloned().collect();
-        for id in ending {
-            if let Some(transaction) = context.transactions.get(&id) {
-                self.send_markers(context, &id, transaction, &mut decision);
-            }
-        }
+        self.resume_ending(context, &mut decision);
         decision.timers.extend([self.arm_timeout_scan(now), self.arm_expiry_scan(now)]);
         decision
     }
@@ -149,7 +154,10 @@ impl Soft for TransactionCoordinator {
         let timers = all_written.map(|(id, _)| markers::arm_retry(id, now)).collect();
         let parked = std::mem::take(&mut self.parked).into_values().flatten();
         let answers = parked.map(|request| request.reply_with(ErrorCode::CONCURRENT_TRANSACTIONS)).collect();
-        Decision { timers, answers, ..Decision::nothing() }
+        let mut decision = Decision { timers, answers, ..Decision::nothing() };
+        // The marker state may have been dropped or replaced while the Complete record was uncommitted.
+        self.resume_ending(context, &mut decision);
+        decision
     }
 
     fn timer(&mut self, view: View<'_, Transactions>, now: Now, timer: Timer) -> Decision {

@@ -238,7 +238,8 @@ impl Transaction {
         let mut next = Self { version, ..self.updated_at(now) };
         next.state = if committed { State::PrepareCommit } else { State::PrepareAbort };
         if fenced || version >= EPOCH_A_TRANSACTION {
-            next.producer.epoch = ProducerEpoch(self.producer.epoch.0 + 1);
+            // Only a producer that took the fencing epoch saturates. Its next id follows this transaction.
+            next.producer.epoch = ProducerEpoch(self.producer.epoch.0.saturating_add(1));
         }
         if self.state != State::Ongoing {
             next.began = Some(now);

@@ -329,3 +329,55 @@ fn a_record_survives_encoding_and_replay() {
     check(1);
     assert_eq!(ErrorCode::NONE.name(), Some("NONE"));
 }
+
+/// Returns a coordinator that has aborted a timed-out transaction at the last epoch that a producer can have.
+fn timed_out_at_the_exhausted_epoch() -> Harness {
+    let mut harness = Harness::new(2);
+    harness.check(&[("init", "1000/0")]);
+    for epoch in 0..i16::MAX - 1 {
+        harness.run_step(&format!("end 1000/{epoch} 2 abort"));
+    }
+    harness.check(&[
+        ("add 1000/32766 2 0", "NONE"),
+        ("wait 70000", "> abort 1000/32767 in 1"),
+        ("markers written", ""),
+    ]);
+    harness
+}
+
+#[test]
+fn a_producer_that_times_out_at_the_exhausted_epoch_recovers_with_a_new_id() {
+    timed_out_at_the_exhausted_epoch().check(&[
+        ("init 1000/32766", "1001/0"),
+        ("init 1000/32766", "1001/0"),
+        ("add 1001/0 2 0", "NONE"),
+        ("end 1001/0 2 commit", "> commit 1001/1 in 1, 1001/1"),
+    ]);
+}
+
+/// Earlier releases gave a producer the fencing epoch.
+#[test]
+fn a_transaction_with_the_fencing_epoch_ends_without_overflow() {
+    timed_out_at_the_exhausted_epoch().check(&[
+        ("add 1000/32767 2 0", "NONE"),
+        ("end 1000/32767 2 commit", "> commit 1000/32767 in 1, 1001/0"),
+        ("markers written", ""),
+        ("state", "CompleteCommit 1001/0"),
+    ]);
+}
+
+#[test]
+fn a_transaction_completes_after_a_rollback_that_follows_the_timeout_scan() {
+    Harness::new(2).check(&[
+        ("init", "1000/0"),
+        ("add 1000/0 2 0", "NONE"),
+        ("end 1000/0 2 commit", "> commit 1000/1 in 1, 1000/1"),
+        ("nothing is committed", ""),
+        ("markers written", ""),
+        ("wait 10000", ""),
+        ("the append fails", "AppendFailed, > commit 1000/1 in 1"),
+        ("all is committed", ""),
+        ("markers written", ""),
+        ("state", "CompleteCommit 1000/1"),
+    ]);
+}

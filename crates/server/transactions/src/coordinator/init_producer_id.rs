@@ -85,17 +85,30 @@ impl TransactionCoordinator {
             return Ok(next);
         };
         if expected.epoch == current.epoch {
-            let next = bump_epoch(transaction, new_id);
-            if let Some(producer) = next {
-                self.epoch_bumps.insert(id.clone(), EpochBump { producer, last_epoch: current.epoch });
-            }
-            return Ok(next);
+            return Ok(self.bump_for(id, transaction, expected, new_id));
         }
         // A retry after a lost response names the epoch before the last bump.
         match self.last_epoch(id, transaction) {
-            Some(last_epoch) if last_epoch == expected.epoch => Ok(Some(current)),
-            _ => Err(ErrorCode::PRODUCER_FENCED),
+            last_epoch if last_epoch != Some(expected.epoch) => Err(ErrorCode::PRODUCER_FENCED),
+            // An abort has used the epoch that is reserved for fencing, so the producer needs a new id.
+            _ if current.epoch == ProducerEpoch(i16::MAX) => {
+                Ok(self.bump_for(id, transaction, expected, new_id))
+            }
+            _ => Ok(Some(current)),
         }
+    }
+
+    /// Bumps the epoch at the request of `holder`, and remembers that for a retry of the request.
+    fn bump_for(
+        &mut self,
+        id: &TransactionalId,
+        transaction: &Transaction,
+        holder: Producer,
+        new_id: Option<ProducerId>,
+    ) -> Option<Producer> {
+        let producer = bump_epoch(transaction, new_id)?;
+        self.epoch_bumps.insert(id.clone(), EpochBump { producer, last_epoch: holder.epoch });
+        Some(producer)
     }
 
     /// Returns the epoch before the last bump, if its holder may recover: the producer requested the bump, or
