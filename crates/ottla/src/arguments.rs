@@ -1,4 +1,4 @@
-//! What the command line asks for. Kafka's tools read their own flags; here only which one is meant is decided.
+//! Parses the command line. This module only selects the command; Kafka's tools parse their own flags.
 
 use std::path::Path;
 
@@ -58,7 +58,7 @@ pub const USAGE: &str = concat!(
 
 const PRINT_CONFIG: &str = "--print-config";
 
-/// The words that may stand first, besides the tools' names.
+/// The top-level commands, other than the names of tools.
 const COMMANDS: [&str; 12] = [
     "security",
     "server",
@@ -74,7 +74,7 @@ const COMMANDS: [&str; 12] = [
     "version",
 ];
 
-/// What to do.
+/// The selected command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Print the usage.
@@ -91,17 +91,17 @@ pub enum Command {
     PrintConfig(ServerArguments),
     /// Stop running nodes.
     Stop(StopArguments),
-    /// Run a cluster on this machine, or tell one something.
+    /// Run or control a local cluster.
     Cluster(Vec<String>),
     /// Run a demo with these arguments.
     Demo(Vec<String>),
-    /// Ask for SQL statements, or serve them.
+    /// Open the SQL prompt, or run the SQL server.
     Sql(Vec<String>),
     /// Run one of the commands of the crate `commands`, whose name comes first.
     Commands(Vec<String>),
     /// Run a schema registry alone.
     Registry(Vec<String>),
-    /// Run a worker of Kafka Connect, or what helps with its connectors.
+    /// Run a Kafka Connect worker or a `connect` subcommand.
     Connect {
         /// `connect`, or a worker's own name: `connect-standalone`.
         name: String,
@@ -162,10 +162,10 @@ pub struct StopArguments {
 }
 
 impl Command {
-    /// Reads the arguments, the program's own name first.
+    /// Parses the arguments; the first is the program name.
     ///
     /// # Errors
-    /// A sentence for the terminal.
+    /// A usage error to print.
     pub fn parse(arguments: &[String]) -> Result<Self, String> {
         let (program, rest) = match arguments {
             [] => ("ottla", &[][..]),

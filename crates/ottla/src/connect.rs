@@ -1,4 +1,5 @@
-//! `ottla connect`: a node with a worker of Kafka Connect in it, for a laptop; and the workers and helpers of `cli::connect`.
+//! `ottla connect`: a node with an embedded Kafka Connect worker, for development. Also dispatches to the
+//! workers and subcommands of `cli::connect`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,14 +14,14 @@ use service::http::{self, Method};
 use crate::arguments::ServerArguments;
 use crate::node::{Settings, logging, start_with_services};
 
-/// Runs what the first word names.
+/// Runs the subcommand that the first argument names.
 pub fn run(name: &str, arguments: &[String]) -> ExitCode {
     if let ("connect", [word, rest @ ..]) = (name, arguments)
         && word == "new"
     {
         return crate::exit_code(new_plugin(rest));
     }
-    // What only looks at files logs nothing.
+    // Subcommands that only inspect files do not log.
     let helps = name == "connect"
         && arguments.first().is_some_and(|word| ["validate", "preview", "--help"].contains(&&**word));
     if !helps {
@@ -64,7 +65,7 @@ fn new_plugin(arguments: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// What stands behind `ottla connect`.
+/// The arguments of `ottla connect`.
 #[derive(Debug, Default)]
 struct Arguments {
     /// `--override name=value`, for the node.
@@ -201,7 +202,7 @@ impl Levels for LogLevels {
     }
 
     fn set(&self, logger: &str, level: &str) -> Vec<String> {
-        // ALL and OFF are the ends of what there is.
+        // ALL and OFF map to the most and least verbose supported levels.
         let level = if level == "ALL" {
             "TRACE"
         } else if level == "OFF" {

@@ -1,5 +1,5 @@
-//! `ottla demo …`: use cases that check themselves. Their driver, in `cli::demo`, starts this binary again for a node of its own
-//! and for the members of its group.
+//! `ottla demo …`: self-verifying examples. The driver (see `cli::demo`) runs this binary as child processes
+//! for its node and its group members.
 
 use std::process::ExitCode;
 

@@ -6,10 +6,10 @@
 //! ottla cluster                  three nodes on this machine, a process each
 //! ottla demo meters              a use case that checks itself; `ottla demo` lists them all
 //! ottla connect [FILE …]         a node with Kafka Connect in it; also: connect validate, connect-standalone
-//! ottla sql                      SQL over streams: a prompt, with its server and a node where none is there
+//! ottla sql                      the streaming SQL prompt; starts a server and a node if needed
 //! ottla topic list               and group, queue, produce, consume, schema, connector, user, acl, console, proxy
 //! ottla kafka-topics …           each of Kafka's tools; also under its own name: kafka-topics.sh …
-//! ottla install-aliases DIR      makes those names
+//! ottla install-aliases DIR      creates symlinks with those names
 //! ```
 //! Without the feature `services` it has the broker and its tools only, and refuses the other commands.
 
@@ -43,7 +43,7 @@ use without_services::{alone, connect, demo, sql};
 
 fn main() -> ExitCode {
     service::panics::abort_by_default();
-    // Typed in a terminal of another encoding: what is wrong with it is for the command to say.
+    // Arguments that are not UTF-8 are decoded leniently; the command reports any that are invalid.
     let text = |word: OsString| word.into_string().unwrap_or_else(|word| decode(word.as_bytes()));
     let arguments: Vec<String> = std::env::args_os().map(text).collect();
     match Command::parse(&arguments) {

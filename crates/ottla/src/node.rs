@@ -1,11 +1,11 @@
-//! A node: its configuration, its threads, its start and its stop.
+//! The runtime of a node: configuration, threads, startup and shutdown.
 //!
 //! ```text
 //!  configuration ─► sockets bound ─► directories locked, formatted, logs opened ─► shards, controller
 //!                ─► registered and unfenced ─► serving ─► SIGTERM ─► sockets closed ─► logs closed ─► marked as clean
 //! ```
-//! Invariant: a node that could not start changes nothing but what it formatted, the clean mark and what a crash left; a
-//! node that stopped on request leaves every directory marked as cleanly stopped.
+//! Invariants: a failed startup changes nothing on disk except for formatting, the clean shutdown marker and
+//! crash recovery. A graceful shutdown writes the clean shutdown marker in every log directory.
 
 mod admission;
 mod cleaner;
@@ -42,11 +42,11 @@ use crate::environment::{self, Deployment};
 use crate::services::{Plan, Services, take_prefixed};
 pub use start::Node;
 
-/// How a node is to run.
+/// The settings with which a node starts.
 pub struct Settings {
-    /// What was configured.
+    /// The validated configuration.
     pub config: NodeConfig,
-    /// Nobody gave it a role: it is the whole cluster.
+    /// Whether no role was configured, so that the node forms a single-node cluster.
     pub by_itself: bool,
     /// The `ottla.http.*` settings of `/metrics` and `/healthz`, without that prefix.
     pub http: Properties,
@@ -54,7 +54,7 @@ pub struct Settings {
     pub services: Plan,
 }
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it receives a shutdown signal.
 pub fn run(arguments: &ServerArguments) -> ExitCode {
     logging::start();
     let outcome = Settings::of(arguments).and_then(|settings| {
@@ -85,7 +85,7 @@ pub fn run(arguments: &ServerArguments) -> ExitCode {
 /// Starts a node and its services, which must be dropped before the node is stopped.
 ///
 /// # Errors
-/// Why one of them cannot start.
+/// The node or a service failed to start.
 pub fn start_with_services(mut settings: Settings) -> Result<(Node, Services), String> {
     let plan = std::mem::take(&mut settings.services);
     let node = Node::start(settings)?;
@@ -119,10 +119,11 @@ impl Settings {
         }
     }
 
-    /// Reads what the command line names. Directories that the environment configures are formatted if they are new.
+    /// Loads the settings that the arguments specify. Formats new log directories that the environment
+    /// configures.
     ///
     /// # Errors
-    /// One sentence that names the setting, the value and what is wrong.
+    /// A message that names the invalid setting and its value.
     pub fn of(arguments: &ServerArguments) -> Result<Self, String> {
         let deployment = Self::configured(arguments)?;
         let mut given = ::security::providers::resolve_file(&deployment.properties, net::system::SYSTEM)
@@ -140,10 +141,10 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Checks properties. Somebody set those in `set`; of the others nobody is told.
+    /// Validates properties. `set` holds the keys that the user set; only those get a "no effect" warning.
     ///
     /// # Errors
-    /// One sentence that names the setting, the value and what is wrong.
+    /// A message that names the invalid setting and its value.
     pub fn parse(mut given: Properties, set: &BTreeSet<String>, by_itself: bool) -> Result<Self, String> {
         let http = take_prefixed(&mut given, "ottla.http.");
         let mut config = NodeConfig::parse(given).map_err(|error| error.to_string())?;

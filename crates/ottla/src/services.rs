@@ -117,7 +117,8 @@ pub fn take_prefixed(properties: &mut Properties, prefix: &str) -> Properties {
     taken.map(|(name, value)| (name[prefix.len()..].to_owned(), value)).collect()
 }
 
-/// Whether the service can run without giving its users the permissions of someone else. Its own `login` or `security.protocol` decides.
+/// Whether the service can run without giving its users another principal's permissions. Its own `login` or
+/// `security.protocol` decides.
 fn can_identify_users(context: &Context, own: &Properties) -> bool {
     let protocol = context.user_client.get("security.protocol").map_or("PLAINTEXT", |name| name.trim());
     ["login", "security.protocol", "client.security.protocol"].iter().any(|name| own.contains_key(*name))
@@ -142,7 +143,7 @@ struct Bound {
     private: Option<String>,
 }
 
-/// What services know about their surroundings.
+/// The node or cluster beside which services run.
 #[derive(Clone)]
 pub struct Context {
     /// The Kafka client settings that every service starts from.

@@ -1,4 +1,4 @@
-//! `ottla sql`: the prompt, with a SQL server, a schema registry and a node beside it where none is there.
+//! `ottla sql`: the prompt. Starts a SQL server, a schema registry and a node if they are not running.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -107,7 +107,7 @@ fn ask(arguments: &[String]) -> Result<bool, String> {
     with_server(server, false, async |server: &str| prompt::run(arguments, server).await)
 }
 
-/// Does something with a server: the given one, the one that runs here, or one that is started for it.
+/// Runs an action against a SQL server: the given one, a running local one, or one started for the purpose.
 fn with_server(
     server: Option<String>,
     prints_addresses: bool,

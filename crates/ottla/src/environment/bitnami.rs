@@ -213,7 +213,7 @@ pub(super) fn add_sasl(
 /// A user name and a password.
 type Login = (String, String);
 
-/// Who connects to a listener.
+/// The kind of peer that connects to a listener.
 #[derive(Clone, Copy, PartialEq)]
 enum Role {
     Client,

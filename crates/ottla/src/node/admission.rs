@@ -27,7 +27,7 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// For this listener.
+    /// Creates the admission state of `listener`.
     pub fn new(listener: Arc<ListenerContext>, service: Service) -> Self {
         Self { listener, service, budget: LoginBudget::default() }
     }
@@ -59,7 +59,7 @@ impl Admission {
         milliseconds(delays.max().unwrap_or(0))
     }
 
-    /// Serves a connection to its end.
+    /// Serves a connection until it closes.
     pub async fn serve(&self, stream: TcpStream, peer: IpAddr, counted: Counted) -> Closed {
         let Service { broker, limits, clock, security, .. } = &self.service;
         let context = match stream.local_addr() {

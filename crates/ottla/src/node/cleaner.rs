@@ -1,12 +1,13 @@
-//! The threads that compact logs (`log.cleaner.*`).
+//! The log cleaner threads, which compact logs (`log.cleaner.*`).
 //!
 //! ```text
-//!  a shard gets a compacted log ─► bell ─► look at every compacted log ─► the dirtiest ─► job, here ─► swaps, in its shard
-//!                                           ▲    └ none is due: log.cleaner.backoff.ms                  │
-//!                                           └───────────────────────────────────────────────────────────┘
+//! a shard opens a compacted log ─► wake ─► scan compacted logs ─► clean the dirtiest ─► its shard swaps segments
+//!                                           ▲    └ none cleanable: wait log.cleaner.backoff.ms    │
+//!                                           └─────────────────────────────────────────────────────┘
 //! ```
-//! Invariants: a log is compacted by one thread at a time; without a compacted log the threads sleep until the bell rings;
-//! a log whose compaction failed is left alone until the next start, or until it is made anew.
+//! Invariants: at most one thread cleans a log at a time. While the broker has no compacted log, the threads
+//! sleep until [`CleanerBell::ring`]. A partition whose cleaning failed, other than for a full disk, is
+//! uncleanable until the broker restarts or the partition is recreated.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -33,14 +34,14 @@ mod pace;
 pub use self::metrics::CleanerMetrics;
 use self::pace::Throttled;
 
-/// The least wait before a look: a log is told of before it can be found.
+/// The minimum delay before a scan: a log is announced before the broker's partition list contains it.
 const LOOK_AFTER: Duration = Duration::from_millis(10);
 
-/// Where all processors are busy, clients come before compaction, which still gets a quarter of one: enough for hundreds of MB a
-/// second.
+/// The cleaner's nice value. Under CPU contention client requests take priority, and the cleaner still gets a
+/// quarter of a core, which is enough for hundreds of MB per second.
 const NICENESS: i32 = 5;
 
-/// Rung when a log is to be compacted that was not before.
+/// Wakes the cleaner threads when a compacted log is opened or a log becomes compacted.
 #[derive(Clone, Default)]
 pub struct CleanerBell(Arc<Bell>);
 
@@ -48,14 +49,14 @@ pub struct CleanerBell(Arc<Bell>);
 struct Bell {
     state: Mutex<State>,
     changed: Condvar,
-    /// Held by the thread that looks for a log.
+    /// Held by the thread that scans for the dirtiest log.
     looking: Mutex<()>,
 }
 
 #[derive(Default)]
 struct State {
     stopping: bool,
-    /// There may be a compacted log, and this is when to look next; `None` while there is none.
+    /// The time of the next scan; `None` while there is no compacted log.
     look_at: Option<Instant>,
     rung: bool,
     in_progress: HashSet<TopicIdPartition>,
@@ -68,7 +69,7 @@ pub struct CleanerThreads {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// What each thread needs.
+/// The state of one cleaner thread.
 #[derive(Clone)]
 struct Cleaner {
     bell: CleanerBell,
@@ -77,13 +78,13 @@ struct Cleaner {
     clock: SystemClock,
     throttle: Arc<Mutex<Throttle>>,
     metrics: Arc<CleanerMetrics>,
-    /// The number of this thread, of so many.
+    /// This thread's index, in `0..count`.
     index: usize,
     count: usize,
 }
 
 impl CleanerBell {
-    /// Has the threads look.
+    /// Schedules a scan, unless one is scheduled already.
     pub fn ring(&self) {
         let mut state = self.state();
         state.rung = true;
@@ -105,7 +106,7 @@ impl CleanerBell {
         self.state().stopping
     }
 
-    /// Waits for so long, or until the threads are told to end; whether they were not.
+    /// Sleeps for `time`. Returns false if shutdown interrupted the sleep.
     fn pause(&self, time: Duration) -> bool {
         let until = Instant::now() + time;
         let mut state = self.state();
@@ -125,7 +126,7 @@ impl CleanerThreads {
     /// Starts `log.cleaner.threads` threads, none if `log.cleaner.enable` is off.
     ///
     /// # Errors
-    /// The operating system gives no more threads.
+    /// A thread cannot be spawned.
     pub fn start(
         bell: CleanerBell,
         broker: Arc<Broker>,
@@ -159,7 +160,7 @@ impl CleanerThreads {
         Ok(Self { bell, threads })
     }
 
-    /// Ends what is under way and the threads.
+    /// Aborts any cleaning in progress and joins the threads.
     pub fn stop(self) {
         self.bell.state().stopping = true;
         self.bell.0.changed.notify_all();
@@ -172,7 +173,7 @@ impl CleanerThreads {
 
 impl Cleaner {
     fn run(&self) {
-        // On Linux this is about the calling thread. Where it is not allowed, compaction is no worse than before.
+        // On Linux this affects only the calling thread. If it is denied, the cleaner keeps normal priority.
         let _ = rustix::process::setpriority_process(None, NICENESS);
         while self.wait_for_look() {
             while let Some((handle, plan)) = self.choose() {
@@ -182,11 +183,11 @@ impl Cleaner {
                 match ended {
                     Ok(()) => {}
                     Err(CleanError::Aborted) if self.bell.is_stopping() => return,
-                    // Whatever the log has become, it is looked at again.
+                    // The log changed during cleaning; the next scan reconsiders it.
                     Err(CleanError::Aborted) => break,
                     Err(error) => {
                         self.give_up(&handle, &error);
-                        // The same log would be chosen again at once.
+                        // Back off, or the same log would be selected again immediately.
                         if is_full(&error) {
                             break;
                         }
@@ -196,7 +197,7 @@ impl Cleaner {
         }
     }
 
-    /// Waits until it is time to look; false when the thread is to end.
+    /// Blocks until the next scan is due. Returns false on shutdown.
     fn wait_for_look(&self) -> bool {
         let mut state = self.bell.state();
         loop {
@@ -221,9 +222,9 @@ impl Cleaner {
         }
     }
 
-    /// Takes the log to compact next; without a compacted log there is no further look until the bell rings.
+    /// Selects the dirtiest log and marks it as in progress. Suspends scans if no log is compacted.
     fn choose(&self) -> Option<(PartitionHandle, Cleanable)> {
-        // One thread looks at a time. The state is not held meanwhile: shards must not wait for what is read here.
+        // Scans are serialized. The state lock is not held during a scan, so shards do not block on its I/O.
         let _looking = self.bell.0.looking.lock().unwrap_or_else(PoisonError::into_inner);
         let mut handles = self.broker.partitions();
         handles.retain(|handle| handle.shared.reader().is_compacted());
@@ -244,14 +245,14 @@ impl Cleaner {
         chosen
     }
 
-    /// Those of all compacted logs that may be compacted.
+    /// Returns the partitions of `compacted` that are online, not being cleaned and not marked uncleanable.
     fn free(&self, mut compacted: Vec<PartitionHandle>) -> Vec<PartitionHandle> {
         let mut state = self.bell.state();
         if compacted.is_empty() && !state.rung {
             state.look_at = None;
         }
         if !state.uncleanable.is_empty() {
-            // Partitions that are gone are forgotten.
+            // Drop the uncleanable marks of partitions that are no longer hosted or compacted.
             let here: HashSet<TopicIdPartition> =
                 compacted.iter().map(|handle| handle.shared.replica()).collect();
             state.uncleanable.retain(|partition, _| here.contains(partition));
@@ -278,7 +279,7 @@ impl Cleaner {
         Ok(())
     }
 
-    /// Syncs and swaps what was made beside making the next one.
+    /// Writes the cleaned segments. A second thread fsyncs and swaps in each while the next is written.
     fn make_segments(
         &self,
         mut cleaning: Cleaning<'_, impl FnMut() + Send>,
@@ -293,7 +294,7 @@ impl Cleaner {
             let made = loop {
                 match round.next_segment(pace) {
                     Ok(Some(segment)) => {
-                        // Whoever takes no more has failed, and says so.
+                        // The swap thread has failed; joining it returns the error.
                         if give.send(segment).is_err() {
                             break Ok(());
                         }
@@ -305,7 +306,7 @@ impl Cleaner {
             drop(give);
             // A thread that panicked has aborted the process already.
             let swapped = swapping.join().unwrap_or(Err(CleanError::Aborted));
-            // A swap that fails ends the making, too: the reason is with the swap.
+            // A failed swap also stops the writing, so its error takes precedence.
             swapped.and(made)
         })
     }
@@ -319,7 +320,8 @@ impl Cleaner {
         self.metrics.cleaned(self.index, round);
     }
 
-    /// A full disk may have room again later; anything else is not tried again.
+    /// Handles a cleaning failure. A full disk is retried later; any other error marks the partition
+    /// uncleanable.
     fn give_up(&self, handle: &PartitionHandle, error: &CleanError) {
         let (topic, partition) = (&handle.shared.topic, handle.shared.index);
         if is_full(error) {
@@ -349,7 +351,7 @@ fn is_full(error: &CleanError) -> bool {
     )
 }
 
-/// Perhaps there is one when it is tried again.
+/// Treats a failure to spawn the swap thread as an abort, so that the cleaning is retried.
 fn no_thread(error: io::Error) -> CleanError {
     tracing::error!(%error, "no thread to compact with");
     CleanError::Aborted

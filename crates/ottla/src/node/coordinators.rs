@@ -1,4 +1,4 @@
-//! The coordinators of an internal topic: who runs them, and the threads that read their logs.
+//! The threads that run the coordinators of one internal topic and load their state from its partitions.
 
 use std::io;
 use std::sync::Arc;
@@ -20,10 +20,11 @@ pub struct CoordinatorThread<M: Logged> {
 }
 
 impl<M: Logged> CoordinatorThread<M> {
-    /// Starts them; they lead nothing yet. Threads are called by `name`, and `load_threads` of them read logs.
+    /// Starts the worker, with no partitions yet. `name` prefixes the thread names; `load_threads` threads
+    /// load coordinator state.
     ///
     /// # Errors
-    /// The operating system gives no more threads.
+    /// A thread cannot be spawned.
     pub fn start(
         name: &'static str,
         settings: CoordinatorSettings,
@@ -41,15 +42,15 @@ impl<M: Logged> CoordinatorThread<M> {
         Ok(Self { runner, thread })
     }
 
-    /// The way to them.
+    /// Returns the coordinators' queue.
     pub fn queue(&self) -> &Arc<CoordinatorQueue<M>> {
         self.runner.entrance()
     }
 
-    /// Waits until they have done what was submitted.
+    /// Closes the queue and waits until all queued operations are processed.
     pub fn stop(self) {
         self.runner.close();
-        // One that panicked has aborted the process already.
+        // A thread that panicked has aborted the process already.
         let _ = self.thread.join();
     }
 }

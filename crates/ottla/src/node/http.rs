@@ -19,18 +19,18 @@ use tokio::net::TcpListener;
 
 use super::cleaner::CleanerMetrics;
 
-/// What the pages tell.
+/// The node state that the endpoints report.
 #[derive(Clone)]
 pub struct Observed {
     /// The broker.
     pub broker: Arc<Broker>,
     /// Its connections.
     pub connections: Connections,
-    /// The memory of large requests.
+    /// The memory pool for large requests.
     pub permits: Permits,
     /// Whether the node serves clients.
     pub ready: Arc<AtomicBool>,
-    /// How compaction gets on.
+    /// The log cleaner's metrics.
     pub cleaner: Arc<CleanerMetrics>,
     /// The clocks.
     pub clock: SystemClock,
@@ -40,10 +40,10 @@ pub struct Observed {
     pub exporter: Arc<super::metrics::Exporter>,
 }
 
-/// Serves the pages until the node ends.
+/// Serves the endpoints until the node stops.
 ///
 /// # Errors
-/// The socket's own.
+/// An I/O error on the listening socket.
 pub async fn serve(listener: TcpListener, observed: Observed, access: Access) -> io::Result<()> {
     let router = Router::new()
         .route("/healthz", get(health))

@@ -1,4 +1,4 @@
-//! The sockets that clients dial.
+//! Binds the node's listeners and accepts connections on them.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
@@ -16,16 +16,16 @@ use tokio::net::TcpListener;
 use super::admission::Admission;
 use super::security::NodeSecurity;
 
-/// A bound socket that nobody is served on yet.
+/// A bound listener that does not accept connections yet.
 pub struct Bound {
     /// The socket.
     pub socket: TcpListener,
-    /// What its connections know of it.
+    /// The listener's settings, shared by its connections.
     pub context: Arc<ListenerContext>,
 }
 
 impl Bound {
-    /// A host and a port under which it can be dialled by those who find this machine as `host_name`.
+    /// Returns the advertised host and port; `host_name` is the fallback for the host.
     pub fn endpoint(&self, host_name: &str) -> (String, u16) {
         let Advertised { host, port } = &self.context.advertised;
         let own_port = || self.socket.local_addr().map_or(0, |local| local.port());
@@ -33,14 +33,14 @@ impl Bound {
     }
 }
 
-/// What every connection gets.
+/// The state shared by all connections.
 #[derive(Clone)]
 pub struct Service {
-    /// Answers.
+    /// Handles requests.
     pub broker: Arc<Broker>,
-    /// Bounds.
+    /// The per-connection limits.
     pub limits: Limits,
-    /// Time.
+    /// The clock.
     pub clock: SystemClock,
     /// Keys and credentials.
     pub security: Arc<NodeSecurity>,
@@ -48,20 +48,20 @@ pub struct Service {
     pub protected_listener: Option<String>,
 }
 
-/// This machine's name, if it can be looked up here: others can do so then, most likely.
+/// Returns the host name if it resolves locally, in which case it probably resolves for clients too.
 pub fn host_name() -> Option<String> {
     let name = whoami::hostname().ok()?;
     (name.as_str(), 0).to_socket_addrs().ok()?.next().map(|_| name)
 }
 
-/// Connections that may wait in any case: when a leader ends, all of its clients go to the next one at once, and whoever is
-/// turned away by the system tries again only a second later.
+/// The minimum listen backlog. When a leader fails, all its clients connect to the new leader at once, and a
+/// client whose SYN is dropped retries only after a second.
 const BACKLOG_MIN: u32 = 4096;
 
 /// Binds every listener.
 ///
 /// # Errors
-/// One sentence that names the listener and says what to do.
+/// A message that names the listener and the remedy.
 pub fn bind_all(config: &NodeConfig) -> Result<Vec<Bound>, String> {
     let backlog = u32::try_from(config.broker.socket_listen_backlog_size).unwrap_or(0).max(BACKLOG_MIN);
     let (mut all, options) = (Vec::new(), socket_options(config, "socket.receive.buffer.bytes"));
@@ -73,7 +73,7 @@ pub fn bind_all(config: &NodeConfig) -> Result<Vec<Bound>, String> {
             .map_err(|error| why_not(listener, address, &error))
         {
             Ok(socket) => socket,
-            // A broker that is its own controller needs nobody to come through it.
+            // A combined node reaches its controller in process, so it can run without this listener.
             Err(why) if is_controller && config.roles.broker => {
                 tracing::info!("{why}. Until then no other node can join this one");
                 continue;
@@ -126,7 +126,7 @@ fn resolve(listener: &Listener) -> Result<SocketAddr, String> {
         |why: String| format!("listener {}: the host '{host}' cannot be resolved: {why}", listener.name);
     let addresses =
         (host.as_str(), listener.port).to_socket_addrs().map_err(|error| unknown(error.to_string()))?;
-    // A name of both families means IPv4, as in Java.
+    // Prefer IPv4 if the name resolves to both address families, as Java does.
     addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| unknown("it has no address".to_owned()))
 }
 

@@ -1,4 +1,5 @@
-//! What the roof gives the log directories: threads to open and close logs on, and what the operating system says of them.
+//! Runtime support for log directories: threads that open and close logs in parallel, and file system
+//! statistics.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -8,7 +9,7 @@ use broker::broker::LogDirFacts;
 use broker::log_dirs::{DISK_THREADS, Workers};
 use storage::log::{Log, LogSpec};
 
-/// Threads of the operating system.
+/// Runs jobs on operating system threads.
 pub struct Threads;
 
 impl Workers for Threads {
@@ -29,7 +30,7 @@ impl Workers for Threads {
     }
 }
 
-/// Makes logs, several at a time, and gives them in the order of their specifications.
+/// Creates logs in parallel, and returns the results in the order of `specs`.
 pub fn create_logs(specs: Vec<LogSpec>, now: Now) -> Vec<Result<Log, storage::Error>> {
     let numbered = specs.into_iter().enumerate().collect();
     let mut logs = Threads.map(DISK_THREADS, numbered, |(number, spec)| (number, Log::create(spec, now)));
@@ -37,7 +38,7 @@ pub fn create_logs(specs: Vec<LogSpec>, now: Now) -> Vec<Result<Log, storage::Er
     logs.into_iter().map(|(_, log)| log).collect()
 }
 
-/// Where a directory is and how full its file system.
+/// Returns a directory's path and the size and free space of its file system.
 pub fn facts(path: &Path) -> LogDirFacts {
     let bytes = |blocks: u64, size: u64| i64::try_from(blocks.saturating_mul(size)).unwrap_or(i64::MAX);
     let space = rustix::fs::statvfs(path).ok();

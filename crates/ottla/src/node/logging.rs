@@ -1,5 +1,5 @@
-//! Structured logs on standard error; `OTTLA_LOG` chooses what is shown, `info` if it is not set. The levels of the
-//! broker's loggers, once one is set while it runs, take its place.
+//! Structured logging to standard error. `OTTLA_LOG` sets the filter (default `info`). The broker's logger
+//! levels replace that filter once one of them is set at run time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,12 +16,12 @@ use tracing_subscriber::{EnvFilter, reload};
 
 const FORMAT: &str = "OTTLA_LOG_FORMAT";
 
-/// Puts another filter into force.
+/// Replaces the active log filter.
 type Reload = Box<dyn Fn(EnvFilter) + Send + Sync>;
 
 static RELOAD: OnceLock<Reload> = OnceLock::new();
 
-/// Sends what is traced to standard error, once per process.
+/// Installs the tracing subscriber, once per process.
 pub fn start() {
     let filter = EnvFilter::try_from_env("OTTLA_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
     let (filter, handle) = reload::Layer::new(filter);
@@ -32,9 +32,9 @@ pub fn start() {
     } else {
         lines.with_ansi(std::io::stderr().is_terminal()).boxed()
     };
-    // A second node of the same process logs into the first one's.
+    // A second node in the same process uses the subscriber of the first.
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
-        // The only failure is that nothing is logged any more.
+        // Reloading fails only if the subscriber has been dropped.
         let _ = RELOAD.set(Box::new(move |filter| drop(handle.reload(filter))));
     }
     if !["", "text", "json"].contains(&&*format) {
@@ -68,7 +68,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'stat
     }
 }
 
-/// Shows what the levels of the loggers say: `root` for all that have none.
+/// Applies the logger levels; `root` is the default for loggers without a level.
 pub fn follow(levels: &BTreeMap<&'static str, &'static str>) {
     if let Some(reload) = RELOAD.get() {
         reload(EnvFilter::new(directives(levels)));

@@ -1,4 +1,4 @@
-//! What the operating system gives a node: threads, sockets, clocks, a disk and chance.
+//! The node's real environment: threads, sockets, clocks, disk and randomness.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -35,24 +35,24 @@ use super::shares::ShareThreads;
 use super::threads::Parking;
 use super::write_back::Syncs;
 
-/// The largest answer of another node: a part of a snapshot, or what a fetch asked for.
+/// The maximum size of a response from another node, such as a Fetch or FetchSnapshot response.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
-/// Memory for large answers of all other nodes together.
+/// The memory pool for large responses, shared by all connections to other nodes.
 const ANSWER_MEMORY: usize = 64 << 20;
 
-/// This machine, and what it runs for the node.
+/// The operating system resources and threads of a node.
 pub struct Machine {
     /// Its clocks.
     pub clock: SystemClock,
-    /// Where the thread parks that runs the node's metadata.
+    /// Parks and wakes the metadata thread.
     pub parking: Parking,
-    /// Who waits for a disk.
+    /// Tracks the fsyncs that requests are waiting for.
     pub syncs: Syncs,
-    /// Rung when a log is to be compacted.
+    /// Wakes the log cleaner.
     pub bell: CleanerBell,
-    /// The coordinators of groups, once they were started.
+    /// The group coordinators, once started.
     pub groups: Option<CoordinatorThread<GroupCoordinator>>,
-    /// Those of transactions.
+    /// The transaction coordinators, once started.
     pub transactions: Option<CoordinatorThread<TransactionCoordinator>>,
     /// The share coordinators and the share worker.
     pub shares: Option<ShareThreads>,
@@ -60,7 +60,7 @@ pub struct Machine {
     pub remote: Option<RemoteThreads>,
     /// The shards of each log directory.
     pub shards: Vec<ShardThreads>,
-    /// For connections to other nodes.
+    /// The socket options of connections to other nodes.
     pub peer_sockets: net::socket_options::SocketOptions,
     security: Arc<NodeSecurity>,
     network: Handle,
@@ -69,7 +69,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Runs nothing yet. `network` drives sockets; idle ones close after `max_idle_ms`.
+    /// Starts no threads yet. `network` drives the sockets; idle connections close after `max_idle_ms`.
     pub fn new(
         clock: SystemClock,
         network: Handle,
@@ -189,7 +189,7 @@ impl Host for Machine {
     }
 }
 
-/// Shards of each log directory: partitions are spread over them, and one thread already fills a disk.
+/// Returns the number of shards per log directory. It is small because one thread can saturate a disk.
 fn shard_count() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| (usize::from(cores) / 2).clamp(1, 8))
 }

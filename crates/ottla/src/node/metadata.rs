@@ -1,7 +1,8 @@
-//! The thread that runs a node's metadata: its controller, or what follows another one.
+//! The metadata thread. It runs the node's KRaft replica: a controller, or an observer of the quorum.
 //!
-//! Syncs of the metadata log are done here, since nothing else may happen before them. A failure of the log ends the process:
-//! nobody could say what the cluster looks like.
+//! This thread fsyncs the metadata log itself, because the replica must not proceed until the write is
+//! durable. A metadata log failure exits the process, since the node's view of the cluster could no longer be
+//! trusted.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -24,25 +25,25 @@ pub struct MetadataThread {
     thread: JoinHandle<Stopped>,
 }
 
-/// What is left when the thread has ended.
+/// The state that the thread returns when it stops.
 pub struct Stopped {
-    /// The broker's logs, still to be closed; a controller alone has none.
+    /// The broker's logs, still to be closed; `None` on a controller-only node.
     pub hosting: Option<Hosting>,
-    /// The epoch in which the broker served last.
+    /// The last broker epoch.
     pub epoch: BrokerEpoch,
 }
 
 enum Order {
-    /// Others are to take over what this broker leads; the sender hears when they have.
+    /// Begin a controlled shutdown. The sender is notified when leadership has moved to other brokers.
     HandOver(Sender<()>),
     Stop,
 }
 
 impl MetadataThread {
-    /// Starts the thread. `serving` is told when the node does its part in the cluster.
+    /// Starts the thread. `serving` is notified when the node has joined the cluster and is ready to serve.
     ///
     /// # Errors
-    /// The operating system gives no more threads.
+    /// The thread cannot be spawned.
     pub fn start(
         metadata: Metadata,
         parking: &Parking,
@@ -57,7 +58,7 @@ impl MetadataThread {
         Ok(Self { orders, parking: parking.clone(), thread })
     }
 
-    /// Waits until others have taken over what this broker leads, but not for long.
+    /// Requests a controlled shutdown, and waits up to `at_most` for leadership to move to other brokers.
     pub fn hand_over(&self, at_most: Duration) {
         let (done, heard) = channel();
         self.order(Order::HandOver(done));
@@ -73,7 +74,7 @@ impl MetadataThread {
     }
 
     fn order(&self, order: Order) {
-        // It listens until it is told to stop.
+        // The receiver lives until the thread gets `Stop`.
         let _ = self.orders.send(order);
         self.parking.wake();
     }
@@ -102,7 +103,7 @@ fn run(
         if metadata.is_serving()
             && let Some(serving) = serving.take()
         {
-            // Nobody listens when the node is stopping already.
+            // The receiver is gone if the node is already shutting down.
             let _ = serving.send(());
         }
         if metadata.has_handed_over()
@@ -124,7 +125,7 @@ fn run(
     Stopped { hosting, epoch }
 }
 
-/// The node cannot go on.
+/// Logs a fatal error and exits with status 1.
 fn exit_on_error<T>(result: Result<T, String>) -> T {
     result.unwrap_or_else(|sentence| {
         tracing::error!("{sentence}");

@@ -1,6 +1,6 @@
 //! The threads that copy replicas to other log directories (`num.replica.alter.log.dirs.threads`).
 //!
-//! Each takes its share of the moves, turn by turn; without one they sleep until the bell rings.
+//! Each thread copies its share of the future replicas round-robin, and sleeps while no move is in progress.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use replication::throttle::Throttle;
 
 use super::threads::Parking;
 
-/// Copied of one replica before the next has its turn.
+/// The most bytes copied from one replica before moving on to the next.
 const TURN_BYTES: usize = 1 << 20;
 
 /// The running threads.
@@ -28,17 +28,17 @@ struct Mover {
     clock: SystemClock,
     stopping: Arc<AtomicBool>,
     parking: Parking,
-    /// The number of this thread, of so many.
+    /// This thread's index, in `0..count`.
     index: usize,
     count: usize,
 }
 
 impl MoverThreads {
-    /// Starts the threads: as many as are configured, or one for each directory. With a single directory there is nowhere
-    /// to move to.
+    /// Starts the configured number of threads, by default one per log directory. Starts none if there is
+    /// only one directory.
     ///
     /// # Errors
-    /// The operating system gives no more threads.
+    /// A thread cannot be spawned.
     pub fn start(broker: &Arc<Broker>, clock: SystemClock) -> io::Result<Self> {
         let dirs = broker.log_dirs().len();
         let wanted = broker.config().num_replica_alter_log_dirs_threads;
@@ -63,7 +63,7 @@ impl MoverThreads {
         Ok(Self { stopping, threads })
     }
 
-    /// Ends them; moves under way begin anew at the next start.
+    /// Stops the threads. Unfinished moves restart when the broker restarts.
     pub fn stop(self) {
         self.stopping.store(true, Ordering::Release);
         for (parking, thread) in self.threads {
@@ -102,7 +102,7 @@ impl Mover {
         }
     }
 
-    /// So little that a limit is kept, and another one is followed, within a tenth of a second.
+    /// Returns the bytes to copy per turn: at most 100 ms of the rate limit, so a new limit applies promptly.
     fn turn_bytes(&self) -> usize {
         self.rate().map_or(TURN_BYTES, |rate| (rate / 10).clamp(1, TURN_BYTES as i64) as usize)
     }

@@ -9,7 +9,7 @@ use broker::broker::Random;
 pub struct SystemRandom;
 
 impl SystemRandom {
-    /// The source as the broker takes it.
+    /// Returns the source in the form that the broker takes.
     pub fn shared() -> Random {
         Arc::new(bits)
     }
@@ -20,7 +20,7 @@ fn bits() -> u128 {
     let mut filled = 0;
     while filled < bytes.len() {
         let flags = rustix::rand::GetRandomFlags::empty();
-        // Only a kernel without the call fails here, and none of those is supported.
+        // This fails only on kernels without getrandom, which are not supported.
         filled += rustix::rand::getrandom(&mut bytes[filled..], flags).expect("the kernel has random bits");
     }
     u128::from_ne_bytes(bytes)

@@ -31,7 +31,7 @@ impl RemoteThreads {
     /// Opens the store. Nothing uses it before [`RemoteThreads::start`].
     ///
     /// # Errors
-    /// One sentence that says what is wrong.
+    /// The remote storage or its runtime cannot be set up.
     pub fn open(settings: RemoteSettings) -> Result<(Self, Arc<TieredStorage>), String> {
         settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let threads =
@@ -119,7 +119,7 @@ async fn back_up(backup: Backup, target: Target, interval: Duration, broker: Arc
     }
 }
 
-/// Signing and TLS take CPU in long runs. Only Linux sets a priority for one thread.
+/// Lowers the thread's priority: request signing and TLS are CPU-heavy. Only Linux has per-thread priorities.
 fn yield_to_clients() {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::nice(10);

@@ -1,12 +1,15 @@
-//! Work that is done by whoever brings it, and a thread for what nobody brings.
+//! Runs a single-threaded worker inline on the submitting thread, with a dedicated thread as the fallback.
 //!
 //! ```text
 //!  submitter ─► queue ─► the worker, on the thread that found the queue empty
-//!                └─────► the worker's own thread: timers, and what is left by a submitter that did its part
+//!                └─────► the dedicated thread: timers, and items left after a submitter's last turn
 //! ```
-//! A request that meets an idle worker is served on the thread that decoded it: no wake-up, and its bytes are still in that
-//! core's cache. Invariants: one thread at a time runs a worker; what was submitted is done by whoever runs the worker then, or
-//! by its submitter; nobody runs a worker longer than [`TURNS`] while others keep submitting.
+//! A request that finds the worker idle is handled on the thread that decoded it, which avoids a wake-up and
+//! keeps its bytes in that core's cache.
+//!
+//! Invariants: at most one thread runs a worker at a time. No queued item is stranded: a submitter that fails
+//! to take the lock can return, because the lock holder checks the queue again after unlocking. A submitter
+//! drains the queue at most [`TURNS`] times and then hands over to the dedicated thread.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 use std::task::{Wake, Waker};
@@ -17,31 +20,31 @@ use net::clock::SystemClock;
 
 use super::threads::Parking;
 
-/// Times that a submitter drains the queue before the worker's own thread goes on with it.
+/// How many times a submitter drains the queue before it hands over to the dedicated thread.
 const TURNS: usize = 16;
 
-/// What only one thread at a time may touch.
+/// A state machine that one thread at a time runs.
 pub trait Worker: Send + Sized + 'static {
-    /// What it works on.
+    /// A queued operation.
     type Item: Send;
-    /// What others hold of it.
+    /// The shared handle through which other threads submit items.
     type Entrance: Send + Sync;
 
-    /// The queue behind the entrance.
+    /// Returns the handle's queue.
     fn queue(entrance: &Self::Entrance) -> &Queue<Self::Item>;
 
-    /// Does all of `items`, leaving it empty, and what is due.
+    /// Processes and removes all of `items`, and fires expired timers.
     fn run(&mut self, entrance: &Arc<Self::Entrance>, items: &mut Vec<Self::Item>, now: Now);
 
-    /// When it must run at the latest, if only with nothing to do.
+    /// Returns the deadline by which `run` must be called, even with no items.
     fn next_timeout(&self) -> Option<MonoTime>;
 }
 
-/// A worker with all that it takes to run it, from whichever thread.
+/// A worker with its queue and lock, runnable from any thread.
 pub struct Runner<W: Worker> {
     entrance: Arc<W::Entrance>,
     running: Mutex<Running<W>>,
-    /// Where the worker's own thread waits.
+    /// Parks and wakes the dedicated thread.
     parking: Parking,
     clock: SystemClock,
 }
@@ -49,11 +52,11 @@ pub struct Runner<W: Worker> {
 struct Running<W: Worker> {
     worker: W,
     items: Vec<W::Item>,
-    /// Until when the worker's own thread sleeps.
+    /// The time at which the dedicated thread next wakes.
     asleep_until: Option<MonoTime>,
 }
 
-/// What a queue rings when something comes into it.
+/// The queue's waker: runs the worker on the submitting thread.
 struct Doorbell<W: Worker>(Weak<Runner<W>>);
 
 impl<W: Worker> Wake for Doorbell<W> {
@@ -69,7 +72,7 @@ impl<W: Worker> Wake for Doorbell<W> {
 }
 
 impl<W: Worker> Runner<W> {
-    /// Makes the entrance, which rings the given waker, and the worker behind it.
+    /// Creates a runner. `enter` builds the handle from the queue's waker, and `work` builds the worker.
     pub fn new(
         clock: SystemClock,
         enter: impl FnOnce(Waker) -> W::Entrance,
@@ -82,21 +85,22 @@ impl<W: Worker> Runner<W> {
         })
     }
 
-    /// What others hold of it.
+    /// Returns the handle through which items are submitted.
     pub fn entrance(&self) -> &Arc<W::Entrance> {
         &self.entrance
     }
 
-    /// Nothing more will come: the worker's own thread ends when all is done.
+    /// Closes the queue. The dedicated thread exits once the queue is drained.
     pub fn close(&self) {
         W::queue(&self.entrance).close();
         self.parking.wake();
     }
 
-    /// Runs the worker on the calling thread until its queue is empty, or somebody else runs it, or it is enough.
+    /// Runs the worker on the calling thread until the queue is empty, another thread holds the lock, or
+    /// [`TURNS`] is reached.
     fn run_here(&self) {
         for _ in 0..TURNS {
-            // Whoever holds the lock looks into the queue once more after it has let go of it.
+            // Returning on contention is safe: the lock holder checks the queue again after unlocking.
             let mut running = match self.running.try_lock() {
                 Ok(running) => running,
                 Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
@@ -119,14 +123,15 @@ impl<W: Worker> Runner<W> {
         self.parking.wake();
     }
 
-    /// The worker's own thread: runs it when a timer is due or a submitter left something, until the queue is closed.
+    /// The dedicated thread's loop: handles timers and the items that submitters left, until the queue
+    /// closes.
     pub fn run_to_end(&self) {
         self.parking.take_place();
         loop {
             let mut running = self.running();
             let open = running.turn(&self.entrance, self.clock);
-            // A time that a submitter asked for holds though nothing may be due then any more: work whose deadlines come and
-            // go wakes this thread once for many of them.
+            // Keep a wake-up time that a submitter set even if its timer was cancelled, so that many
+            // short-lived timers cost one wake-up.
             let now = self.clock.now().mono;
             let asked = running.asleep_until.filter(|until| *until > now);
             let timeout = [asked, running.worker.next_timeout()].into_iter().flatten().min();
@@ -151,7 +156,7 @@ impl<W: Worker> Runner<W> {
 }
 
 impl<W: Worker> Running<W> {
-    /// Does what is queued and due; false when the queue is closed and nothing was left in it.
+    /// Processes queued items and expired timers. Returns false if the queue is closed and was empty.
     fn turn(&mut self, entrance: &Arc<W::Entrance>, clock: SystemClock) -> bool {
         let open = W::queue(entrance).drain(&mut self.items);
         let now = clock.now();

@@ -29,7 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest time between two requests for signing keys.
 const KEY_REFRESH_MIN: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// The node's reloadable TLS and SASL state.
 pub struct NodeSecurity {
     config: NodeConfig,
     current: RwLock<Arc<Loaded>>,

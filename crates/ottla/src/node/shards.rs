@@ -1,7 +1,7 @@
-//! The threads of a log directory: its shards' own, and those that sync their logs.
+//! The threads of a log directory: one per shard, and the fsync threads.
 //!
 //! ```text
-//!  connections ─► shard (see `runner`) ─► sync jobs ─► sync threads, or `write_back` when nobody waits for them
+//!  connections ─► shard (see `runner`) ─► fsync jobs ─► fsync threads, or `write_back` if no request waits
 //!                   ▲                                       │
 //!                   └────────────── Op::Synced ◄────────────┘
 //! ```
@@ -22,7 +22,7 @@ use super::cleaner::CleanerBell;
 use super::runner::{Runner, Worker};
 use super::write_back::{Leisure, Syncs};
 
-/// Syncs that may be under way on one log directory together.
+/// The maximum number of concurrent fsyncs per log directory.
 const SYNC_THREADS: usize = 2;
 
 /// The shards of one log directory.
@@ -32,7 +32,7 @@ pub struct ShardThreads {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// A sync, and whom to tell of its end.
+/// An fsync job and the shard to notify when it completes.
 pub struct SyncRequest {
     queue: Arc<ShardQueue>,
     slot: Slot,
@@ -40,17 +40,17 @@ pub struct SyncRequest {
 }
 
 impl SyncRequest {
-    /// Has `run` do it, and tells the shard.
+    /// Executes the job with `run`, and submits the result to the shard.
     pub fn run(self, run: impl FnOnce(SyncJob) -> Synced) {
         self.queue.submit_one(Op::Synced(self.slot, run(self.job)));
     }
 }
 
 impl ShardThreads {
-    /// Starts `count` shards for log directory number `dir`; `cleaner` is rung when a log is to be compacted.
+    /// Starts `count` shards for log directory `dir`. They wake `cleaner` when a log becomes compacted.
     ///
     /// # Errors
-    /// The operating system gives no more threads.
+    /// A thread cannot be spawned.
     pub fn start(
         dir: usize,
         count: usize,
@@ -81,19 +81,19 @@ impl ShardThreads {
         Ok(Self { runners, leisure, threads })
     }
 
-    /// The way into each shard.
+    /// Returns the queue of each shard.
     pub fn queues(&self) -> Vec<Arc<ShardQueue>> {
         self.runners.iter().map(|runner| runner.entrance().clone()).collect()
     }
 
-    /// Waits until every shard has done what was submitted.
+    /// Closes the queues and waits until every shard has drained its queue.
     pub fn stop(self) {
         self.leisure.stop();
         drop(self.leisure);
         for runner in self.runners {
             runner.close();
         }
-        // The threads for the disk end when no shard is left that could ask them for anything.
+        // The I/O threads exit when the last shard has dropped its sender.
         for thread in self.threads {
             // A shard that panicked has aborted the process already.
             let _ = thread.join();
@@ -101,7 +101,7 @@ impl ShardThreads {
     }
 }
 
-/// A shard, and where it sends what is not its own work.
+/// A shard, with the channels to which it hands off background work.
 struct ShardWorker {
     shard: Shard,
     effects: Effects,

@@ -1,4 +1,4 @@
-//! From settings to a serving node, and back.
+//! Startup and shutdown of a node.
 
 use std::io;
 use std::net::ToSocketAddrs;
@@ -41,14 +41,15 @@ use super::shards::ShardThreads;
 use super::shares::ShareThreads;
 use crate::services::Context;
 
-/// `/metrics` and `/healthz` when nothing else is said; another process may have the port.
+/// The default address of `/metrics` and `/healthz`. It is not an error if this port is in use.
 const HTTP: &str = "127.0.0.1:9644";
-/// Memory for large requests of all connections together when `queued.max.request.bytes` sets no limit.
+/// The memory pool for large requests, shared by all connections, if `queued.max.request.bytes` sets no
+/// limit.
 const REQUEST_MEMORY: usize = 64 << 20;
-/// How long a node that stops waits for others to take over what it leads.
+/// The timeout of a controlled shutdown.
 const HAND_OVER: Duration = Duration::from_secs(30);
 
-/// A node that serves.
+/// A running node.
 pub struct Node {
     runtime: Runtime,
     address: String,
@@ -71,10 +72,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node; returns when it serves.
+    /// Starts a node, and returns once it serves requests.
     ///
     /// # Errors
-    /// One sentence that says what is in the way and what to do.
+    /// A message that gives the cause and the remedy.
     pub fn start(settings: Settings) -> Result<Self, String> {
         let clock = SystemClock::start();
         let config = settings.config;
@@ -98,7 +99,7 @@ impl Node {
         let (serving, served) = oneshot::channel();
         let (syncs, parking) = (machine.syncs.clone(), &machine.parking);
         let metadata = MetadataThread::start(metadata, parking, clock, syncs, serving).map_err(threads)?;
-        // Controllers serve the quorum from the first moment on: others wait for them.
+        // Controller listeners accept connections first, because other nodes need the quorum to start.
         let (controllers, clients) = bound.into_iter().partition(|bound| bound.context.is_controller);
         let service = Serving::new(&broker, &config, clock, security.clone());
         service.connections.set_descriptor_budget(budget.broker_connections);
@@ -174,12 +175,12 @@ impl Node {
         })
     }
 
-    /// Where the first listener is reached, as `host:port`.
+    /// Returns the `host:port` of the first listener.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// How services in this process reach and share it.
+    /// Returns the context for services in this process.
     pub fn context(&self) -> Context {
         self.for_services.clone()
     }
@@ -199,13 +200,14 @@ impl Node {
         self.stop();
     }
 
-    /// Stops cleanly: leaderships handed over, no more requests, logs closed, directories marked.
+    /// Shuts down gracefully: moves leadership (controlled shutdown), closes connections, closes the logs and
+    /// writes the clean shutdown markers.
     pub fn stop(self) {
         self.ready.store(false, Ordering::Release);
         if self.hands_over {
             self.metadata.hand_over(HAND_OVER);
         }
-        // Connections and listeners end with their runtime; what they submitted is still carried out.
+        // This closes listeners and connections. Operations that they have already queued still complete.
         self.runtime.shutdown_timeout(Duration::from_secs(5));
         self.remote.into_iter().for_each(RemoteThreads::stop);
         self.cleaner.stop();
@@ -219,17 +221,17 @@ impl Node {
         for shards in self.shards {
             shards.stop();
         }
-        // The thread of the metadata had the only other handle, and it has ended.
+        // The only other reference belonged to the metadata thread, which has exited.
         if let Ok(dirs) = Arc::try_unwrap(self.dirs) {
             let logs = logs.into_iter().flatten().collect();
-            // What is wrong with a directory was told where it happened.
+            // Log directory failures were logged where they occurred.
             let _ = dirs.close(&Threads, logs, stopped.epoch, self.clock.now());
         }
         tracing::info!("stopped");
     }
 }
 
-/// Waits until the cluster has let this node in.
+/// Waits until the node has joined the cluster; for a broker, until it is registered and unfenced.
 async fn until_served(served: oneshot::Receiver<()>) -> Result<(), String> {
     tokio::select! {
         served = served => {
@@ -239,11 +241,11 @@ async fn until_served(served: oneshot::Receiver<()>) -> Result<(), String> {
     }
 }
 
-/// What serves connections.
+/// The state needed to serve connections.
 struct Serving {
     service: Service,
     connections: Connections,
-    /// Those of controllers' listeners, which the same limits count for by themselves.
+    /// The connections of controller listeners, which are counted separately against the same limits.
     of_controllers: Connections,
     ready: Arc<AtomicBool>,
 }
@@ -281,7 +283,7 @@ impl Serving {
         }
     }
 
-    /// The node serves: its pages say so.
+    /// Starts the health and metrics endpoints.
     fn observe(
         &self,
         runtime: &Runtime,
@@ -327,10 +329,10 @@ impl Serving {
     }
 }
 
-/// `protected` is the listener between brokers, if there are others.
+/// Returns the connection limits. `protected` is the inter-broker listener, if there are other listeners.
 fn connection_limits(config: &BrokerConfig, layers: &Layers, protected: Option<String>) -> ConnectionLimits {
     let count = |limit: i32| usize::try_from(limit).unwrap_or(usize::MAX);
-    // It was checked before it came to count.
+    // The value was validated before it took effect.
     let overrides = connection_overrides(&config.max_connections_per_ip_overrides).unwrap_or_default();
     let addresses = overrides.into_iter().filter_map(|(host, limit)| {
         let mut addresses = (host.as_str(), 0).to_socket_addrs().ok()?;
@@ -353,7 +355,7 @@ fn runtime(config: &NodeConfig) -> io::Result<Runtime> {
     let wanted = usize::try_from(config.broker.num_network_threads).unwrap_or(1);
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(wanted.clamp(1, cores))
-        // Those that wait for the disk on behalf of readers.
+        // Blocking threads perform disk reads for fetches.
         .max_blocking_threads(
             usize::try_from(config.broker.num_io_threads).map_or(1, |threads| threads.max(1)),
         )
@@ -362,7 +364,7 @@ fn runtime(config: &NodeConfig) -> io::Result<Runtime> {
         .build()
 }
 
-/// What finds its data not in memory waits for the disk; the sockets that its thread drives go to another one meanwhile.
+/// Runs a read that may block on disk. Tokio moves this thread's other tasks to another worker meanwhile.
 fn aside(read: &mut dyn FnMut()) {
     match Handle::try_current().map(|handle| handle.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(read),
@@ -375,7 +377,7 @@ fn address_of(bound: &Bound) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// The listeners for clients as others reach them.
+/// Returns the advertised endpoints of the broker's listeners, for its registration.
 fn registered(config: &NodeConfig, bound: &[Bound]) -> Vec<RegisteredListener> {
     let security = |name: &str| {
         let listener = config.listeners.iter().find(|listener| listener.name == name);

@@ -5,7 +5,7 @@ use std::task::{Wake, Waker};
 use std::thread::Thread;
 use std::time::Duration;
 
-/// Parks one thread until somebody wakes it. A wake-up before the park is not lost.
+/// Parks one thread until it is woken. A wake-up that precedes the park is not lost.
 #[derive(Clone, Default)]
 pub struct Parking {
     thread: Arc<Parked>,
@@ -20,7 +20,7 @@ impl Wake for Parked {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        // Before the thread has taken its place there is nothing to wake: it looks before it parks.
+        // No thread is registered yet. That is safe: it checks for work before it first parks.
         if let Some(thread) = self.0.get() {
             thread.unpark();
         }
@@ -38,12 +38,12 @@ impl Parking {
         self.thread.wake_by_ref();
     }
 
-    /// The calling thread parks here from now on. It must look for work once after this.
+    /// Registers the calling thread as the one to wake. It must check for work before it first parks.
     pub fn take_place(&self) {
         let _ = self.thread.0.set(std::thread::current());
     }
 
-    /// Waits to be woken, or for the time to pass.
+    /// Parks until woken or until the timeout expires.
     pub fn park(&self, at_most: Option<Duration>) {
         match at_most {
             Some(at_most) => std::thread::park_timeout(at_most),

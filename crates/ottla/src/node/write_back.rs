@@ -1,11 +1,13 @@
-//! The thread of a log directory for what the disk can do when nobody waits for it: bytes that are written back early, and syncs
-//! of closed segments.
+//! The background I/O thread of a log directory: early write-back of dirty pages, and fsyncs of closed
+//! segments.
 //!
 //! ```text
-//!  shards ─► awaited syncs ─► sync threads      (see `shards`)
-//!     └────► the rest, in order ─► this thread, which gives way to them
+//!  shards ─► foreground fsyncs ─► fsync threads      (see `shards`)
+//!     └────► write-back and background fsyncs, in order ─► this thread
 //! ```
-//! Invariant: bytes go to the disk as evenly as they were written; while somebody waits for a sync, one piece now and then.
+//! Invariant: write-back keeps pace with appends, but yields to foreground fsyncs (those that a request waits
+//! for). While these are active, each chunk is delayed by up to [`PAUSE`], unless the backlog has reached
+//! [`LEFT_MAX`].
 
 use std::io;
 use std::sync::Arc;
@@ -21,14 +23,14 @@ use storage::write_back::WriteBack;
 
 use super::shards::SyncRequest;
 
-/// So long after a sync the next one is expected.
+/// Foreground fsyncs count as active for this long after the last one, since another is likely to follow.
 const EXPECTED: Duration = Duration::from_millis(50);
-/// Between two pieces while syncs are awaited.
+/// The maximum delay of a write-back chunk while foreground fsyncs are active.
 const PAUSE: Duration = Duration::from_millis(100);
-/// With more than this left to write, nobody is given way to: the system would begin by itself, and all at once.
+/// The backlog at which write-back stops yielding: the kernel would otherwise flush it all in one burst.
 const LEFT_MAX: u64 = 2 << 30;
 
-/// Tells whether somebody waits for a disk, in the whole process.
+/// Tracks the foreground fsyncs of the whole process.
 #[derive(Clone)]
 pub struct Syncs {
     clock: SystemClock,
@@ -38,11 +40,11 @@ pub struct Syncs {
 #[derive(Default)]
 struct Awaited {
     under_way: AtomicUsize,
-    /// When the last one ended, in nanoseconds of the monotonic clock.
+    /// When the last foreground fsync completed, in nanoseconds of the monotonic clock.
     ended: AtomicU64,
 }
 
-/// The way to the thread.
+/// The handle to the background I/O thread.
 #[derive(Clone)]
 pub struct Leisure {
     sender: Sender<Task>,
@@ -62,12 +64,12 @@ enum Task {
 }
 
 impl Syncs {
-    /// None is awaited yet.
+    /// Creates a tracker with no fsync in flight.
     pub fn new(clock: SystemClock) -> Self {
         Self { clock, awaited: Arc::default() }
     }
 
-    /// Runs a sync that somebody waits for.
+    /// Runs a foreground fsync on the calling thread.
     pub fn run(&self, job: SyncJob) -> Synced {
         self.awaited.under_way.fetch_add(1, Ordering::Relaxed);
         let synced = job.run();
@@ -87,7 +89,7 @@ impl Leisure {
     /// Starts the thread of log directory number `dir`.
     ///
     /// # Errors
-    /// The operating system gives no more threads.
+    /// The thread cannot be spawned.
     pub fn start(dir: usize, syncs: Syncs) -> io::Result<(Self, JoinHandle<()>)> {
         let (sender, tasks) = channel();
         let shared = Arc::new(Shared::default());
@@ -97,18 +99,18 @@ impl Leisure {
         Ok((Self { sender, shared }, thread))
     }
 
-    /// Some bytes may go to the disk.
+    /// Queues a byte range for write-back.
     pub fn write_back(&self, piece: WriteBack) {
         self.shared.left.fetch_add(piece.size_bytes(), Ordering::Relaxed);
         self.send(Task::WriteBack(piece));
     }
 
-    /// A sync that nobody waits for.
+    /// Queues a background fsync.
     pub fn sync(&self, request: SyncRequest) {
         self.send(Task::Sync(request));
     }
 
-    /// What is left is dropped: whoever closes the logs syncs them.
+    /// Discards the remaining tasks. That is safe, because closing a log fsyncs it.
     pub fn stop(&self) {
         self.shared.stopping.store(true, Ordering::Relaxed);
     }

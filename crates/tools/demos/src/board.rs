@@ -1,19 +1,20 @@
-//! Who reads which partition, and how far: what the driver knows of the group from the members' lines. Pure.
+//! The driver's view of the group, built from the members' output: each partition's owner and position. No
+//! I/O.
 //!
 //! ```text
-//! nobody ──has──► rebuilding: what was read before is read again ──► served ──gone, killed──► nobody
+//! unassigned ──has──► rebuilding state (re-reading records) ──► served ──gone, killed──► unassigned
 //! ```
-//! Invariant: a partition is served when its reader has come as far as any reader before. Lines of different members may come
-//! in another order than that in which they were written: a reader that is late with its farewell takes nothing away.
+//! Invariant: a partition is served once its owner has reached the highest position of any previous owner.
+//! Lines of different members may arrive out of order, so a late revocation from a previous owner is ignored.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// All partitions of the topic. Times are those since the demo's start.
+/// All partitions of the topic. Times are relative to the demo's start.
 #[derive(Debug)]
 pub(super) struct Board {
     partitions: Vec<Partition>,
-    /// The longest time without service that ended since it was asked for.
+    /// The longest unavailability that has ended since the last `take_gap`.
     gap: Duration,
     longest_gap: Duration,
 }
@@ -21,11 +22,11 @@ pub(super) struct Board {
 #[derive(Clone, Debug, Default)]
 struct Partition {
     reader: Option<u32>,
-    /// The offset that its reader reads next.
+    /// The owner's position: the next offset to read.
     next: u64,
-    /// The highest such offset of any reader.
+    /// The highest position of any owner.
     reached: u64,
-    /// Since when it is not served, if there was something to read before.
+    /// When the partition became unavailable, if it had records before.
     idle_since: Option<Duration>,
 }
 
@@ -44,14 +45,14 @@ impl Board {
         }
     }
 
-    /// A member has this partition from now on, and reads it from `next` on.
+    /// Records that `partition` was assigned to `member`, which starts at offset `next`.
     pub(super) fn has(&mut self, member: u32, partition: usize, next: u64, now: Duration) {
         let Some(one) = self.partitions.get_mut(partition) else { return };
         (one.reader, one.next) = (Some(member), next);
         self.settle(partition, now);
     }
 
-    /// It has it no more.
+    /// Records that `partition` was revoked from `member`.
     pub(super) fn gone(&mut self, member: u32, partition: usize, now: Duration) {
         let Some(one) = self.partitions.get_mut(partition) else { return };
         if one.reader == Some(member) {
@@ -62,7 +63,7 @@ impl Board {
         }
     }
 
-    /// It has nothing any more; gives what it had.
+    /// Revokes all partitions of a dead member, and returns them.
     pub(super) fn dead(&mut self, member: u32, now: Duration) -> Vec<usize> {
         let all = 0..self.partitions.len();
         let had: Vec<usize> =
@@ -73,7 +74,7 @@ impl Board {
         had
     }
 
-    /// It has read up to `next`, exclusive.
+    /// Records that the member's position has advanced to `next`.
     pub(super) fn read(&mut self, member: u32, partition: usize, next: u64, now: Duration) {
         let Some(one) = self.partitions.get_mut(partition) else { return };
         if one.reader == Some(member) {
@@ -92,34 +93,34 @@ impl Board {
         }
     }
 
-    /// Who serves the partition.
+    /// Returns the member that serves the partition.
     pub(super) fn reader(&self, partition: usize) -> Option<u32> {
         self.partitions.get(partition).filter(|one| one.is_served())?.reader
     }
 
-    /// Records that were read, each counted once.
+    /// Returns the number of distinct records consumed.
     pub(super) fn records(&self) -> u64 {
         self.partitions.iter().map(|one| one.reached).sum()
     }
 
-    /// Whether all partitions are served, by so many members.
+    /// Whether all partitions are served, by exactly `members` members.
     pub(super) fn is_settled(&self, members: usize) -> bool {
         let readers: BTreeSet<_> = self.partitions.iter().filter_map(|one| one.reader).collect();
         readers.len() == members && self.partitions.iter().all(Partition::is_served)
     }
 
-    /// The reader of each partition in turn: `1 1 2 2`.
+    /// Formats the owner of each partition in order: `1 1 2 2`.
     pub(super) fn readers(&self) -> String {
         let reader = |one: &Partition| one.reader.map_or("-".to_owned(), |reader| reader.to_string());
         self.partitions.iter().map(reader).collect::<Vec<_>>().join(" ")
     }
 
-    /// The longest time that a partition was not served, of those that ended since the last call.
+    /// Returns the longest unavailability of a partition that has ended since the last call.
     pub(super) fn take_gap(&mut self) -> Duration {
         std::mem::take(&mut self.gap)
     }
 
-    /// The longest of all.
+    /// Returns the longest unavailability of the whole run.
     pub(super) fn longest_gap(&self) -> Duration {
         self.longest_gap
     }

@@ -1,7 +1,8 @@
-//! The cast of a demo: a node and the members of a group, what they say, and the script that starts, dismisses and kills them.
+//! The processes of a consumer group demo (a node and the members), their output, and the script that starts,
+//! stops and kills them.
 //!
-//! Invariant: a scene begins when all partitions are served again after the one before it, so that each kill meets a group at
-//! work and its cost can be told.
+//! Invariant: a script step (a [`Scene`]) begins only when all partitions are served again after the previous
+//! one, so each kill hits a stable group and its downtime can be measured.
 
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
@@ -27,38 +28,38 @@ use super::member::{CLASSIC, CONSUMER};
 use super::process::{Process, Said, Who};
 use super::{Common, LocalCluster, MEMBER, NODE};
 
-/// What happens to the cast.
+/// A step of the script.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Scene {
-    /// So many members more.
+    /// This many new members join.
     Join(u32),
-    /// All but so many members leave.
+    /// All but this many members leave.
     LeaveAllBut(usize),
-    /// kill -9 of a member that reads something.
+    /// kill -9 of a member that owns a partition.
     KillMember,
-    /// kill -9 of the node, and its next start. A cluster that is not the demo's own is spared.
+    /// kill -9 and restart of the node. Skipped on an external cluster.
     KillNode,
 }
 
-/// What a demo begins with.
+/// The parameters of a demo.
 pub(super) struct Setup {
     pub(super) demo: &'static str,
     pub(super) common: Common,
-    /// For all that is to be gone afterwards.
+    /// Holds the demo's temporary files.
     pub(super) directory: TempDir,
     pub(super) members: u32,
     pub(super) partitions: i32,
     pub(super) topic_configs: &'static [(&'static str, &'static str)],
-    /// How many records there will be, and what they are.
+    /// The number of records; `noun` names them in the output.
     pub(super) records: u64,
     pub(super) noun: &'static str,
-    /// Each scene with the hundredth of all records after which it comes.
+    /// Each step with the percentage of records after which it runs.
     pub(super) script: &'static [(u64, Scene)],
-    /// What members are told besides.
+    /// Extra arguments for the members.
     pub(super) told: Vec<String>,
 }
 
-/// The node's settings besides those of any node without configuration: it misses members soon, and compacts often.
+/// Overrides of the node's defaults: short session timeouts and frequent compaction.
 const SETTINGS: [(&str, &str); 8] = [
     ("ottla.http.address", "127.0.0.1:0"),
     ("group.min.session.timeout.ms", "2000"),
@@ -70,7 +71,7 @@ const SETTINGS: [(&str, &str); 8] = [
     ("log.cleaner.backoff.ms", "500"),
 ];
 
-/// Time without any news of the group after which the demo gives up.
+/// The demo fails if the group makes no progress for this long.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) struct Cast<'a> {
@@ -78,40 +79,40 @@ pub(super) struct Cast<'a> {
     bar: ProgressBar,
     start: Instant,
     server: String,
-    /// Of the topic, and of the group that reads it: new with each run.
+    /// The name of both the topic and the consumer group, unique to this run.
     topic: String,
     watch: crate::host::Watch,
     node: Option<Process>,
-    /// Several nodes, and the one of them that is killed: it leads something, and is not the controller.
+    /// A multi-node cluster and the node to kill: a partition leader that is not the active controller.
     cluster: Option<(Box<dyn LocalCluster>, u16)>,
-    /// How often it was started.
+    /// How many times the node has been started.
     lives: u32,
-    /// When the node was killed, until it is back.
+    /// When the node was killed; `None` once it has restarted.
     node_killed: Option<Duration>,
-    /// The same from then on, until somebody reads something.
+    /// When the node was killed; set from its restart until a member consumes again.
     silent_since: Option<Duration>,
     members: BTreeMap<u32, Process>,
     leaving: BTreeMap<u32, Process>,
-    /// How many members there were, ever: a number is not given twice.
+    /// The number of members ever started. Member numbers are not reused.
     entered: u32,
     killed: Vec<String>,
     board: Board,
-    /// Readers have changed since they were last told.
+    /// Whether the assignment has changed since it was last printed.
     changed: bool,
     lines: UnboundedReceiver<Said>,
     speaker: UnboundedSender<Said>,
     sending: Option<JoinHandle<Result<Duration>>>,
     sent_in: Duration,
     late: Latencies,
-    /// The same up to the first scene.
+    /// The latencies before the first script step.
     late_before: Option<Latencies>,
     last_news: Instant,
-    /// The last to be dropped: its directory can go when nobody writes there any more.
+    /// Dropped last, so that its directory is removed after all processes have exited.
     setup: Setup,
 }
 
-/// Writes the properties of a node that keeps its data here, and gives its address: a port that is free now is its own over all its
-/// lives.
+/// Writes the properties file of a node with its data in `directory`, and returns its address. The port stays
+/// the same across restarts.
 pub(super) fn configure_node(directory: &Path) -> Result<String> {
     let cannot = |error: std::io::Error| Failure::Error(format!("no node can be configured: {error}"));
     let server = super::ports::free_address()?.to_string();
@@ -125,13 +126,13 @@ pub(super) fn configure_node(directory: &Path) -> Result<String> {
     Ok(server)
 }
 
-/// Where they stand.
+/// Returns the path of the node's properties file.
 pub(super) fn configuration(directory: &Path) -> PathBuf {
     directory.join("server.properties")
 }
 
 impl<'a> Cast<'a> {
-    /// Starts a node, unless there is a cluster, makes the topic, and lets the members in.
+    /// Starts a node unless a cluster was given, creates the topic, and starts the members.
     pub(super) async fn assemble(setup: Setup, console: &'a mut Console) -> Result<Self> {
         let (speaker, lines) = unbounded_channel();
         let mut cast = Self {
@@ -175,7 +176,7 @@ impl<'a> Cast<'a> {
         }
         admin.create_topics(&[topic], false).await?.remove(0)?;
         if let Some((_, killed)) = &mut cast.cluster {
-            // Another node than the one that made the topic may not know it yet.
+            // The new topic's metadata may not have reached every broker yet.
             let described = loop {
                 match admin.describe_topics(&[cast.topic.as_str().into()]).await?.remove(0) {
                     Err(error) if error.retriable() => tokio::time::sleep(Duration::from_millis(20)).await,
@@ -196,7 +197,7 @@ impl<'a> Cast<'a> {
         Ok(cast)
     }
 
-    /// Starts as many nodes as there are to be, and waits until they know each other.
+    /// Starts the requested number of nodes, and waits until the cluster has formed.
     async fn start_cluster(&mut self) -> Result<()> {
         let port = super::ports::first_port(self.setup.common.nodes)?;
         let (dir, count) = (self.setup.directory.path().join("cluster"), self.setup.common.nodes);
@@ -224,7 +225,7 @@ impl<'a> Cast<'a> {
         Ok(())
     }
 
-    /// Sends all records from now on, in the background; `record` gives each by its number, and gets the topic.
+    /// Starts producing all records in the background. `record` builds each from the topic and its index.
     pub(super) fn deliver(&mut self, record: impl Fn(Arc<str>, u64) -> Record + Send + 'static) {
         let (server, topic) = (self.server.clone(), Arc::<str>::from(self.topic.as_str()));
         let (records, rate) = (self.setup.records, self.setup.common.rate);
@@ -232,13 +233,13 @@ impl<'a> Cast<'a> {
         self.sending = Some(tokio::spawn(sending));
     }
 
-    /// Whether all records were read, by a group that is complete, after the last scene.
+    /// Whether the script has finished and a stable group has consumed all records.
     pub(super) fn is_over(&self) -> bool {
         let all = self.setup.script.is_empty() && self.node_killed.is_none() && self.sending.is_none();
         all && self.board.records() >= self.setup.records && self.board.is_settled(self.members.len())
     }
 
-    /// Waits for the next thing that happens; gives a line that is the demo's own. A future that is dropped misses nothing.
+    /// Waits for the next event, and returns it if it is a demo-specific line. Cancel safe.
     pub(super) async fn heard(&mut self) -> Result<Option<String>> {
         let sending = &mut self.sending;
         let sent = async {
@@ -272,7 +273,7 @@ impl<'a> Cast<'a> {
         Ok(own)
     }
 
-    /// Takes a line of the node's log. What is heard may be the last word of a life that was ended.
+    /// Handles a line of the node's log. It may come from an incarnation that has been killed.
     fn hear_node(&mut self, life: u32, line: Option<&str>) -> Result<Option<String>> {
         match line {
             _ if life != self.lives => {}
@@ -299,7 +300,7 @@ impl<'a> Cast<'a> {
             let (partition, next) = place.split_once('@').unwrap_or((place, "0"));
             Some((partition.parse().ok()?, next.parse().ok()?))
         });
-        // Whoever was killed may still be heard, but has nothing.
+        // Output of a killed member may still arrive, but it owns no partitions.
         let alive = self.members.contains_key(&member) || self.leaving.contains_key(&member);
         let before = self.board.records();
         match word {
@@ -338,7 +339,7 @@ impl<'a> Cast<'a> {
         Ok(None)
     }
 
-    /// Says who reads what, once that has settled.
+    /// Prints the assignment once it is stable.
     fn tell_readers(&mut self) {
         let members = self.members.len();
         if !self.changed || !self.board.is_settled(members) {
@@ -352,7 +353,7 @@ impl<'a> Cast<'a> {
         self.tell(format_args!("{members} members read {partitions} partitions: {readers}{after}"));
     }
 
-    /// Plays every scene whose time has come: once all is read, no member says anything that would call for the next.
+    /// Runs every step that is due. After the last record, no member output would trigger the next one.
     fn play(&mut self) -> Result<()> {
         while let Some(((hundredths, scene), rest)) = self.setup.script.split_first() {
             let due = self.board.records() * 100 >= self.setup.records * hundredths;
@@ -407,7 +408,7 @@ impl<'a> Cast<'a> {
         }
     }
 
-    /// Kills one that reads something; the seed says which.
+    /// Kills a member that owns a partition, chosen by the seed.
     fn kill_member(&mut self) {
         let partitions = self.setup.partitions.unsigned_abs() as usize;
         let partition = self.setup.common.seed as usize % partitions.max(1);
@@ -420,13 +421,13 @@ impl<'a> Cast<'a> {
         self.changed = true;
     }
 
-    /// Asks whoever serves the partition; false when nobody does.
+    /// Sends a query to the member that serves the partition. Returns false if there is none.
     pub(super) fn ask(&mut self, partition: usize, question: &str) -> bool {
         let reader = self.board.reader(partition).and_then(|reader| self.members.get_mut(&reader));
         reader.map(|member| member.tell(question)).is_some()
     }
 
-    /// A line for whoever watches.
+    /// Prints a progress line, unless `--quiet` is set.
     pub(super) fn tell(&mut self, text: Arguments<'_>) {
         if !self.setup.common.quiet {
             let time = self.start.elapsed().as_secs_f64();
@@ -440,14 +441,15 @@ impl<'a> Cast<'a> {
         self.console.line(text);
     }
 
-    /// The line of the summary that says what is wrong.
+    /// Prints a summary line that reports a failed check.
     pub(super) fn wrong(&mut self, text: Arguments<'_>) {
         self.console.flush();
         self.console.error(format_args!("WRONG: {text}"));
     }
 
-    /// The part of the summary that all demos share; `way` is what the latencies are those of. Gives whether the topic holds each
-    /// record once: with what the members read in order, that makes their results complete.
+    /// Prints the summary that all demos share; `way` labels the latencies. Returns whether the topic holds
+    /// exactly the records sent, which together with in-order consumption shows that the results are
+    /// complete.
     pub(super) async fn summarise(&mut self, way: &str) -> Result<bool> {
         self.bar.finish_and_clear();
         let (records, noun, sent_in) = (self.setup.records, self.setup.noun, self.sent_in.as_secs_f64());
@@ -471,7 +473,7 @@ impl<'a> Cast<'a> {
         Ok(stored == records)
     }
 
-    /// How many records the topic has got.
+    /// Returns the number of records in the topic.
     async fn stored(&self) -> Result<u64> {
         let admin = Admin::connect(ClientOptions::new(&self.server)).await?;
         let partition = |index| (TopicPartition::new(self.topic.as_str(), index), OffsetSpec::Latest);
@@ -483,7 +485,7 @@ impl<'a> Cast<'a> {
         Ok(stored)
     }
 
-    /// Leaves no trace in a cluster that is not the demo's own.
+    /// Ends the demo, and removes what it created in an external cluster.
     pub(super) async fn finish(mut self) -> Result<()> {
         std::mem::take(&mut self.watch).hold(self.console).await;
         if self.node.is_some() || self.cluster.is_some() {

@@ -1,4 +1,4 @@
-//! Sending all records of a demo, evenly.
+//! Produces a demo's records at a steady rate.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use client::{Producer, Record};
 use terminal::failure::Result;
 
-/// Sends as many records, `rate` a second or as fast as it goes; gives the time that it took until all were acknowledged.
+/// Produces the records at `rate` per second, or unthrottled. Returns the time until all were acknowledged.
 pub(super) async fn deliver(
     server: String,
     records: u64,
@@ -34,7 +34,7 @@ pub(super) async fn deliver(
     failure.map_or(Ok(start.elapsed()), |error| Err(error.into()))
 }
 
-/// Waits when more was sent than is due, a few milliseconds' worth at a time.
+/// Sleeps once the producer is a few milliseconds ahead of schedule.
 async fn pace(start: Instant, due: Duration) {
     let ahead = due.saturating_sub(start.elapsed());
     if ahead > Duration::from_millis(2) {

@@ -1,11 +1,12 @@
-//! Supermarket counters write invoices, and a group whose members come, go and die stores each of them exactly once.
+//! Supermarket counters produce invoices. A consumer group stores each exactly once while its members join,
+//! leave and are killed.
 //!
 //! ```text
 //! 2,000 counters ──► topic ──► 4 members ──► 8 ──► one killed, then the node ──► 3 ──► SQLite
-//!       └────────────────── the invoices that must stand there, from the seed ──────────► compared one by one
+//!       └────────────────── the expected invoices, computed from the seed ─────────────► compared one by one
 //! ```
-//! An invoice and the offset behind it are stored in one transaction of the database, and a member begins at the offset that it
-//! finds there, not at the group's. So there is no moment in which one is stored and the other is not.
+//! Invoices and their partition's next offset are written in one database transaction. A member resumes from
+//! that offset, not from the group's committed offset, so the two cannot diverge.
 
 mod clerk;
 mod store;
@@ -42,7 +43,7 @@ const PARTITIONS: i32 = 12;
 const SCRIPT: &[(u64, Scene)] =
     &[(10, Scene::Join(4)), (25, Scene::KillMember), (55, Scene::KillNode), (70, Scene::LeaveAllBut(3))];
 
-/// An invoice as it stands in a record: `{"counter":2,"number":3,"cents":1999,"sent_us":5}`.
+/// An invoice, encoded in a record as `{"counter":2,"number":3,"cents":1999,"sent_us":5}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Invoice {
     counter: u32,
@@ -68,12 +69,12 @@ impl Invoice {
     }
 }
 
-/// What an invoice is over: 0.99 to 120.98.
+/// Returns an invoice's amount in cents: 0.99 to 120.98.
 fn cents(seed: u64, counter: u32, number: u32) -> u32 {
     99 + (mix(seed, u64::from(counter) << 32 | u64::from(number), 5) % 12_000) as u32
 }
 
-/// The work of a member, which is told where the database is.
+/// Creates a member's handler. Its argument is the path of the database.
 pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
     match told {
         [database] => Ok(Box::new(Clerk::new(Store::open(database.as_ref())?))),
@@ -121,7 +122,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     Ok(right)
 }
 
-/// Compares each row with the invoice that the seed gives.
+/// Compares each row with the invoice computed from the seed.
 fn judge(store: &Store, seed: u64, (counters, each): (u32, u32), cast: &mut Cast<'_>) -> Result<bool> {
     let mut times = vec![0_u32; counters as usize * each as usize];
     let (mut strange, mut sum) = (0_u64, 0_u64);

@@ -1,4 +1,4 @@
-//! How long things took, counted so that a process can tell another in a line.
+//! A latency histogram that one process can send to another as a line of text.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,12 +10,12 @@ pub(super) fn now_us() -> u64 {
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// How often each length of time came, in tenths of a millisecond; from 10 ms on two digits count, so that there are few.
+/// Counts by latency, in tenths of a millisecond. From 10 ms on, buckets have two significant digits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Latencies(BTreeMap<u64, u64>);
 
 impl Latencies {
-    /// Counts one.
+    /// Records a latency in microseconds.
     pub(super) fn add(&mut self, us: u64) {
         let tenths = us / 100;
         let mut step = 1;
@@ -25,7 +25,7 @@ impl Latencies {
         *self.0.entry(tenths / step * step).or_default() += 1;
     }
 
-    /// Counts those of a line that another process wrote.
+    /// Merges a histogram that another process has printed.
     pub(super) fn add_all(&mut self, line: &str) {
         for word in line.split_ascii_whitespace() {
             let Some((tenths, count)) = word.split_once('*') else { continue };
@@ -35,12 +35,12 @@ impl Latencies {
         }
     }
 
-    /// Whether there are none.
+    /// Whether no latency was recorded.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Such that so many thousandths of all are not longer; for a person.
+    /// Formats the quantile `thousandths / 1000` for display.
     fn at(&self, thousandths: u64) -> String {
         let all: u64 = self.0.values().sum();
         let mut rest = (all * thousandths).div_ceil(1000).max(1);
@@ -57,14 +57,14 @@ impl Latencies {
         "-".to_owned()
     }
 
-    /// For a person.
+    /// Formats the usual percentiles for display.
     pub(super) fn summary(&self) -> String {
         let [half, most, nearly_all, all] = [500, 950, 990, 1000].map(|thousandths| self.at(thousandths));
         format!("{half} 50th, {most} 95th, {nearly_all} 99th, {all} max")
     }
 }
 
-/// `12*3 40*1`: for another process.
+/// The format for another process: `12*3 40*1`.
 impl fmt::Display for Latencies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, (tenths, count)) in self.0.iter().enumerate() {

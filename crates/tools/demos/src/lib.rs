@@ -1,14 +1,14 @@
-//! Use cases that show the whole at work and check themselves.
+//! End-to-end examples that verify their own results.
 //!
 //! ```text
 //! driver, this process ──records──► node ──records──► members of a group, a process each
 //!    │  ▲                            ▲                  ▲  │
-//!    │  │                         kill -9            kill -9, questions
+//!    │  │                         kill -9            kill -9, queries
 //!    └──┼────────────────────────────┴──────────────────┘  │
-//!       └────────── lines: what they read, found, answer ──┘
+//!       └────────── lines: progress, results, responses ──┘
 //! ```
-//! Invariant: the exit code is 0 only when everything was found that follows from the seed, and when everybody was killed whom
-//! the script has killed.
+//! Invariant: the exit code is 0 only if the results match those computed from the seed and every scripted
+//! kill took place.
 
 mod board;
 mod cast;
@@ -43,11 +43,11 @@ pub use commands::cluster::NODE;
 use host::Host;
 pub use host::StartConsole;
 
-/// The word after which a member's arguments stand: demos start `ottla demo member …` themselves.
+/// The subcommand with which a demo starts its members: `ottla demo member …`.
 const MEMBER: &str = "member";
 /// Like [`NODE`], for the configuration of a Connect worker.
 pub const WORKER: &str = "worker";
-/// A demo that is played elsewhere, since it needs SQL: its name, and what it is about.
+/// The name and description of a demo that is implemented elsewhere, because it needs SQL.
 pub const SHOP: (&str, &str) =
     ("shop", "A supermarket's invoices are compared with its bills, and summed by the hour, in SQL alone.");
 
@@ -56,7 +56,7 @@ struct Demo {
     name: &'static str,
     about: &'static str,
     flags: Flags,
-    /// The driver; says whether all was as it had to be.
+    /// The driver. Returns whether the results were correct.
     play: for<'a> fn(&'a Arguments, Host, &'a mut Console) -> Pending<'a, bool>,
     /// A process that the driver starts, with these arguments.
     member: fn(&[String]) -> Result<()>,
@@ -140,14 +140,14 @@ const SEED: Flag =
 const KEEP: Flag = switch("keep", "Start the web console, and keep the demo running until Ctrl-C.");
 const QUIET: Flag = switch("quiet", "Print the summary only.");
 
-/// What every demo is told.
+/// The options that all demos share.
 #[derive(Clone, Debug)]
 struct Common {
     bootstrap_server: Option<String>,
     nodes: u16,
     host: Host,
     seed: u64,
-    /// Records a second; as fast as it goes when absent.
+    /// Records per second; `None` for no limit.
     rate: Option<u64>,
     quiet: bool,
 }
@@ -165,7 +165,7 @@ impl Common {
     }
 }
 
-/// A flag that counts something; there must be some.
+/// Parses a flag whose value must be a positive count.
 fn count(arguments: &Arguments, name: &str, default: u32) -> Result<u32> {
     match arguments.parsed(name)?.unwrap_or(default) {
         0 => usage(format!("There must be {name}.")),
@@ -173,13 +173,13 @@ fn count(arguments: &Arguments, name: &str, default: u32) -> Result<u32> {
     }
 }
 
-/// A directory for all that a demo writes; gone with the value.
+/// Creates the demo's temporary directory, which is removed on drop.
 fn directory() -> Result<tempfile::TempDir> {
     let made = tempfile::Builder::new().prefix("ottla-demo-").tempdir();
     made.map_err(|error| Failure::Error(format!("no temporary directory can be made: {error}")))
 }
 
-/// `demo NAME …`: gives the exit code, 0 when what was found is what had to be found.
+/// Runs `demo NAME …` and returns the exit code, which is 0 if the results were correct.
 pub fn run(arguments: &[String], start_cluster: StartCluster, start_console: StartConsole) -> u8 {
     let mut console = Console::standard();
     let code = match carry_out(arguments, start_cluster, start_console, &mut console) {

@@ -1,15 +1,15 @@
-//! A member of a demo's group: a process that the driver starts, asks and kills.
+//! A member of a demo's consumer group: a child process that the driver starts, queries and kills.
 //!
 //! ```text
-//! standard input:   questions, a line each; its end means: leave the group and end
-//! standard output:  has 3@120 5@0      partitions that it has from now on, and where it begins
-//!                   read 3@150         how far it has read, after what it found there
-//!                   gone 3 5           partitions that it has no more
-//!                   late 12*3 40*1     how long records were under way
-//!                   anything else      the demo's own
+//! standard input:   one query per line; at EOF the member leaves the group and exits
+//! standard output:  has 3@120 5@0      assigned partitions and their start offsets
+//!                   read 3@150         the position, printed after the results of those records
+//!                   gone 3 5           revoked partitions
+//!                   late 12*3 40*1     a histogram of end-to-end latencies
+//!                   anything else      demo-specific
 //! ```
-//! Invariant: what it found is said before the group commits the records in which it found it. Whoever is killed between the two
-//! leaves something that the next one says again, and never something that nobody says.
+//! Invariant (at-least-once): results are printed before the offsets of their records are committed. If a
+//! member is killed in between, the next owner prints them again; none is lost.
 
 use std::collections::BTreeMap;
 use std::fmt::{Arguments, Write as _};
@@ -30,22 +30,23 @@ use super::latencies::{Latencies, now_us};
 
 /// What a demo does with the records of its partitions.
 pub(super) trait Work: Send {
-    /// A partition comes, of which the group has read all before `committed`. Gives the offset to read from.
+    /// Called when a partition is assigned, with the group's committed offset. Returns the offset to start
+    /// from.
     fn begin(&mut self, partition: i32, committed: i64) -> ClientResult<i64>;
 
-    /// A partition goes.
+    /// Called when a partition is revoked.
     fn end(&mut self, partition: i32);
 
-    /// The next records, in the order of each partition.
+    /// Processes polled records, which are in offset order per partition.
     fn take(&mut self, records: &[ConsumerRecord], report: &mut Report) -> ClientResult<()>;
 
-    /// The answer to a question.
+    /// Returns the response to a query from the driver.
     fn answer(&mut self, _question: &str) -> String {
         String::new()
     }
 }
 
-/// What is to be said of some records.
+/// The output for one batch of records.
 #[derive(Default)]
 pub(super) struct Report {
     lines: String,
@@ -53,24 +54,24 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// A line of the demo's own.
+    /// Adds a demo-specific line.
     pub(super) fn line(&mut self, line: Arguments<'_>) {
         let _ = writeln!(self.lines, "{line}");
     }
 
-    /// What was sent at this time, in microseconds since the epoch, is done now.
+    /// Records the latency of a record that was sent at `sent_us`, in microseconds since the epoch.
     pub(super) fn done(&mut self, sent_us: u64) {
         self.late.add(now_us().saturating_sub(sent_us));
     }
 }
 
-/// The word for a cluster whose groups are as Kafka's defaults make them: 45 s would pass before the newer protocol misses a
-/// member, and 6 s with the older one.
+/// The group protocol for an external cluster. With Kafka's defaults, the consumer protocol detects a dead
+/// member after 45 s, whereas the classic protocol allows a session timeout of 6 s.
 pub(super) const CLASSIC: &str = "classic";
-/// The word for the demo's own node, where both are quick.
+/// The group protocol for the demo's own node, which has short session timeouts for both protocols.
 pub(super) const CONSUMER: &str = "consumer";
 
-/// How long a member tries to leave its group: the node may be gone with the driver.
+/// The timeout for leaving the group: the node may have exited with the driver.
 const FAREWELL: Duration = Duration::from_secs(5);
 
 type Shared = Arc<Mutex<Box<dyn Work>>>;
@@ -79,7 +80,7 @@ fn lock(work: &Shared) -> MutexGuard<'_, Box<dyn Work>> {
     work.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// `demo member NAME server topic protocol …`: takes part until it is told to leave, or killed.
+/// Runs `demo member NAME server topic protocol …` until standard input ends or the process is killed.
 pub(super) fn run(work: fn(&[String]) -> Result<Box<dyn Work>>, arguments: &[String]) -> Result<()> {
     let [server, topic, protocol, rest @ ..] = arguments else {
         return failed("a member is started by its demo");
@@ -128,7 +129,7 @@ async fn take_part(server: &str, topic: &str, protocol: &str, work: Shared) -> R
     Ok(())
 }
 
-/// Answers on a thread of its own, whatever the consumer does meanwhile; rings when there will be no more questions.
+/// Responds to queries on a separate thread, independently of the consumer. The receiver fires at EOF.
 fn answer_questions(work: Shared) -> oneshot::Receiver<()> {
     let (end, ended) = oneshot::channel();
     std::thread::spawn(move || {
@@ -141,7 +142,7 @@ fn answer_questions(work: Shared) -> oneshot::Receiver<()> {
     ended
 }
 
-/// Lines for the driver. Without one there is nothing left to do.
+/// Writes lines to the driver. Exits if the driver is gone.
 pub(super) fn say(lines: &str) {
     let mut output = std::io::stdout().lock();
     if output.write_all(lines.as_bytes()).and_then(|()| output.flush()).is_err() {

@@ -1,12 +1,11 @@
-//! Smart meters: readings are produced, each house's load is summed, and who draws more than 2 kW gets an SMS.
+//! Smart meters: consumers sum the readings of each house, and a house that draws more than 2 kW gets an SMS.
 //!
 //! ```text
 //! population (seeded) ──► producer, key = house ──► topic ──► a group of four: last reading per meter, sum per house ──► SMS
-//!        └────────── the alerts that must come, computed from the seed alone ──────────► compared at the end
+//!        └────────── the expected alerts, computed from the seed alone ─────────────────► compared at the end
 //! ```
-//! All readings of a house have its number as key, so they stand in one partition in the order in which they were sent; so
-//! what the group finds is exact, not approximate. Whoever takes over a partition reads it from its beginning and knows every
-//! house's load then, as the one before did.
+//! Readings are keyed by house, so those of one house are in one partition, in order, and the results are
+//! exact. A partition's new owner rebuilds the loads by reading it from the beginning.
 
 mod population;
 mod reader;
@@ -42,7 +41,7 @@ pub(super) const FLAGS: Flags = Flags::of(&[
 
 const SCRIPT: &[(u64, Scene)] = &[(20, Scene::KillMember), (55, Scene::KillNode), (75, Scene::Join(1))];
 
-/// The work of a member, which is told the limit in watts.
+/// Creates a member's handler. Its argument is the limit in watts.
 pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
     match told.first().and_then(|limit| limit.parse().ok()) {
         Some(limit_watts) => Ok(Box::new(Reader::new(limit_watts))),
@@ -89,18 +88,18 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     Ok(right && complete)
 }
 
-/// What the members say.
+/// The results that the members reported.
 #[derive(Debug, Default)]
 struct Found {
     alerts: BTreeMap<u32, Alert>,
-    /// Alerts that the next reader raised again, because nobody knew whether the one before had.
+    /// Alerts that a new owner raised again, because their offsets had not been committed.
     repeated: u64,
-    /// Things that must not be.
+    /// Duplicate or out-of-order readings.
     disorder: u64,
 }
 
 impl Found {
-    /// Gives the alert that is new.
+    /// Handles a member's line, and returns its alert unless that is a duplicate.
     fn take(&mut self, line: &str) -> Option<Alert> {
         let Some([house, round, meter, watts]) = numbers::from_line("alert", line) else {
             self.disorder += 1;
@@ -116,7 +115,7 @@ impl Found {
         None
     }
 
-    /// Whether it is what had to come.
+    /// Returns whether the alerts match `expected`.
     fn judge(&self, expected: &[Alert], cast: &mut Cast<'_>) -> bool {
         let found: Vec<Alert> = self.alerts.values().copied().collect();
         let right = found == expected && self.disorder == 0;

@@ -1,4 +1,4 @@
-//! Numbers that follow from a seed, and how numbers stand in records and lines. Pure.
+//! Seeded pseudo-random numbers, and the encoding of numbers in records and lines. No I/O.
 
 /// 64 bits that depend on all three numbers (the finaliser of splitmix64).
 pub(super) fn mix(seed: u64, number: u64, purpose: u64) -> u64 {
@@ -17,7 +17,7 @@ pub(super) fn to_json<const N: usize>(names: [&str; N], numbers: [u64; N]) -> St
     format!("{{{}}}", fields.join(","))
 }
 
-/// The numbers of an object of just this form.
+/// Parses an object with exactly these fields, as `to_json` writes it.
 pub(super) fn from_json<const N: usize>(names: [&str; N], json: &[u8]) -> Option<[u64; N]> {
     let text = std::str::from_utf8(json).ok()?;
     let mut fields = text.strip_prefix('{')?.strip_suffix('}')?.split(',');
@@ -32,7 +32,7 @@ pub(super) fn from_json<const N: usize>(names: [&str; N], json: &[u8]) -> Option
     fields.next().is_none().then_some(numbers)
 }
 
-/// The numbers of a line `word 1 2 3`, if it begins with this word and has just so many.
+/// Parses a line `word 1 2 3`, if it starts with `word` and has exactly `N` numbers.
 pub(super) fn from_line<const N: usize>(word: &str, line: &str) -> Option<[u64; N]> {
     let mut words = line.strip_prefix(word)?.split_ascii_whitespace();
     let mut numbers = [0; N];

@@ -1,8 +1,8 @@
-//! Event sourcing: commands to orders become events, each once, whoever is killed.
+//! Event sourcing: each order command becomes exactly one event, while processes are killed.
 //!
 //! ```text
 //! commands ─► clerks (killed) ─► events and offsets in one transaction ─► the orders, rebuilt from zero
-//!     └─────────── what must come of them, from the seed alone ───────────────► compared, byte by byte
+//!     └─────────── the expected orders, computed from the seed ───────────────► compared, byte by byte
 //! ```
 
 mod clerk;
@@ -37,18 +37,18 @@ pub(super) const FLAGS: Flags = Flags::of(&[
 
 const PARTITIONS: i32 = 6;
 const CLERKS: u32 = 3;
-/// Every so many kills a node dies, else a clerk.
+/// One kill in this many hits a node; the others hit a clerk.
 const NODE_EVERY: u64 = 4;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The nodes' settings besides those of any node of a cluster.
+/// Overrides of the nodes' default settings.
 const SETTINGS: &[(&str, &str)] = &[
     ("ottla.http.address", "127.0.0.1:0"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1000"),
 ];
 
-/// The clerks, each a process that is started again when it has ended.
+/// The clerk processes. Each is restarted when it exits.
 struct Clerks {
     processes: Vec<Process>,
     arguments: [String; 3],
@@ -66,7 +66,7 @@ impl Clerks {
         )
     }
 
-    /// kill -9 and a new one in its place.
+    /// Kills a clerk with SIGKILL and starts a replacement.
     fn restart(&mut self, number: u32) -> Result<()> {
         let new = self.start(number)?;
         self.processes[number as usize] = new;
@@ -116,7 +116,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
             return failed(format!("{done} of {total} commands became events, and no more come."));
         }
         while let Ok((who, line)) = lines.try_recv() {
-            // One that was killed has another in its place already; one that gave up gets one.
+            // A killed clerk has been replaced already; one that exited on an error is replaced here.
             if let (Who::Member(number), Some(line)) = (who, line)
                 && !common.quiet
             {
@@ -172,7 +172,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     Ok(right)
 }
 
-/// Reads all committed events as they come.
+/// Returns a `read_committed` consumer of the events.
 async fn reader(server: &str) -> Result<Consumer> {
     let options = Consumer::builder(server).isolation_level(IsolationLevel::ReadCommitted);
     let mut reader = options.max_poll_records(5000).build().await?;
@@ -182,7 +182,7 @@ async fn reader(server: &str) -> Result<Consumer> {
     Ok(reader)
 }
 
-/// The orders by all events from the first, and how many of these were not the next of their order.
+/// Rebuilds the orders from all events. Also returns the number of out-of-sequence events.
 async fn rebuild(server: &str) -> Result<(Orders, u64)> {
     let (mut all, mut all_faults) = (Orders::new(), 0);
     for partition in 0..PARTITIONS {

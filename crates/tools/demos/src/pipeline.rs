@@ -5,8 +5,8 @@
 //!    │                   └──── two workers of Kafka Connect ────┘   │
 //!    └──────────────────── both tables, row by row ─────────────────┘
 //! ```
-//! The driver writes rows of every type and changes some of them again. At the end both tables must be equal: nothing missing, nothing
-//! twice, no old state.
+//! The driver inserts rows with columns of every type, and updates some. At the end both tables must be
+//! equal: no missing, duplicate or stale rows.
 
 mod table;
 
@@ -57,7 +57,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         "mode": "timestamp+incrementing",
         "timestamp.column.name": "changed",
         "incrementing.column.name": "id",
-        // A change is visible a moment after it has its time.
+        // A change is committed slightly after its timestamp is taken.
         "timestamp.delay.interval.ms": "500",
         "poll.interval.ms": "200",
         "topic.prefix": "shop-",

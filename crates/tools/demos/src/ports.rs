@@ -1,7 +1,7 @@
 //! Ports for the nodes and workers of a demo.
 //!
-//! Invariant: a port stays free while its process is killed. It lies below those that the system gives to outgoing connections, and
-//! the driver holds the UDP port of the same number until it ends, which keeps other demos away.
+//! Invariant: a port stays available while its process is down. It is below the ephemeral port range, and the
+//! driver holds the UDP port with the same number as a lock against other demos.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
@@ -17,12 +17,12 @@ pub(super) fn free_address() -> Result<SocketAddr> {
     Ok((Ipv4Addr::LOCALHOST, claim(&[0])?).into())
 }
 
-/// The port of the first of so many nodes; the others, and the controllers, take those above it.
+/// Reserves ports for `nodes` brokers and their controllers, and returns the lowest.
 pub(super) fn first_port(nodes: u16) -> Result<u16> {
     claim(&(0..nodes).flat_map(|place| [place, TO_CONTROLLER + place]).collect::<Vec<_>>())
 }
 
-/// Finds a port from which those at these distances are all free, and keeps them.
+/// Finds a base port for which the ports at all `distances` are free, and reserves them.
 fn claim(distances: &[u16]) -> Result<u16> {
     let claim_one = |port| {
         let claim = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;

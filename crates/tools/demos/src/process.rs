@@ -1,6 +1,8 @@
-//! A process of a demo: started from this very binary, heard line by line, killed with kill -9.
+//! A child process of a demo. It runs this binary, its output is read line by line, and it is killed with
+//! SIGKILL.
 //!
-//! Invariant: it ends with its [`Process`], and when the driver is gone, because its standard input ends then.
+//! Invariant: the child exits when its [`Process`] is dropped, or when the driver dies, which closes its
+//! standard input.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -8,18 +10,18 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use terminal::failure::{Failure, Result};
 use tokio::sync::mpsc::UnboundedSender;
 
-/// Who says something.
+/// The source of a line of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Who {
-    /// The node, in its log; with the number of its life.
+    /// The node's log, with the node's incarnation number.
     Node(u32),
-    /// The worker of Kafka Connect with this number, in its log.
+    /// The log of the Kafka Connect worker with this number.
     Worker(u32),
-    /// The member with this number, on its standard output.
+    /// The standard output of the member with this number.
     Member(u32),
 }
 
-/// A line, or nothing when there will be no more.
+/// A line of output, or `None` at EOF.
 pub(super) type Said = (Who, Option<String>);
 
 pub(super) struct Process {
@@ -28,7 +30,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Starts `demo …` with these arguments; what it says goes to `lines`.
+    /// Starts `demo …` with these arguments, and sends its output to `lines`.
     pub(super) fn start(who: Who, arguments: &[&str], lines: &UnboundedSender<Said>) -> Result<Self> {
         let cannot = |error: std::io::Error| Failure::Error(format!("a process cannot be started: {error}"));
         let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
@@ -49,20 +51,20 @@ impl Process {
         Ok(Self { child, input })
     }
 
-    /// Gives it a line; one that is gone does not hear it.
+    /// Writes a line to the child's standard input. Does nothing if the child has exited.
     pub(super) fn tell(&mut self, line: &str) {
         if let Some(input) = &mut self.input {
             let _ = input.write_all(format!("{line}\n").as_bytes());
         }
     }
 
-    /// Lets it end well.
+    /// Closes the child's standard input, so that it shuts down gracefully.
     pub(super) fn dismiss(&mut self) {
         self.input = None;
     }
 }
 
-/// kill -9, unless it has ended.
+/// Sends SIGKILL, unless the child has exited.
 impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.child.kill();

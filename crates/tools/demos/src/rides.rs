@@ -1,11 +1,11 @@
-//! Drivers report where they are, many times a second, and whoever looks for a ride is told the latest place of any of them.
+//! Drivers report their positions, and queries return the latest position of any driver.
 //!
 //! ```text
-//! 100,000 drivers ──► compacted topic ──► a group of four: the latest place per driver, in memory ◄── where is driver 17?
-//!        └────── the last place of each driver, from the seed ──────► compared at the end with what is served
+//! 100,000 drivers ──► compacted topic ──► 4 members: latest position per driver, in memory ◄── queries
+//!        └────── each driver's last position, from the seed ──────► compared with the responses at the end
 //! ```
-//! The topic is the table: whoever takes over a partition reads it from its beginning, of which compaction has left little more
-//! than the latest place of each driver.
+//! The topic is the table's changelog. A partition's new owner reads it from the beginning, where compaction
+//! has left little more than the latest position of each driver.
 
 mod places;
 
@@ -41,13 +41,13 @@ pub(super) const FLAGS: Flags = Flags::of(&[
 
 const PARTITIONS: i32 = 8;
 
-/// Segments that end soon can be compacted soon.
+/// Segments roll quickly, so that they can be compacted soon.
 const COMPACTED: &[(&str, &str)] =
     &[("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
 
 const SCRIPT: &[(u64, Scene)] = &[(25, Scene::KillMember), (60, Scene::KillNode), (75, Scene::Join(1))];
 
-/// Questions are asked so many times a second, several at once.
+/// Queries are sent in batches, this many times per second.
 const TICKS: u64 = 100;
 
 pub(super) fn work(_told: &[String]) -> Result<Box<dyn Work>> {
@@ -98,24 +98,24 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     Ok(right && complete)
 }
 
-/// Where a driver's places stand.
+/// Returns the partition of a driver's records.
 fn partition_of(driver: u32) -> usize {
     let partitions = PARTITIONS.unsigned_abs() as usize;
     partition_of_key(driver.to_string().as_bytes(), partitions).0.unsigned_abs() as usize
 }
 
-/// Those who ask while drivers are on their way.
+/// The queries that are sent while records are being produced.
 #[derive(Default)]
 struct Passengers {
     drivers: u32,
-    /// When each place was sent, in the order of the records; 0 before that.
+    /// When each position was sent, by record index; 0 if not yet sent.
     sent_at: Arc<[AtomicU64]>,
     asked: u64,
-    /// Questions for which there was nobody.
+    /// Queries for a partition that no member was serving.
     unserved: u64,
-    /// How old the places were that they got.
+    /// The age of the returned positions.
     ages: Latencies,
-    /// How long there had been a newer place than the one that they got.
+    /// For how long a newer position than the returned one had existed.
     staleness: Latencies,
 }
 
@@ -124,7 +124,7 @@ impl Passengers {
         for _ in 0..questions {
             self.asked += 1;
             let driver = (mix(seed, self.asked, 7) % u64::from(self.drivers)) as u32;
-            // Who has not sent anything yet is not to be found.
+            // Skip drivers that have not reported yet.
             if self.sent_at[driver as usize].load(Ordering::Relaxed) == 0 {
                 continue;
             }
@@ -156,11 +156,11 @@ impl Passengers {
     }
 }
 
-/// Asks for every driver, and compares with the last place that the seed gives.
+/// Queries every driver, and compares the response with the last position computed from the seed.
 async fn judge(seed: u64, drivers: u32, rounds: u32, cast: &mut Cast<'_>) -> Result<bool> {
     let (mut answers, mut right) = (0, 0);
     let mut hear = |line: Option<String>| {
-        // Answers to earlier questions may still come.
+        // Responses to earlier queries may still arrive.
         let Some(line) = line.filter(|line| line.starts_with("last ")) else { return answers };
         answers += 1;
         if let Some([driver, round, latitude, longitude, sent_us]) = from_line("last", &line) {
@@ -187,7 +187,7 @@ async fn judge(seed: u64, drivers: u32, rounds: u32, cast: &mut Cast<'_>) -> Res
     Ok(right == drivers)
 }
 
-/// Says what compaction spared the last one who took over a partition.
+/// Prints how few records the new owner of a partition had to read, thanks to compaction.
 async fn tell_compaction(cast: &mut Cast<'_>) -> Result<()> {
     let mut least = (0, 0);
     for partition in 0..PARTITIONS.unsigned_abs() as usize {

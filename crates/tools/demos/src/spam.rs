@@ -1,11 +1,11 @@
-//! People post, like and log in; a stream application finds who is no person.
+//! Users post, like and log in; a stream application detects the bots.
 //!
 //! ```text
 //! crowd (seeded) ──► activities, key = user ──► two instances of an application with state (`rules.rs`) ──► alerts
-//!        └────────── the alerts that must come, counted from the seed alone ──────────► compared at the end
+//!        └────────── the expected alerts, computed from the seed alone ────────────────► compared at the end
 //! ```
-//! An instance is killed, and the node, too. Records that are processed twice because of that change nothing: the rules remember whom
-//! and what they saw, not how often.
+//! An instance and the node are killed. Reprocessed records do not change the result, because the rules keep
+//! sets of ids instead of counts.
 
 mod crowd;
 mod rules;
@@ -49,13 +49,13 @@ pub(super) const FLAGS: Flags = Flags::of(&[
 const PARTITIONS: i32 = 4;
 const INSTANCES: u32 = 2;
 
-/// The hundredth of all activities after which an instance is killed, and that after which the node is.
+/// The percentages of activities after which an instance and the node are killed.
 const KILLS: [u64; 2] = [30, 60];
 
 /// Time without any progress after which the demo gives up.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// An instance of the application: `server topic directory session.timeout.ms`, until its input ends.
+/// Runs an application instance until its input ends. Arguments: `server topic directory session.timeout.ms`.
 pub(super) fn member(arguments: &[String]) -> Result<()> {
     let [server, topic, state, session_ms] = arguments else {
         return failed("a member is started by its demo");
@@ -92,7 +92,8 @@ fn alerts_of(topic: &str) -> String {
 pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let common = Common::read(arguments, host, 20_000)?;
     let (users, activities) = (count(arguments, "users", 2000)?, count(arguments, "activities", 200_000)?);
-    // Its last ten minutes, beginning with a window, so that the same seed finds the same.
+    // Event time covers the last ten minutes, aligned to a window, so that a seed always gives the same
+    // alerts.
     let begin = (time::now_ms().unsigned_abs() - crowd::DURATION) / crowd::COPY_WINDOW * crowd::COPY_WINDOW;
     let crowd =
         Arc::new(Crowd { seed: common.seed, begin, users: users.into(), activities: activities.into() });
@@ -151,7 +152,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     Ok(right)
 }
 
-/// Whether it is what had to come.
+/// Returns whether the alerts match `expected`.
 fn judge(found: &BTreeSet<String>, expected: &BTreeSet<String>, console: &mut Console) -> bool {
     let of = |rule: &str| expected.iter().filter(|alert| alert.starts_with(rule)).count();
     let [floods, copies, journeys] = [crowd::FLOOD, crowd::COPY, crowd::JOURNEY].map(of);
@@ -183,7 +184,7 @@ struct Stage<'a> {
     node: Option<Process>,
     instances: Vec<Process>,
     killed: Vec<String>,
-    /// Whoever is killed had a number.
+    /// The number of instances ever started, including killed ones.
     started: u32,
     speaker: UnboundedSender<Said>,
     offsets: Consumer,
@@ -191,7 +192,7 @@ struct Stage<'a> {
 
 impl<'a> Stage<'a> {
     async fn open(common: &Common, directory: &'a Path, console: &'a mut Console) -> Result<Self> {
-        // What they say is for whoever looks into a log; whether they live is seen by what they do.
+        // Discard their output: liveness is judged by their progress.
         let (speaker, mut lines) = unbounded_channel::<Said>();
         tokio::spawn(async move { while lines.recv().await.is_some() {} });
         let topic = format!("demo-spam-{}", time::now_ms());
@@ -234,17 +235,17 @@ impl<'a> Stage<'a> {
         Ok(stage)
     }
 
-    /// In the directory of the one that had this place before.
+    /// Starts an instance in slot `place`, reusing the state directory of its predecessor.
     fn start_instance(&mut self, place: u32) -> Result<Process> {
         self.started += 1;
         let state = self.directory.join(format!("state-{place}"));
-        // The least that the demo's own node allows, or any cluster by default.
+        // The minimum session timeout of the demo's own node, or Kafka's default minimum.
         let session_ms = if self.node.is_some() { "2000" } else { "6000" };
         let arguments = [MEMBER, "spam", &self.server, &self.topic, &state.to_string_lossy(), session_ms];
         Process::start(Who::Member(self.started), &arguments, &self.speaker)
     }
 
-    /// A line for whoever watches.
+    /// Prints a progress line, unless `--quiet` is set.
     fn tell(&mut self, text: fmt::Arguments<'_>) {
         if !self.quiet {
             let time = self.start.elapsed().as_secs_f64();
@@ -253,7 +254,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Kills whose time has come.
+    /// Performs the kills that are due.
     fn play(&mut self, sent: u64, all: u64) -> Result<()> {
         self.bar.set_length(all);
         self.bar.set_position(sent);
@@ -276,7 +277,7 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// Whether the application has committed all that there is to read.
+    /// Whether the application has committed the end offsets of all its input.
     async fn is_settled(&self) -> Result<bool> {
         let admin = Admin::of(self.offsets.cluster().clone());
         let mut partitions = Vec::new();
@@ -300,7 +301,7 @@ impl<'a> Stage<'a> {
         Ok(all.filter(|name| name.starts_with(&self.topic)).collect())
     }
 
-    /// Leaves no trace in a cluster that is not the demo's own.
+    /// Ends the demo, and removes what it created in an external cluster.
     async fn close(mut self) -> Result<()> {
         if self.node.is_some() {
             return Ok(());

@@ -19,7 +19,7 @@ use super::{NODE, WORKER};
 /// How long a demo waits without progress.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A part of the whole that can be killed.
+/// A process that the script kills.
 #[derive(Clone, Copy, Debug)]
 enum Victim {
     Worker(usize),
@@ -37,7 +37,7 @@ pub(super) struct Stage<'a> {
     start: Instant,
     pub(super) server: String,
     node: (String, Option<Process>),
-    /// Their configurations' files, their addresses, and the processes.
+    /// Each worker's properties file, address and process.
     workers: Vec<(String, String, Option<Process>)>,
     lines: UnboundedReceiver<Said>,
     speaker: UnboundedSender<Said>,
@@ -48,7 +48,7 @@ pub(super) fn cannot(error: impl std::fmt::Display) -> Failure {
     Failure::Error(format!("the demo cannot be prepared: {error}"))
 }
 
-/// A file of `name=value` lines; gives its name.
+/// Writes a properties file and returns its path.
 fn write(folder: &Path, name: &str, properties: &Properties) -> Result<String> {
     let lines: String = properties.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
     let file = folder.join(name);
@@ -90,7 +90,8 @@ impl<'a> Stage<'a> {
                 ("offset.flush.interval.ms", "500"),
                 ("exactly.once.source.support", if exactly_once { "enabled" } else { "disabled" }),
                 ("consumer.isolation.level", "read_committed"),
-                // A killed worker is back at its address before the other misses it, so its session has to end.
+                // A killed worker restarts at the same address, so only its session timeout removes the old
+                // member.
                 ("session.timeout.ms", "2000"),
                 ("heartbeat.interval.ms", "200"),
             ]);
@@ -158,7 +159,7 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// kill -9, and the next start.
+    /// Kills a process with SIGKILL and restarts it.
     fn kill(&mut self, who: Victim) -> Result<()> {
         let name = match who {
             Victim::Node => "the node",
@@ -194,7 +195,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Gives a connector to whichever worker takes it.
+    /// Submits a connector to any worker that accepts it.
     pub(super) async fn connect(&mut self, name: &str, config: serde_json::Value) -> Result<()> {
         let deadline = Instant::now() + PATIENCE;
         loop {

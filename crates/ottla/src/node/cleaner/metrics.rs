@@ -1,4 +1,4 @@
-//! How compaction gets on, under Kafka's names (`kafka.log:type=LogCleaner` and `LogCleanerManager`).
+//! Log cleaner metrics, under Kafka's names (`kafka.log:type=LogCleaner` and `LogCleanerManager`).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::time::{MonoTime, Now};
 use storage::clean::{CleanStats, Cleanable};
 
-/// What the metrics page tells of compaction.
+/// The log cleaner's values on the metrics page.
 #[derive(Default)]
 pub struct CleanerMetrics(Mutex<Told>);
 
@@ -23,7 +23,7 @@ struct Told {
     cleaned_logs: u64,
 }
 
-/// A compaction that came to its end.
+/// A completed cleaning round.
 #[derive(Clone, Copy)]
 pub(super) struct Round {
     pub(super) stats: CleanStats,
@@ -31,7 +31,7 @@ pub(super) struct Round {
 }
 
 impl CleanerMetrics {
-    /// `max-dirty-percent`: the dirty part of the dirtiest log at the last look.
+    /// `max-dirty-percent`: the dirty ratio of the dirtiest log at the last scan.
     pub fn max_dirty_percent(&self) -> i64 {
         (self.told().max_dirty_ratio * 100.0) as i64
     }
@@ -50,7 +50,7 @@ impl CleanerMetrics {
         self.told().rounds.values().map(|round| round.time.as_secs() as i64).max().unwrap_or(0)
     }
 
-    /// `max-buffer-utilization-percent`: how full the map of keys was, at most.
+    /// `max-buffer-utilization-percent`: the highest utilization of the offset map.
     pub fn max_buffer_utilization_percent(&self) -> i64 {
         let told = self.told();
         let fullest = told.rounds.values().map(|round| round.stats.map_utilization).fold(0.0, f64::max);
@@ -62,7 +62,7 @@ impl CleanerMetrics {
         self.told().max_compaction_delay_ms / 1000
     }
 
-    /// `time-since-last-run-ms`: since the last look for a log to compact.
+    /// `time-since-last-run-ms`: the time since the last scan for cleanable logs.
     pub fn time_since_last_run_ms(&self, now: Now) -> i64 {
         let last = self.told().last_look;
         last.map_or(0, |last| i64::try_from(now.mono.since(last).as_millis()).unwrap_or(i64::MAX))
@@ -73,7 +73,7 @@ impl CleanerMetrics {
         self.told().uncleanable.clone()
     }
 
-    /// Rounds that came to their end.
+    /// Returns the number of completed cleaning rounds.
     pub fn cleaned_logs(&self) -> u64 {
         self.told().cleaned_logs
     }

@@ -7,10 +7,10 @@ use storage::clean::Pace;
 
 use super::Cleaner;
 
-/// A wait shorter than this is saved up.
+/// Shorter throttle delays are accumulated instead of slept.
 const WAIT_MIN: Duration = Duration::from_millis(20);
 
-/// The pace of one thread.
+/// Throttles the I/O of one cleaner thread.
 pub(super) struct Throttled<'a>(pub(super) &'a Cleaner);
 
 impl Pace for Throttled<'_> {

@@ -27,7 +27,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Position = (Arc<str>, i32, Offset);
 
-/// The way to partitions that this node does not lead.
+/// Queries the leaders of partitions that this node does not lead.
 pub(super) struct Leaders {
     options: Secured,
     admin: OnceCell<Admin>,

@@ -14,7 +14,7 @@ use security::{Environment, Error, Result, Settings};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
-/// See the module.
+/// A consistent snapshot of the node's keys and credentials.
 pub struct Loaded {
     /// By listener name.
     pub tls: BTreeMap<String, ServerTls>,

@@ -20,7 +20,7 @@ impl Clerk {
 }
 
 impl Work for Clerk {
-    /// The group's own commits are for whoever looks at its lag; what counts stands beside the invoices.
+    /// Resumes from the offset in the database. The group's committed offsets serve only lag monitoring.
     fn begin(&mut self, partition: i32, _committed: i64) -> Result<i64> {
         self.store.next(partition)
     }

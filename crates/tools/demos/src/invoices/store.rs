@@ -1,10 +1,11 @@
-//! The database: invoices, and how far each partition is stored. SQLite, written by all members at once.
+//! The SQLite database of invoices and per-partition offsets, which all members write concurrently.
 //!
 //! ```text
 //! member ──► begin immediate ──► next offset of the partition ──► invoices from there on ──► new next offset ──► commit
 //! ```
-//! Invariant: the invoices of a partition are exactly those before its next offset. A member that lost its partitions without
-//! knowing it finds that others have gone on, and stores nothing a second time.
+//! Invariant: the stored invoices of a partition are exactly those below its stored next offset. A zombie
+//! member, which has lost its partitions without noticing, finds that the offset has advanced and stores no
+//! duplicates.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,10 +17,10 @@ use rusqlite::{Connection, TransactionBehavior};
 
 use super::Invoice;
 
-/// How long one waits for another's transaction.
+/// The busy timeout: how long to wait for another member's transaction.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The invoices have no key that would hide a second one.
+/// `invoices` has no unique key, which would hide duplicates.
 const TABLES: &str = "
     PRAGMA journal_mode = WAL;
     CREATE TABLE invoices (counter INTEGER NOT NULL, number INTEGER NOT NULL, cents INTEGER NOT NULL);
@@ -29,7 +30,7 @@ const TABLES: &str = "
 pub(super) struct Store(Connection);
 
 impl Store {
-    /// Makes the tables in a new file.
+    /// Creates the tables in a new file.
     pub(super) fn create(file: &Path, partitions: i32) -> Result<Self> {
         let store = Self::open(file)?;
         store.0.execute_batch(TABLES).map_err(refused)?;
@@ -39,7 +40,7 @@ impl Store {
         Ok(store)
     }
 
-    /// Opens the file; a process that is killed costs no more than its transaction, whatever the system has not written yet.
+    /// Opens the file. Killing a process loses only its open transaction, even without an fsync per commit.
     pub(super) fn open(file: &Path) -> Result<Self> {
         let connection = Connection::open(file).map_err(refused)?;
         connection.busy_timeout(PATIENCE).map_err(refused)?;
@@ -52,20 +53,21 @@ impl Store {
         next(&self.0, partition).map_err(refused)
     }
 
-    /// Stores what is not stored yet, by partition in the order of the offsets: all or nothing.
+    /// Atomically stores the invoices that are not stored yet, in offset order per partition.
     pub(super) fn store(&mut self, partitions: &BTreeMap<i32, Vec<(i64, Invoice)>>) -> Result<()> {
         self.try_store(partitions).map_err(refused)
     }
 
     fn try_store(&mut self, partitions: &BTreeMap<i32, Vec<(i64, Invoice)>>) -> rusqlite::Result<()> {
-        // Who writes later must not read before: otherwise two could find the same next offset.
+        // Take the write lock before reading, or two members could read the same next offset.
         let transaction = self.0.transaction_with_behavior(TransactionBehavior::Immediate)?;
         {
             let mut insert = transaction.prepare("INSERT INTO invoices VALUES (?1, ?2, ?3)")?;
             for (partition, invoices) in partitions {
                 let mut next = next(&transaction, *partition)?;
                 for (offset, invoice) in invoices {
-                    // Before it: somebody else was faster. Behind it: this is not the partition's reader any more.
+                    // A lower offset is already stored. A higher one means that this member has lost the
+                    // partition.
                     if *offset == next {
                         insert.execute([invoice.counter, invoice.number, invoice.cents])?;
                         next += 1;
@@ -80,7 +82,7 @@ impl Store {
         transaction.commit()
     }
 
-    /// Shows counter, number and cents of every invoice.
+    /// Calls `show` with the counter, number and cents of every invoice.
     pub(super) fn each_invoice(&self, mut show: impl FnMut(u32, u32, u32)) -> Result<()> {
         let mut read = || -> rusqlite::Result<()> {
             let mut all = self.0.prepare("SELECT counter, number, cents FROM invoices")?;

@@ -1,4 +1,4 @@
-//! The jobs that follow from the seed, and the check of what became of each. Pure.
+//! The jobs derived from the seed, and the check of each job's outcome. No I/O.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -114,7 +114,7 @@ impl Ledger {
         self.finished += is_finished(entry) - before;
     }
 
-    /// A summary, or what is wrong.
+    /// Returns a summary, or the failed checks.
     pub(super) fn verdict(&self) -> Result<String, String> {
         let count = |test: fn(Job, &Entry) -> bool| {
             (0..).zip(&self.entries).filter(|(id, entry)| test(Job::of(self.seed, *id), entry)).count()

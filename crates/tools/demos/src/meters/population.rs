@@ -1,7 +1,7 @@
-//! Meters and the houses that they are in, and what they read: all of it follows from a seed. Pure.
+//! The meters, houses and readings, all derived from a seed. No I/O.
 //!
-//! A reading is a function of seed, meter and round alone, so the alerts that must come can be computed without having seen
-//! a single record.
+//! A reading is a function of seed, meter and round, so the expected alerts can be computed without consuming
+//! any record.
 
 use super::super::numbers::mix;
 
@@ -9,7 +9,7 @@ use super::super::numbers::mix;
 #[derive(Clone, Debug)]
 pub(super) struct Population {
     seed: u64,
-    /// The house of each meter; meters of a house are neighbours.
+    /// The house of each meter. The meters of a house have consecutive numbers.
     houses: Vec<u32>,
     /// The first meter of each house, and one past the last meter.
     first_meters: Vec<u32>,
@@ -21,14 +21,14 @@ pub(super) struct Alert {
     pub(super) house: u32,
     /// The round in which it happened.
     pub(super) round: u32,
-    /// The meter whose reading did it.
+    /// The meter whose reading exceeded the limit.
     pub(super) meter: u32,
     /// The house's load at that moment.
     pub(super) watts: u32,
 }
 
 impl Population {
-    /// So many meters; about seven houses in ten have one, the others two or three.
+    /// Creates `meters` meters. About 70 % of the houses have one, the others two or three.
     pub(super) fn new(seed: u64, meters: u32) -> Self {
         let mut houses = Vec::with_capacity(meters as usize);
         let mut first_meters = vec![0];
@@ -63,8 +63,8 @@ impl Population {
         self.first_meters[house as usize]..self.first_meters[house as usize + 1]
     }
 
-    /// What a meter reads in a round, in watts. A house draws 200 to 1,300 W in all, give or take a tenth; in one of 1,400
-    /// something large is switched on in some round and stays on.
+    /// Returns a meter's reading in a round, in watts. A house draws 200 to 1,300 W in total, ±10 %. One
+    /// house in 1,400 switches on a large load in some round and leaves it on.
     pub(super) fn watts(&self, meter: u32, round: u32, rounds: u32) -> u32 {
         let house = self.house_of(meter);
         let siblings = self.meters_of(house);
@@ -83,8 +83,8 @@ impl Population {
         watts as u32
     }
 
-    /// The alerts of a run of so many rounds, in which every meter reads once a round, in the order of their numbers. At
-    /// any moment a house's load is the sum of the last reading of each of its meters; a house alerts once.
+    /// Returns the expected alerts. In each round every meter reports once, in meter order. A house's load is
+    /// the sum of its meters' latest readings, and a house alerts at most once.
     pub(super) fn expected(&self, rounds: u32, limit_watts: u32) -> Vec<Alert> {
         (0..self.houses()).filter_map(|house| self.expected_of(house, rounds, limit_watts)).collect()
     }
@@ -93,7 +93,8 @@ impl Population {
         let meters = self.meters_of(house);
         let moments = (0..rounds).flat_map(|round| meters.clone().map(move |meter| (round, meter)));
         for (round, meter) in moments {
-            // Meters up to this one have read in this round, those behind it in the one before.
+            // Meters up to this one have reported in this round; later ones last reported in the previous
+            // round.
             let last = |other: u32| if other <= meter { Some(round) } else { round.checked_sub(1) };
             let load = |other: u32| last(other).map_or(0, |round| self.watts(other, round, rounds));
             let watts = meters.clone().map(load).sum();

@@ -1,7 +1,7 @@
 //! A member of the group that reads the meters.
 //!
 //! ```text
-//! partition: ├── read by others: loads are summed, nothing is said ──┤ committed ├── alerts ──►
+//! partition: ├── replayed to rebuild the loads, without alerts ──┤ committed offset ├── alerts ──►
 //! ```
 
 use std::collections::HashMap;
@@ -12,7 +12,7 @@ use client::error::Result;
 use super::super::member::{Report, Work};
 use super::watch::{Reading, Watch};
 
-/// Its partitions, each with the offset before which others have said everything.
+/// The assigned partitions, each with the committed offset below which alerts were already reported.
 pub(super) struct Reader {
     limit_watts: u32,
     partitions: HashMap<i32, (i64, Watch)>,

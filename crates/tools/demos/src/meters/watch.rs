@@ -1,4 +1,4 @@
-//! What the consumer knows: the last reading of each meter, the load of each house. Pure.
+//! The consumer's state: the latest reading of each meter and the load of each house. No I/O.
 //!
 //! Invariant: a house's load is the sum of its meters' last readings, at any moment; a house alerts once.
 
@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use super::super::numbers;
 use super::population::Alert;
 
-/// A reading as it stands in a record: `{"meter":2,"round":3,"watts":4,"sent_us":5}`.
+/// A reading, encoded in a record as `{"meter":2,"round":3,"watts":4,"sent_us":5}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reading {
     pub(super) meter: u32,
@@ -20,13 +20,12 @@ pub(super) struct Reading {
 impl Reading {
     const FIELDS: [&str; 4] = ["meter", "round", "watts", "sent_us"];
 
-    /// As JSON.
     pub(super) fn to_json(self) -> String {
         let Self { meter, round, watts, sent_us } = self;
         numbers::to_json(Self::FIELDS, [meter.into(), round.into(), watts.into(), sent_us])
     }
 
-    /// From JSON of just this form.
+    /// Parses exactly the format that `to_json` writes.
     pub(super) fn from_json(bytes: &[u8]) -> Option<Self> {
         let [meter, round, watts, sent_us] = numbers::from_json(Self::FIELDS, bytes)?;
         let small = |number: u64| u32::try_from(number).ok();
@@ -34,7 +33,7 @@ impl Reading {
     }
 }
 
-/// The state of all houses that were heard of.
+/// The state of all houses seen so far.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     limit_watts: u32,
@@ -43,7 +42,7 @@ pub(super) struct Watch {
     loads: HashMap<u32, u32>,
     /// Houses that have alerted.
     alerted: HashSet<u32>,
-    /// Readings that came twice, or not in the order of their rounds.
+    /// The number of duplicate or out-of-order readings.
     disorder: u64,
 }
 
@@ -52,7 +51,7 @@ impl Watch {
         Self { limit_watts, ..Self::default() }
     }
 
-    /// Takes a reading of a meter in `house`; gives the alert that it causes.
+    /// Applies a reading of a meter in `house`, and returns the alert that it triggers.
     pub(super) fn take(&mut self, house: u32, reading: Reading) -> Option<Alert> {
         let before = self.last.get(&reading.meter).copied();
         if reading.round != before.map_or(0, |(round, _)| round + 1) {
@@ -66,7 +65,7 @@ impl Watch {
         (*load > self.limit_watts && self.alerted.insert(house)).then_some(alert)
     }
 
-    /// Readings that should not have come.
+    /// Returns the number of duplicate or out-of-order readings.
     pub(super) fn disorder(&self) -> u64 {
         self.disorder
     }

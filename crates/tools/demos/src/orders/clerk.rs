@@ -1,10 +1,10 @@
-//! A clerk: turns commands into events, one transaction for what a poll gives.
+//! A clerk: a consume-transform-produce loop that turns commands into events, with one transaction per poll.
 //!
 //! ```text
-//! partition comes ─► committed offsets, none pending ─► its events from the beginning ─► the orders as they stand
-//! poll ─► decide ─► events and offsets in one transaction ─► committed: that is how they stand now
+//! partition assigned ─► wait for stable offsets ─► replay its events ─► current orders
+//! poll ─► decide ─► events and offsets in one transaction ─► commit ─► update the orders
 //! ```
-//! Invariant: what a clerk knows of an order is what committed events say, and nothing else.
+//! Invariant: a clerk's state reflects committed events only.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,13 +29,13 @@ fn lock(known: &Known) -> MutexGuard<'_, HashMap<i32, Orders>> {
     known.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// `demo member orders SERVER COMMANDS EVENTS NAME`: until it is killed, or its driver is gone.
+/// Runs `demo member orders SERVER COMMANDS EVENTS NAME` until it is killed or the driver exits.
 pub(in super::super) fn run(arguments: &[String]) -> Result<()> {
     let [server, commands, events, name] = arguments else {
         return failed("a clerk is started by its demo");
     };
     std::thread::spawn(|| {
-        // The driver says nothing, and its end is the end of this.
+        // The driver writes nothing; EOF means that it has exited.
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
         std::process::exit(0);
     });
@@ -87,7 +87,7 @@ async fn work(
             }
             Err(TransactionError::Fatal(error)) => return Err(TransactionError::Fatal(error)),
             Err(_) => {
-                // What is open ends before anything else begins.
+                // Beginning a transaction first ends the one that is still open.
                 let _ = producer.begin().await?;
                 go_back(&mut consumer).await?;
             }
@@ -95,7 +95,7 @@ async fn work(
     }
 }
 
-/// Writes what follows from some commands; gives it once it is committed.
+/// Produces the events for a batch of commands, and returns the result once the transaction has committed.
 async fn decide(
     producer: &mut TransactionalProducer,
     consumer: &Consumer,
@@ -131,12 +131,12 @@ async fn decide(
     }
 }
 
-/// Reads again from where the group has committed.
+/// Seeks back to the group's committed offsets.
 async fn go_back(consumer: &mut Consumer) -> ClientResult<()> {
     let partitions = consumer.assignment();
     for (partition, committed) in consumer.committed(&partitions).await? {
         let next = committed.map_or(Offset(0), |committed| committed.offset);
-        // One that has gone meanwhile is another clerk's.
+        // The seek fails only for a partition that has been revoked meanwhile.
         let _ = consumer.seek(&partition, next);
     }
     Ok(())
@@ -151,7 +151,7 @@ struct Handover {
 impl RebalanceListener for Handover {
     fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
         Box::pin(async move {
-            // It is answered when no transaction that commits offsets of these partitions is under way any more.
+            // OffsetFetch returns only when these partitions have no pending transactional offset commits.
             consumer.committed(partitions).await?;
             for partition in partitions {
                 let orders = read(&self.server, &self.events, partition.partition.0).await?;
@@ -169,10 +169,11 @@ impl RebalanceListener for Handover {
     }
 }
 
-/// The orders of a partition by all its committed events, and how many of these were not the next of their order.
+/// Rebuilds a partition's orders from its committed events. Also returns the number of out-of-sequence
+/// events.
 pub(super) async fn read(server: &str, events: &str, partition: i32) -> ClientResult<(Orders, u64)> {
     let place = [TopicPartition::new(events, partition)];
-    // All that was written until now: the end of each transaction in it is awaited.
+    // Read up to the current high watermark, which waits for every open transaction below it.
     let end = Consumer::builder(server).build().await?.end_offsets(&place).await?[&place[0]];
     let options = Consumer::builder(server).isolation_level(IsolationLevel::ReadCommitted);
     let mut consumer = options.max_poll_records(5000).build().await?;

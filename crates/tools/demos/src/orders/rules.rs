@@ -1,7 +1,7 @@
-//! What may happen to an order, and what has. Pure.
+//! The state machine of an order: commands, events and states. No I/O.
 //!
-//! Each command becomes one event, be it that it is refused. Invariant: the events of an order are numbered from 1 without a gap,
-//! and its state follows from them alone.
+//! Each command yields one event, even if it is rejected. Invariant: an order's events are numbered from 1
+//! without gaps, and they alone determine its state.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ use super::super::numbers::{from_json, mix, to_json};
 /// Commands that each order gets.
 pub(super) const COMMANDS_PER_ORDER: u64 = 4;
 
-/// What somebody wants.
+/// A requested change to an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Command {
-    /// An order over so many cents.
+    /// Places an order for this many cents.
     Place(u64),
     Pay,
     Ship,
     Cancel,
 }
 
-/// Where an order stands.
+/// The state of an order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum State {
     #[default]
@@ -31,7 +31,7 @@ pub(super) enum State {
     Cancelled,
 }
 
-/// An order as its events tell it.
+/// An order, as built from its events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Order {
     /// The number of its last event.
@@ -44,7 +44,7 @@ pub(super) struct Order {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Event {
     pub(super) order: u64,
-    /// Its place among the events of its order.
+    /// The event's sequence number within its order.
     pub(super) number: u64,
     state: State,
     cents: u64,
@@ -54,13 +54,13 @@ pub(super) struct Event {
 pub(super) type Orders = BTreeMap<u64, Order>;
 
 impl Command {
-    /// The one at a place in the stream of all commands: an order's follow each other, with those of all others between.
+    /// Returns the order and command at `index` of the command stream, in which all orders are interleaved.
     pub(super) fn at(seed: u64, index: u64, orders: u64) -> (u64, Self) {
         let (step, order) = (index / orders, index % orders);
         let chance = mix(seed, order, 17);
         let command = match step {
             0 => Self::Place(1 + chance % 100_000),
-            // Some change their mind, and some of those too late.
+            // Some orders are cancelled, and some of the cancellations come too late.
             1 if chance.is_multiple_of(8) => Self::Cancel,
             1 => Self::Pay,
             2 => Self::Ship,
@@ -91,7 +91,7 @@ impl Command {
 }
 
 impl Order {
-    /// What a command does to it: when it is refused the order stays as it is, and that is an event, too.
+    /// Returns the event for a command. A rejected command also yields an event, with the state unchanged.
     pub(super) fn decide(self, order: u64, command: Command) -> Event {
         let state = match (command, self.state) {
             (Command::Place(_), State::Unknown) => State::Placed,
@@ -107,7 +107,7 @@ impl Order {
         Event { order, number: self.last + 1, state, cents }
     }
 
-    /// False when the event is not the next one.
+    /// Applies an event. Returns false if it is out of sequence.
     pub(super) fn take(&mut self, event: Event) -> bool {
         let is_next = event.number == self.last + 1;
         *self = Self { last: event.number, state: event.state, cents: event.cents };
@@ -137,7 +137,7 @@ pub(super) fn bytes(orders: &Orders) -> Vec<u8> {
     orders.iter().map(line).collect::<String>().into_bytes()
 }
 
-/// What must come of all commands of a seed.
+/// Returns the expected orders after all commands of a seed.
 pub(super) fn expected(seed: u64, orders: u64) -> Orders {
     let mut found = Orders::new();
     for index in 0..orders * COMMANDS_PER_ORDER {

@@ -1,4 +1,4 @@
-//! The table that travels: a column of every kind, and rows that follow from the seed.
+//! The source table: a column of every type, and rows derived from the seed.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -13,11 +13,11 @@ pub(super) const COLUMNS: usize = 9;
 const TABLE: &str = "CREATE TABLE orders (id INTEGER PRIMARY KEY, changed TIMESTAMP NOT NULL, customer TEXT NOT NULL, cents BIGINT, \
                      price DECIMAL(12,2), weight DOUBLE, paid BOOLEAN, day DATE, label BLOB)";
 
-/// Each row as one text, so that no difference hides.
+/// Selects each row as one string, so that every column is compared.
 const ROWS: &str = "SELECT id, changed || '|' || customer || '|' || cents || '|' || printf('%.2f', price) || '|' || weight || '|' || paid \
                     || '|' || coalesce(day, '-') || '|' || hex(label) FROM orders ORDER BY id";
 
-/// One row in so many is changed again.
+/// One row in this many is updated.
 const CHANGED: u32 = 10;
 
 pub(super) struct Table {
@@ -42,7 +42,7 @@ fn now_ms() -> i64 {
 }
 
 impl Table {
-    /// Makes the table in a new file.
+    /// Creates the table in a new file.
     pub(super) fn create(file: &Path, seed: u64) -> Result<Self> {
         Self::prepare(file)?;
         let connection = open(file)?;
@@ -50,7 +50,7 @@ impl Table {
         Ok(Self { connection, seed, changes: 0 })
     }
 
-    /// An empty file in which readers and a writer do not wait for each other.
+    /// Creates an empty database in WAL mode, so that readers and the writer do not block each other.
     pub(super) fn prepare(file: &Path) -> Result<()> {
         for ending in ["", "-wal", "-shm"] {
             let _ = std::fs::remove_file(format!("{}{ending}", file.display()));
@@ -58,7 +58,7 @@ impl Table {
         open(file)?.execute_batch("PRAGMA journal_mode = WAL").map_err(refused)
     }
 
-    /// Adds rows, and changes some of those that were there.
+    /// Inserts rows, and updates some existing ones.
     pub(super) fn write(&mut self, first: u32, count: u32) -> Result<()> {
         self.try_write(first, count).map_err(refused)
     }
@@ -99,12 +99,12 @@ impl Table {
         transaction.commit()
     }
 
-    /// How often a row was changed.
+    /// Returns the number of updates.
     pub(super) fn changes(&self) -> u32 {
         self.changes
     }
 
-    /// The first difference to the copy, and a number that changes as long as rows arrive.
+    /// Returns the first difference from the copy, and a checksum that changes while rows still arrive.
     pub(super) fn compare(&self, copy: &Path) -> Result<(Option<String>, i64)> {
         let copy = open(copy)?;
         let there = copy.query_row("SELECT count(*) FROM sqlite_schema WHERE name = 'orders'", [], |row| {

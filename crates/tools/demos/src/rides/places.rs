@@ -1,4 +1,4 @@
-//! Where drivers are: a function of the seed, and the table that a member of the group keeps. Pure.
+//! Driver positions: derived from the seed, and the table in which a member keeps them. No I/O.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,7 @@ use client::error::Result;
 use super::super::member::{Report, Work};
 use super::super::numbers::{self, mix};
 
-/// A driver's place as it stands in a record, under the driver's number as key:
+/// A driver's position. The record's key is the driver's number, and its value is
 /// `{"round":2,"latitude":48208200,"longitude":16373800,"sent_us":5}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
@@ -24,7 +24,8 @@ pub(super) struct Place {
 impl Place {
     const FIELDS: [&str; 4] = ["round", "latitude", "longitude", "sent_us"];
 
-    /// Everybody starts within 10 km of the centre of Vienna and drives straight on, up to 200 m between two reports.
+    /// Every driver starts within 10 km of the centre of Vienna and moves in a straight line, up to 200 m per
+    /// report.
     pub(super) fn of(seed: u64, driver: u32, round: u32, sent_us: u64) -> Self {
         let way = |centre: u64, purpose| {
             let bits = mix(seed, driver.into(), purpose);
@@ -51,9 +52,9 @@ pub(super) struct Table(HashMap<i32, Part>);
 #[derive(Default)]
 struct Part {
     places: HashMap<u32, Place>,
-    /// What stands before this offset was news to an earlier reader.
+    /// Records below this offset were already processed by a previous owner.
     committed: i64,
-    /// How many records were read for them, and the offset behind the last one.
+    /// The number of records read; `next` is the offset after the last one.
     records: u64,
     next: i64,
 }
@@ -83,8 +84,8 @@ impl Work for Table {
         Ok(())
     }
 
-    /// `where 17` is answered by `where 17 ROUND LATITUDE LONGITUDE SENT`, any other word for it likewise; `records 3` by how many
-    /// records of partition 3 were read, and the offset behind them.
+    /// Responds to `where 17` (or any other word and a driver) with `where 17 ROUND LATITUDE LONGITUDE SENT`,
+    /// and to `records 3` with the number of records read from partition 3 and the next offset.
     fn answer(&mut self, question: &str) -> String {
         let Some((word, number)) = question.split_once(' ') else { return question.to_owned() };
         if word == "records" {

@@ -1,7 +1,7 @@
-//! Who does what, and when: all of it follows from a seed. Pure.
+//! The users' activities and their times, all derived from a seed. No I/O.
 //!
-//! The alerts that must come are found here by looking at all activities at once, in plain loops, so that the application is compared
-//! with something that shares nothing with it.
+//! The expected alerts are computed here with plain loops over all activities, so that the check shares no
+//! code with the application.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,16 +13,16 @@ pub(super) const FLOOD: &str = "posts too much: user";
 pub(super) const COPY: &str = "posted by many:";
 pub(super) const JOURNEY: &str = "in two countries at a time: user";
 
-/// More than 20 posts within a minute of the clock.
+/// More than 20 posts in a one-minute tumbling window.
 pub(super) const FLOOD_POSTS: usize = 21;
 pub(super) const FLOOD_WINDOW: u64 = 60_000;
-/// The same text by so many users within five minutes of the clock.
+/// The same text from this many users in a five-minute tumbling window.
 pub(super) const COPY_USERS: usize = 5;
 pub(super) const COPY_WINDOW: u64 = 300_000;
-/// Logins from two countries that are no further apart.
+/// The maximum time between two logins from different countries that raises an alert.
 pub(super) const JOURNEY_WINDOW: u64 = 120_000;
 
-/// A run takes ten minutes of the crowd's time, however fast it is played.
+/// A run spans ten minutes of event time, whatever its real duration.
 pub(super) const DURATION: u64 = 600_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,10 +34,10 @@ pub(super) enum Kind {
     Login,
 }
 
-/// What somebody does.
+/// A user's action.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Activity {
-    /// Of all activities, in their order.
+    /// The index among all activities.
     pub(super) number: u64,
     pub(super) user: u64,
     pub(super) kind: Kind,
@@ -61,8 +61,8 @@ impl Crowd {
         (self.begin + index * DURATION / self.activities) as i64
     }
 
-    /// The user and what they do. One activity in twenty is that of a few users who do nothing but post; one post in a hundred has one of
-    /// a few texts; one login in a hundred comes from abroad.
+    /// Returns a user and an activity. One activity in 20 comes from a few users that only post, one post in
+    /// 100 has one of a few shared texts, and one login in 100 comes from abroad.
     pub(super) fn activity(&self, index: u64, sent_us: u64) -> (u64, Activity) {
         let random = |purpose, below: u64| mix(self.seed, index, purpose) % below;
         let floods = random(1, 20) == 0;
@@ -84,7 +84,7 @@ impl Crowd {
         (user, Activity { number: index, user, kind, text, country, sent_us })
     }
 
-    /// The alerts that must come.
+    /// Returns the expected alerts.
     pub(super) fn expected(&self) -> BTreeSet<String> {
         let (mut posts, mut texts) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, BTreeSet<u64>>::new());
         let mut logins = BTreeMap::<u64, Vec<(u64, u64)>>::new();

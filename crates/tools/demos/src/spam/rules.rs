@@ -1,9 +1,9 @@
 //! The application: three rules over the same activities.
 //!
 //! ```text
-//! activities ─┬─ posts by user, a minute's windows ───────► who posted more than 20 times
-//!             ├─ posts by text, windows of five minutes ──► what five users posted
-//!             └─ logins, joined with each other ──────────► who logged in from two countries within two minutes
+//! activities ─┬─ posts by user, one-minute windows ───► users with more than 20 posts
+//!             ├─ posts by text, five-minute windows ──► texts that five users posted
+//!             └─ logins, self-joined ─────────────────► users in two countries within two minutes
 //! ```
 
 use std::collections::BTreeSet;
@@ -16,10 +16,10 @@ use super::crowd::{
     Activity, COPY, COPY_USERS, COPY_WINDOW, FLOOD, FLOOD_POSTS, FLOOD_WINDOW, JOURNEY, JOURNEY_WINDOW, Kind,
 };
 
-/// Partitions come on differently fast, and after a kill one is far behind.
+/// A long grace period: partitions progress at different speeds, and after a kill one lags far behind.
 const GRACE: Duration = Duration::from_secs(3600);
 
-/// Those that were seen, up to one more than is asked for, and when the last of them came.
+/// The distinct ids seen, up to one more than the limit, and when the last of them was sent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Seen {
     numbers: BTreeSet<u64>,
@@ -36,7 +36,7 @@ struct Login {
 streams::json_serde!(Activity, Seen, Login);
 
 impl Seen {
-    /// Whoever is seen twice changes nothing.
+    /// Adds an id. Duplicates have no effect.
     fn with(mut self, number: u64, sent_us: u64, limit: usize) -> Self {
         if self.numbers.len() <= limit && self.numbers.insert(number) {
             self.sent_us = sent_us;
