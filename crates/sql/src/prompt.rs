@@ -1,10 +1,10 @@
-//! `ottla sql`: a prompt for people, and a way for scripts to run statements.
+//! `ottla sql`: the interactive prompt, and running statements from scripts.
 //!
 //! ```text
 //! ottla sql [URL]                     asks for statements; without a server one is started, with a node if need be
 //! ottla sql --execute 'SHOW TABLES;'  runs them and ends; also --file FILE, --output JSON, --define name=value
 //! ```
-//! Statements are read here first: a mistake is shown before anything is sent.
+//! Statements are parsed locally first, so syntax errors are reported before anything is sent.
 
 /// Like `println!`, but a closed pipe ends the process quietly, with the status that SIGPIPE gives.
 macro_rules! outln {
@@ -40,7 +40,7 @@ pub use shop::{shop, shop_until};
 /// What the command line asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arguments {
-    /// Where the server is; nothing when it is to be found or started.
+    /// The server's URL; `None` to find or start a local one.
     pub server: Option<String>,
     execute: Option<String>,
     is_json: bool,
@@ -57,10 +57,10 @@ ottla sql --file FILE              run the statements in a file and exit
     --define NAME=VALUE            set a variable, ${NAME} in statements";
 
 impl Arguments {
-    /// Reads the words behind `ottla sql`.
+    /// Parses the arguments after `ottla sql`.
     ///
     /// # Errors
-    /// A sentence for the terminal.
+    /// A usage error to print.
     pub fn parse(arguments: &[String]) -> std::result::Result<Self, String> {
         let (mut parsed, mut rest, mut login) = (Self::default(), arguments.iter(), [None, None]);
         while let Some(argument) = rest.next() {
@@ -98,23 +98,23 @@ impl Arguments {
     }
 }
 
-/// The text of a file that people write, however they saved it.
+/// Reads a text file, detecting its encoding.
 fn read_text(file: &str) -> std::io::Result<String> {
     std::fs::read(file).map(|bytes| base::text::decode(&bytes))
 }
 
-/// What the person has set.
+/// The session's state.
 struct Prompt {
     server: Address,
     is_interactive: bool,
     is_json: bool,
     properties: BTreeMap<String, String>,
     variables: BTreeMap<String, String>,
-    /// The files that are being run, one from the other.
+    /// The stack of nested `run script` files.
     scripts: Vec<String>,
 }
 
-/// Runs the prompt against a server until the person has enough, or the statements are through. False when one was refused.
+/// Runs the prompt until the user exits or all statements have run. Returns false if a statement failed.
 pub async fn run(arguments: Arguments, url: &str) -> bool {
     let server = match Address::parse(url) {
         Ok(server) => server,
@@ -144,7 +144,7 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
         }
     };
     loop {
-        // The editor waits on a thread of its own, so that the server goes on.
+        // The editor blocks on its own thread, so that an embedded server keeps running.
         let (back, line) = match tokio::task::spawn_blocking(move || {
             let line = editor.line();
             (editor, line)
@@ -305,7 +305,7 @@ impl Prompt {
         json!({"sql": text, "properties": self.properties, "sessionVariables": self.variables})
     }
 
-    /// Prints the rows of a query as they come. Ctrl-C ends one that goes on.
+    /// Prints the rows of a query as they arrive. Ctrl-C ends a push query.
     async fn rows(&self, text: &str, goes_on: bool) -> Result<()> {
         let mut answer = self
             .server
@@ -342,7 +342,7 @@ impl Prompt {
         Ok(())
     }
 
-    /// Prints what PRINT gives.
+    /// Prints the output of a PRINT statement.
     async fn lines(&self, text: &str) -> Result<()> {
         let mut answer =
             self.server.stream("/query-stream", &self.query(text)).await.map_err(Error::server)?;

@@ -13,7 +13,7 @@ use crate::{Error, ErrorKind, Result, needs_services};
 #[cfg(feature = "services")]
 pub(crate) use http::{items, segment};
 
-/// A person waits for these operations, so they give up sooner than Kafka's 60 s.
+/// These operations are interactive, so they time out sooner than Kafka's 60 s.
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 /// The cluster's `max.message.bytes` decides, not the client.
 const RECORD_MAX: usize = 100 << 20;

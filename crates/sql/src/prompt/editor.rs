@@ -1,4 +1,4 @@
-//! The line that people write in: over several lines up to the semicolon, with history and completion.
+//! The line editor: multi-line statements up to a semicolon, with history and completion.
 
 use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
@@ -126,7 +126,7 @@ fn completions(known: &[String], line: &str) -> (usize, Vec<String>) {
     if begun.is_empty() {
         return (start, Vec::new());
     }
-    // The rest of what the word before has begun is the likeliest.
+    // Prefer the continuation of a multi-word keyword.
     let before = line[..start].split_whitespace().last().unwrap_or_default();
     let pairs = WORDS.iter().filter_map(|words| words.split_once(' '));
     let rests = pairs.filter(|(first, rest)| first.eq_ignore_ascii_case(before) && rest.starts_with(&begun));
@@ -170,7 +170,7 @@ impl Editor {
         self.0.set_helper(Some(Known(names)));
     }
 
-    /// What was written; nothing when that was all.
+    /// Returns the next input, or `None` at EOF.
     pub(super) fn line(&mut self) -> Option<String> {
         match self.0.readline("sql> ") {
             Ok(line) => {
@@ -180,7 +180,7 @@ impl Editor {
                 }
                 Some(line)
             }
-            // Ctrl-C throws away what was begun.
+            // Ctrl-C discards the current input.
             Err(ReadlineError::Interrupted) => Some(String::new()),
             Err(_) => None,
         }

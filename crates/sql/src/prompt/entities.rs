@@ -1,4 +1,4 @@
-//! The server's answers for people.
+//! Formats the server's responses for the terminal.
 
 use serde_json::Value as Json;
 

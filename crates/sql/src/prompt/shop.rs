@@ -1,6 +1,6 @@
 //! `ottla demo shop`: a chain of supermarkets whose invoices must agree with the bills of its payment service, in SQL alone.
 //!
-//! The data is made here, so that the demo knows what SQL must find.
+//! The demo generates its data, so it knows the expected results.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -35,7 +35,8 @@ const STORES: [&str; 3] = ["Kiel", "Jena", "Ulm"];
 const OPENS: i64 = 1_777_622_400_000;
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// What invoice and bill of a number are, in cents. One bill in fifty is wrong, one in sixty never came.
+/// Returns the amounts of an invoice and its bill, in cents. One bill in 50 is wrong, and one in 60 is
+/// missing.
 fn case(number: i64) -> (i64, Option<i64>) {
     let amount = 150 + number * 7919 % 9000;
     let bill = match number {
@@ -80,7 +81,7 @@ impl Shop {
         Ok(rows)
     }
 
-    /// Asks until the answer is as it must be.
+    /// Repeats a query until its result is as expected.
     async fn until(
         &self,
         sql: &str,
@@ -123,7 +124,7 @@ impl Shop {
         self.insert("shop_bills", (0..INVOICES).filter_map(bill)).await?;
         let paid = (0..INVOICES).filter(|number| case(*number).1.is_some()).count();
         self.until("SELECT id FROM shop_checked;", |rows| rows.len() >= paid).await?;
-        // Two days later nobody waits for a bill any more.
+        // Advance stream time by two days, so that the join windows close.
         let late = OPENS + 2 * 86_400_000;
         self.insert(
             "shop_invoices",
@@ -164,7 +165,7 @@ impl Shop {
     }
 }
 
-/// Plays the demo against a server. False when something is wrong.
+/// Runs the demo against a server. Returns whether the results were correct.
 pub async fn shop(url: &str) -> bool {
     shop_until(url, async {}).await
 }

@@ -51,7 +51,7 @@ pub(super) fn print(columns: &[&str], rows: &[Vec<String>]) {
     print!("{}", format(columns, rows));
 }
 
-/// A pull query's column widths come from its first rows, up to so many bytes or rows.
+/// A pull query's column widths are computed from its first rows, up to this many bytes or rows.
 const MEASURED: (usize, usize) = (4 << 20, 1000);
 
 /// The results of a query. Those of a push query are printed as they come.

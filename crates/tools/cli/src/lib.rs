@@ -5,9 +5,10 @@
 //!
 //! Ottla's own commands are in `commands` and `demos`. [`cluster`], [`connect`] and [`demo`] forward to them.
 //!
-//! Invariants: standard output carries data alone, everything else goes to standard error; 0 is success, 1 is any failure;
-//! what a script reads from Apache Kafka's tool stands here in the same words and columns. Where these are at odds, as in
-//! tools for groups, which print errors among the data, the tool does what Kafka's does.
+//! Invariants: standard output carries only data, and everything else goes to standard error. The exit code
+//! is 0 for success and 1 for any failure. Output that scripts parse has the same wording and columns as in
+//! Apache Kafka. Where these rules conflict, Kafka's behaviour wins: its group tools print errors on standard
+//! output.
 
 mod aliases;
 pub mod cluster;
@@ -33,12 +34,12 @@ const WORKERS: &[(&str, &str)] = &[];
 
 /// Runs the tool with this name (`kafka-topics`, with or without `.sh`), or one of ours: `install-aliases DIR`,
 /// `status` and `tools`.
-/// Gives the process's exit code.
+/// Returns the exit code.
 pub fn run(name: &str, arguments: &[String]) -> u8 {
     run_on(name, arguments, &mut Console::standard())
 }
 
-/// The same on other streams than the process's own.
+/// Like [`run`], with the given streams instead of the process's.
 pub fn run_on(name: &str, arguments: &[String], console: &mut Console) -> u8 {
     let code = match name {
         "install-aliases" => aliases::run(arguments, console),

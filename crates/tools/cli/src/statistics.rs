@@ -1,10 +1,10 @@
-//! Latencies counted as Kafka's performance tools count them. Pure.
+//! Latency statistics, computed as in Kafka's performance tools. No I/O.
 
 /// Latencies in ms of a run, of which at most [`SAMPLES`] are kept for percentiles.
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies {
     samples: Vec<u32>,
-    /// Every so many records one is kept.
+    /// The sampling interval, in records.
     every: u64,
     count: u64,
     bytes: u64,
@@ -21,7 +21,7 @@ const SHOWN: [(u32, &str); 4] = [(500, "50th"), (950, "95th"), (990, "99th"), (9
 const MB: f64 = 1024.0 * 1024.0;
 
 impl Latencies {
-    /// For a run of about so many records.
+    /// Sizes the sample for a run of about `records` records.
     pub(crate) fn new(records: u64) -> Self {
         let every = records / SAMPLES.min(records.max(1));
         Self { samples: Vec::new(), every: every.max(1), count: 0, bytes: 0, total_ms: 0, max_ms: 0 }
@@ -43,7 +43,7 @@ impl Latencies {
         self.count
     }
 
-    /// Forgets everything: a new window begins.
+    /// Resets the statistics for a new reporting window.
     pub(crate) fn clear(&mut self) {
         self.samples.clear();
         (self.count, self.bytes, self.total_ms, self.max_ms) = (0, 0, 0, 0);
@@ -53,7 +53,7 @@ impl Latencies {
         self.total_ms as f64 / self.count.max(1) as f64
     }
 
-    /// The line of a window that took so long.
+    /// Formats the report of a window that lasted `elapsed_ms`.
     pub(crate) fn window_line(&self, elapsed_ms: u64) -> String {
         let seconds = elapsed_ms.max(1) as f64 / 1000.0;
         format!(
@@ -66,7 +66,7 @@ impl Latencies {
         )
     }
 
-    /// The line of the whole run.
+    /// Formats the report of the whole run.
     pub(crate) fn total_line(&self, elapsed_ms: u64, what: &str) -> String {
         let seconds = elapsed_ms.max(1) as f64 / 1000.0;
         let percentiles: Vec<String> = self.percentiles();

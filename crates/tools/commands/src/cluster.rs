@@ -5,7 +5,7 @@
 //!                                      ▲
 //!  ottla cluster kill 2, start 2 ──────┘  by a socket in the cluster's directory
 //! ```
-//! Invariant: the nodes end with the process that started them; what they stored stays.
+//! Invariant: the nodes exit with the process that started them, and their data is kept.
 
 pub(crate) mod balance;
 mod control;
@@ -49,9 +49,9 @@ ottla cluster balance      even out bytes, traffic and leaders
 ottla cluster decommission drain and unregister brokers
 ottla cluster replicate    raise replication factors";
 
-/// Where the cluster lies if nothing is said.
+/// The default cluster directory.
 const DIR: &str = "./ottla-cluster";
-/// How long the nodes may take to find each other.
+/// The timeout for the cluster to form.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What the command line asks for.
@@ -65,9 +65,9 @@ struct Wanted {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum What {
-    /// A cluster of so many nodes; as many as there are when nothing is said.
+    /// Run a cluster of this many nodes; by default, of the existing ones.
     Run(Option<u16>),
-    /// Something of one that runs.
+    /// Send a command to a running cluster.
     Tell(Order),
 }
 
@@ -198,7 +198,7 @@ async fn serve(
                     Order::Status => Ok(screen(&admin, nodes).await),
                     order => nodes.carry_out(order),
                 };
-                // Who asked may have gone.
+                // The requester may have disconnected.
                 let _ = answer.send(told);
             }
             () = sleep(Duration::from_secs(1)) => {}
@@ -209,7 +209,7 @@ async fn serve(
     Ok(())
 }
 
-/// Waits until all nodes know each other.
+/// Waits until the cluster lists `count` brokers.
 #[doc(hidden)]
 pub async fn ready(servers: &str, count: usize) -> Result<Admin> {
     ready_with(ClientOptions::new(servers).into(), count).await
@@ -248,11 +248,11 @@ async fn screen(admin: &Admin, nodes: &Nodes) -> String {
     status::draw(admin, nodes.iter().map(node).collect()).await
 }
 
-/// Draws the screen over the last one; gives its lines.
+/// Draws the screen over the previous one, and returns its number of lines.
 fn redraw(screen: &str, drawn: usize) -> usize {
     let mut output = std::io::stdout().lock();
     let up = if drawn == 0 { String::new() } else { format!("\x1b[{drawn}A") };
-    // Whoever closed the terminal does not miss it.
+    // The terminal may have been closed.
     let _ = write!(output, "{up}\x1b[J{screen}").and_then(|()| output.flush());
     screen.lines().count()
 }

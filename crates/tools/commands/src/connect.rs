@@ -1,10 +1,10 @@
-//! Workers of Kafka Connect, and what helps to write a connector's configuration.
+//! The Kafka Connect workers, and the commands that check connector configurations.
 //!
 //! ```text
-//! connect-standalone WORKER.properties [CONNECTOR.json …]      a worker that stands alone
-//! connect-distributed WORKER.properties                        one of several workers that share their connectors
+//! connect-standalone WORKER.properties [CONNECTOR.json …]      a standalone worker
+//! connect-distributed WORKER.properties                        a worker of a distributed cluster
 //! connect-mirror-maker MM2.properties                          a worker for each flow between clusters
-//! ottla connect validate FILE …                                says what is wrong with configurations
+//! ottla connect validate FILE …                                reports errors in configurations
 //! ottla connect preview FILE                                   shows the first records that a connector would move
 //! ```
 //! A worker ends on SIGTERM or SIGINT, and its connectors with it.
@@ -25,7 +25,7 @@ pub use terminal::configuration::told_to_end;
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, end, usage};
 
-/// Names under which a worker is started, with what it is.
+/// The worker commands and their descriptions.
 #[doc(hidden)]
 pub const WORKERS: &[(&str, &str)] = &[
     ("connect-distributed", "Runs a Connect worker in distributed mode."),
@@ -44,7 +44,7 @@ ottla connect validate FILE ...    check connector configurations and report err
 ottla connect preview FILE [--records N] [--bootstrap-server HOST:PORT]
                                    show the first records that a connector would copy, without writing any";
 
-/// Runs one of the names above, or `connect` with a word that says what to do. Gives the exit code.
+/// Runs a worker command, or `connect` with a subcommand. Returns the exit code.
 pub fn run(name: &str, arguments: &[String], levels: Arc<dyn Levels>) -> u8 {
     let console = &mut Console::standard();
     let outcome = match (name.strip_suffix(".sh").unwrap_or(name), arguments) {
@@ -113,17 +113,17 @@ async fn add(worker: &Worker, file: &str, console: &mut Console) -> Result<()> {
     Ok(())
 }
 
-/// Runs the worker until somebody wants the process to end.
+/// Runs the worker until SIGINT or SIGTERM.
 pub async fn run_until_told(worker: Worker) {
     told_to_end().await;
     worker.stop().await;
 }
 
-/// A worker inside of another process, beside the node at `address`: its REST API on 127.0.0.1:8083, its offsets below `folder`, unless
-/// `settings` say otherwise, and the connectors of `files`.
+/// Starts an embedded worker for the node at `address`, with the connectors of `files`. Unless `settings`
+/// override them, its REST API is on 127.0.0.1:8083 and its offsets are stored in `folder`.
 ///
 /// # Errors
-/// One sentence.
+/// The worker or a connector cannot be started.
 pub async fn beside_node(
     address: &str,
     folder: &Path,

@@ -2,7 +2,7 @@
 
 use metadata::controller::Random;
 
-/// Bits of the system's own generator.
+/// The operating system's random number generator.
 pub struct SystemRandom;
 
 impl Random for SystemRandom {

@@ -1,4 +1,4 @@
-//! A cluster on one screen: its health, which nodes run, who leads how much, which replicas are behind.
+//! A one-screen cluster summary: health, running nodes, leader counts and under-replicated partitions.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -22,9 +22,9 @@ const TOOL: Tool = Tool {
     run: show,
 };
 
-/// Partitions without all of their replicas that are shown one by one.
+/// The maximum number of under-replicated partitions that are listed.
 const ROWS: usize = 10;
-/// A cluster that does not answer for so long is shown as it is known without it.
+/// After this timeout, the summary shows what has been gathered so far.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A node as its line shows it.
@@ -32,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) address: String,
-    /// The id of its process, or that there is none; nothing where only the cluster is asked.
+    /// The state of its process; `None` if this command does not manage the nodes.
     pub(crate) process: Option<String>,
 }
 
@@ -64,10 +64,10 @@ fn show(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if facts.cluster.troubles().is_empty() { Ok(()) } else { Err(Failure::Said) }
 }
 
-/// Asks the cluster, and draws these nodes of it.
+/// Queries the cluster and renders the summary for these nodes.
 pub(crate) async fn draw(admin: &Admin, nodes: Vec<Node>) -> String {
     let mut health = Health::default();
-    // What it says until then is shown.
+    // On timeout, the partial result is shown.
     let _ = timeout(PATIENCE, admin.gather_health(&mut health)).await;
     Facts::new(nodes, health).draw()
 }
@@ -132,7 +132,7 @@ impl Facts {
         text
     }
 
-    /// Partitions that have not all of their replicas in sync.
+    /// Returns a line for each under-replicated partition.
     fn behind(&self) -> impl Iterator<Item = String> {
         self.cluster.topics.iter().flat_map(|topic| {
             let lacking = topic.partitions.iter().filter(|row| row.isr.len() < row.replicas.len());

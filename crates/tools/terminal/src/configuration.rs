@@ -1,4 +1,4 @@
-//! What the flags of a tool say to the client: where the cluster is, and properties by Kafka's names.
+//! Builds client options from a tool's flags: bootstrap servers and properties with Kafka's names.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
@@ -64,12 +64,12 @@ pub fn read_properties(file: &str) -> Result<Vec<(String, String)>> {
     Ok(properties.into_iter().collect())
 }
 
-/// The text of a file that people write, however they saved it.
+/// Reads a text file, detecting its encoding.
 pub fn read_text(file: &str) -> std::io::Result<String> {
     std::fs::read(file).map(|bytes| decode(&bytes))
 }
 
-/// Hands properties to `set`, and names those that nobody knows.
+/// Passes each property to `set`, and warns of unknown ones.
 pub fn apply(
     properties: &[(String, String)],
     console: &mut Console,
@@ -98,7 +98,7 @@ pub fn client_options(arguments: &Arguments, console: &mut Console) -> Result<Se
     Ok(options)
 }
 
-/// Says that `--command-config` replaces a flag, where tools say that among their data.
+/// Prints on standard output that `flag` is deprecated in favour of `--command-config`.
 pub fn say_replaced(flag: &str, arguments: &Arguments, console: &mut Console) {
     if arguments.has(flag) {
         console.line(format_args!(
@@ -107,7 +107,7 @@ pub fn say_replaced(flag: &str, arguments: &Arguments, console: &mut Console) {
     }
 }
 
-/// A group that nobody else is in, most likely: `prefix-12345`.
+/// Returns a random group id such as `prefix-12345`.
 pub fn random_group(prefix: &str) -> String {
     format!("{prefix}-{}", RandomState::new().build_hasher().finish() % 100_000)
 }

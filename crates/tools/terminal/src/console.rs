@@ -6,14 +6,14 @@ use std::io::{self, BufRead, BufWriter, IsTerminal, Write};
 use crate::lines::Lines;
 use crate::time;
 
-/// Input, output, and the place for everything that is not data.
+/// A tool's standard input, output and error.
 pub struct Console {
     input: Lines,
     output: Box<dyn Write + Send>,
     errors: Box<dyn Write + Send>,
-    /// Whether a person watches: then there may be prompts and progress bars.
+    /// Whether the streams are a terminal, which enables prompts and progress bars.
     interactive: bool,
-    /// Nobody reads the output any more.
+    /// Whether a write to the output has failed, as on a broken pipe.
     closed: bool,
 }
 
@@ -33,7 +33,7 @@ impl Console {
         }
     }
 
-    /// Any streams; nobody is taken to watch them.
+    /// Wraps the given streams, as non-interactive.
     pub fn new(
         input: impl BufRead + Send + 'static,
         output: impl Write + Send + 'static,
@@ -43,40 +43,40 @@ impl Console {
         Self { input, output, errors, interactive: false, closed: false }
     }
 
-    /// A line of data.
+    /// Writes a line to standard output.
     pub fn line(&mut self, text: fmt::Arguments<'_>) {
         let written = self.output.write_fmt(text).and_then(|()| self.output.write_all(b"\n"));
         self.closed |= written.is_err();
     }
 
-    /// Data as it is.
+    /// Writes raw bytes to standard output.
     pub fn data(&mut self, bytes: &[u8]) {
         self.closed |= self.output.write_all(bytes).is_err();
     }
 
-    /// Whether nobody reads the output any more, as after `… | head -1`.
+    /// Whether standard output is closed, as after `… | head -1`.
     pub fn is_closed(&self) -> bool {
         self.closed
     }
 
-    /// Gives on what is buffered.
+    /// Flushes standard output.
     pub fn flush(&mut self) {
         self.closed |= self.output.flush().is_err();
     }
 
-    /// A line that is not data.
+    /// Writes a line to standard error.
     pub fn error(&mut self, text: fmt::Arguments<'_>) {
-        // Where even this fails there is nobody left to tell.
+        // A failure to write to standard error cannot be reported.
         let _ = self.errors.write_fmt(text).and_then(|()| self.errors.write_all(b"\n"));
     }
 
-    /// A line that is not data, as Java's tools log it: with the time, and who says it.
+    /// Writes a log line to standard error in the format of Kafka's tools. `who` is the logger's name.
     pub fn log(&mut self, level: &str, who: &str, text: fmt::Arguments<'_>) {
         let time = time::format(time::now_ms(), "yyyy-MM-dd HH:mm:ss,SSS");
         self.error(format_args!("[{time}] {level} {text} ({who})"));
     }
 
-    /// Text without a line's end, for a person.
+    /// Writes a prompt without a newline, if the console is interactive.
     pub fn prompt(&mut self, text: &str) {
         if self.interactive {
             self.data(text.as_bytes());
@@ -84,7 +84,7 @@ impl Console {
         }
     }
 
-    /// The next line of input without its end; nothing at the end of input. Bytes need not be UTF-8.
+    /// Returns the next input line without its terminator, or `None` at EOF. It need not be UTF-8.
     pub fn read_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         self.input.next()
     }

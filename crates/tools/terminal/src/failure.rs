@@ -3,14 +3,14 @@
 use crate::console::Console;
 use crate::hints::HINT;
 
-/// Why a tool ends with 1.
+/// Why a tool exits with status 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The arguments are wrong: the sentence, then the flags.
+    /// Invalid arguments. The message is printed with the usage.
     Usage(String),
-    /// It could not be done: the sentence.
+    /// The command failed, with this message.
     Error(String),
-    /// It could not be done, and everything about it is printed already.
+    /// The command failed and has already printed the error.
     Said,
 }
 
@@ -18,7 +18,7 @@ pub enum Failure {
 pub type Result<T> = std::result::Result<T, Failure>;
 
 impl Failure {
-    /// With words before the sentence.
+    /// Prefixes the message.
     pub fn within(self, prefix: &str) -> Self {
         match self {
             Self::Error(text) => Self::Error(format!("{prefix}{text}")),
@@ -28,7 +28,7 @@ impl Failure {
 }
 
 impl Failure {
-    /// Says it among the data, as some of Kafka's tools do; a hint is none of theirs.
+    /// Prints the error on standard output, as some of Kafka's tools do. A hint is not part of that output.
     pub fn among_data(self, prefix: &str, console: &mut Console) -> Self {
         let Self::Error(text) = self else { return self };
         let (text, hint) = match text.split_once(HINT) {
@@ -44,7 +44,7 @@ impl Failure {
     }
 }
 
-/// Ends a command that has a usage of its own: what went wrong is said, and the exit code given.
+/// Prints the error of a command that has its own usage text, and returns the exit code.
 pub fn end(outcome: Result<()>, usage: &str, console: &mut Console) -> u8 {
     console.flush();
     match outcome {
@@ -56,12 +56,12 @@ pub fn end(outcome: Result<()>, usage: &str, console: &mut Console) -> u8 {
     1
 }
 
-/// Wrong arguments.
+/// Returns a [`Failure::Usage`].
 pub fn usage<T>(text: impl Into<String>) -> Result<T> {
     Err(Failure::Usage(text.into()))
 }
 
-/// It could not be done.
+/// Returns a [`Failure::Error`].
 pub fn failed<T>(text: impl Into<String>) -> Result<T> {
     Err(Failure::Error(text.into()))
 }

@@ -1,7 +1,7 @@
-//! Flags as a table, and the command line read by it: the manners of Kafka's tools.
+//! A table-driven flag parser that behaves like that of most Kafka tools (JOpt Simple).
 //!
 //! `--name value` and `--name=value` are the same; a unique prefix of a name will do; a flag's value may begin with `-`.
-//! What is wrong is said in the words of Kafka's parsers.
+//! Error messages have Kafka's wording.
 
 pub mod commands;
 
@@ -70,7 +70,7 @@ pub const fn several(name: &'static str, value: &'static str, about: &'static st
     Flag { name, takes: Takes::Several(value), about, required: false, instead: None, letter: None }
 }
 
-/// The same, and it must be there.
+/// Marks a flag as required.
 pub const fn required(mut flag: Flag) -> Flag {
     flag.required = true;
     flag
@@ -94,14 +94,14 @@ const COMMON: &[Flag] = &[
     switch("version", "Print the version of Kafka and of Ottla."),
 ];
 
-/// A command line that was read.
+/// A parsed command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arguments {
-    /// The word before the flags.
+    /// The subcommand.
     pub command: Option<String>,
-    /// All of it, as Kafka's tools repeat it.
+    /// The whole command line, which some of Kafka's tools echo.
     pub line: String,
-    /// Words that belong to no flag.
+    /// The positional arguments.
     pub words: Vec<String>,
     values: BTreeMap<&'static str, Vec<Option<String>>>,
     /// The flags in the order of the command line.
@@ -110,17 +110,17 @@ pub struct Arguments {
 }
 
 impl Flags {
-    /// Flags of a tool without commands, which is helpless without arguments.
+    /// The flags of a tool without subcommands, which prints its help if it gets no arguments.
     pub const fn of(flags: &'static [Flag]) -> Self {
         Self { flags, needs_arguments: true, commands: &[] }
     }
 
-    /// The same for one that runs without arguments, if only to say what is missing.
+    /// Like [`Self::of`], for a tool that also runs without arguments, if only to report what is missing.
     pub const fn asking_nothing(flags: &'static [Flag]) -> Self {
         Self { flags, needs_arguments: false, commands: &[] }
     }
 
-    /// Flags of a tool that has them by command.
+    /// The flags of a tool with subcommands.
     pub const fn by_command(commands: &'static [Command]) -> Self {
         Self { flags: &[], needs_arguments: false, commands }
     }
@@ -129,7 +129,7 @@ impl Flags {
         self.flags.iter().chain(COMMON)
     }
 
-    /// The flag of an argument, and what stands behind `=` in it; nothing for a word that is no flag.
+    /// Returns an argument's flag and its value after `=`, or `None` for a positional argument.
     fn flag<'a>(&self, argument: &'a str) -> Result<Option<(&Flag, Option<&'a str>)>> {
         if let Some(name) = argument.strip_prefix("--") {
             let (name, value) = match name.split_once('=') {
@@ -147,7 +147,7 @@ impl Flags {
         }
     }
 
-    /// The flag with this name, or the only one that begins so.
+    /// Finds a flag by its name or a unique prefix.
     fn find(&self, name: &str) -> Result<&Flag> {
         if let Some(flag) = self.all().find(|flag| flag.name == name) {
             return Ok(flag);
@@ -159,7 +159,7 @@ impl Flags {
         }
     }
 
-    /// Says that there is no such flag, and which one was meant.
+    /// Returns the error for an unknown flag, with a suggestion.
     fn unknown(&self, name: &str) -> Failure {
         let near =
             || nearest(name, self.all().map(|flag| flag.name)).map(|flag| format!("is --{flag} meant?"));
@@ -216,7 +216,7 @@ impl Flags {
         Ok(parsed)
     }
 
-    /// Checks that what must be there is there.
+    /// Checks that all required flags are present.
     pub fn check_required(&self, arguments: &Arguments) -> Result<()> {
         match self.flags.iter().find(|flag| flag.required && !arguments.has(flag.name)) {
             Some(flag) => usage(format!("Missing required argument \"[{}]\"", flag.name)),
@@ -224,8 +224,8 @@ impl Flags {
         }
     }
 
-    /// What a tool with commands prints when it is asked for help: to standard output, as data. Other tools take that for
-    /// a mistake.
+    /// Returns the help that a tool with subcommands prints on standard output. Other tools treat `--help` as
+    /// a usage error.
     pub fn command_help(&self, tool: &'static str, arguments: &Arguments, about: &str) -> Option<String> {
         let asked = !self.commands.is_empty() && arguments.has("help");
         asked.then(|| Commands { tool, all: self.commands }.help(arguments, about))
@@ -287,7 +287,6 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
 }
 
 impl Arguments {
-    /// The same with one more flag.
     /// Returns the arguments with a default for a flag.
     pub fn or(&self, name: &'static str, default: &str) -> Self {
         if self.has(name) { self.clone() } else { self.clone().with(name, Some(default.to_owned())) }
@@ -324,10 +323,10 @@ impl Arguments {
             .collect()
     }
 
-    /// The flag's value as something else than text.
+    /// Parses the flag's value.
     ///
     /// # Errors
-    /// When it does not read as that.
+    /// The value is not a valid `T`.
     pub fn parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let Some(text) = self.get(name) else { return Ok(None) };
         match text.parse() {
@@ -336,7 +335,7 @@ impl Arguments {
         }
     }
 
-    /// Flags that were used although another one replaces them, each once, with that one.
+    /// Returns each deprecated flag that was used, with its replacement.
     pub fn deprecated(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         self.deprecated.iter().map(|(flag, instead)| (*flag, *instead))
     }

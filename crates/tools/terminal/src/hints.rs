@@ -1,9 +1,9 @@
-//! What was probably meant: a sentence of ours below those of Kafka's tools.
+//! "Did you mean" hints, which Ottla prints below Kafka's error messages.
 
 use base::config::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 use base::text::nearest;
 
-/// Configs that people set for clients.
+/// Commonly used client configs.
 const CLIENT: [&str; 46] = [
     "acks",
     "auto.commit.interval.ms",
@@ -53,7 +53,7 @@ const CLIENT: [&str; 46] = [
     "transactional.id",
 ];
 
-/// What stands between a sentence and its hint.
+/// The separator between a message and its hint.
 pub const HINT: &str = "\nHint: ";
 
 /// A sentence with a hint below it, if there is one.
@@ -64,12 +64,12 @@ pub fn hinted(text: String, hint: Option<String>) -> String {
     }
 }
 
-/// The client config that was meant by a name that none has.
+/// Returns the client config that is most similar to an unknown name.
 pub fn client_config(name: &str) -> Option<&'static str> {
     nearest(name, CLIENT).filter(|near| *near != name)
 }
 
-/// What a server says of a config, with the one that was meant where it does not know the name.
+/// Adds a suggestion to a server's error about an unknown config name.
 pub fn with_config(text: String) -> String {
     let meant = || {
         let (before, name) = text.rsplit_once("onfig name: ")?;

@@ -1,4 +1,4 @@
-//! Lines of standard input as people pipe them in.
+//! Splits standard input into lines.
 //!
 //! A line ends where Java's reader ends it: at a line feed, a carriage return, or both. Its bytes stay as they are and need not
 //! be UTF-8; only a byte-order mark in front is no part of them, and UTF-16 that begins with one becomes UTF-8.
@@ -9,11 +9,11 @@ use std::io::{BufRead, ErrorKind, Read, Result};
 pub(crate) struct Lines {
     input: Box<dyn BufRead + Send>,
     form: Option<Form>,
-    /// The last line ended with a carriage return: a line feed that comes next ends it too, and no line of its own.
+    /// The last line ended with CR, so a following LF belongs to the same terminator.
     returned: bool,
 }
 
-/// What the input begins with.
+/// The encoding, detected from the byte-order mark.
 #[derive(Clone, Copy)]
 enum Form {
     Bytes,
@@ -26,7 +26,7 @@ impl Lines {
         Self { input, form: None, returned: false }
     }
 
-    /// The next line without its end; nothing at the end of input.
+    /// Returns the next line without its terminator, or `None` at EOF.
     pub(crate) fn next(&mut self) -> Result<Option<Vec<u8>>> {
         let form = match self.form {
             Some(form) => form,
@@ -90,7 +90,7 @@ fn begin(input: &mut (dyn BufRead + Send)) -> Result<Form> {
     Ok(form)
 }
 
-/// What has arrived; empty at the end of input.
+/// Returns the buffered bytes, which are empty at EOF.
 fn filled(input: &mut (dyn BufRead + Send)) -> Result<&[u8]> {
     while let Err(error) = input.fill_buf() {
         if error.kind() != ErrorKind::Interrupted {
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn lines_are_the_same_however_they_were_saved() {
         let check = |input: &[u8], expect: &[&[u8]]| {
-            // A buffer of three bytes shows what happens where it ends.
+            // A three-byte buffer exercises the buffer boundaries.
             let input = std::io::Cursor::new(input.to_vec());
             let mut lines = Lines::new(Box::new(BufReader::with_capacity(3, input)));
             let got: Vec<_> = std::iter::from_fn(|| lines.next().unwrap()).collect();

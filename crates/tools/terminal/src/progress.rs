@@ -1,4 +1,4 @@
-//! A bar for work that takes long, when somebody watches.
+//! Progress bars, which are drawn only on a terminal.
 
 use std::io::IsTerminal;
 use std::time::Duration;

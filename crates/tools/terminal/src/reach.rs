@@ -1,7 +1,7 @@
-//! The first look at a cluster: where it is, and whether anybody listens there.
+//! Checks that the bootstrap servers accept connections before a tool uses them.
 //!
-//! A client keeps trying for a minute, which is right for a service that starts before its broker. Whoever types a command
-//! wants to hear at once that nobody is there.
+//! The client retries for a minute, which suits a service that starts before its broker. A command-line user
+//! needs a prompt error instead.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -15,28 +15,28 @@ use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::Arguments;
 
-/// Who is asked when nobody is named.
+/// The default bootstrap server.
 const DEFAULT: &str = "127.0.0.1:9092";
 
-/// How long refusals are borne: a broker that was started a moment ago is up by then.
+/// How long refused connections are retried, which is enough for a broker that has just been started.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Between two looks.
+/// The delay between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The administration of the cluster that the options name.
+/// Connects an admin client to the cluster in `options`.
 ///
 /// # Errors
-/// Those of [`reach`], and what the client says.
+/// Those of [`reach`], and the client's errors.
 pub async fn connect(mut options: Secured, console: &mut Console) -> Result<Admin> {
     reach(&mut options, console).await?;
     Ok(options.admin().await?)
 }
 
-/// The same, or that of its controllers where `--bootstrap-controller` names some.
+/// Like [`connect`], but connects to the controllers if `--bootstrap-controller` is given.
 ///
 /// # Errors
-/// Those of [`connect`]; brokers and controllers are named.
+/// Those of [`connect`], or both brokers and controllers are given.
 pub async fn connect_as_told(
     arguments: &Arguments,
     mut options: Secured,
@@ -56,14 +56,14 @@ pub async fn connect_as_told(
 /// Makes sure that the options name a server, and that one of those does not refuse connections.
 ///
 /// # Errors
-/// All of them refuse for five seconds, or none of the names is one.
+/// All servers refuse connections for five seconds, or no name resolves.
 pub async fn reach(options: &mut ClientOptions, console: &mut Console) -> Result<()> {
     assume_server(options, console);
     let patience = PATIENCE.min(options.api_timeout);
     wait_for(&options.bootstrap_servers, patience, console).await
 }
 
-/// Names a server if nobody did, and says so.
+/// Uses the default server if none is given, and prints a notice.
 fn assume_server(options: &mut ClientOptions, console: &mut Console) {
     if options.bootstrap_servers.is_empty() {
         options.bootstrap_servers.push(DEFAULT.to_owned());
@@ -72,7 +72,7 @@ fn assume_server(options: &mut ClientOptions, console: &mut Console) {
 }
 
 async fn wait_for(servers: &[String], patience: Duration, console: &mut Console) -> Result<()> {
-    // A server without a port is the client's to refuse.
+    // The client reports an address without a port.
     if servers.iter().any(|server| !server.contains(':')) {
         return Ok(());
     }
@@ -104,7 +104,7 @@ async fn wait_for(servers: &[String], patience: Duration, console: &mut Console)
     Ok(())
 }
 
-/// Whether all refuse. Whoever does not answer at all may still be there: the client has more patience.
+/// Whether every address refuses connections. One that times out is left to the client's longer timeout.
 async fn refuse(addresses: &[SocketAddr]) -> bool {
     for address in addresses {
         let connected = timeout(Duration::from_secs(1), TcpStream::connect(address)).await;
@@ -124,7 +124,7 @@ mod tests {
 
     use super::*;
 
-    /// What a tool says; with the first word somebody begins to listen at the address.
+    /// Captures a tool's messages. The first write binds a listener at the address.
     #[derive(Clone, Default)]
     struct Said(Arc<Mutex<(String, Option<std::net::TcpListener>)>>, Option<SocketAddr>);
 

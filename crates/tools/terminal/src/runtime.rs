@@ -14,7 +14,7 @@ pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
 pub async fn told_to_end() {
     let mut terminate = match signal(SignalKind::terminate()) {
         Ok(terminate) => terminate,
-        // Without it the program ends at once, which is what was wanted.
+        // Without a handler, the signal's default action ends the process.
         Err(_) => return std::future::pending().await,
     };
     tokio::select! {

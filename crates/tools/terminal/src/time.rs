@@ -45,7 +45,7 @@ pub fn format(ms: i64, pattern: &str) -> String {
 /// A date by the pattern `yyyy-MM-ddTHH:mm:ss.SSSXXX` as Java reads it, in ms since the epoch; without a zone it is UTC.
 ///
 /// # Errors
-/// What is wrong, in Java's words.
+/// The text is invalid. The message is Java's.
 pub fn parse_datetime(text: &str) -> Result<i64, String> {
     let Some((_, time)) = text.split_once('T').filter(|(_, time)| !time.is_empty()) else {
         return Err(
@@ -70,7 +70,7 @@ pub fn parse_datetime(text: &str) -> Result<i64, String> {
     ms.ok_or_else(|| format!("Unparseable date: \"{text}\""))
 }
 
-/// A length of time as ISO 8601 writes it, `PnDTnHnMn.nS`, in ms; nothing when it is none.
+/// Parses an ISO 8601 duration, `PnDTnHnMn.nS`, to milliseconds. Returns `None` if it is invalid.
 pub fn parse_duration(text: &str) -> Option<i64> {
     let pattern = r"(?i)^([-+]?)P(?:([-+]?\d+)D)?(T(?:([-+]?\d+)H)?(?:([-+]?\d+)M)?(?:([-+]?\d+)(?:[.,](\d{0,9}))?S)?)?$";
     let parts = Regex::new(pattern).expect("it is one").captures(text)?;

@@ -19,7 +19,7 @@ pub struct Tool {
     pub run: fn(&Arguments, &mut Console) -> Result<()>,
 }
 
-/// Says that a flag has a new name, in the words that this tool of Kafka's has for it; it says so among its data.
+/// Returns the deprecation notice for a flag, as this Kafka tool words it on standard output.
 fn replaced(tool: &str, flag: &str, instead: &str) -> String {
     let (what, how) = match tool {
         "kafka-console-consumer" | "kafka-console-share-consumer" => {

@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 /// Retries within one request. The caller retries for as long as it takes.
 const RETRIES: usize = 3;
 
-/// See the module.
+/// A remote store backed by an S3 bucket or a directory.
 #[derive(Clone)]
 pub struct ObjectStorage {
     store: Arc<dyn ObjectStore>,

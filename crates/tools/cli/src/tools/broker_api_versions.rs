@@ -1,4 +1,5 @@
-//! `kafka-broker-api-versions`: which requests each broker has, and which version would be used.
+//! `kafka-broker-api-versions`: the API versions that each broker supports, and the one that the client would
+//! use.
 
 use client::admin::ApiVersion;
 use client::cluster::Broker;

@@ -1,4 +1,4 @@
-//! `kafka-client-metrics`: which clients are asked to send which of their metrics, and how often.
+//! `kafka-client-metrics`: manages client metrics subscriptions (KIP-714).
 
 use client::Admin;
 use client::admin::{ConfigChange, ConfigEntry, ResourceType};

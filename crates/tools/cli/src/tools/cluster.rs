@@ -1,4 +1,4 @@
-//! `kafka-cluster`: the id of a cluster, where its nodes listen, and the end of a broker that is gone for good.
+//! `kafka-cluster`: prints the cluster id, lists endpoints and unregisters brokers.
 
 use base::ids::NodeId;
 use client::admin::Endpoint;

@@ -1,7 +1,8 @@
 //! `kafka-console-consumer`: records of topics to standard output.
 //!
-//! It reads as a member of a group, one of a random name unless it is told, or a single partition by itself. What cannot be
-//! read any more, be it that nothing came for `--timeout-ms`, ends it well; what cannot be printed does not.
+//! It consumes in a group (with a random id by default), or from one manually assigned partition. A consumer
+//! error or an expired `--timeout-ms` ends it with exit code 0; a record that cannot be formatted is a
+//! failure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -131,7 +132,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
     let mut options = Secured::from(ConsumerOptions::new(""));
     options.client.client_id = "console-consumer".to_owned();
     options.group.protocol = GroupProtocol::Classic;
-    // A group that nobody knows needs no offsets.
+    // A randomly named group does not commit offsets.
     options.group.enable_auto_commit = group.is_some();
     match common::last(&all, "auto.offset.reset") {
         Some(reset) if arguments.has("from-beginning") && reset != "earliest" => {
@@ -224,7 +225,7 @@ async fn print(consumer: &mut Consumer, work: &mut Work, console: &mut Console) 
     Ok(())
 }
 
-/// The group goes on with the first records that were not printed.
+/// Seeks back to the first unprinted records, so that the group resumes there.
 fn give_back(
     consumer: &mut Consumer,
     records: impl Iterator<Item = ConsumerRecord>,

@@ -181,7 +181,7 @@ async fn send_lines(
     Ok(())
 }
 
-/// What went wrong with records, until it is printed. Scripts know Kafka's tool to end well all the same, unless `--sync` is there.
+/// Send errors that are not printed yet. As in Kafka, they change the exit code only with `--sync`.
 #[derive(Clone, Default)]
 struct Failures(Arc<Mutex<Vec<(String, String)>>>);
 
@@ -190,7 +190,7 @@ impl Failures {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push((what, printed(error)));
     }
 
-    /// Prints what there is.
+    /// Prints and clears the pending errors.
     fn print(&self, console: &mut Console) {
         let failures = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         for (what, error) in failures {

@@ -1,7 +1,6 @@
 //! `kafka-consumer-groups`: lists, describes and deletes groups of consumers, and moves their offsets.
 //!
-//! What goes wrong after the arguments were understood is a paragraph on standard output, and the exit code stays 0: that
-//! is how scripts know Apache Kafka's tool.
+//! Errors after argument parsing go to standard output and leave the exit code 0, as in Apache Kafka's tool.
 
 mod describe;
 

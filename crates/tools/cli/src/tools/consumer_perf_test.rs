@@ -1,6 +1,6 @@
 //! `kafka-consumer-perf-test`: how fast records are read.
 //!
-//! The time without partitions, while the group shares them out, is counted as `rebalance.time.ms`.
+//! Time without an assignment is counted as `rebalance.time.ms`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -76,12 +76,12 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
     Ok(options)
 }
 
-/// How long there were no partitions to read.
+/// The time spent without an assignment.
 #[derive(Debug)]
 struct Joining {
     partitions: BTreeSet<TopicPartition>,
     since: Instant,
-    /// Altogether, and in the window at hand.
+    /// For the whole run; `window` is for the current reporting window.
     total: Duration,
     window: Duration,
 }
@@ -148,7 +148,7 @@ async fn measure(
         let dates = [start_ms, time::now_ms()].map(|ms| work.date(ms));
         console.line(format_args!("{}, {}", dates.join(", "), columns(read, read, elapsed, joined)));
     }
-    // What is wrong with the group now is no news to anybody.
+    // A failure to leave the group does not change the result.
     let _ = consumer.close().await;
     Ok(())
 }

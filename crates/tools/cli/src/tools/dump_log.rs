@@ -1,6 +1,6 @@
-//! `kafka-dump-log`: what stands in segments, indexes and snapshots, read from the files themselves.
+//! `kafka-dump-log`: prints the contents of segment, index and snapshot files.
 //!
-//! Nothing is opened for writing, and no node need be stopped. A file's kind is its suffix.
+//! Files are opened read-only, so the node may be running. The suffix determines a file's type.
 
 mod decode;
 mod index;
@@ -112,7 +112,7 @@ fn max_bytes(arguments: &Arguments) -> Result<u64> {
     Ok(arguments.parsed("max-bytes")?.unwrap_or(i32::MAX as u64))
 }
 
-/// The offset that a file's name says.
+/// Parses the base offset from a file's name.
 fn base_offset(path: &Path) -> Result<Offset> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let digits = name.split('.').next().unwrap_or_default();
@@ -142,7 +142,7 @@ fn snapshot_head(path: &Path) -> String {
     }
 }
 
-/// What does not fit together, in the order in which it is printed at the end.
+/// The kinds of inconsistency, in the order in which they are reported at the end.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
     OffsetMismatch,
@@ -153,7 +153,7 @@ enum Fault {
 }
 
 impl Fault {
-    /// What stands before the path, and before and between the two numbers of each finding.
+    /// Returns the text before the path, and the texts before and between the two numbers of each finding.
     fn words(self) -> (&'static str, [&'static str; 2]) {
         match self {
             Self::OffsetMismatch => ("Mismatches in :", ["  Index offset: ", ", log offset: "]),
@@ -194,7 +194,7 @@ impl Report {
     }
 }
 
-/// The path from the root, as Kafka names a file that something is wrong with.
+/// Returns the absolute path, which Kafka uses when it reports a faulty file.
 fn absolute(path: &Path) -> String {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
 }

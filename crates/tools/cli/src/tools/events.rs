@@ -1,4 +1,4 @@
-//! What happens, in lines of JSON, for those who test clusters.
+//! The JSON events of the verifiable clients, one per line, for system tests.
 
 use client::ConsumerRecord;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::console::Console;
 use crate::time;
 
-/// What happened now, by its name.
+/// Builds an event with the current time and `name`.
 pub(super) fn event(name: &str, fields: Value) -> Value {
     let mut event = json!({"timestamp": time::now_ms(), "name": name});
     if let (Value::Object(event), Value::Object(fields)) = (&mut event, fields) {
@@ -15,7 +15,7 @@ pub(super) fn event(name: &str, fields: Value) -> Value {
     event
 }
 
-/// Whoever reads the events reads them as they happen.
+/// Prints an event and flushes, since tests read events as they happen.
 pub(super) fn say(event: Value, console: &mut Console) {
     console.line(format_args!("{event}"));
     console.flush();

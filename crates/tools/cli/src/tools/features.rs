@@ -147,7 +147,7 @@ fn update(command: &str, arguments: &Arguments, console: &mut Console) -> Result
     let outcome = block_on(async {
         let admin = connect_as_told(arguments, options, console).await?;
         if arguments.has("release-version") {
-            // A release has features that some servers do without.
+            // A release may define features that this server does not support.
             let supported = admin.describe_features(None).await?.supported;
             levels.retain(|name, _| name == METADATA_VERSION || supported.contains_key(name));
         }
@@ -189,7 +189,7 @@ fn levels(command: &str, arguments: &Arguments, console: &mut Console) -> Result
         let version = by_name(release)?;
         levels.insert(METADATA_VERSION.to_owned(), version);
         let defaults = ALL.iter().map(|feature| (feature.name.to_owned(), feature.default_level(version)));
-        // Nothing is raised to 0.
+        // An upgrade leaves out features whose default level is 0.
         levels.extend(defaults.filter(|(_, level)| command != "upgrade" || *level > 0));
     }
     if let Some(name) = metadata {

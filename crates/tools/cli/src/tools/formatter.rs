@@ -17,7 +17,7 @@ use columns::Columns;
 /// How records are printed.
 #[derive(Clone, Debug)]
 pub(super) enum Formatter {
-    /// Columns (`DefaultMessageFormatter`, and `LoggingMessageFormatter`, whose log nobody sees).
+    /// `DefaultMessageFormatter`, and `LoggingMessageFormatter` without its log output.
     Columns(Box<Columns>),
     /// Columns of records with registered schemas.
     Registered(Box<(Columns, Schemas)>),
@@ -31,7 +31,7 @@ pub(super) enum Formatter {
     Nothing,
 }
 
-/// Formatters that need no properties, by the last word of their classes.
+/// The formatters without properties, by simple class name.
 const FORMATTERS: [(&str, Formatter); 10] = [
     ("NoOpMessageFormatter", Formatter::Nothing),
     ("OffsetsMessageFormatter", Formatter::Coordinator(CoordinatorLog::Group, &[0, 1])),
@@ -49,7 +49,7 @@ impl Formatter {
     /// The formatter of a class's name.
     ///
     /// # Errors
-    /// Classes that are not here.
+    /// The class is not supported.
     pub(super) fn new(class: &str, properties: &[(String, String)], console: &mut Console) -> Result<Self> {
         let name = class.rsplit(['.', '$']).next().unwrap_or(class);
         if ["DefaultMessageFormatter", "LoggingMessageFormatter"].contains(&name) {
@@ -67,10 +67,10 @@ impl Formatter {
         }
     }
 
-    /// Appends the record's text. What is there when it fails is the begin.
+    /// Appends the record's text. On failure, the text written so far remains.
     ///
     /// # Errors
-    /// Bytes that are not what they should be.
+    /// The record cannot be decoded.
     pub(super) fn append(
         &self,
         record: &ConsumerRecord,
@@ -96,7 +96,7 @@ impl Formatter {
     }
 }
 
-/// JSON without a line's end, as Kafka's; nothing for records of other types.
+/// Formats the record as JSON without a newline, as Kafka does. Empty for record types that are not selected.
 fn coordinator_record(log: CoordinatorLog, types: &[i16], record: &ConsumerRecord) -> Result<String> {
     let Some(key) = record.key.clone() else { return Ok(String::new()) };
     match coordinator::decode(log, key, record.value.clone()) {

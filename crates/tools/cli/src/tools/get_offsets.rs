@@ -62,7 +62,7 @@ fn offsets(arguments: &Arguments, console: &mut Console) -> Result<()> {
         let mut listed = admin.list_offsets(&asked).await?;
         for partition in partitions {
             match listed.remove(&partition) {
-                // No record is meant.
+                // No record matches the timestamp.
                 Some(Ok(found)) if found.offset.0 < 0 => {}
                 Some(Ok(found)) => {
                     console

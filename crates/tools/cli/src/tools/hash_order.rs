@@ -1,11 +1,12 @@
 //! The order in which Apache Kafka's tools print what they keep in hash maps.
 //!
-//! It is no order for people, but a fixed one: Java says how strings are hashed and where a `HashMap` puts a hash. Scripts
-//! that compare the output of two runs find the same lines at the same places here.
+//! The order is arbitrary but deterministic, since it follows from `String.hashCode` and `HashMap`'s buckets.
+//! Reproducing it keeps the output line for line the same as Kafka's.
 
 use client::TopicPartition;
 
-/// Items as a `HashMap` walks them into which they were put one after another; of equal ones the last is kept.
+/// Returns the items in the iteration order of a `HashMap` filled in this order. Of equal items the last is
+/// kept.
 pub(crate) fn walked<T: PartialEq>(items: impl IntoIterator<Item = T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
     let mut all: Vec<T> = Vec::new();
     for item in items {
@@ -14,7 +15,7 @@ pub(crate) fn walked<T: PartialEq>(items: impl IntoIterator<Item = T>, hash: imp
             None => all.push(item),
         }
     }
-    // The table doubles when it is filled to more than three quarters. Within a slot the order of arrival stays.
+    // The table doubles above a load factor of 0.75. A bucket keeps insertion order.
     let mut slots: u32 = 16;
     while all.len() > (slots / 4 * 3) as usize {
         slots *= 2;

@@ -1,11 +1,11 @@
-//! JSON files that people write for tools: numbers may stand as text, and what is missing is named.
+//! Lenient parsing of the tools' JSON input files: numbers may be strings, and errors name the missing field.
 
 use client::TopicPartition;
 use serde_json::Value;
 
 use crate::failure::{Failure, Result, failed};
 
-/// A document of version 1, which is also that of one that does not say.
+/// Parses a document of version 1, which is also the default version.
 pub(super) fn document(text: &str) -> Result<Value> {
     let json: Value = serde_json::from_str(text)
         .map_err(|error| Failure::Error(format!("The input string is not a valid JSON: {error}")))?;
@@ -15,7 +15,7 @@ pub(super) fn document(text: &str) -> Result<Value> {
     }
 }
 
-/// The field, or that the row has none.
+/// Returns a required field.
 pub(super) fn field<'a>(row: &'a Value, name: &str) -> Result<&'a Value> {
     row.get(name).ok_or_else(|| Failure::Error(format!("No such field exists: `{name}` in {row}")))
 }
@@ -40,11 +40,11 @@ pub(super) fn partition(row: &Value) -> Result<TopicPartition> {
     Ok(TopicPartition::new(topic, index))
 }
 
-/// A whole number, be it written as text or as 5.0.
+/// Returns an integer, also from a string or a float such as 5.0.
 pub(super) fn whole(value: &Value) -> Option<i64> {
     match value {
         Value::String(text) => text.trim().parse().ok(),
-        // Up to here each whole number has a double of its own.
+        // Below 9e15, a double represents every integer exactly.
         value => value.as_i64().or_else(|| {
             let double = value.as_f64().filter(|double| double.fract() == 0.0 && double.abs() < 9e15)?;
             Some(double as i64)

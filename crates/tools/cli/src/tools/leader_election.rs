@@ -1,4 +1,4 @@
-//! `kafka-leader-election`: gives partitions back to their preferred leaders, or a leader to those that have none.
+//! `kafka-leader-election`: triggers preferred or unclean leader elections.
 
 use std::collections::BTreeSet;
 

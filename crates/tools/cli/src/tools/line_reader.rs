@@ -22,7 +22,7 @@ pub(super) struct LineReader {
 
 impl LineReader {
     /// # Errors
-    /// Markers and separators that cannot be told apart.
+    /// The null marker and the separators are not distinct.
     pub(super) fn new(topic: &str, properties: &[(String, String)]) -> Result<Self> {
         let mut reader = Self {
             topic: topic.to_owned(),
@@ -95,7 +95,7 @@ impl LineReader {
         Ok(record)
     }
 
-    /// What stands before the separator, and the rest.
+    /// Splits at the separator, and returns the field and the rest.
     fn part(
         &self,
         wanted: bool,

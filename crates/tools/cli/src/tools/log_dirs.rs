@@ -1,4 +1,4 @@
-//! `kafka-log-dirs`: the log directories of brokers and what lies in them, as JSON.
+//! `kafka-log-dirs`: the log directories of brokers and their replicas, as JSON.
 
 use std::collections::BTreeSet;
 

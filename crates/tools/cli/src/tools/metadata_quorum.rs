@@ -1,4 +1,4 @@
-//! `kafka-metadata-quorum`: who leads the metadata quorum, who votes and how far each is; adds and removes voters.
+//! `kafka-metadata-quorum`: describes the KRaft quorum and its replication, and adds and removes voters.
 
 use std::path::Path;
 
@@ -117,7 +117,7 @@ fn describe(arguments: &Arguments, console: &mut Console) -> Result<()> {
     Ok(())
 }
 
-/// The leader first, then who votes, then who only follows.
+/// Returns the rows of the leader, the other voters and the observers, in that order.
 fn rows(quorum: &QuorumDescription, now_ms: Option<i64>) -> Vec<Vec<String>> {
     let end = quorum.voters.iter().find(|one| one.id == quorum.leader).map_or(0, |leader| leader.log_end.0);
     let time = |at: Option<i64>| match (now_ms, at) {
@@ -145,7 +145,7 @@ fn summary(quorum: &QuorumDescription, cluster_id: &str) -> String {
     let leader = quorum.voters.iter().find(|one| one.id == quorum.leader);
     let slowest = quorum.voters.iter().min_by_key(|one| one.log_end);
     let lag = leader.zip(slowest).map_or(0, |(leader, slowest)| leader.log_end.0 - slowest.log_end.0);
-    // How long the slowest follower has lacked something.
+    // How long ago the slowest follower was last caught up.
     let caught_up = |replica: Option<&QuorumReplica>| replica.and_then(|one| one.last_caught_up_ms);
     let lag_ms = match (caught_up(leader), caught_up(slowest)) {
         _ if lag == 0 => 0,
@@ -194,7 +194,7 @@ fn address(endpoint: &QuorumEndpoint) -> String {
     }
 }
 
-/// What a controller's `server.properties` and its directory say of it.
+/// A controller's identity, from its `server.properties` and its metadata directory.
 struct Controller {
     id: NodeId,
     directory: DirectoryId,

@@ -60,7 +60,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
 }
 
-/// What the records of a file make of the metadata.
+/// Replays a file's records and returns the metadata tree.
 fn read(path: &Path) -> Result<Node> {
     let unreadable =
         |error: &dyn std::fmt::Display| Failure::Error(format!("Error: {}: {error}", path.display()));
@@ -89,14 +89,14 @@ fn read(path: &Path) -> Result<Node> {
     Ok(tree::tree(state.published(), at))
 }
 
-/// Where somebody stands in the tree.
+/// The tree and the working directory.
 struct Shell {
     root: Node,
     at: Vec<String>,
 }
 
 impl Shell {
-    /// Does what a line says; gives whether it was the last one.
+    /// Runs a command. Returns whether the shell should exit.
     fn command(&mut self, words: &[String], console: &mut Console) -> bool {
         let Some((verb, targets)) = words.split_first() else { return false };
         let here = [".".to_owned()];
@@ -114,7 +114,7 @@ impl Shell {
         false
     }
 
-    /// The parts of a path from the root on.
+    /// Resolves a path to its components from the root.
     fn parts(&self, path: &str) -> Vec<String> {
         let mut parts = if path.starts_with('/') { Vec::new() } else { self.at.clone() };
         for part in path.split('/') {
@@ -127,7 +127,7 @@ impl Shell {
         parts
     }
 
-    /// What a path names, each with its last part; `*` and `?` stand for any letters and for one.
+    /// Returns the nodes that match a glob path, each with its name. `*` and `?` are wildcards.
     fn named(&self, path: &str) -> Vec<(String, &Node)> {
         let mut found = vec![("/".to_owned(), &self.root)];
         for pattern in self.parts(path) {

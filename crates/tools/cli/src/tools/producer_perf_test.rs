@@ -361,7 +361,7 @@ async fn throttle(throughput: f64, sent: u64, start: Instant) {
     }
     let due = Duration::from_secs_f64(sent as f64 / throughput);
     let ahead = due.saturating_sub(start.elapsed());
-    // Shorter waits than the timer's step would only cost switches.
+    // Sleeps below the timer's resolution would only add context switches.
     if ahead > Duration::from_millis(2) {
         tokio::time::sleep(ahead).await;
     }

@@ -1,7 +1,7 @@
 //! `kafka-reassign-partitions`: moves partitions to other brokers, and replicas to other log directories.
 //!
 //! ```text
-//!  --generate: a proposal ─► --execute: begins ─► --verify: done? then the throttles go ─► or --cancel: back
+//!  --generate: propose ─► --execute: start ─► --verify: if complete, clear the throttles   (--cancel: revert)
 //! ```
 
 mod log_dirs;
@@ -68,7 +68,7 @@ pub(crate) const TOOL: Tool = Tool {
     run,
 };
 
-/// What each action needs, and what it takes besides.
+/// Each action with its required and its optional flags.
 const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
     ("generate", &["topics-to-move-json-file", "broker-list"], &["disable-rack-aware"]),
     (
@@ -182,7 +182,7 @@ fn not_found(topic: &str, error: Error) -> Failure {
     }
 }
 
-/// Where the partitions of a plan lie now; those that do not exist are left out.
+/// Returns the current assignment of the plan's partitions, without those that do not exist.
 async fn current(admin: &Admin, plan: &Plan) -> Result<Plan> {
     let topics: BTreeSet<&Arc<str>> = plan.partitions.keys().map(|partition| &partition.topic).collect();
     let names: Vec<Arc<str>> = topics.into_iter().cloned().collect();

@@ -1,4 +1,4 @@
-//! Records that Kafka keeps for itself, as text.
+//! Formats Kafka's internal records as text.
 
 pub(super) mod coordinator;
 pub(super) mod framed;

@@ -1,9 +1,9 @@
 //! `kafka-replica-verification`: reads the same records from all replicas of partitions and compares them.
 //!
 //! ```text
-//!  a round: every replica is asked for what comes from the offset on ─► what all of them have is compared ─► the offset goes on
+//!  each round: fetch from every replica ─► compare the batches that all have ─► advance the offset
 //! ```
-//! Invariant: a partition goes on only behind what was compared.
+//! Invariant: a partition's offset advances only past batches that were compared.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::flags::{Arguments, Flags, deprecated, value};
 use crate::reach::connect;
 use crate::time;
 
-/// Who reads a log to its end, on any replica (Kafka's debugging consumer).
+/// The replica id of Kafka's debugging consumer, which may fetch from any replica up to the log end offset.
 const DEBUGGER: i32 = -2;
 
 pub(crate) const TOOL: Tool = Tool {
@@ -48,7 +48,7 @@ pub(crate) const TOOL: Tool = Tool {
     run,
 };
 
-/// A partition as far as it was compared.
+/// A partition and the offset up to which it is verified.
 struct Partition {
     topic_id: TopicId,
     replicas: Vec<NodeId>,
@@ -56,7 +56,7 @@ struct Partition {
     lag: i64,
 }
 
-/// What replicas said, each with its records and where what consumers may read ends.
+/// The records and the high watermark that each replica returned.
 type Answers = BTreeMap<NodeId, (Bytes, i64)>;
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
@@ -134,7 +134,7 @@ async fn partitions(
     Ok(found)
 }
 
-/// Compares what comes next of every partition; the differences found.
+/// Runs one round over all partitions, and returns the differences.
 async fn round(
     admin: &Admin,
     partitions: &mut BTreeMap<TopicPartition, Partition>,
@@ -150,7 +150,7 @@ async fn round(
         let request = request(partitions, node, fetch_size, max_wait_ms);
         match admin.cluster().call(node, &request).await {
             Ok(response) => take(node, response, partitions, &mut answers),
-            // Its replicas are missing from this round: it may come back.
+            // Skip this broker's replicas in this round; it may recover.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
@@ -225,7 +225,8 @@ fn take(
     }
 }
 
-/// Compares the batches that all replicas have from `offset` on: where that ends, and the first difference.
+/// Compares the batches that all replicas have from `offset` on. Returns the next offset and the first
+/// difference.
 fn compare(offset: Offset, answers: &Answers) -> (Offset, Option<String>) {
     let mut walks: Vec<_> = answers
         .iter()

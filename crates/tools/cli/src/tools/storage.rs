@@ -1,4 +1,4 @@
-//! `kafka-storage`: directories made a cluster's, or looked at.
+//! `kafka-storage`: formats, inspects, verifies and repairs log directories.
 
 pub(super) mod features;
 mod format;
@@ -163,7 +163,7 @@ fn directories(config: &NodeConfig) -> Vec<PathBuf> {
     all
 }
 
-/// The directories that are meant, and whose they are if a configuration was named.
+/// Returns the selected directories, and the node id if a configuration was given.
 fn to_verify(arguments: &Arguments) -> Result<(Vec<PathBuf>, Option<NodeId>)> {
     let given: Vec<PathBuf> = arguments.each("directory").map(PathBuf::from).collect();
     if !given.is_empty() && !arguments.has("config") {

@@ -1,7 +1,7 @@
-//! `kafka-streams-application-reset`: a stopped Kafka Streams application begins anew.
+//! `kafka-streams-application-reset`: resets a stopped Kafka Streams application.
 //!
-//! Its group is set back in the input topics, and the topics that the application made for itself are deleted. Its local
-//! state is not touched: the application does that itself.
+//! It resets the group's offsets in the input topics and deletes the internal topics. Local state is left for
+//! the application to clean up.
 
 mod seek;
 
@@ -52,7 +52,7 @@ pub(crate) const TOOL: Tool = Tool {
     run,
 };
 
-/// The flags that say where to; only one of them may be there.
+/// The mutually exclusive flags that select the target offset.
 const SCENARIOS: [&str; 7] =
     ["to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "from-file", "shift-by"];
 
@@ -70,7 +70,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let mut all = properties(arguments, &["config-file", "command-config"], &[])?;
     let servers = arguments.get("bootstrap-server");
     all.extend(servers.map(|servers| ("bootstrap.servers".to_owned(), servers.to_owned())));
-    // Options of a consumer may stand in the file, too.
+    // The file may also contain consumer configs.
     let reset = all.iter().rfind(|(name, _)| name == "auto.offset.reset").map(|(_, value)| value.clone());
     all.retain(|(name, _)| name != "auto.offset.reset");
     apply(&all, console, |name, value| options.set(name, value))?;
@@ -90,7 +90,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
 struct Reset<'a> {
     admin: Admin,
     group: &'a str,
-    /// Where the group begins in partitions that it has not read.
+    /// Whether partitions without a committed offset start at the earliest offset.
     from_beginning: bool,
     dry_run: bool,
 }
@@ -111,9 +111,9 @@ impl Reset<'_> {
         if all_found { Ok(()) } else { Err(Failure::Said) }
     }
 
-    /// Nobody may be in the group.
+    /// Requires the group to be empty. With `force`, removes its members.
     async fn remove_members(&self, force: bool, console: &mut Console) -> Result<()> {
-        // A member that is gone by itself meanwhile is no reason to fail.
+        // Retry, since a member may leave by itself meanwhile.
         for last in [false, false, false, true] {
             let mut described = self.admin.describe_consumer_groups(&[self.group]).await;
             let members = match described.remove(self.group).expect("each group has a result") {
@@ -143,7 +143,7 @@ impl Reset<'_> {
         Ok(())
     }
 
-    /// Sets the group back; false when a topic is missing.
+    /// Resets the group's offsets. Returns false if a topic is missing.
     async fn reset_offsets(
         &self,
         topics: &[String],
@@ -215,7 +215,7 @@ impl Reset<'_> {
         Ok(walked_partitions(partitions))
     }
 
-    /// Deletes what the application made for itself.
+    /// Deletes the application's internal topics.
     async fn delete_internal(
         &self,
         topics: &[String],
@@ -269,12 +269,12 @@ fn exception(error: client::Error) -> Failure {
     Failure::Error(printed(&error))
 }
 
-/// An error that Java's tool hears of from another thread.
+/// Formats an error as wrapped in Java's `ExecutionException`.
 fn execution(error: &client::Error) -> Failure {
     Failure::Error(format!("java.util.concurrent.ExecutionException: {}", printed(error)))
 }
 
-/// A member as Java's object prints itself.
+/// Formats a member like Java's `toString`.
 fn shown(member: &MemberDescription) -> String {
     let assignment = |partitions: &[TopicPartition]| {
         let partitions = walked_partitions(partitions.iter().cloned());
@@ -298,7 +298,7 @@ fn shown(member: &MemberDescription) -> String {
     )
 }
 
-/// Whether Kafka Streams gives its own topics such names.
+/// Whether the name has the form of a Kafka Streams internal topic.
 pub(super) fn is_internal(topic: &str) -> bool {
     let ends =
         ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];

@@ -3,9 +3,9 @@
 /// How wide a column is. A cell that is wider stays whole.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Width {
-    /// So many characters; 0 for the last column, which needs no padding.
+    /// A fixed width; 0 for the last column, which needs no padding.
     Fixed(usize),
-    /// As its widest cell, and at least so many characters.
+    /// The width of the widest cell, but at least this.
     Least(usize),
 }
 

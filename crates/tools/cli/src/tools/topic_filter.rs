@@ -1,4 +1,4 @@
-//! Which topics and partitions are meant: names, regular expressions, ranges.
+//! Selects topics and partitions by name, regular expression and range.
 
 use base::ids::PartitionIndex;
 use regex_lite::Regex;
@@ -11,7 +11,7 @@ pub(crate) struct TopicFilter(Regex);
 
 impl TopicFilter {
     /// # Errors
-    /// When it is no regular expression.
+    /// The regular expression is invalid.
     pub(crate) fn new(text: &str) -> Result<Self> {
         let text = text.trim().replace(',', "|").replace(' ', "");
         let text = text.trim_matches(['"', '\'']);
@@ -26,7 +26,7 @@ impl TopicFilter {
     }
 }
 
-/// Whether Kafka keeps the topic for itself.
+/// Whether the topic is one of Kafka's internal topics.
 pub(crate) fn is_internal(topic: &str) -> bool {
     matches!(topic, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
 }
@@ -50,7 +50,7 @@ const ALL_PARTITIONS: (i32, i32) = (0, i32::MAX);
 /// The filters of `--topic` and `--partitions`.
 ///
 /// # Errors
-/// Partitions that are no numbers.
+/// A partition is not a number.
 pub(crate) fn of_topic(topic: Option<&str>, partitions: Option<&str>) -> Result<Vec<PartitionFilter>> {
     let topics = TopicFilter::new(topic.unwrap_or(".*"))?;
     let ranges = match partitions.filter(|text| !text.is_empty()) {

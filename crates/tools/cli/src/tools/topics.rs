@@ -1,4 +1,4 @@
-//! `kafka-topics`: topics made, listed, described, enlarged and deleted.
+//! `kafka-topics`: creates, lists, describes, alters and deletes topics.
 
 mod describe;
 
@@ -252,7 +252,7 @@ async fn alter(admin: &Admin, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Says what a server lacks in a sentence that names the server as the cause.
+/// Rewords the error for an API that the server does not support.
 fn not_built(error: Error) -> Failure {
     match error {
         Error::Unsupported(_) => {
@@ -283,7 +283,7 @@ async fn chosen(admin: &Admin, pattern: Option<&str>, no_internal: bool) -> Resu
     Ok(names)
 }
 
-/// Topics that `--topic` means; none is a failure unless `--if-exists` is there.
+/// Returns the topics that match `--topic`. No match is an error without `--if-exists`.
 async fn existing(admin: &Admin, arguments: &Arguments) -> Result<Vec<Arc<str>>> {
     let pattern = arguments.get("topic");
     let names = chosen(admin, pattern, arguments.has("exclude-internal")).await?;

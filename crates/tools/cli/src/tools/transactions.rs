@@ -219,7 +219,7 @@ async fn abort(admin: &Admin, arguments: &Arguments) -> Result<()> {
     told(admin.abort_transaction(&partition, producer).await, failure)
 }
 
-/// The producer whose numbers are all given.
+/// Builds the producer state from the flags, all of which are required.
 fn named_producer(arguments: &Arguments) -> Result<ProducerState> {
     let numbers =
         ["producer-id", "producer-epoch", "coordinator-epoch"].map(|name| arguments.parsed::<i64>(name));
@@ -246,12 +246,12 @@ fn partition(arguments: &Arguments) -> Result<TopicPartition> {
     Ok(TopicPartition::new(topic, arguments.parsed("partition")?.unwrap_or_default()))
 }
 
-/// What was asked for, or why there is none, behind what was to be done.
+/// Prefixes an error with the description of the failed operation.
 fn told<T>(result: client::error::Result<T>, failure: String) -> Result<T> {
     result.map_err(|error| Failure::Error(format!("{failure}: {error}")))
 }
 
-/// What stands where there is nothing.
+/// The placeholder for an absent value.
 fn none() -> String {
     "None".to_owned()
 }

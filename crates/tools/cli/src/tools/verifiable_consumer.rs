@@ -1,4 +1,5 @@
-//! `kafka-verifiable-consumer`: reads a topic in a group, and tells in lines of JSON what it was given, read and committed.
+//! `kafka-verifiable-consumer`: consumes a topic in a group, and prints assignments, records and commits as
+//! JSON events.
 
 use std::collections::HashMap;
 
@@ -63,7 +64,7 @@ pub(crate) const TOOL: Tool = Tool {
     run,
 };
 
-/// Who speaks in the log of Kafka's tool.
+/// The logger of Kafka's tool.
 const WHO: &str = "org.apache.kafka.tools.VerifiableConsumer";
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
@@ -92,7 +93,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             );
             console.error(format_args!("{}", printed(&error)));
         }
-        // What is wrong with the group now is no news to anybody.
+        // A failure to leave the group does not change the result.
         let _ = consumer.close().await;
         while let Ok(event) = told.try_recv() {
             say(event, console);
@@ -136,7 +137,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
     Ok(options)
 }
 
-/// Tells of partitions while the consumer polls.
+/// Emits an event for each assignment and revocation.
 struct Listener(UnboundedSender<Value>);
 
 impl RebalanceListener for Listener {
@@ -164,7 +165,7 @@ struct Reading {
 }
 
 impl Reading {
-    /// Reads until there is enough; false when it is told to end before.
+    /// Consumes up to the record limit. Returns false if a signal ends it earlier.
     async fn run(
         mut self,
         consumer: &mut Consumer,
@@ -194,7 +195,7 @@ impl Reading {
         Ok(true)
     }
 
-    /// Tells of records, and gives what is to be committed.
+    /// Prints the events for polled records, and returns the offsets to commit.
     fn tell(
         &mut self,
         records: &[ConsumerRecord],

@@ -1,4 +1,4 @@
-//! `kafka-verifiable-producer`: sends numbers, and tells of each in a line of JSON whether it was acknowledged.
+//! `kafka-verifiable-producer`: produces consecutive numbers, and prints each result as a JSON event.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -61,7 +61,7 @@ struct Work {
     create_time: Option<i64>,
 }
 
-/// What became of a record.
+/// The result of sending a record.
 struct Sent {
     key: Option<String>,
     value: String,
@@ -95,7 +95,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Produ
     let mut all = vec![
         setting("bootstrap.servers", arguments.get("bootstrap-server").unwrap_or_default()),
         setting("acks", arguments.get("acks").unwrap_or("-1")),
-        // What is not acknowledged is to be seen.
+        // No retries, so that every failure is reported.
         setting("retries", "0"),
     ];
     all.extend(properties(arguments, &["producer.config", "command-config"], &[])?);

@@ -1,11 +1,12 @@
-//! Files that say where groups are to begin: `--from-file` of the tools that move offsets.
+//! Parses the `--from-file` CSV of the tools that reset offsets.
 //!
 //! ```text
 //! topic,partition,offset            for one group          what --export prints
 //! group,topic,partition,offset      for several
 //! ```
-//! People make them in spreadsheets. What is clear is read: columns that are named may stand in any order, titles above and
-//! a total below belong to nobody. Anything else is refused with its line: a group must never begin where nobody meant it to.
+//! These files often come from spreadsheets, so named columns may be in any order, and title and total rows
+//! are skipped. Anything ambiguous is rejected with its line number, so that a group is never reset to an
+//! unintended offset.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ use crate::failure::{Failure, Result, failed};
 pub(super) struct Wanted {
     /// From 1.
     pub(super) line: usize,
-    /// Nothing in files for one group.
+    /// `None` in a file for a single group.
     pub(super) group: Option<String>,
     pub(super) partition: TopicPartition,
     pub(super) offset: i64,
@@ -29,7 +30,7 @@ pub(super) struct Wanted {
 /// Reads a file; it has at least one row.
 ///
 /// # Errors
-/// What is wrong, with file and line.
+/// The error names the file and line.
 pub(super) fn read(file: &str) -> Result<Vec<Wanted>> {
     let text = read_text(file).map_err(|error| {
         Failure::Error(format!("java.io.IOException: Unable to read file {file}: {error}"))
@@ -44,7 +45,7 @@ pub(super) fn read(file: &str) -> Result<Vec<Wanted>> {
     }
 }
 
-/// A line and what is wrong there; line 0 is all of the file.
+/// A line number and its error. Line 0 means the whole file.
 type Wrong = (usize, String);
 
 fn parse(text: &str) -> std::result::Result<Vec<Wanted>, Wrong> {
@@ -95,7 +96,7 @@ struct Columns {
 }
 
 impl Columns {
-    /// Those of a row of names, as the tools themselves print them or as people write them.
+    /// Recognizes a header row, as the tools print it or as users write it.
     fn named(cells: &[String]) -> Option<Self> {
         let place = |names: &[&str]| {
             let plain = |cell: &String| cell.to_lowercase().replace(['-', '_', '.'], " ");
@@ -109,7 +110,7 @@ impl Columns {
         })
     }
 
-    /// Those of a row where nobody named them.
+    /// Infers the columns from their number, if there is no header.
     fn of_width(width: usize) -> Option<Self> {
         match width {
             3 => Some(Self { group: None, topic: 0, partition: 1, offset: 2 }),

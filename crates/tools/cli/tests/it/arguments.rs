@@ -1,10 +1,11 @@
-//! What needs no cluster: mistakes in arguments, and what tools know by themselves.
+//! Tests that need no cluster: argument errors and built-in output.
 
 use std::path::Path;
 
 use crate::console::run;
 
-/// `testdata/record-arguments.sh` asked Apache Kafka's tools the same. Their help has its own words here, and hints are ours.
+/// Compares with Apache Kafka's output, recorded by `testdata/record-arguments.sh`. Help texts and hints
+/// differ.
 #[test]
 fn arguments_are_judged_as_kafka_judges_them() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/arguments.txt");

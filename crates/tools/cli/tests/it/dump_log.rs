@@ -72,8 +72,8 @@ fn damage_is_named() {
     assert_eq!(dump(&[], &folder.path().join("nothing.log")).code, 1);
 }
 
-/// Writes `testdata/dump-log/coordinators-0`: every record of the coordinators and of remote log metadata in every version,
-/// once as empty as can be and once full, and some that are none. `testdata/record.sh` runs it before it asks Apache Kafka.
+/// Writes `testdata/dump-log/coordinators-0`: a minimal and a full sample of every coordinator and remote log
+/// metadata record in every version, and some invalid records. `testdata/record.sh` runs it first.
 #[test]
 #[ignore = "writes test data"]
 fn records_of_every_type_are_written_to_dump() {
@@ -97,7 +97,7 @@ fn records_of_every_type_are_written_to_dump() {
                 keys.push(key);
             }
             add(&keys[1], None);
-            // A version that is not there, a value that is cut off, and a key.
+            // An unknown version, a truncated value and a truncated key.
             add(&keys[0], Some(&[0x7f, 0xff, 0]));
             add(&keys[0], Some(&[0]));
             add(&[], None);
@@ -135,7 +135,7 @@ fn encoded(schema: &Schema, version: i16, value: &Value) -> Vec<u8> {
     out.to_bytes().unwrap().to_vec()
 }
 
-/// Behind a number, as keys and values of coordinators are.
+/// Encodes a value after an `i16` prefix, as in coordinator keys and values.
 fn versioned(schema: &Schema, number: i16, version: i16, value: &Value) -> Vec<u8> {
     let mut bytes = number.to_be_bytes().to_vec();
     bytes.extend(encoded(schema, version, value));

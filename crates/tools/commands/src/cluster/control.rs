@@ -1,4 +1,5 @@
-//! How another process reaches the cluster that runs: a socket in its directory, one line each way.
+//! The control socket of a running local cluster: a Unix socket in its directory, with one request and one
+//! response per connection.
 
 use std::fmt;
 use std::io::{Read, Write};
@@ -11,7 +12,7 @@ use tokio::net::UnixListener;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
-/// What a cluster is told to do, to a node by its id.
+/// A command for the cluster, with the id of the node that it applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     Status,
@@ -20,15 +21,15 @@ pub(super) enum Order {
     Start(u16),
 }
 
-/// What came of it, for whoever asked.
+/// The response to a command.
 pub(super) type Told = Result<String>;
 
-/// The socket's file; gone with the value.
+/// The socket file, which is removed on drop.
 pub(super) struct Served(PathBuf);
 
 impl Drop for Served {
     fn drop(&mut self) {
-        // The next cluster in this directory takes it away otherwise.
+        // If this fails, the next cluster in this directory removes the file.
         let _ = std::fs::remove_file(&self.0);
     }
 }
@@ -42,7 +43,7 @@ pub(super) fn is_served(dir: &Path) -> bool {
     UnixStream::connect(socket(dir)).is_ok()
 }
 
-/// Tells the cluster in this directory; gives its answer.
+/// Sends a command to the cluster in `dir`, and returns its response.
 pub(super) fn tell(dir: &Path, order: Order) -> Result<String> {
     let cannot = |error: std::io::Error| {
         Failure::Error(format!(
@@ -60,10 +61,10 @@ pub(super) fn tell(dir: &Path, order: Order) -> Result<String> {
     }
 }
 
-/// Takes orders from now on.
+/// Binds the socket and forwards commands to `orders`.
 pub(super) fn serve(dir: &Path, orders: UnboundedSender<(Order, oneshot::Sender<Told>)>) -> Result<Served> {
     let path = socket(dir);
-    // One that nobody listens to is left from a cluster that was killed.
+    // Remove a stale socket left by a killed cluster.
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path)
         .map_err(|error| Failure::Error(format!("{} cannot be made: {error}", path.display())))?;
@@ -82,7 +83,7 @@ pub(super) fn serve(dir: &Path, orders: UnboundedSender<(Order, oneshot::Sender<
                     Err(Failure::Error(text) | Failure::Usage(text)) => format!("! {text}\n"),
                     Err(Failure::Said) => "! it failed\n".to_owned(),
                 };
-                // Who asked may have gone.
+                // The client may have disconnected.
                 let _ = stream.get_mut().write_all(text.as_bytes()).await;
             });
         }

@@ -4,8 +4,9 @@
 //!  DIR/1.properties  DIR/1/ (data)  DIR/1.log
 //!  DIR/2.properties  DIR/2/         DIR/2.log
 //! ```
-//! The first three nodes are controllers, too, so that any of them may die; of one or two nodes it is the first.
-//! Invariant: a configuration that is there is not written again: it is the user's from then on.
+//! The first three nodes are also controllers, so the quorum survives the loss of any one. With fewer nodes,
+//! only the first is a controller. Invariant: an existing configuration file is never overwritten, since the
+//! user may have edited it.
 
 use std::fmt::Write;
 use std::fs::{File, OpenOptions};
@@ -26,9 +27,9 @@ use super::{NODE, RunTool, TO_CONTROLLER};
 use crate::random::SystemRandom;
 use crate::security::bundle::{Bundle, create_file};
 
-/// How many nodes there are when nothing is said.
+/// The default number of nodes.
 const NODES: u16 = 3;
-/// So many nodes of a new cluster are controllers, if there are as many.
+/// The number of controllers in a new cluster that has at least this many nodes.
 const CONTROLLERS: u16 = 3;
 /// The directory of a secured cluster's keys and client files.
 pub(super) const SECURITY: &str = "security";
@@ -41,7 +42,7 @@ pub struct Nodes {
 
 /// The controllers of a cluster: its first nodes.
 struct Quorum {
-    /// Where each is reached, the first node's first.
+    /// The controllers' addresses, in node order.
     servers: Vec<String>,
 }
 
@@ -58,7 +59,7 @@ impl Quorum {
         Self { servers: (0..controllers).map(server).collect() }
     }
 
-    /// That of a cluster which is there, by the configuration of its first node.
+    /// Reads the quorum of an existing cluster from its first node's configuration.
     fn read(file: &Path) -> Result<Self> {
         let given = given(file)?;
         let servers =
@@ -70,8 +71,8 @@ impl Quorum {
         usize::from(id) <= self.servers.len()
     }
 
-    /// What a node's formatting is told of the first voters. Their directories have ids that follow from the cluster's, so that
-    /// one which is formatted later agrees with the others.
+    /// Returns the `format` arguments for the initial voters. Directory ids are derived from the cluster id,
+    /// so a node that is formatted later agrees with the others.
     fn first_voters(&self, id: u16, cluster_id: &str) -> Result<Vec<String>> {
         if !self.has(id) {
             return Ok(Vec::new());
@@ -98,7 +99,8 @@ impl Node {
 }
 
 impl Nodes {
-    /// Writes and formats what is missing of `count` nodes, or of those that are there. New ones get these settings, too.
+    /// Configures and formats the missing ones of `count` nodes (default: the existing nodes). New nodes also
+    /// get `settings`.
     pub fn prepare(
         run_tool: RunTool,
         dir: &Path,
@@ -145,7 +147,7 @@ impl Nodes {
         self.nodes.iter()
     }
 
-    /// Where clients find them.
+    /// Returns the bootstrap servers.
     pub fn servers(&self) -> String {
         let address = |node: &Node| format!("127.0.0.1:{}", node.port);
         self.nodes.iter().map(address).collect::<Vec<_>>().join(",")
@@ -163,14 +165,15 @@ impl Nodes {
         let log = log(&self.dir, node.id).map_err(cannot)?;
         let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
         command.args(["demo", NODE]).arg(file(&self.dir, node.id));
-        // It ends when its input does, which is when this process is gone. Ctrl-C reaches this process alone.
+        // The node exits at EOF on its input, that is, when this process dies. Its own process group shields
+        // it from Ctrl-C.
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         node.process = Some(command.spawn().map_err(cannot)?);
         Ok(())
     }
 
-    /// kill -9 of a node, and its next start.
+    /// Kills a node with SIGKILL and restarts it.
     pub fn restart(&mut self, id: u16) -> Result<()> {
         self.carry_out(Order::Kill(id))?;
         self.carry_out(Order::Start(id)).map(drop)
@@ -208,14 +211,14 @@ impl Nodes {
         }
     }
 
-    /// Forgets processes that have ended.
+    /// Reaps the processes that have exited.
     fn note_ended(&mut self) {
         for node in &mut self.nodes {
             node.process.take_if(|process| !matches!(process.try_wait(), Ok(None)));
         }
     }
 
-    /// Comes back when a node ends by itself.
+    /// Returns when a node has exited.
     pub(super) async fn ended(&mut self) {
         while self.nodes.iter().all(|node| node.process.is_some()) {
             sleep(Duration::from_millis(50)).await;
@@ -223,7 +226,7 @@ impl Nodes {
         }
     }
 
-    /// What the node that ended said last.
+    /// Returns a message with the last log line of the node that exited.
     pub(super) fn why_ended(&self) -> String {
         let ended = self.nodes.iter().find(|node| node.process.is_none()).map_or(0, |node| node.id);
         let log = std::fs::read_to_string(self.dir.join(format!("{ended}.log"))).unwrap_or_default();
@@ -231,7 +234,7 @@ impl Nodes {
         format!("Node {ended} ended: {last}")
     }
 
-    /// Lets all nodes stop, the last one first: each hands over to those that are left.
+    /// Stops the nodes in reverse order, each with a controlled shutdown.
     pub(super) async fn stop_all(&mut self) {
         for place in (0..self.nodes.len()).rev() {
             if let Some(process) = &self.nodes[place].process {
@@ -245,7 +248,7 @@ impl Nodes {
     }
 }
 
-/// kill -9 of those that run still.
+/// Sends SIGKILL to the nodes that are still running.
 impl Drop for Nodes {
     fn drop(&mut self) {
         for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
@@ -276,7 +279,7 @@ fn bundle(dir: &Path, port: u16, count: u16) -> Result<Bundle> {
 fn terminate(process: &Child) {
     let pid = i32::try_from(process.id()).ok().and_then(Pid::from_raw);
     if let Some(pid) = pid {
-        // One that has ended meanwhile is what was wanted.
+        // This fails only if the process has already exited.
         let _ = kill_process(pid, Signal::TERM);
     }
 }
@@ -289,7 +292,7 @@ fn log(dir: &Path, id: u16) -> std::io::Result<File> {
     OpenOptions::new().create(true).append(true).open(dir.join(format!("{id}.log")))
 }
 
-/// The id that the first node has, or a new one.
+/// Returns the cluster id from the first node's `meta.properties`, or a new one.
 fn cluster_id(dir: &Path) -> Result<String> {
     let Ok(meta) = std::fs::read(dir.join("1/meta.properties")) else {
         let id: Uuid = draw_id(&mut SystemRandom);

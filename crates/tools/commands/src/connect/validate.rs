@@ -1,5 +1,5 @@
-//! `ottla connect validate FILE …`: what a worker would say to a configuration, without a worker, and what it would not say: keys that
-//! nobody reads, with the nearest right name.
+//! `ottla connect validate FILE …`: validates configurations as a worker would, without starting one. It also
+//! reports unknown keys, with the most similar known name.
 
 use std::path::Path;
 

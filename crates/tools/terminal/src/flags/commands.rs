@@ -1,7 +1,8 @@
-//! Tools with commands (`kafka-storage format …`), each with flags of its own: the manners of Kafka's other parser.
+//! The parser for tools with subcommands (`kafka-storage format …`). It behaves like argparse4j, which these
+//! Kafka tools use.
 //!
-//! Here a word that belongs to no flag is a mistake, letters may stand together (`-gs`), and a value may stand at its
-//! letter (`-r4.3`). A mistake is said below a line of usage, in paragraphs that fill the width as Kafka's do.
+//! Positional arguments are errors, short flags may be combined (`-gs`), and a value may be attached
+//! (`-r4.3`). Errors follow a usage line and are justified as in Kafka.
 
 use base::text::nearest;
 
@@ -18,12 +19,12 @@ pub struct Command {
     pub about: &'static str,
     /// Its own flags.
     pub flags: &'static [Flag],
-    /// Flags of which at most one may be there; they follow one another in `flags`. A single one must
-    /// be there, and is missed after all others.
+    /// Mutually exclusive flags, which must be adjacent in `flags`. A group of one is required, and is
+    /// checked after all other flags.
     pub exclusive: &'static [&'static str],
 }
 
-/// Columns of usage and mistakes.
+/// The line width of usage and error messages.
 const WIDTH: usize = 75;
 
 /// A tool's commands, while its arguments are read.
@@ -33,10 +34,10 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    /// Reads the arguments. That help is asked for is told by the flag `help`.
+    /// Parses the arguments. A request for help sets the flag `help`.
     ///
     /// # Errors
-    /// What is wrong, with the usage above it.
+    /// The usage followed by the error.
     pub(super) fn parse(&self, arguments: &[String]) -> Result<Arguments> {
         let mut parsed = Arguments { line: arguments.join(" "), ..Arguments::default() };
         if let [command] = self.all
@@ -65,13 +66,13 @@ impl Commands {
         Reading { commands: self, command, parsed }.run(&arguments[1..])
     }
 
-    /// Flags with a value that all commands have may stand before the command as well.
+    /// Moves the subcommand to the front: common flags with a value may precede it.
     fn command_first(&self, arguments: &[String]) -> Vec<String> {
         let is_common = |name: &str| {
             let has = |command: &Command| {
                 command.flags.iter().any(|flag| flag.name == name && !matches!(flag.takes, Takes::Nothing))
             };
-            // Who is asked may stand there although some commands ask nobody.
+            // Connection flags may precede the subcommand even if some subcommands lack them.
             let names_cluster =
                 ["bootstrap-server", "bootstrap-controller", "command-config"].contains(&name);
             self.all.iter().all(has) || (names_cluster && self.all.iter().any(has))
@@ -98,7 +99,7 @@ impl Commands {
         self.all.iter().find(|command| Some(command.name) == parsed.command.as_deref())
     }
 
-    /// The command with this name, or the only one that begins so.
+    /// Finds a command by its name or a unique prefix.
     fn find(&self, word: &str) -> Result<&'static Command> {
         let names: Vec<&str> = self.all.iter().map(|command| command.name).collect();
         match named(word, &names) {
@@ -142,7 +143,7 @@ impl Commands {
         lines.join("\n")
     }
 
-    /// What the tool calls itself.
+    /// Returns the program name shown in the usage.
     fn name(&self) -> &'static str {
         let alone = self.all.iter().all(|command| command.name.is_empty());
         self.tool.strip_prefix("kafka-").filter(|_| alone).unwrap_or(self.tool)
@@ -170,7 +171,7 @@ impl Commands {
 }
 
 impl Command {
-    /// A flag as it stands in the usage.
+    /// Formats a flag for the usage line.
     fn item(&self, flag: &Flag) -> String {
         let shown = match flag.takes {
             Takes::Nothing => format!("--{}", flag.name),
@@ -195,7 +196,7 @@ fn shown(flag: &Flag) -> String {
     flag.letter.map_or_else(|| format!("--{}", flag.name), |letter| format!("--{}/-{letter}", flag.name))
 }
 
-/// A command's arguments, half read.
+/// The state of parsing a command's arguments.
 struct Reading<'a> {
     commands: &'a Commands,
     command: &'static Command,
@@ -233,7 +234,8 @@ impl Reading<'_> {
         self.mistake(&format!("unrecognized arguments: '{words}'"))
     }
 
-    /// Reads `--name` or `--name=value`; how many of the words after it belong to it, and nothing if it asks for help.
+    /// Parses `--name` or `--name=value`. Returns how many following arguments it consumed, or `None` for
+    /// help.
     fn long(&mut self, argument: &str, name: &str, after: &[String]) -> Result<Option<usize>> {
         let (name, value) = match name.split_once('=') {
             Some((name, value)) => (name, Some(value)),
@@ -318,7 +320,7 @@ enum Named {
     None,
 }
 
-/// Which of `names` is meant by a name or by what only one of them begins with.
+/// Resolves a name or a unique prefix among `names`.
 fn named(name: &str, names: &[&str]) -> Named {
     if let Some(place) = names.iter().position(|one| *one == name) {
         return Named::One(place);
@@ -333,7 +335,7 @@ fn named(name: &str, names: &[&str]) -> Named {
     }
 }
 
-/// A paragraph whose lines but the last are filled up to [`WIDTH`] by wider blanks.
+/// Justifies all lines of a paragraph but the last to [`WIDTH`].
 fn justified(text: &str) -> String {
     let mut lines: Vec<Vec<(bool, String)>> = vec![Vec::new()];
     let mut used = 0;
@@ -353,8 +355,8 @@ fn justified(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Words, cut where a line may end: behind a hyphen or a full stop in front of a letter. Each with whether a blank stands
-/// before it.
+/// Splits text at possible line breaks, including after a hyphen or full stop that precedes a letter. Each
+/// piece comes with whether a space precedes it.
 fn pieces(text: &str) -> Vec<(bool, String)> {
     let mut pieces = Vec::new();
     for word in text.split(' ') {
@@ -372,7 +374,7 @@ fn pieces(text: &str) -> Vec<(bool, String)> {
     pieces
 }
 
-/// A line of pieces. The blanks that do not go round stand in the middle.
+/// Joins the pieces of a line. When justifying, leftover spaces go in the middle.
 fn filled(line: &[(bool, String)], fill: bool) -> String {
     let width: usize = line.iter().map(|(spaced, piece)| usize::from(*spaced) + piece.chars().count()).sum();
     let blanks = line.iter().filter(|(spaced, _)| *spaced).count();

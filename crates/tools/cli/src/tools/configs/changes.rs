@@ -1,4 +1,4 @@
-//! What is to be set and taken back.
+//! Parses the configs to add and to delete.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ fn unbracketed(name: &str, value: &str) -> String {
     }
 }
 
-/// The same with brackets around values that seem to have commas: `a=b,c` may mean `a=[b,c]`.
+/// Suggests brackets around values that seem to contain commas: `a=b,c` may mean `a=[b,c]`.
 fn bracketed(text: &str) -> Option<String> {
     let mut pairs: Vec<(String, bool)> = Vec::new();
     for entry in split(text, ',') {

@@ -1,15 +1,15 @@
-//! What a command line of `kafka-configs` is about.
+//! The entity that a `kafka-configs` command selects.
 
 use client::admin::ResourceType;
 
 use crate::failure::{Result, failed};
 use crate::flags::Arguments;
 
-/// What is meant.
+/// An entity type and name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entity {
     pub(super) kind: ResourceType,
-    /// Empty: all together; nothing: each of them.
+    /// Empty for the default entity; `None` for every entity of the type.
     pub(super) name: Option<String>,
 }
 
@@ -29,7 +29,7 @@ fn from_plural(name: &str) -> Option<ResourceType> {
     SHORT.iter().map(|(_, kind)| *kind).find(|kind| plural(*kind) == name)
 }
 
-/// What Kafka calls all of a kind.
+/// Returns the name of the type as `--entity-type` takes it.
 pub(super) fn plural(kind: ResourceType) -> &'static str {
     match kind {
         ResourceType::Topic => "topics",
@@ -40,14 +40,14 @@ pub(super) fn plural(kind: ResourceType) -> &'static str {
     }
 }
 
-/// As Kafka prints it: without the last letter, whichever that is.
+/// Returns the plural without its last character, as Kafka prints it.
 pub(super) fn singular(kind: ResourceType) -> &'static str {
     let plural = plural(kind);
     &plural[..plural.len() - 1]
 }
 
 impl Entity {
-    /// Reads the flags that say it.
+    /// Parses the entity flags.
     pub(super) fn of(arguments: &Arguments) -> Result<Self> {
         let general = ["entity-type", "entity-name", "entity-default"].iter().any(|flag| arguments.has(flag));
         let short: Vec<_> = SHORT.iter().filter(|(flag, _)| arguments.has(flag)).collect();
@@ -71,7 +71,7 @@ impl Entity {
         Ok(entity)
     }
 
-    /// Whether no single one is named.
+    /// Whether no specific entity is named.
     pub(super) fn has_no_name(&self) -> bool {
         self.name.as_deref().unwrap_or_default().is_empty()
     }

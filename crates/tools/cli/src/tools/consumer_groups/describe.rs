@@ -40,7 +40,7 @@ pub(super) async fn run(
             }
         }
     } else {
-        // All is asked before anything is printed.
+        // Complete all requests before printing anything.
         let mut tables = Vec::new();
         for group in groups.values() {
             tables.push((group, rows(admin, group).await?));
@@ -54,7 +54,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Says what is unusual about a group; false when there is nothing more to say.
+/// Prints a notice about the group's state. Returns false if no table should follow.
 fn say_state(group: &ConsumerGroupDescription, console: &mut Console) -> Result<bool> {
     let name = &group.group_id;
     match group.state {
@@ -82,11 +82,11 @@ struct Row<'a> {
     partition: TopicPartition,
     committed: Option<CommittedOffset>,
     end: Option<Offset>,
-    /// Who reads it.
+    /// The member to which it is assigned.
     member: Option<&'a MemberDescription>,
 }
 
-/// Member by member, those with the most partitions first; then what nobody reads.
+/// Returns the rows by member, the largest assignment first, followed by the unassigned partitions.
 async fn rows<'a>(admin: &Admin, group: &'a ConsumerGroupDescription) -> Result<Vec<Row<'a>>> {
     let mut committed = admin.list_consumer_group_offsets(&[&group.group_id]).await;
     let committed = committed.remove(&group.group_id).expect("each group has a result");
@@ -110,7 +110,7 @@ async fn rows<'a>(admin: &Admin, group: &'a ConsumerGroupDescription) -> Result<
     Ok(rows.into_iter().map(row).collect())
 }
 
-/// The ends of partitions; those without a leader have none.
+/// Returns the end offsets of the partitions that have a leader.
 async fn ends(
     admin: &Admin,
     partitions: impl Iterator<Item = &TopicPartition>,
@@ -254,7 +254,7 @@ mod tests {
         partitions.iter().map(|index| TopicPartition::new(topic, *index)).collect()
     }
 
-    /// A group of which one member speaks the newer protocol.
+    /// Returns a group in which one member uses the consumer protocol (KIP-848).
     fn mixed() -> ConsumerGroupDescription {
         let member = |id: &str, client: &str, assignment: &[i32], target: &[i32]| MemberDescription {
             member_id: id.to_owned(),

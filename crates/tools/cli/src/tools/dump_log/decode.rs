@@ -17,7 +17,7 @@ pub(super) use control::control;
 /// How keys and values become text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decoder {
-    /// Each on its own.
+    /// Key and value are decoded independently.
     Plain { key: Class, value: Class },
     /// Records of a coordinator.
     Coordinator(CoordinatorLog),
@@ -27,17 +27,17 @@ pub(super) enum Decoder {
     RemoteLogMetadata,
 }
 
-/// The classes that Apache Kafka brings for bytes that stand on their own.
+/// Apache Kafka's built-in decoder classes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     String,
     Integer,
     Long,
-    /// The bytes as they are, in base64. (Apache Kafka prints where they are in its memory.)
+    /// The raw bytes in base64. Apache Kafka prints the array's identity hash instead.
     Default,
 }
 
-/// The flags that name a decoder, and what they stand for; when there are several, the first here counts.
+/// The decoder flags and their decoders, in order of precedence.
 const FLAGS: [(&str, Decoder); 5] = [
     ("offsets-decoder", Decoder::Coordinator(CoordinatorLog::Group)),
     ("transaction-log-decoder", Decoder::Coordinator(CoordinatorLog::Transaction)),
@@ -47,7 +47,7 @@ const FLAGS: [(&str, Decoder); 5] = [
 ];
 
 impl Decoder {
-    /// The one that the flags ask for; nothing when keys and values are not to be printed.
+    /// Returns the decoder that the flags select, or `None` if keys and values are not printed.
     ///
     /// # Errors
     /// An unknown class.
@@ -63,10 +63,10 @@ impl Decoder {
         Ok(Some(Self::Plain { key: class(classes[0])?, value: class(classes[1])? }))
     }
 
-    /// Key and value; nothing for what is not there. What is no such record is told in the place of one of them.
+    /// Returns the key and value as text, or `None` for an absent one. A decoding error replaces one of them.
     ///
     /// # Errors
-    /// The dump cannot go on.
+    /// An error that aborts the dump.
     pub(super) fn decode(self, record: &Record) -> Result<(Option<String>, Option<String>)> {
         let offset = record.offset;
         match self {
@@ -119,7 +119,7 @@ impl Class {
         }
     }
 
-    /// Numbers may have more bytes than they need, and not fewer.
+    /// Decodes a key or value. For numbers, trailing bytes are ignored and too few bytes are an error.
     fn text(self, bytes: &Bytes) -> Result<String> {
         let short = || Failure::Error(format!("A number cannot be read from {} bytes", bytes.len()));
         Ok(match self {

@@ -79,7 +79,7 @@ pub(super) fn dump_offsets(
     Ok(())
 }
 
-/// The last offset of the batch at `position`; nothing when there is none.
+/// Returns the last offset of the batch at `position`, if there is one.
 fn last_offset_at(segment: &mut Segment, position: i32, limit: Option<u64>) -> Option<Offset> {
     segment.position = u64::try_from(position).ok().filter(|at| *at < segment.length())?;
     let (_, bytes) = segment.next(limit).ok()??;
@@ -110,7 +110,7 @@ pub(super) fn dump_times(
         }
         match batches.ending_from(offset) {
             Some((last, position)) if last == offset => {
-                // Compaction leaves headers without records, which have a time of their own: Kafka's tool says so too.
+                // Compaction leaves empty batches that keep their timestamp. Kafka's tool reports these too.
                 let newest = batches.newest_record(position);
                 if newest != timestamp {
                     mismatches.push((timestamp, newest));
@@ -159,7 +159,7 @@ fn check_times(path: &Path, base: Offset, bytes: &[u8]) -> Result<()> {
     }
 }
 
-/// The batches of a segment, as far as a time index is about them.
+/// The batches of a segment, for checking a time index.
 struct Batches {
     segment: Segment,
     /// Last offset and position of each.
@@ -178,7 +178,7 @@ impl Batches {
         Ok(Self { segment, places, decompressors: Decompressors::new() })
     }
 
-    /// The first that ends at `offset` or later: where it ends, and its position.
+    /// Returns the last offset and position of the first batch that ends at or after `offset`.
     fn ending_from(&self, offset: Offset) -> Option<(Offset, u64)> {
         self.places.get(self.places.partition_point(|(last, _)| *last < offset)).copied()
     }
@@ -193,7 +193,7 @@ impl Batches {
     }
 }
 
-/// Prints the index of aborted transactions. There is none in most partitions; a part of an entry at its end is none.
+/// Prints the aborted transaction index. A missing file is empty, and a partial last entry is ignored.
 pub(super) fn dump_transactions(path: &Path, console: &mut Console) -> Result<()> {
     let bytes = if path.exists() { read(path)? } else { Vec::new() };
     for entry in bytes.chunks_exact(TRANSACTION_ENTRY) {

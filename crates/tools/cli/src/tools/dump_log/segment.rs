@@ -23,11 +23,11 @@ pub(super) struct Depth {
     pub(super) deep: bool,
     /// Keys and values.
     pub(super) contents: Option<Decoder>,
-    /// Nothing of a record but its key and value.
+    /// Print only the key and value of each record.
     pub(super) skip_metadata: bool,
 }
 
-/// Decompressed batches beyond this are not meant honestly.
+/// The size limit of a decompressed batch, against decompression bombs.
 pub(crate) const DECOMPRESSED_LIMIT: usize = 1 << 30;
 
 /// Batches of a file, one after another.
@@ -49,7 +49,7 @@ impl Segment {
         self.length
     }
 
-    /// The next whole batch with its position; nothing where the valid bytes end.
+    /// Returns the next complete batch with its position, or `None` at the end of the valid bytes.
     pub(crate) fn next(&mut self, limit: Option<u64>) -> std::io::Result<Option<(u64, Bytes)>> {
         let position = self.position;
         let left = self.length - position;
@@ -100,7 +100,7 @@ pub(super) fn dump(
                 ));
             }
             Err(_) => {
-                // Not a batch although it has a length: what follows cannot be told apart from it.
+                // The batch is corrupt, so its length cannot be trusted to find the next one.
                 segment.position = position;
                 break;
             }
@@ -119,7 +119,7 @@ fn file_name(path: &Path) -> std::borrow::Cow<'_, str> {
     path.file_name().map(|name| name.to_string_lossy()).unwrap_or_default()
 }
 
-/// Offsets of records that do not follow one another. As with Kafka every file is taken to begin at offset 0.
+/// Non-consecutive record offsets. As in Kafka, every file is assumed to start at offset 0.
 struct Gaps {
     last: i64,
     pairs: BTreeMap<i64, i64>,
@@ -138,7 +138,7 @@ impl Gaps {
     }
 }
 
-/// A batch in Kafka's words.
+/// Formats a batch header as Kafka does.
 fn batch_line(batch: &Batch<'_>, position: u64) -> String {
     let attributes = batch.attributes();
     let horizon = match batch.delete_horizon() {
@@ -211,7 +211,7 @@ fn dump_records(
     Ok(())
 }
 
-/// What stands about a record before its key and value, in Kafka's words; nothing if that is to be left out.
+/// Formats a record's metadata as Kafka does. Empty with `skip_metadata`.
 fn record_head(batch: &Batch<'_>, record: &Record, depth: &Depth) -> String {
     if depth.skip_metadata {
         return String::new();
@@ -219,7 +219,7 @@ fn record_head(batch: &Batch<'_>, record: &Record, depth: &Depth) -> String {
     let size = |field: &Option<Bytes>| field.as_ref().map_or(-1, |bytes| bytes.len() as i64);
     let sequence = match batch.base_sequence() {
         sequence if sequence.0 < 0 => sequence,
-        // Compaction takes records away, and each of the others keeps its own.
+        // Derive the sequence from the offset delta, which compaction preserves.
         sequence => sequence.advanced((record.offset.0 - batch.base_offset().0) as i32),
     };
     let keys: Vec<String> = record.headers.iter().map(|header| text(&header.key)).collect();

@@ -1,4 +1,4 @@
-//! Snapshots of idempotent producers.
+//! Producer state snapshots.
 
 use std::path::Path;
 
@@ -12,10 +12,10 @@ use super::read;
 use crate::console::Console;
 use crate::failure::Result;
 
-/// The version and the checksum over everything behind it.
+/// The size of the version and of the CRC that covers the rest of the file.
 const HEAD: usize = 2 + 4;
 
-/// Prints a snapshot: a line per producer. One that is damaged is told, and is no failure.
+/// Prints one line per producer. A corrupt snapshot is reported but does not fail the tool.
 pub(super) fn dump(path: &Path, console: &mut Console) -> Result<()> {
     let bytes = Bytes::from(read(path)?);
     match entries(&bytes) {

@@ -1,4 +1,4 @@
-//! The columns of a record, and what stands between them.
+//! The columns of a record and their separators.
 
 use bytes::Bytes;
 use client::ConsumerRecord;
@@ -8,7 +8,7 @@ use super::deserializer::Deserializer;
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 
-/// Which columns there are, and what stands between them (`--formatter-property`).
+/// The columns to print and their separators (`--formatter-property`).
 #[derive(Clone, Debug)]
 pub(in crate::tools) struct Columns {
     timestamp: bool,
@@ -29,7 +29,7 @@ pub(in crate::tools) struct Columns {
 }
 
 impl Columns {
-    /// Says which deserializers are not here; the bytes stay as they are then.
+    /// Parses the properties. Warns of unsupported deserializers, whose bytes are printed unchanged.
     pub(super) fn new(properties: &[(String, String)], console: &mut Console) -> Self {
         let mut columns = Self {
             timestamp: false,
@@ -141,7 +141,7 @@ impl Columns {
         Ok(())
     }
 
-    /// Kafka hands the word for nothing to the deserializer, too.
+    /// As in Kafka, the null literal also passes through the deserializer.
     fn append_field(&self, field: Option<&Bytes>, as_type: Deserializer, out: &mut Vec<u8>) -> Result<()> {
         let bytes = field.map_or(&self.null[..], |bytes| &bytes[..]);
         out.extend(as_type.text(bytes).map_err(Failure::Error)?);

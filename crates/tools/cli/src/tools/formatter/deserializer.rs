@@ -1,11 +1,11 @@
-//! Bytes as text, by the classes that Kafka brings.
+//! Equivalents of Kafka's built-in deserializers.
 
 use std::fmt::{Debug, UpperExp};
 
 /// How bytes become text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deserializer {
-    /// As they are. (Apache Kafka prints for ByteArray and ByteBuffer where they are in its memory.)
+    /// The raw bytes. For ByteArray and ByteBuffer, Apache Kafka prints the Java object instead.
     Raw,
     String,
     Bytes,
@@ -35,7 +35,7 @@ const NAMES: [(&str, Deserializer); 12] = [
 ];
 
 impl Deserializer {
-    /// The deserializer of a class, by its last word.
+    /// Looks up a deserializer by simple class name.
     pub(super) fn named(class: &str) -> Option<Self> {
         let name = class.rsplit('.').next()?;
         let name = name.strip_suffix("Deserializer").unwrap_or(name);
@@ -43,7 +43,7 @@ impl Deserializer {
     }
 
     /// # Errors
-    /// Why the bytes are none such, in Kafka's words.
+    /// The bytes are invalid for the type. The message is Kafka's.
     pub(super) fn text(self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         let text = match self {
             Self::Raw => return Ok(bytes.to_vec()),
@@ -84,7 +84,7 @@ impl Deserializer {
     }
 
     fn sized<const SIZE: usize>(self, bytes: &[u8]) -> Result<[u8; SIZE], String> {
-        // Those of broken numbers do not say their names.
+        // Kafka's messages for floating-point types do not name the deserializer.
         let name = match self {
             Self::Float | Self::Double => String::new(),
             other => format!("{other:?}"),
@@ -105,7 +105,7 @@ fn escaped(byte: u8) -> String {
     }
 }
 
-/// A broken number as Java writes it: `0.5`, `1.0E10`.
+/// Formats a floating-point number as Java does: `0.5`, `1.0E10`.
 fn float(number: impl Into<f64> + Debug + UpperExp + Copy) -> String {
     let size = number.into().abs();
     if size.is_infinite() {

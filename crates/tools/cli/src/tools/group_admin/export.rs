@@ -5,10 +5,10 @@
 use base::ids::Offset;
 use client::TopicPartition;
 
-/// Words that are longer stand in quotes always, as in the files of Kafka's tool.
+/// Longer fields are always quoted, as by Kafka's tool.
 const LONGEST_BARE_WORD: usize = 24;
 
-/// Lines that name their groups or not. The last line ends with a line's end, too.
+/// Formats the offsets, with a group column if `named`. Every line ends with a newline.
 pub(super) fn csv(groups: &[(&str, Vec<(TopicPartition, Offset)>)], named: bool) -> String {
     let mut text = String::new();
     for (group, offsets) in groups {
@@ -23,7 +23,7 @@ pub(super) fn csv(groups: &[(&str, Vec<(TopicPartition, Offset)>)], named: bool)
 }
 
 fn word(text: &str) -> String {
-    // Whatever sorts before a minus might mean something.
+    // Characters below '-' may be CSV syntax, so they force quotes.
     let plain = text.chars().all(|letter| letter >= '-') && text.chars().count() <= LONGEST_BARE_WORD;
     if plain { text.to_owned() } else { format!("\"{}\"", text.replace('"', "\"\"")) }
 }

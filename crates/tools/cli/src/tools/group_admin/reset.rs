@@ -1,4 +1,4 @@
-//! `--reset-offsets`: groups without members begin elsewhere.
+//! `--reset-offsets`: moves the offsets of inactive groups.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::tools::hash_order::walked_partitions;
 use crate::tools::table::{Width, table};
 use crate::tools::wanted_offsets::{self, Wanted};
 
-/// The flags that say where to; only one of them may be there.
+/// The mutually exclusive flags that select the target offset.
 pub(super) const SCENARIOS: [&str; 8] = [
     "to-offset",
     "to-datetime",
@@ -30,7 +30,7 @@ pub(super) const SCENARIOS: [&str; 8] = [
     "from-file",
 ];
 
-/// Where a group is to begin.
+/// The target of a reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scenario<'a> {
     Offset(i64),
@@ -43,13 +43,13 @@ pub(crate) enum Scenario<'a> {
     Duration(&'a str),
     FromFile(&'a str),
     Current,
-    /// No flag says.
+    /// No scenario flag was given.
     Nowhere,
 }
 
 impl<'a> Scenario<'a> {
     /// # Errors
-    /// Numbers that are none.
+    /// A flag's value is not a number.
     pub(crate) fn of(arguments: &'a Arguments) -> Result<Self> {
         let (offset, records) = (arguments.parsed("to-offset")?, arguments.parsed("shift-by")?);
         let text = |flag| arguments.get(flag);
@@ -199,7 +199,7 @@ impl Reset<'_> {
         Ok(())
     }
 
-    /// The same for what a file names.
+    /// Checks the partitions that a `--from-file` file lists.
     async fn check_file(&self, file: &str, wanted: &[Wanted]) -> Result<()> {
         let mut topics: Vec<_> = wanted.iter().map(|one| one.partition.topic.clone()).collect();
         topics.sort_unstable();
@@ -285,7 +285,7 @@ impl Reset<'_> {
         }
     }
 
-    /// What the leaders say.
+    /// Returns the offsets from ListOffsets.
     async fn listed(&self, partitions: Vec<TopicPartition>, spec: OffsetSpec) -> Result<Offsets> {
         let asked: Vec<_> = partitions.into_iter().map(|partition| (partition, spec)).collect();
         let listed = self.admin.list_offsets(&asked).await.map_err(|error| nested(&error))?;
@@ -296,7 +296,8 @@ impl Reset<'_> {
         Ok(ordered(offsets))
     }
 
-    /// The first records of that time or later, in ms since the epoch; the end where there is none.
+    /// Returns the first offsets at or after a timestamp (ms since the epoch), or the end offset if there is
+    /// none.
     async fn at_time(
         &self,
         partitions: Vec<TopicPartition>,
@@ -317,7 +318,7 @@ impl Reset<'_> {
         Ok(ordered(found.into_iter().collect()))
     }
 
-    /// The wanted offsets, or the nearest that there are.
+    /// Clamps the requested offsets to each partition's start and end offsets.
     async fn within_range(
         &self,
         wanted: BTreeMap<TopicPartition, i64>,

@@ -34,7 +34,7 @@ impl Node {
         Self::File(text.to_string())
     }
 
-    /// A record as JSON, in the version that says most.
+    /// Returns a file with the record as JSON, in its highest version.
     fn record<M: Message>(record: &M) -> Self {
         Self::File(
             to_json(record, M::SCHEMA.max).map_or_else(|error| error.to_string(), |json| json.to_string()),
@@ -50,7 +50,7 @@ impl Node {
         children.into_iter().flatten().map(|(name, node)| (name.as_str(), node))
     }
 
-    /// The children whose names are what a pattern stands for.
+    /// Returns the children whose names match a glob pattern.
     pub(super) fn named(&self, pattern: &str) -> Vec<(String, &Node)> {
         let glob = glob(pattern);
         let is_meant = |name: &str| glob.as_ref().is_some_and(|glob| glob.is_match(name));
@@ -58,7 +58,7 @@ impl Node {
         children.map(|(name, node)| (name.to_owned(), node)).collect()
     }
 
-    /// Everything below with its names, indented.
+    /// Prints the subtree, indented.
     pub(super) fn print(&self, depth: usize, text: &mut String) {
         let indent = "  ".repeat(depth);
         if let Self::File(content) = self {
@@ -274,7 +274,7 @@ fn supported(features: &BTreeMap<String, SupportedVersions>) -> String {
     format!("{{{}}}", features.iter().map(range).collect::<Vec<_>>().join(", "))
 }
 
-/// A pattern of names: `*` is any letters, `?` is one. Nothing for one that is too long to be meant.
+/// Compiles a glob with `*` and `?`. Returns `None` if the pattern is too large.
 fn glob(pattern: &str) -> Option<Regex> {
     let letters = regex_lite::escape(pattern).replace(r"\*", ".*").replace(r"\?", ".");
     Regex::new(&format!("(?s)^{letters}$")).ok()

@@ -1,4 +1,4 @@
-//! Replicas on their way between the log directories of a broker.
+//! Moves of replicas between the log directories of a broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::plan::{Plan, Replica, plural};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 
-/// Where a replica lies, and where it is moved to.
+/// A replica's current and future log directory.
 #[derive(Clone, Debug, Default)]
 struct Place {
     current: Option<String>,
@@ -53,7 +53,7 @@ async fn places_of(admin: &Admin, wanted: &BTreeMap<Replica, String>) -> Result<
     }
 }
 
-/// Has brokers move replicas, as soon as they have them.
+/// Requests the moves, and retries until each broker has the replica.
 pub(super) async fn begin(
     admin: &Admin,
     wanted: &BTreeMap<Replica, String>,
@@ -78,7 +78,7 @@ pub(super) async fn begin(
                             replica.1
                         ));
                     }
-                    // It is on its way to the broker.
+                    // The broker has not created the replica yet.
                     ErrorCode::REPLICA_NOT_AVAILABLE => {}
                     code => {
                         return failed(format!(
@@ -105,7 +105,7 @@ pub(super) async fn begin(
     Ok(())
 }
 
-/// Says how far they are; true while any moves.
+/// Prints the state of the moves. Returns whether any is in progress.
 pub(super) async fn verify(
     admin: &Admin,
     wanted: &BTreeMap<Replica, String>,
@@ -145,7 +145,7 @@ pub(super) async fn verify(
     Ok(are_moving)
 }
 
-/// Has them stay where they are.
+/// Cancels the moves in progress.
 pub(super) async fn call_off(
     admin: &Admin,
     wanted: &BTreeMap<Replica, String>,

@@ -1,4 +1,4 @@
-//! What a reassignment file says, and how one is written.
+//! Parses and writes reassignment JSON files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,7 @@ impl Plan {
         }
     }
 
-    /// Whether it can be carried out as it stands.
+    /// Validates the plan.
     pub(super) fn check(&self) -> Result<()> {
         if self.partitions.is_empty() {
             return failed("Partition reassignment list cannot be empty");
@@ -104,7 +104,7 @@ impl Plan {
     }
 }
 
-/// The topics of a file that says what is to move.
+/// Parses the topics of a `--topics-to-move-json-file`.
 pub(super) fn topics(text: &str) -> Result<BTreeSet<String>> {
     let json = document(text)?;
     let mut all = BTreeSet::new();
@@ -126,7 +126,7 @@ fn ids(value: &Value, row: &Value) -> Result<Vec<NodeId>> {
     }
 }
 
-/// What stands behind a word for so many things.
+/// Returns the plural suffix for `count`.
 pub(super) fn plural(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }

@@ -1,4 +1,4 @@
-//! The configs that keep a reassignment from taking all of the network: a rate for brokers, and the replicas that it is for.
+//! The replication throttles of a reassignment: the brokers' rates and the topics' throttled replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +16,10 @@ const LOG_DIRS_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
-/// Between whom partitions move: those that have them, and those that get them.
+/// The source and destination brokers of each partition.
 type Moves = BTreeMap<TopicPartition, (BTreeSet<NodeId>, BTreeSet<NodeId>)>;
 
-/// Sets the rate for all that moves and is to move.
+/// Sets the throttle for the reassignments in progress and the proposed ones.
 pub(super) async fn set(
     admin: &Admin,
     plan: &Plan,
@@ -65,7 +65,7 @@ pub(super) async fn set_for_log_dirs(
     Ok(())
 }
 
-/// Takes all of them away.
+/// Removes the broker and topic throttles.
 pub(super) async fn clear(admin: &Admin, plan: &Plan, console: &mut Console) -> Result<()> {
     let alive = admin.describe_cluster().await?.brokers.into_iter().map(|broker| broker.id);
     let brokers: BTreeSet<NodeId> = alive.chain(plan.partitions.values().flatten().copied()).collect();
@@ -122,7 +122,7 @@ fn moves(plan: &Plan, current: &Plan, ongoing: &BTreeMap<TopicPartition, Reassig
     moves
 }
 
-/// `partition:broker` of those that have the topic's partitions, and of those that get them.
+/// Returns the leader and follower throttled replicas of a topic, as `partition:broker` lists.
 fn throttled(moves: &Moves, topic: &str) -> [String; 2] {
     let of_topic = moves.iter().filter(|(partition, _)| *partition.topic == *topic);
     let (mut leaders, mut followers) = (BTreeSet::new(), BTreeSet::new());

@@ -1,6 +1,6 @@
 //! Records of the coordinators' logs as JSON.
 //!
-//! The dump of a log and the console consumer show the same records, each with braces of its own around them.
+//! `kafka-dump-log` and the console consumer print the same data in different JSON envelopes.
 
 use base::ids::Offset;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use protocol::schema::Schema;
 use serde_json::Value;
 use wire::reader::{DecodeError, Reader};
 
-/// Why a record is none of the log's.
+/// Why a record cannot be decoded.
 pub(crate) enum NoRecord {
     UnknownType(i16),
     Unreadable(String),
@@ -37,7 +37,7 @@ pub(crate) struct Decoded {
     /// Which type of the log's records it is.
     pub(crate) record_type: i16,
     pub(crate) key: Value,
-    /// The value with its version; none when what the key names is gone.
+    /// The value with its version; `None` for a tombstone.
     pub(crate) value: Option<(i16, Value)>,
     schema: &'static Schema,
 }
@@ -84,7 +84,7 @@ impl Decoded {
     }
 }
 
-/// The number that a key or a value begins with, and the rest.
+/// Reads the leading type or version of a key or value, and returns it with the rest.
 fn number(bytes: Bytes, what: &str) -> Result<(i16, Reader), NoRecord> {
     let mut reader = Reader::new(bytes);
     let unreadable = |_| NoRecord::Unreadable(format!("Could not read version from {what}'s buffer."));
@@ -105,7 +105,7 @@ fn fields(
     })
 }
 
-/// What members of a group of consumers put into the fields that are opaque to the coordinator is shown as well.
+/// Decodes the subscriptions and assignments of a consumer group, which are opaque to the coordinator.
 fn open_members(group: &mut Value) {
     if group["protocolType"] != "consumer" {
         return;
@@ -124,7 +124,7 @@ fn open_members(group: &mut Value) {
     }
 }
 
-/// A version stands before each; a later one only appends fields.
+/// Decodes a version-prefixed message. Later versions only append fields.
 fn open(schema: &Schema, bytes: Bytes) -> Result<Value, DecodeError> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?.min(schema.max);

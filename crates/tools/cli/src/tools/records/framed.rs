@@ -1,4 +1,5 @@
-//! Values in the frame of the metadata log: its own records as JSON, and those about remote segments in Kafka's words.
+//! Records in the metadata log's framing: cluster metadata as JSON, and remote log metadata in Kafka's
+//! format.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use wire::reader::{DecodeError, Reader};
 /// `{"type":"TOPIC_RECORD","version":0,"data":{…}}`.
 ///
 /// # Errors
-/// Why it is no such record.
+/// The value cannot be decoded.
 pub(crate) fn cluster_metadata(value: Option<Bytes>) -> Result<String, String> {
     let value = value.unwrap_or_default();
     let mut reader = behind_frame(&value)?;
@@ -27,7 +28,7 @@ pub(crate) fn cluster_metadata(value: Option<Bytes>) -> Result<String, String> {
     Ok(format!("{{\"type\":{name},\"version\":{version},\"data\":{data}}}"))
 }
 
-/// The bytes behind the frame: its own version, the type, the version.
+/// Skips the frame header: frame version, record type and record version.
 fn behind_frame(value: &Bytes) -> Result<Reader, String> {
     let mut reader = Reader::new(value.clone());
     let mut next = |what: &str| reader.uvarint().map_err(|_| format!("Error while reading {what}"));
@@ -71,10 +72,10 @@ fn type_name(name: &str) -> String {
     text
 }
 
-/// `RemoteLogSegmentMetadata{remoteLogSegmentId=…, …}`: as Kafka's own objects print themselves.
+/// Formats a record like Kafka's `toString`: `RemoteLogSegmentMetadata{remoteLogSegmentId=…, …}`.
 ///
 /// # Errors
-/// Why it is no such record.
+/// The value cannot be decoded.
 pub(crate) fn remote_log_metadata(value: Option<Bytes>) -> Result<String, String> {
     let value = value.ok_or("the value is null")?;
     behind_frame(&value)?;
@@ -141,7 +142,7 @@ fn segment_id(topic_partition: &str, id: Uuid) -> String {
     format!("RemoteLogSegmentId{{topicIdPartition={topic_partition}, id={id}}}")
 }
 
-/// What a segment's own record and the one of a snapshot end with.
+/// Formats the trailing fields that segment metadata and its snapshot share.
 fn contents(
     epochs: impl Iterator<Item = (i32, i64)>,
     size: i32,
@@ -157,7 +158,7 @@ fn contents(
     ))
 }
 
-/// Where each epoch begins. A segment has one at least.
+/// Formats the start offset of each leader epoch. A segment has at least one epoch.
 fn leader_epochs(epochs: impl Iterator<Item = (i32, i64)>) -> Result<String, String> {
     let epochs: BTreeMap<i32, i64> = epochs.collect();
     if epochs.is_empty() {

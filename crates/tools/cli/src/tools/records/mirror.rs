@@ -1,4 +1,4 @@
-//! Records by which MirrorMaker tells how one cluster follows another, in Kafka's words.
+//! MirrorMaker 2's internal records, in Kafka's format.
 //!
 //! ```text
 //! heartbeat     key  source | target              value  version i16 | time in ms i64
@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use wire::reader::{DecodeError, Reader};
 
-/// What is told.
+/// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MirrorRecord {
     Heartbeat,
@@ -18,7 +18,7 @@ pub(crate) enum MirrorRecord {
 }
 
 impl MirrorRecord {
-    /// The record as Kafka's own objects print themselves.
+    /// Formats the record like Kafka's `toString`.
     pub(crate) fn text(self, key: Option<Bytes>, value: Option<Bytes>) -> Result<String, DecodeError> {
         let mut key = Reader::new(key.unwrap_or_default());
         let mut value = Reader::new(value.unwrap_or_default());

@@ -1,6 +1,6 @@
 //! `ottla storage version-mapping` and `feature-dependencies`: Kafka 4.3's table of features.
 //!
-//! They tell what Apache Kafka has, also where it is not built here.
+//! They describe Apache Kafka's features, including any that Ottla does not implement.
 
 use metadata::features::{
     ALL, FeatureDefinition, METADATA_VERSIONS, UNSTABLE_METADATA_VERSIONS, metadata_version_by_name,

@@ -1,4 +1,4 @@
-//! `ottla storage format`: what the flags and the node's configuration say about the new directories.
+//! `ottla storage format`: formats new directories from the flags and the node's configuration.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -48,7 +48,7 @@ fn features(arguments: &Arguments) -> Result<BTreeMap<String, i16>> {
     arguments.each("feature").map(feature).collect()
 }
 
-/// Who votes first: one of three flags, or what `controller.quorum.voters` says.
+/// Returns the initial voters, from one of three flags or from `controller.quorum.voters`.
 fn voters(arguments: &Arguments, config: &NodeConfig) -> Result<InitialVoters> {
     let (standalone, given) = (arguments.has("standalone"), arguments.get("initial-controllers"));
     if !config.voters.is_empty() {
@@ -111,7 +111,7 @@ fn initial_voters(text: &str) -> Result<VoterSet> {
     if voters.is_empty() { failed("No voters given.") } else { Ok(voters.into_iter().collect()) }
 }
 
-/// `1@host:9093:directory-id`; an IPv6 address stands in brackets.
+/// Parses `1@host:9093:directory-id`. An IPv6 address is in brackets.
 fn initial_voter(text: &str) -> std::result::Result<Voter, String> {
     let unread = |what: &str| format!("Failed to parse {what} in dynamic voter string.");
     let (id, rest) = text.split_once('@').ok_or("No @ found in dynamic voter string.")?;

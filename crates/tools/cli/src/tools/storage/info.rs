@@ -1,4 +1,4 @@
-//! `ottla storage info`: whose the directories of a node are, and whether they belong together.
+//! `ottla storage info`: prints the identity of a node's directories, and checks that they are consistent.
 
 use base::config::NodeConfig;
 use storage::Error;

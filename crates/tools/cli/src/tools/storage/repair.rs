@@ -1,6 +1,6 @@
-//! `ottla storage repair`: what would be done about what `verify` finds; with `--execute`, that it is done.
+//! `ottla storage repair`: prints a remedy for each finding of `verify`, and applies them with `--execute`.
 //!
-//! The exit status is 0 when nothing was wrong, or when everything that was is repaired.
+//! The exit status is 0 if there were no problems or all were repaired.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -61,7 +61,7 @@ fn known(arguments: &Arguments, node_id: Option<NodeId>) -> Result<Known> {
     })
 }
 
-/// Looks at a directory, and repairs it if it is told to; how many findings are left.
+/// Checks one directory, and repairs it with `--execute`. Returns the number of remaining findings.
 fn one(
     dir: &Path,
     known: &Known,

@@ -1,6 +1,7 @@
-//! `ottla storage verify`: what is wrong with a log directory, file by file.
+//! `ottla storage verify`: checks every file of a log directory.
 //!
-//! The exit status is 0 when nothing is wrong. What a crash leaves and the next start puts right is told, and is not wrong.
+//! The exit status is 0 if there are no problems. Crash leftovers that log recovery handles are reported, but
+//! do not count as problems.
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +27,7 @@ pub(super) fn run(directories: &[PathBuf], console: &mut Console) -> Result<()> 
     if wrong == 0 { Ok(()) } else { Err(Failure::Said) }
 }
 
-/// Takes a directory's lock for a while. One that nobody ever held has no lock file, and gets none from a look at it.
+/// Locks a directory. Unless `always` is set, a missing lock file is not created and no lock is taken.
 pub(super) fn held(dir: &Path, always: bool) -> Result<Option<Box<dyn Lock>>> {
     let shown = dir.display();
     if !dir.is_dir() {

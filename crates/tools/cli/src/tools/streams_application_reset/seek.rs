@@ -1,4 +1,4 @@
-//! Where the group begins in the input topics.
+//! Computes the group's new offsets in the input topics.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +97,7 @@ impl Reset<'_> {
         Ok(offsets)
     }
 
-    /// How far the group has read; where it would begin in partitions that it has not.
+    /// Returns the committed offsets, or the `auto.offset.reset` position where there is none.
     async fn positions(&self, partitions: &[TopicPartition]) -> Result<Offsets> {
         let mut committed = self.admin.list_consumer_group_offsets(&[self.group]).await;
         let committed = committed.remove(self.group).expect("each group has a result").map_err(exception)?;
@@ -109,7 +109,8 @@ impl Reset<'_> {
         Ok(positions)
     }
 
-    /// The first records of that time or later, in ms since the epoch; the end where there is none.
+    /// Returns the first offsets at or after a timestamp (ms since the epoch), or the end offset if there is
+    /// none.
     async fn at_time(
         &self,
         partitions: &[TopicPartition],
@@ -129,7 +130,7 @@ impl Reset<'_> {
         Ok(offsets)
     }
 
-    /// The wanted offsets, or the nearest that there are.
+    /// Clamps the requested offsets to each partition's start and end offsets.
     async fn within_range(
         &self,
         partitions: &[TopicPartition],
@@ -146,7 +147,7 @@ impl Reset<'_> {
                 offset if offset <= start => (start, "lower than earliest"),
                 offset => (offset, ""),
             };
-            // Kafka's tool says so even when that is what was wanted.
+            // Kafka's tool prints this even if the requested offset equals the bound.
             if !what.is_empty() {
                 console.line(format_args!(
                     "New offset ({offset}) is {what} offset. Value will be set to {nearest}"

@@ -111,7 +111,7 @@ fn join(nodes: &[NodeId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// The configs of all topics; none from a server that does not tell.
+/// Returns the topics' configs, or none if the server does not provide them.
 async fn configs(admin: &Admin, topics: &[Arc<str>]) -> Result<HashMap<Arc<str>, Vec<ConfigEntry>>> {
     let names: Vec<&str> = topics.iter().map(AsRef::as_ref).collect();
     match admin.describe_configs(ResourceType::Topic, &names).await {
@@ -124,7 +124,7 @@ async fn configs(admin: &Admin, topics: &[Arc<str>]) -> Result<HashMap<Arc<str>,
     }
 }
 
-/// Reassignments under way; none from a server that does not tell.
+/// Returns the reassignments in progress, or none if the server does not provide them.
 async fn moves(admin: &Admin, topics: &[Arc<str>]) -> Result<Moves> {
     let all = match admin.list_reassignments().await {
         Ok(all) => all,

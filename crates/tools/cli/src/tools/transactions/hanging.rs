@@ -1,4 +1,5 @@
-//! Transactions that hang: open in a partition for longer than any may last, and unknown to whoever coordinates their id.
+//! Finds hanging transactions (KIP-664): open in a partition beyond the maximum timeout, and unknown to their
+//! coordinator.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::failure::{Result, failed};
 use crate::flags::Arguments;
 use crate::time::now_ms;
 
-/// No transaction lasts longer where nobody has set it otherwise, in minutes.
+/// The default of `transaction.max.timeout.ms`, in minutes.
 const MAX_TIMEOUT_MINUTES: i64 = 15;
 
 const FAILURE: &str = "Failed to find hanging transactions";
@@ -67,7 +68,7 @@ fn minutes_since(producer: &ProducerState) -> i64 {
     (now_ms() - producer.last_timestamp_ms) / 60_000
 }
 
-/// Those that are part of no transaction that a coordinator knows.
+/// Returns the candidates that belong to no transaction known to a coordinator.
 async fn unknown(
     admin: &Admin,
     open: Vec<(TopicPartition, ProducerState)>,

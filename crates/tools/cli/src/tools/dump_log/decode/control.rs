@@ -1,4 +1,4 @@
-//! Control records: markers of transactions, and what KRaft writes for itself.
+//! Control records: transaction markers and KRaft control records.
 
 use bytes::Bytes;
 use protocol::Message;
@@ -14,7 +14,7 @@ use serde_json::Value;
 use wire::reader::{DecodeError, Reader};
 use wire::record::Record;
 
-/// What a control record says.
+/// Formats a control record.
 pub(in super::super) fn control(record: &Record) -> Result<String, DecodeError> {
     let mut key = Reader::new(record.key.clone().unwrap_or_default());
     let (_, kind) = (key.i16()?, key.i16()?);
@@ -38,7 +38,7 @@ pub(in super::super) fn control(record: &Record) -> Result<String, DecodeError> 
     Ok(format!("{name} {json}"))
 }
 
-/// The message's version stands in its own first field.
+/// Decodes a message whose first field is its version.
 fn versioned_json(schema: &Schema, value: Bytes) -> Result<Value, DecodeError> {
     let version = Reader::new(value.clone()).i16()?;
     let version = version.clamp(schema.min, schema.max);
