@@ -221,7 +221,7 @@ impl Command {
                 Some(name) => tool(name, rest),
                 None => {
                     let near = nearest(name, COMMANDS.into_iter().chain(commands::NAMES))
-                        .map(|near| format!("; is {near} meant?"));
+                        .map(|near| format!("; did you mean {near}?"));
                     Err(format!("unknown command '{name}'{}\n\n{USAGE}", near.unwrap_or_default()))
                 }
             },
@@ -298,7 +298,9 @@ fn server(arguments: &[String], launcher: Launcher) -> Result<ServerArguments, S
                 return Err(format!("unknown option '{flag}' of ottla server\n\n{USAGE}"));
             }
             file if server.file.is_none() => server.file = Some(file.to_owned()),
-            extra => return Err(format!("unexpected argument '{extra}': one properties file is enough")),
+            extra => {
+                return Err(format!("unexpected argument '{extra}': only one properties file is allowed"));
+            }
         }
     }
     Ok(server)

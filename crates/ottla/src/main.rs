@@ -13,7 +13,7 @@
 //! ```
 //! Without the feature `services` it has the broker and its tools only, and refuses the other commands.
 
-#![expect(unreachable_pub, reason = "a binary has no callers: pub says what a file shows to the others")]
+#![expect(unreachable_pub, reason = "in a binary, pub marks what a module offers to the other modules")]
 
 mod arguments;
 #[cfg(feature = "services")]

@@ -68,7 +68,7 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, String> {
         .thread_stack_size(sql::STACK_BYTES)
         .enable_all()
         .build();
-    runtime.map_err(|error| format!("no threads can be had: {error}"))
+    runtime.map_err(|error| format!("cannot spawn threads: {error}"))
 }
 
 /// `ottla demo shop [SERVER]`.
@@ -77,7 +77,7 @@ pub fn shop(arguments: &[String]) -> ExitCode {
     let arguments: Vec<_> = arguments.iter().filter(|argument| *argument != "--keep").cloned().collect();
     if arguments.len() > 1 || arguments.iter().any(|argument| argument.starts_with('-')) {
         println!(
-            "{}\nottla demo shop [http://HOST:PORT]    on a SQL server that runs; without it one is started\n\
+            "{}\nottla demo shop [http://HOST:PORT]    use this SQL server; by default one is started\n\
              ottla demo shop --keep                keep it running for the web console until Ctrl-C",
             cli::demo::SHOP.1
         );

@@ -192,7 +192,7 @@ impl Prompt {
             Ok(info) => {
                 let info = &info["KsqlServerInfo"];
                 outln!(
-                    "SQL on {}, cluster {}. `help` helps.",
+                    "SQL on {}, cluster {}. Type `help` for help.",
                     self.server,
                     info["kafkaClusterId"].as_str().unwrap_or("?")
                 );

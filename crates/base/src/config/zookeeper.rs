@@ -46,7 +46,7 @@ pub fn replace_old(given: &mut Properties) -> Option<String> {
         }
     }
     let said = said.join(", ");
-    Some(format!("the configuration is from ZooKeeper's days and runs as one node without it: today {said}"))
+    Some(format!("this ZooKeeper-mode configuration runs as a single KRaft node: {said}"))
 }
 
 #[cfg(test)]
@@ -63,7 +63,7 @@ mod tests {
             let mut given = properties(given);
             let said = replace_old(&mut given);
             assert_eq!(given, properties(expect));
-            assert_eq!(said.as_deref().and_then(|said| said.rsplit_once("today ")).map(|said| said.1), says);
+            assert_eq!(said.as_deref().and_then(|said| said.rsplit_once(": ")).map(|said| said.1), says);
         };
         check(&[("broker.id", "3")], &[("broker.id", "3")], None);
         check(

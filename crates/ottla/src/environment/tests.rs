@@ -62,7 +62,7 @@ fn a_misspelt_variable_is_named_with_the_nearest_key() {
 #[test]
 fn image_variables_and_java_agents_are_not_ignored_silently() {
     let warnings = check("KAFKA_CLIENT_PASSWORD=a KAFKA_OPTS=-javaagent:exporter.jar", &[], "").warnings;
-    assert_eq!(warnings[0], "KAFKA_CLIENT_PASSWORD is ignored; is KAFKA_CLIENT_PASSWORDS meant?");
+    assert_eq!(warnings[0], "KAFKA_CLIENT_PASSWORD is ignored; did you mean KAFKA_CLIENT_PASSWORDS?");
     assert!(warnings[1].starts_with("-javaagent in KAFKA_OPTS has no effect"), "{warnings:?}");
 }
 

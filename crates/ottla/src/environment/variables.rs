@@ -89,7 +89,7 @@ impl Variables {
                 key.starts_with("ottla.") || key.starts_with("zookeeper.") || CONVERTED.contains(&&*key);
             match probe.warnings().pop().filter(|_| !is_checked_later) {
                 Some(unknown) => warnings.push(match nearest_image_variable(name) {
-                    Some(meant) => format!("{name} is ignored; is {meant} meant?"),
+                    Some(meant) => format!("{name} is ignored; did you mean {meant}?"),
                     None => format!("{name}: {unknown}"),
                 }),
                 None => drop(given.insert(key, value.to_owned())),

@@ -1,7 +1,7 @@
 //! The log cleaner threads, which compact logs (`log.cleaner.*`).
 //!
 //! ```text
-//! a shard opens a compacted log ─► wake ─► scan compacted logs ─► clean the dirtiest ─► its shard swaps segments
+//! a shard opens a compacted log ─► wake ─► scan compacted logs ─► clean the dirtiest ─► swap, in its shard
 //!                                           ▲    └ none cleanable: wait log.cleaner.backoff.ms    │
 //!                                           └─────────────────────────────────────────────────────┘
 //! ```
@@ -325,10 +325,10 @@ impl Cleaner {
     fn give_up(&self, handle: &PartitionHandle, error: &CleanError) {
         let (topic, partition) = (&handle.shared.topic, handle.shared.index);
         if is_full(error) {
-            tracing::error!(%topic, %partition, %error, "not compacted for want of room");
+            tracing::error!(%topic, %partition, %error, "log cleaning failed: the disk is full");
             return;
         }
-        tracing::error!(%topic, %partition, %error, "not compacted any more");
+        tracing::error!(%topic, %partition, %error, "log cleaning failed; the partition is marked uncleanable");
         if let CleanError::Failed(error) = error {
             handle.shared.observe(error);
         }
@@ -353,6 +353,6 @@ fn is_full(error: &CleanError) -> bool {
 
 /// Treats a failure to spawn the swap thread as an abort, so that the cleaning is retried.
 fn no_thread(error: io::Error) -> CleanError {
-    tracing::error!(%error, "no thread to compact with");
+    tracing::error!(%error, "cannot spawn a log cleaner thread");
     CleanError::Aborted
 }

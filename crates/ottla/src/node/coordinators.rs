@@ -79,7 +79,7 @@ impl<M: Logged> Worker for CoordinatorWorker<M> {
         let load = move || drop(Threads.map(threads, loads, LoadJob::run));
         let name = format!("{}-load", self.name);
         if let Err(error) = std::thread::Builder::new().name(name).spawn(load) {
-            tracing::error!(%error, of = self.name, "no thread to read the logs: they are not coordinated");
+            tracing::error!(%error, of = self.name, "cannot spawn a thread to load the coordinator state");
         }
     }
 

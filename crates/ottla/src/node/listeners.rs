@@ -133,7 +133,7 @@ fn resolve(listener: &Listener) -> Result<SocketAddr, String> {
 fn why_not(listener: &Listener, address: SocketAddr, error: &io::Error) -> String {
     let advice = match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "another process listens there: stop it or choose another port in `listeners`"
+            "the port is in use by another process: stop it or choose another port in `listeners`"
         }
         io::ErrorKind::PermissionDenied => {
             "ports below 1024 need privileges: choose another one in `listeners`"
@@ -141,5 +141,5 @@ fn why_not(listener: &Listener, address: SocketAddr, error: &io::Error) -> Strin
         io::ErrorKind::AddrNotAvailable => "this machine has no such address: correct `listeners`",
         _ => "correct `listeners`",
     };
-    format!("listener {} cannot take {address}: {error}; {advice}", listener.name)
+    format!("listener {} cannot bind {address}: {error}; {advice}", listener.name)
 }

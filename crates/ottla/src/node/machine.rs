@@ -137,7 +137,7 @@ impl Host for Machine {
     }
 
     fn start_coordinators(&mut self, config: &BrokerConfig) -> Result<CoordinatorQueues, String> {
-        let no_thread = |error| format!("no thread for a coordinator: {error}");
+        let no_thread = |error| format!("cannot spawn a coordinator thread: {error}");
         let load_threads = usize::try_from(config.group_coordinator_threads).unwrap_or(1);
         let settings = CoordinatorSettings::of_groups(config);
         let groups = CoordinatorThread::start("groups", settings, load_threads, self.clock);
@@ -150,7 +150,7 @@ impl Host for Machine {
 
     fn start_shares(&mut self, config: &BrokerConfig) -> Result<Option<Shares>, String> {
         let threads = ShareThreads::start(config, self.clock)
-            .map_err(|error| format!("no thread for share groups: {error}"))?;
+            .map_err(|error| format!("cannot spawn the share group threads: {error}"))?;
         Ok(Some(self.shares.insert(threads).handle()))
     }
 
@@ -162,7 +162,7 @@ impl Host for Machine {
 
     fn start_shards(&mut self, dir: usize) -> Result<Vec<Arc<ShardQueue>>, String> {
         let shards = ShardThreads::start(dir, shard_count(), self.clock, &self.syncs, &self.bell)
-            .map_err(|error| format!("no threads for the log directories: {error}"))?;
+            .map_err(|error| format!("cannot spawn the log directory threads: {error}"))?;
         let queues = shards.queues();
         self.shards.push(shards);
         Ok(queues)

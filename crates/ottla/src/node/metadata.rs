@@ -63,7 +63,7 @@ impl MetadataThread {
         let (done, heard) = channel();
         self.order(Order::HandOver(done));
         if heard.recv_timeout(at_most).is_err() {
-            tracing::warn!("no controller took this broker's leaderships; it stops all the same");
+            tracing::warn!("controlled shutdown timed out; stopping anyway");
         }
     }
 

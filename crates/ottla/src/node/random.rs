@@ -21,7 +21,8 @@ fn bits() -> u128 {
     while filled < bytes.len() {
         let flags = rustix::rand::GetRandomFlags::empty();
         // This fails only on kernels without getrandom, which are not supported.
-        filled += rustix::rand::getrandom(&mut bytes[filled..], flags).expect("the kernel has random bits");
+        filled +=
+            rustix::rand::getrandom(&mut bytes[filled..], flags).expect("the kernel supports getrandom");
     }
     u128::from_ne_bytes(bytes)
 }

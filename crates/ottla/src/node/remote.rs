@@ -45,7 +45,7 @@ impl RemoteThreads {
             })
             .enable_all()
             .build()
-            .map_err(|error| format!("no threads for tiered storage: {error}"))?;
+            .map_err(|error| format!("cannot spawn the tiered storage threads: {error}"))?;
         let store =
             ObjectStorage::open(&settings, runtime.handle().clone()).map_err(|error| error.to_string())?;
         let own = Self {

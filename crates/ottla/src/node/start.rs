@@ -80,7 +80,8 @@ impl Node {
         let clock = SystemClock::start();
         let config = settings.config;
         let budget = Budget::claim();
-        let runtime = runtime(&config).map_err(|error| format!("no threads for the network: {error}"))?;
+        let runtime =
+            runtime(&config).map_err(|error| format!("cannot spawn the network threads: {error}"))?;
         read_aside(aside);
         let entered = runtime.enter();
         let security =
@@ -94,7 +95,7 @@ impl Node {
             node::start(&config, registered(&config, &bound), &mut machine)?;
         broker.access().set_host(security.clone());
         runtime.spawn(security.clone().watch(broker.clone()));
-        let threads = |error: io::Error| format!("no threads for the log directories: {error}");
+        let threads = |error: io::Error| format!("cannot spawn the log directory threads: {error}");
         let movers = MoverThreads::start(&broker, clock).map_err(threads)?;
         let (serving, served) = oneshot::channel();
         let (syncs, parking) = (machine.syncs.clone(), &machine.parking);
@@ -113,7 +114,7 @@ impl Node {
         let cleaned = Arc::new(CleanerMetrics::default());
         let Machine { bell, groups, transactions, shares, mut remote, shards, .. } = machine;
         let cleaner = CleanerThreads::start(bell, broker.clone(), dirs.clone(), clock, cleaned.clone())
-            .map_err(|error| format!("no threads for log compaction: {error}"))?;
+            .map_err(|error| format!("cannot spawn the log cleaner threads: {error}"))?;
         let scrubber = ScrubberThread::start(broker.clone(), clock).map_err(threads)?;
         let address = clients.first().map_or_else(String::new, address_of);
         let mut for_services = Context::new(&address, &config.log_dirs.join(","), settings.by_itself);
@@ -194,7 +195,7 @@ impl Node {
     pub fn run_until_told(self, services: crate::services::Services) {
         let told = self.runtime.block_on(told());
         if let Err(error) = told {
-            tracing::error!(%error, "signals cannot be received; stopping");
+            tracing::error!(%error, "cannot install signal handlers; stopping");
         }
         drop(services);
         self.stop();
@@ -235,9 +236,9 @@ impl Node {
 async fn until_served(served: oneshot::Receiver<()>) -> Result<(), String> {
     tokio::select! {
         served = served => {
-            served.map_err(|_| "the node ended before the cluster let it in".to_owned())
+            served.map_err(|_| "the node stopped before it joined the cluster".to_owned())
         }
-        _ = told() => Err("stopped before a controller let this node in".to_owned()),
+        _ = told() => Err("stopped before this node joined the cluster".to_owned()),
     }
 }
 

@@ -116,7 +116,7 @@ impl Leisure {
     }
 
     fn send(&self, task: Task) {
-        self.sender.send(task).expect("the thread lives as long as there is a way to it");
+        self.sender.send(task).expect("the write-back thread outlives its senders");
     }
 }
 

@@ -35,7 +35,7 @@ fn check(line: &str, expect: &str) {
 
 #[test]
 fn every_house_that_draws_too_much_gets_its_sms() {
-    check("meters --meters 300 --readings 3 --rate 300 --limit-watts 1000", "exactly those that had to");
+    check("meters --meters 300 --readings 3 --rate 300 --limit-watts 1000", "exactly as expected");
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn of_three_nodes_one_is_killed_and_the_others_go_on() {
     if std::env::var("BOOTSTRAP_SERVERS").is_err() {
         check(
             "meters --nodes 3 --meters 300 --readings 3 --rate 300 --limit-watts 1000",
-            "exactly those that had to",
+            "exactly as expected",
         );
     }
 }
@@ -52,13 +52,13 @@ fn of_three_nodes_one_is_killed_and_the_others_go_on() {
 fn every_invoice_is_stored_once() {
     check(
         "invoices --counters 50 --invoices 20 --rate 200",
-        "1000 invoices of 50 counters stand in the database",
+        "1000 invoices of 50 counters are in the database",
     );
 }
 
 #[test]
 fn the_last_place_of_every_driver_is_served() {
-    check("rides --drivers 200 --places 4 --rate 200 --queries 200", "the last place of each is served");
+    check("rides --drivers 200 --places 4 --rate 200 --queries 200", "the latest position of each is served");
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn every_log_line_and_every_scrape_is_stored_once() {
 fn every_spammer_is_found() {
     let said = play("spam --users 200 --activities 20000 --rate 5000", None);
     assert!(said.contains("Killed: an instance and the node."), "{said}");
-    assert!(said.contains("exactly those that had to be found"), "{said}");
+    assert!(said.contains("exactly as expected"), "{said}");
 }
 
 #[test]

@@ -21,7 +21,10 @@ fn a_port_in_use() {
     let dir = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
-    check(&refusal(command(dir.path(), port, &[])), &[&port.to_string(), "another process listens there"]);
+    check(
+        &refusal(command(dir.path(), port, &[])),
+        &[&port.to_string(), "the port is in use by another process"],
+    );
 }
 
 #[test]

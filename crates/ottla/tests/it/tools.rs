@@ -53,7 +53,7 @@ fn topics() {
     let none = format!("{error}The partitions must be greater than 0\n");
     live.check("kafka-topics --create --topic x --partitions 0", "", 1, &none, "");
     let unknown = format!("{error}Unknown topic config name: cleanup.polciy\n");
-    let hint = "Hint: is cleanup.policy meant?\n";
+    let hint = "Hint: did you mean cleanup.policy?\n";
     live.check("kafka-topics --create --topic x --config cleanup.polciy=compact", "", 1, &unknown, hint);
 
     let described = live.run("kafka-topics --describe --topic TOPIC", "").output;

@@ -96,16 +96,16 @@ pub struct Plan {
 impl fmt::Display for Remedy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Wait => f.write_str("the next start deals with it"),
+            Self::Wait => f.write_str("handled at the next startup"),
             Self::Ask(what) => write!(f, "cannot be repaired: {what}"),
-            Self::Identify(_) => f.write_str("is written anew"),
-            Self::Checkpoint => f.write_str("is written anew without that"),
-            Self::Cut { end, .. } => write!(f, "the log is cut to end at offset {end}; later segments go"),
-            Self::SetEpoch { epoch, .. } => write!(f, "its epoch is set to {epoch}"),
-            Self::MakeAnew => f.write_str("is made anew of the batches"),
-            Self::Recover => f.write_str("the log begins anew"),
-            Self::WriteTopicId(id) => write!(f, "is written with {id}"),
-            Self::SetAside => f.write_str("is set aside"),
+            Self::Identify(_) => f.write_str("rewrite it"),
+            Self::Checkpoint => f.write_str("rewrite it without the invalid entries"),
+            Self::Cut { end, .. } => write!(f, "truncate the log to offset {end} and remove later segments"),
+            Self::SetEpoch { epoch, .. } => write!(f, "set its leader epoch to {epoch}"),
+            Self::MakeAnew => f.write_str("rebuild it from the batches"),
+            Self::Recover => f.write_str("create an empty log"),
+            Self::WriteTopicId(id) => write!(f, "write the topic id {id}"),
+            Self::SetAside => f.write_str("move it to the backup directory"),
         }
     }
 }
@@ -162,15 +162,19 @@ fn remedy(
         Fault::TopicId => match partition_of(finding.path.parent().unwrap_or(dir)) {
             Some(partition) => match id_of(&partition, report, known) {
                 Some(id) => Remedy::WriteTopicId(id),
-                None => Remedy::Ask(format!("nothing says which id {} has: --topic-id", partition.topic)),
+                None => {
+                    Remedy::Ask(format!("the topic id of {} is unknown; pass --topic-id", partition.topic))
+                }
             },
             None => Remedy::Ask("it belongs to no partition".into()),
         },
         Fault::OtherTopic { found } => match partition_of(&finding.path) {
             Some(partition) => match known.topic_ids.get(&partition.topic) {
                 Some(id) if id != found => Remedy::SetAside,
-                Some(_) => Remedy::Ask("it is the other partitions that are of another topic".into()),
-                None => Remedy::Ask(format!("nothing says which id {} has: --topic-id", partition.topic)),
+                Some(_) => Remedy::Ask("the topic's other partitions have the wrong topic id".into()),
+                None => {
+                    Remedy::Ask(format!("the topic id of {} is unknown; pass --topic-id", partition.topic))
+                }
             },
             None => Remedy::Ask("it belongs to no partition".into()),
         },

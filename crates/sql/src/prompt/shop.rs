@@ -94,7 +94,7 @@ impl Shop {
                 return Ok(rows);
             }
             if began.elapsed() > PATIENCE {
-                return Err(format!("{sql}\nis still wrong: {rows:?}"));
+                return Err(format!("{sql}\nstill returns an unexpected result: {rows:?}"));
             }
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
@@ -148,7 +148,9 @@ impl Shop {
             });
             let late = i64::from(*store == "Kiel");
             if found != (count + late, cents + 100 * late) {
-                return Err(format!("{store} sold {cents} cents in {count} invoices, SQL says {found:?}"));
+                return Err(format!(
+                    "{store} sold {cents} cents in {count} invoices, but SQL returned {found:?}"
+                ));
             }
         }
         outln!("{hours}");

@@ -24,7 +24,7 @@ pub fn install_aliases(directory: &Path) -> io::Result<Vec<PathBuf>> {
         match std::fs::symlink_metadata(&link) {
             Ok(found) if found.is_symlink() => std::fs::remove_file(&link)?,
             Ok(_) => {
-                let text = format!("{} is there and is no link", link.display());
+                let text = format!("{} exists and is not a link", link.display());
                 return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
             }
             Err(_) => {}
@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: &[String], console: &mut Console) -> u8 {
             0
         }
         Err(error) => {
-            console.error(format_args!("The aliases cannot be made in {directory}: {error}"));
+            console.error(format_args!("The aliases cannot be created in {directory}: {error}"));
             1
         }
     }

@@ -62,7 +62,7 @@ pub fn run_on(name: &str, arguments: &[String], console: &mut Console) -> u8 {
             Some(tool) => run_tool(tool, arguments, console),
             None => {
                 let near = nearest(name, tools::all().map(|tool| tool.name));
-                let hint = near.map(|near| format!("is {near} meant?"));
+                let hint = near.map(|near| format!("did you mean {near}?"));
                 console.error(format_args!("{}", hinted(format!("There is no tool {name}."), hint)));
                 console.error(format_args!("There are:"));
                 for tool in tools::all() {

@@ -1,7 +1,7 @@
 //! `ottla cluster`: a cluster on this machine, a process for each node.
 //!
 //! ```text
-//!  ottla cluster 3 ─► formats ─► starts nodes 1, 2, 3 ─► shows who leads, until Ctrl-C ends them all
+//!  ottla cluster 3 ─► formats ─► starts nodes 1, 2, 3 ─► shows the leaders until Ctrl-C
 //!                                      ▲
 //!  ottla cluster kill 2, start 2 ──────┘  by a socket in the cluster's directory
 //! ```
@@ -109,13 +109,15 @@ fn parse(arguments: &[String]) -> Result<Wanted> {
                 Some(port) => wanted.port = port,
                 None => return usage("--port needs a port."),
             },
-            flag if flag.starts_with('-') => return usage(format!("{flag} is no flag of ottla cluster.")),
+            flag if flag.starts_with('-') => {
+                return usage(format!("{flag} is not an option of ottla cluster."));
+            }
             _ => words.push(argument.as_str()),
         }
     }
     let id = |text: &str| match text.parse() {
         Ok(id) => Ok(id),
-        Err(_) => usage(format!("{text} is no node: they are 1, 2, 3 …")),
+        Err(_) => usage(format!("{text} is not a node id; the ids are 1, 2, 3 …")),
     };
     wanted.what = match words[..] {
         [] => What::Run(None),
@@ -126,9 +128,9 @@ fn parse(arguments: &[String]) -> Result<Wanted> {
         [count] => match count.parse() {
             Ok(count @ 1..=100) => What::Run(Some(count)),
             Ok(_) => return usage("A cluster has 1 to 100 nodes."),
-            Err(_) => return usage(format!("{count} is no command of ottla cluster.")),
+            Err(_) => return usage(format!("{count} is not a command of ottla cluster.")),
         },
-        _ => return usage(format!("{} is no command of ottla cluster.", words.join(" "))),
+        _ => return usage(format!("{} is not a command of ottla cluster.", words.join(" "))),
     };
     Ok(wanted)
 }
@@ -141,7 +143,7 @@ fn carry_out(wanted: &Wanted, run_tool: RunTool, companion: &Companion, console:
         }
         What::Run(count) => {
             if control::is_served(&wanted.dir) {
-                return failed(format!("A cluster runs already in {}.", wanted.dir.display()));
+                return failed(format!("A cluster is already running in {}.", wanted.dir.display()));
             }
             if wanted.is_secure {
                 nodes::secure(&wanted.dir, wanted.port, count)?;
@@ -181,7 +183,7 @@ async fn serve(
     admin_file.iter().for_each(|file| {
         console.line(format_args!("TLS, SASL and ACLs are on; tools need --command-config {file}"))
     });
-    console.line(format_args!("ottla cluster kill 2, start 2, status; Ctrl-C ends them all\n"));
+    console.line(format_args!("ottla cluster kill 2, start 2, status; Ctrl-C stops all nodes\n"));
     console.flush();
     let companion = companion(&servers, &wanted.dir).or_else(failed)?;
     let is_watched = std::io::IsTerminal::is_terminal(&std::io::stdout());
@@ -235,7 +237,7 @@ async fn ready_with(mut options: Secured, count: usize) -> Result<Admin> {
     };
     match timeout(PATIENCE, all_known).await {
         Ok(admin) => admin,
-        Err(_) => failed(format!("The nodes did not find each other within {} s.", PATIENCE.as_secs())),
+        Err(_) => failed(format!("The cluster did not form within {} s.", PATIENCE.as_secs())),
     }
 }
 

@@ -57,7 +57,7 @@ pub fn run(name: &str, arguments: &[String], levels: Arc<dyn Levels>) -> u8 {
         ("connect-mirror-maker", arguments) => mirror_maker::run(arguments, levels, console),
         (_, [word, files @ ..]) if word == "validate" => validate::run(files, console),
         (_, [word, rest @ ..]) if word == "preview" => preview::run(rest, console),
-        _ => usage("This is no command of ottla connect."),
+        _ => usage("Unknown command of ottla connect."),
     };
     end(outcome, USAGE, console)
 }

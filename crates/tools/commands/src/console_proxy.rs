@@ -15,7 +15,7 @@ pub(crate) struct Server {
     /// The address to listen on, such as 127.0.0.1:8000 or https://:8443
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<String>,
-    /// Give everyone who can reach the port the credentials of this connection
+    /// Use the credentials of this connection for every client that can reach the port
     #[arg(long)]
     no_login: bool,
 }

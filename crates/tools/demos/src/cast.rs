@@ -114,7 +114,7 @@ pub(super) struct Cast<'a> {
 /// Writes the properties file of a node with its data in `directory`, and returns its address. The port stays
 /// the same across restarts.
 pub(super) fn configure_node(directory: &Path) -> Result<String> {
-    let cannot = |error: std::io::Error| Failure::Error(format!("no node can be configured: {error}"));
+    let cannot = |error: std::io::Error| Failure::Error(format!("cannot configure the node: {error}"));
     let server = super::ports::free_address()?.to_string();
     let given = [("listeners", format!("PLAINTEXT://{server}"))].into_iter();
     let settings = SETTINGS.iter().map(|(name, value)| (*name, (*value).to_owned()));
@@ -257,7 +257,7 @@ impl<'a> Cast<'a> {
                 None
             }
             () = tokio::time::sleep_until(deadline) => {
-                return failed(format!("The group has not come on for {} s.", PATIENCE.as_secs()));
+                return failed(format!("The group has made no progress for {} s.", PATIENCE.as_secs()));
             }
         };
         let own = match said {
@@ -277,12 +277,12 @@ impl<'a> Cast<'a> {
     fn hear_node(&mut self, life: u32, line: Option<&str>) -> Result<Option<String>> {
         match line {
             _ if life != self.lives => {}
-            None => return failed("The node has ended by itself."),
+            None => return failed("The node exited unexpectedly."),
             Some(line) if line.contains(" serving ") => {
                 if let Some(killed) = self.node_killed.take() {
                     self.silent_since = Some(killed);
                     let after = (self.start.elapsed() - killed).as_secs_f64();
-                    self.tell(format_args!("the node is back on its data after {after:.2} s"));
+                    self.tell(format_args!("the node restarted with its data after {after:.2} s"));
                 }
             }
             Some(line) if line.contains(" ERROR ") || line.starts_with("ottla: ") => {
@@ -322,7 +322,7 @@ impl<'a> Cast<'a> {
             self.bar.set_position(self.board.records());
             if let Some(killed) = self.silent_since.take() {
                 let after = (now - killed).as_secs_f64();
-                self.tell(format_args!("and the group reads on after {after:.2} s"));
+                self.tell(format_args!("the group resumed consuming after {after:.2} s"));
             }
         }
         None
@@ -330,7 +330,7 @@ impl<'a> Cast<'a> {
 
     fn hear_farewell(&mut self, member: u32) -> Result<Option<String>> {
         if self.members.contains_key(&member) {
-            return failed(format!("Member {member} has ended by itself."));
+            return failed(format!("Member {member} exited unexpectedly."));
         }
         if self.leaving.remove(&member).is_some() {
             self.board.dead(member, self.start.elapsed());
@@ -348,7 +348,7 @@ impl<'a> Cast<'a> {
         self.changed = false;
         self.last_news = Instant::now();
         let (readers, gap) = (self.board.readers(), self.board.take_gap().as_secs_f64());
-        let after = if gap < 0.01 { String::new() } else { format!("; not served for up to {gap:.2} s") };
+        let after = if gap < 0.01 { String::new() } else { format!("; unavailable for up to {gap:.2} s") };
         let partitions = self.setup.partitions;
         self.tell(format_args!("{members} members read {partitions} partitions: {readers}{after}"));
     }
@@ -402,7 +402,7 @@ impl<'a> Cast<'a> {
                 Ok(())
             }
             Scene::KillNode => {
-                self.tell(format_args!("the cluster is not ours: its nodes live on"));
+                self.tell(format_args!("external cluster: no node is killed"));
                 Ok(())
             }
         }
@@ -416,7 +416,7 @@ impl<'a> Cast<'a> {
         self.members.remove(&member);
         let had = self.board.dead(member, self.start.elapsed());
         let had: Vec<String> = had.iter().map(ToString::to_string).collect();
-        self.tell(format_args!("kill -9: member {member}, reader of {}", had.join(" ")));
+        self.tell(format_args!("kill -9: member {member}, owner of partitions {}", had.join(" ")));
         self.killed.push(format!("member {member}"));
         self.changed = true;
     }
@@ -454,17 +454,17 @@ impl<'a> Cast<'a> {
         self.bar.finish_and_clear();
         let (records, noun, sent_in) = (self.setup.records, self.setup.noun, self.sent_in.as_secs_f64());
         self.line(format_args!(
-            "{records} {noun} in {sent_in:.1} s, {:.0} a second.",
+            "{records} {noun} in {sent_in:.1} s, {:.0} per second.",
             records as f64 / sent_in
         ));
         if let Some(before) = &self.late_before {
             self.console.line(format_args!("{way}, undisturbed: {}.", before.summary()));
         }
         let late = self.late.summary();
-        self.line(format_args!("{way}, all in all: {late}."));
+        self.line(format_args!("{way}, overall: {late}."));
         let (killed, gap) = (self.killed.join(" and "), self.board.longest_gap().as_secs_f64());
         self.line(format_args!(
-            "Killed: {killed}. No partition was without a reader for longer than {gap:.2} s."
+            "Killed: {killed}. No partition was without a consumer for longer than {gap:.2} s."
         ));
         let stored = self.stored().await?;
         if stored != records {

@@ -32,10 +32,10 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
     super::KEEP,
-    value("counters", "NUMBER", "How many counters. (default: 2000)"),
-    value("invoices", "NUMBER", "How many invoices each of them writes. (default: 50)"),
-    value("rate", "NUMBER", "Invoices a second in all; 0 for as fast as it goes. (default: 10000)"),
-    value("database", "FILE", "Where the database is made and stays; without it, it goes with the demo."),
+    value("counters", "NUMBER", "Number of counters. (default: 2000)"),
+    value("invoices", "NUMBER", "Invoices per counter. (default: 50)"),
+    value("rate", "NUMBER", "Invoices per second in total; 0 for no limit. (default: 10000)"),
+    value("database", "FILE", "Where to create and keep the database; by default it is temporary."),
 ]);
 
 const PARTITIONS: i32 = 12;
@@ -78,7 +78,7 @@ fn cents(seed: u64, counter: u32, number: u32) -> u32 {
 pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
     match told {
         [database] => Ok(Box::new(Clerk::new(Store::open(database.as_ref())?))),
-        _ => failed("a member is started by its demo"),
+        _ => failed("members can be started only by their demo"),
     }
 }
 
@@ -113,7 +113,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     while !cast.is_over() {
         unreadable += u64::from(cast.heard().await?.is_some());
     }
-    let complete = cast.summarise("From counter to database").await?;
+    let complete = cast.summarise("Latency from counter to database").await?;
     let right = judge(&store, seed, (counters, each), &mut cast)? && complete && unreadable == 0;
     if let Some(kept) = kept {
         cast.line(format_args!("They are in {}.", kept.display()));
@@ -139,14 +139,14 @@ fn judge(store: &Store, seed: u64, (counters, each): (u32, u32), cast: &mut Cast
     let right = (missing, repeated, strange) == (0, 0, 0);
     if right {
         cast.line(format_args!(
-            "{} invoices of {counters} counters stand in the database, each exactly once: {}.{:02} in all.",
+            "{} invoices of {counters} counters are in the database, each exactly once: {}.{:02} in total.",
             times.len(),
             sum / 100,
             sum % 100
         ));
     } else {
         cast.wrong(format_args!(
-            "of {} invoices {missing} are missing, {repeated} stand there more than once, {strange} are none of them.",
+            "of {} invoices {missing} are missing, {repeated} are duplicated, {strange} are unexpected.",
             times.len()
         ));
     }

@@ -86,7 +86,7 @@ impl Workers {
             match said {
                 (Who::Member(number), Some(line)) => ledger.report(number, &line),
                 (Who::Member(number), None) if self.running.contains_key(&number) => {
-                    return failed(format!("Worker {number} has exited by itself."));
+                    return failed(format!("Worker {number} exited unexpectedly."));
                 }
                 _ => {}
             }

@@ -168,7 +168,7 @@ impl Common {
 /// Parses a flag whose value must be a positive count.
 fn count(arguments: &Arguments, name: &str, default: u32) -> Result<u32> {
     match arguments.parsed(name)?.unwrap_or(default) {
-        0 => usage(format!("There must be {name}.")),
+        0 => usage(format!("--{name} must be at least 1.")),
         count => Ok(count),
     }
 }
@@ -176,7 +176,7 @@ fn count(arguments: &Arguments, name: &str, default: u32) -> Result<u32> {
 /// Creates the demo's temporary directory, which is removed on drop.
 fn directory() -> Result<tempfile::TempDir> {
     let made = tempfile::Builder::new().prefix("ottla-demo-").tempdir();
-    made.map_err(|error| Failure::Error(format!("no temporary directory can be made: {error}")))
+    made.map_err(|error| Failure::Error(format!("cannot create a temporary directory: {error}")))
 }
 
 /// Runs `demo NAME …` and returns the exit code, which is 0 if the results were correct.
@@ -228,7 +228,7 @@ fn carry_out(
         tokio::select! {
             played = (demo.play)(&parsed, host.clone(), console) => played,
             // Dropping the demo's future stops its child processes and removes the temporary directory.
-            () = interrupted => failed("Stopped before the end."),
+            () = interrupted => failed("Interrupted."),
         }
     })
 }

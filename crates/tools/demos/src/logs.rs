@@ -25,7 +25,7 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     QUIET,
     KEEP,
     value("lines", "NUMBER", "Number of lines, rounded up to full objects of 500. (default: 50000)"),
-    value("rate", "NUMBER", "Lines a second. (default: 10000)"),
+    value("rate", "NUMBER", "Lines per second. (default: 10000)"),
 ]);
 
 const APPS: [&str; 3] = ["billing", "search", "web"];

@@ -83,7 +83,7 @@ fn lock(work: &Shared) -> MutexGuard<'_, Box<dyn Work>> {
 /// Runs `demo member NAME server topic protocol …` until standard input ends or the process is killed.
 pub(super) fn run(work: fn(&[String]) -> Result<Box<dyn Work>>, arguments: &[String]) -> Result<()> {
     let [server, topic, protocol, rest @ ..] = arguments else {
-        return failed("a member is started by its demo");
+        return failed("members can be started only by their demo");
     };
     let work = Arc::new(Mutex::new(work(rest)?));
     block_on(take_part(server, topic, protocol, work))

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! population (seeded) ──► producer, key = house ──► topic ──► a group of four: last reading per meter, sum per house ──► SMS
-//!        └────────── the expected alerts, computed from the seed alone ─────────────────► compared at the end
+//!        └────────── the expected alerts, computed from the seed alone ─────────────────► compared
 //! ```
 //! Readings are keyed by house, so those of one house are in one partition, in order, and the results are
 //! exact. A partition's new owner rebuilds the loads by reading it from the beginning.
@@ -33,10 +33,10 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
     super::KEEP,
-    value("meters", "NUMBER", "How many meters. (default: 50000)"),
-    value("readings", "NUMBER", "How often each of them reads. (default: 5)"),
-    value("rate", "NUMBER", "Readings a second in all; 0 for as fast as it goes. (default: 25000)"),
-    value("limit-watts", "WATTS", "Above this a house gets an SMS. (default: 2000)"),
+    value("meters", "NUMBER", "Number of meters. (default: 50000)"),
+    value("readings", "NUMBER", "Readings per meter. (default: 5)"),
+    value("rate", "NUMBER", "Readings per second in total; 0 for no limit. (default: 25000)"),
+    value("limit-watts", "WATTS", "The load above which a house gets an SMS. (default: 2000)"),
 ]);
 
 const SCRIPT: &[(u64, Scene)] = &[(20, Scene::KillMember), (55, Scene::KillNode), (75, Scene::Join(1))];
@@ -45,7 +45,7 @@ const SCRIPT: &[(u64, Scene)] = &[(20, Scene::KillMember), (55, Scene::KillNode)
 pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
     match told.first().and_then(|limit| limit.parse().ok()) {
         Some(limit_watts) => Ok(Box::new(Reader::new(limit_watts))),
-        None => failed("a member is started by its demo"),
+        None => failed("members can be started only by their demo"),
     }
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
             cast.tell(format_args!("{}", sms(&alert, &population, limit_watts)));
         }
     }
-    let complete = cast.summarise("From meter to group").await?;
+    let complete = cast.summarise("Latency from meter to consumer").await?;
     let expected = population.expected(rounds, limit_watts);
     let right = found.judge(&expected, &mut cast);
     cast.finish().await?;
@@ -122,19 +122,17 @@ impl Found {
         if right {
             let repeated = match self.repeated {
                 0 => String::new(),
-                repeated => format!(" ({repeated} were found twice because of the kills, and sent once)"),
+                repeated => format!(" ({repeated} were detected twice because of the kills, but sent once)"),
             };
             cast.line(format_args!(
-                "Each meter's readings came in order, none is missing. {} houses got an SMS: exactly those that had \
-                 to{repeated}.",
+                "Each meter's readings arrived in order, and none is missing. {} houses got an SMS, exactly as expected{repeated}.",
                 found.len()
             ));
         } else {
             let missing = expected.iter().filter(|alert| !found.contains(alert)).count();
             let wrong = found.iter().filter(|alert| !expected.contains(alert)).count();
             cast.wrong(format_args!(
-                "{} alerts expected, {} found, {missing} missing or different, {wrong} that should not be; {} readings \
-                 twice or out of order.",
+                "{} alerts expected, {} found, {missing} missing or different, {wrong} unexpected; {} readings duplicated or out of order.",
                 expected.len(),
                 found.len(),
                 self.disorder

@@ -30,9 +30,9 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
     super::KEEP,
-    value("orders", "NUMBER", "How many orders; each gets four commands. (default: 10000)"),
-    value("rate", "NUMBER", "Commands a second in all; 0 for as fast as it goes. (default: 1500)"),
-    value("kills", "NUMBER", "How often a clerk or a node is killed. (default: 20)"),
+    value("orders", "NUMBER", "Number of orders; each gets four commands. (default: 10000)"),
+    value("rate", "NUMBER", "Commands per second in total; 0 for no limit. (default: 1500)"),
+    value("kills", "NUMBER", "Number of kills of a clerk or a node. (default: 20)"),
 ]);
 
 const PARTITIONS: i32 = 6;
@@ -113,7 +113,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         if found > 0 {
             last_news = Instant::now();
         } else if last_news.elapsed() > PATIENCE {
-            return failed(format!("{done} of {total} commands became events, and no more come."));
+            return failed(format!("{done} of {total} commands became events before progress stopped."));
         }
         while let Ok((who, line)) = lines.try_recv() {
             // A killed clerk has been replaced already; one that exited on an error is replaced here.
@@ -148,7 +148,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     sending.await.map_err(|error| Failure::Error(error.to_string()))??;
     let seconds = start.elapsed().as_secs_f64();
     console.line(format_args!(
-        "{total} commands to {orders} orders in {seconds:.1} s; {killed} times a clerk or a node was killed."
+        "{total} commands to {orders} orders in {seconds:.1} s; {killed} kills of a clerk or a node."
     ));
 
     let (first, faults) = rebuild(&server).await?;
@@ -157,13 +157,12 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     let right = faults == 0 && done == total && bytes[0] == bytes[1] && bytes[0] == bytes[2];
     if right {
         console.line(format_args!(
-            "Every order's events are numbered without a gap. Rebuilt from zero, the orders are the same to the byte, twice, and \
-             those that had to come."
+            "Every order's events are numbered without a gap. Two rebuilds from offset 0 are byte-identical and match the expected orders."
         ));
     } else {
         console.flush();
         console.error(format_args!(
-            "WRONG: {done} events for {total} commands, {faults} out of order; rebuilt alike: {}; as they had to be: {}",
+            "WRONG: {done} events for {total} commands, {faults} out of order; rebuilds identical: {}; as expected: {}",
             bytes[0] == bytes[1],
             bytes[0] == bytes[2]
         ));

@@ -26,13 +26,9 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
     super::KEEP,
-    value("rows", "NUMBER", "How many rows are written. (default: 20000)"),
-    value("rate", "NUMBER", "Rows a second. (default: 4000)"),
-    value(
-        "databases",
-        "DIRECTORY",
-        "Where the databases are made and stay; without it, they go with the demo.",
-    ),
+    value("rows", "NUMBER", "Number of rows to write. (default: 20000)"),
+    value("rate", "NUMBER", "Rows per second. (default: 4000)"),
+    value("databases", "DIRECTORY", "Where to create and keep the databases; by default they are temporary."),
 ]);
 
 /// Rows that the driver writes at once.
@@ -78,7 +74,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         "task.restart.delay.ms": "500"
     });
     stage.connect("copy", sink_config).await?;
-    stage.tell(format_args!("two workers carry the rows of {}", source.display()));
+    stage.tell(format_args!("two workers copy the rows of {}", source.display()));
 
     let begin = Instant::now();
     let mut written = 0;
@@ -105,7 +101,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     let arrived_in = begin.elapsed().as_secs_f64();
     stage.bar.finish_and_clear();
     let changes = table.changes();
-    stage.console.line(format_args!("{rows} rows in {written_in:.1} s, {changes} of them changed again; all had arrived after {arrived_in:.1} s."));
+    stage.console.line(format_args!("{rows} rows in {written_in:.1} s, {changes} of them updated; all had arrived after {arrived_in:.1} s."));
     let is_right = stage.conclude(difference.map_or(
         Ok(format!("Both tables are equal: {rows} rows of {} columns, each once.", table::COLUMNS)),
         Err,

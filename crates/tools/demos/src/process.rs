@@ -32,7 +32,7 @@ pub(super) struct Process {
 impl Process {
     /// Starts `demo …` with these arguments, and sends its output to `lines`.
     pub(super) fn start(who: Who, arguments: &[&str], lines: &UnboundedSender<Said>) -> Result<Self> {
-        let cannot = |error: std::io::Error| Failure::Error(format!("a process cannot be started: {error}"));
+        let cannot = |error: std::io::Error| Failure::Error(format!("cannot start a process: {error}"));
         let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
         command.arg("demo").args(arguments).stdin(Stdio::piped());
         match who {

@@ -33,10 +33,10 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
     super::KEEP,
-    value("drivers", "NUMBER", "How many drivers. (default: 100000)"),
-    value("places", "NUMBER", "How often each of them reports where it is. (default: 3)"),
-    value("rate", "NUMBER", "Reports a second in all; 0 for as fast as it goes. (default: 30000)"),
-    value("queries", "NUMBER", "Questions a second. (default: 1000)"),
+    value("drivers", "NUMBER", "Number of drivers. (default: 100000)"),
+    value("places", "NUMBER", "Position reports per driver. (default: 3)"),
+    value("rate", "NUMBER", "Reports per second in total; 0 for no limit. (default: 30000)"),
+    value("queries", "NUMBER", "Queries per second. (default: 1000)"),
 ]);
 
 const PARTITIONS: i32 = 8;
@@ -90,7 +90,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
             _ = ticks.tick() => passengers.ask(seed, queries.div_ceil(TICKS), &mut cast),
         }
     }
-    let complete = cast.summarise("From driver to table").await?;
+    let complete = cast.summarise("Latency from driver to table").await?;
     passengers.summarise(&mut cast);
     tell_compaction(&mut cast).await?;
     let right = judge(seed, drivers, rounds, &mut cast).await?;
@@ -145,12 +145,12 @@ impl Passengers {
 
     fn summarise(&self, cast: &mut Cast<'_>) {
         cast.line(format_args!(
-            "{} questions on the way, {} of them while nobody had the driver's partition.",
+            "{} queries during the run, {} of them while the driver's partition was unavailable.",
             self.asked, self.unserved
         ));
-        cast.line(format_args!("Age of the places served: {}.", self.ages.summary()));
+        cast.line(format_args!("Age of the positions served: {}.", self.ages.summary()));
         cast.line(format_args!(
-            "Staleness, the time for which a newer place had existed: {}.",
+            "Staleness, the time for which a newer position had existed: {}.",
             self.staleness.summary()
         ));
     }
@@ -179,10 +179,10 @@ async fn judge(seed: u64, drivers: u32, rounds: u32, cast: &mut Cast<'_>) -> Res
     }
     if right == drivers {
         cast.line(format_args!(
-            "{drivers} drivers were asked for at the end: the last place of each is served."
+            "{drivers} drivers were queried at the end: the latest position of each is served."
         ));
     } else {
-        cast.wrong(format_args!("the last place of {} drivers is not served.", drivers - right));
+        cast.wrong(format_args!("the latest position of {} drivers is not served.", drivers - right));
     }
     Ok(right == drivers)
 }
@@ -207,7 +207,7 @@ async fn tell_compaction(cast: &mut Cast<'_>) -> Result<()> {
     let (records, next) = least;
     if next > 0 {
         cast.line(format_args!(
-            "Compaction: whoever took over a partition read {records} records for {next} places."
+            "Compaction: a partition's new owner read {records} records instead of {next}."
         ));
     }
     Ok(())

@@ -41,9 +41,9 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
     super::KEEP,
-    value("users", "NUMBER", "How many there are. (default: 2000)"),
-    value("activities", "NUMBER", "How often they do something, all together. (default: 200000)"),
-    value("rate", "NUMBER", "Activities a second; 0 for as fast as it goes. (default: 20000)"),
+    value("users", "NUMBER", "Number of users. (default: 2000)"),
+    value("activities", "NUMBER", "Total number of activities. (default: 200000)"),
+    value("rate", "NUMBER", "Activities per second; 0 for no limit. (default: 20000)"),
 ]);
 
 const PARTITIONS: i32 = 4;
@@ -58,7 +58,7 @@ const PATIENCE: Duration = Duration::from_secs(90);
 /// Runs an application instance until its input ends. Arguments: `server topic directory session.timeout.ms`.
 pub(super) fn member(arguments: &[String]) -> Result<()> {
     let [server, topic, state, session_ms] = arguments else {
-        return failed("a member is started by its demo");
+        return failed("members can be started only by their demo");
     };
     block_on(run(server, topic, state, session_ms))
 }
@@ -137,14 +137,14 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
             break;
         }
         if sent_in.is_some() && news.elapsed() > PATIENCE {
-            return failed(format!("The application has not come to the end for {} s.", PATIENCE.as_secs()));
+            return failed(format!("The application has made no progress for {} s.", PATIENCE.as_secs()));
         }
     }
     stage.bar.finish_and_clear();
     let (activities, sent_in) = (crowd.activities, sent_in.unwrap_or_default().as_secs_f64());
     let rate = activities as f64 / sent_in;
-    stage.console.line(format_args!("{activities} activities in {sent_in:.1} s, {rate:.0} a second."));
-    stage.console.line(format_args!("From activity to alert, all in all: {}.", late.summary()));
+    stage.console.line(format_args!("{activities} activities in {sent_in:.1} s, {rate:.0} per second."));
+    stage.console.line(format_args!("Latency from activity to alert, overall: {}.", late.summary()));
     stage.console.line(format_args!("Killed: {}.", stage.killed.join(" and ")));
     let right = judge(&found, &crowd.expected(), stage.console);
     watch.hold(stage.console).await;
@@ -158,16 +158,13 @@ fn judge(found: &BTreeSet<String>, expected: &BTreeSet<String>, console: &mut Co
     let [floods, copies, journeys] = [crowd::FLOOD, crowd::COPY, crowd::JOURNEY].map(of);
     if found == expected {
         console.line(format_args!(
-            "{floods} users who post too much, {copies} texts that many post, {journeys} users in two countries at a time: exactly \
-             those that had to be found."
+            "{floods} users who post too often, {copies} texts posted by many users, {journeys} users in two countries at once, exactly as expected."
         ));
     } else {
         console.flush();
         let (missing, wrong) = (expected.difference(found).count(), found.difference(expected).count());
         let all = expected.len();
-        console.error(format_args!(
-            "WRONG: of {all} alerts {missing} are missing; {wrong} should not be there."
-        ));
+        console.error(format_args!("WRONG: of {all} alerts {missing} are missing; {wrong} are unexpected."));
     }
     found == expected
 }

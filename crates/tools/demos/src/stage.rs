@@ -45,7 +45,7 @@ pub(super) struct Stage<'a> {
 }
 
 pub(super) fn cannot(error: impl std::fmt::Display) -> Failure {
-    Failure::Error(format!("the demo cannot be prepared: {error}"))
+    Failure::Error(format!("cannot prepare the demo: {error}"))
 }
 
 /// Writes a properties file and returns its path.
@@ -182,7 +182,7 @@ impl<'a> Stage<'a> {
             match tokio::time::timeout_at(deadline, self.lines.recv()).await {
                 Ok(Some((_, Some(line)))) if line.contains(text) => return Ok(()),
                 Ok(Some((_, Some(line)))) => last = line,
-                _ => return failed(format!("The node does not serve: {last}")),
+                _ => return failed(format!("The node did not start: {last}")),
             }
         }
     }
@@ -204,12 +204,12 @@ impl<'a> Stage<'a> {
                     .await
                 {
                     Ok((200 | 201, _)) => return Ok(()),
-                    Ok((400, text)) => return failed(format!("The connector {name} is refused: {text}")),
+                    Ok((400, text)) => return failed(format!("The connector {name} was rejected: {text}")),
                     Ok((status, text)) => format!("{status}: {text}"),
                     Err(error) => error.to_string(),
                 };
             if Instant::now() > deadline {
-                return failed(format!("No worker takes the connector {name}: {said}"));
+                return failed(format!("No worker accepted the connector {name}: {said}"));
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

@@ -77,7 +77,7 @@ pub fn apply(
 ) -> Result<()> {
     for (name, value) in properties {
         if !set(name, value)? {
-            let hint = client_config(name).map(|near| format!("is {near} meant?"));
+            let hint = client_config(name).map(|near| format!("did you mean {near}?"));
             let text = hinted(format!("The configuration {name} has no effect here."), hint);
             console.error(format_args!("{text}"));
         }

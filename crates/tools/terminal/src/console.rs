@@ -70,7 +70,7 @@ impl Console {
         let _ = self.errors.write_fmt(text).and_then(|()| self.errors.write_all(b"\n"));
     }
 
-    /// Writes a log line to standard error in the format of Kafka's tools. `who` is the logger's name.
+    /// Writes a log line to standard error as Kafka's tools do: time, level, text and logger name.
     pub fn log(&mut self, level: &str, who: &str, text: fmt::Arguments<'_>) {
         let time = time::format(time::now_ms(), "yyyy-MM-dd HH:mm:ss,SSS");
         self.error(format_args!("[{time}] {level} {text} ({who})"));

@@ -162,10 +162,10 @@ impl Flags {
     /// Returns the error for an unknown flag, with a suggestion.
     fn unknown(&self, name: &str) -> Failure {
         let near =
-            || nearest(name, self.all().map(|flag| flag.name)).map(|flag| format!("is --{flag} meant?"));
+            || nearest(name, self.all().map(|flag| flag.name)).map(|flag| format!("did you mean --{flag}?"));
         let hint = match name {
             "zookeeper" => {
-                Some("Kafka needs no ZooKeeper any more: --bootstrap-server names a broker".to_owned())
+                Some("Kafka no longer uses ZooKeeper; pass a broker with --bootstrap-server".to_owned())
             }
             _ => near(),
         };
@@ -394,8 +394,8 @@ mod tests {
             assert_eq!(parse(line), Err(Failure::Error(expect.to_owned())), "{line}");
         };
         check("--foo", "foo is not a recognized option");
-        check("--tpoic x", "tpoic is not a recognized option\nHint: is --topic meant?");
-        let old = "Kafka needs no ZooKeeper any more: --bootstrap-server names a broker";
+        check("--tpoic x", "tpoic is not a recognized option\nHint: did you mean --topic?");
+        let old = "Kafka no longer uses ZooKeeper; pass a broker with --bootstrap-server";
         check("--zookeeper x", &format!("zookeeper is not a recognized option\nHint: {old}"));
         check("--t x", "t is not a recognized option");
         check("--topic", "Option topic requires an argument");

@@ -76,7 +76,7 @@ pub fn with_config(text: String) -> String {
         let tables = [&TOPIC, &GROUP, &CLIENT_METRICS, &BROKER];
         let table = tables.into_iter().find(|table| before.contains(table.name)).unwrap_or(&BROKER);
         let near = nearest(name, table.definitions.iter().map(|definition| definition.name))?;
-        (near != name).then(|| format!("is {near} meant?"))
+        (near != name).then(|| format!("did you mean {near}?"))
     };
     let hint = meant();
     hinted(text, hint)
@@ -104,10 +104,10 @@ mod tests {
     fn a_server_that_does_not_know_a_config_is_helped_out() {
         let check =
             |text: &str, hint: &str| assert_eq!(with_config(text.to_owned()), format!("{text}{hint}"));
-        check("Unknown topic config name: cleanup.polciy", "\nHint: is cleanup.policy meant?");
+        check("Unknown topic config name: cleanup.polciy", "\nHint: did you mean cleanup.policy?");
         check(
             "Unknown group config name: consumer.sesion.timeout.ms",
-            "\nHint: is consumer.session.timeout.ms meant?",
+            "\nHint: did you mean consumer.session.timeout.ms?",
         );
         check("Unknown topic config name: color", "");
         check("Invalid value x for configuration retention.ms", "");

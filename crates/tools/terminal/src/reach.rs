@@ -67,7 +67,7 @@ pub async fn reach(options: &mut ClientOptions, console: &mut Console) -> Result
 fn assume_server(options: &mut ClientOptions, console: &mut Console) {
     if options.bootstrap_servers.is_empty() {
         options.bootstrap_servers.push(DEFAULT.to_owned());
-        console.error(format_args!("No --bootstrap-server is given: asking {DEFAULT}."));
+        console.error(format_args!("No --bootstrap-server given; using {DEFAULT}."));
     }
 }
 
@@ -89,7 +89,7 @@ async fn wait_for(servers: &[String], patience: Duration, console: &mut Console)
     while refuse(&addresses).await {
         if Instant::now() >= give_up {
             return failed(format!(
-                "Nobody listens at {list}: connections are refused. Is a broker running there?"
+                "Cannot connect to {list}: connection refused. Is a broker running there?"
             ));
         }
         if !said {
@@ -172,8 +172,7 @@ mod tests {
         let servers = std::slice::from_ref(&address);
         assert_eq!(wait_for(servers, Duration::ZERO, &mut quiet).await, Ok(()));
         drop(listener);
-        let text =
-            format!("Nobody listens at {address}: connections are refused. Is a broker running there?");
+        let text = format!("Cannot connect to {address}: connection refused. Is a broker running there?");
         assert_eq!(wait_for(servers, Duration::ZERO, &mut quiet).await, failed(text));
     }
 
@@ -188,7 +187,7 @@ mod tests {
                 (expect.to_owned(), says.to_owned())
             );
         };
-        check(&[], "127.0.0.1:9092", "No --bootstrap-server is given: asking 127.0.0.1:9092.\n");
+        check(&[], "127.0.0.1:9092", "No --bootstrap-server given; using 127.0.0.1:9092.\n");
         check(&["h:1"], "h:1", "");
     }
 }

@@ -84,7 +84,7 @@ pub(super) fn warning(name: &str) -> Option<String> {
         return Some(format!("{name} was removed in Kafka 4.0 and is ignored"));
     }
     let meant = nearest(name, BROKER.definitions.iter().map(|definition| definition.name));
-    let meant = meant.map(|meant| format!("; is {meant} meant?")).unwrap_or_default();
+    let meant = meant.map(|meant| format!("; did you mean {meant}?")).unwrap_or_default();
     Some(format!("{name} is not a config of Kafka 4.3 and is ignored{meant}"))
 }
 

@@ -248,7 +248,7 @@ fn unknown_names_are_named() {
     );
     check(
         "num.partition",
-        Some("num.partition is not a config of Kafka 4.3 and is ignored; is num.partitions meant?"),
+        Some("num.partition is not a config of Kafka 4.3 and is ignored; did you mean num.partitions?"),
     );
     check("zookeeper.connect", Some("zookeeper.connect was removed in Kafka 4.0 and is ignored"));
     check("zookeepers", Some("zookeepers is not a config of Kafka 4.3 and is ignored"));

@@ -52,7 +52,7 @@ static GAUGES: &[Gauge] = &[
     ("ottla_metadata_offset", "Offset of the last metadata record applied", |observed| {
         observed.broker.image().offset().0
     }),
-    ("ottla_log_cleaner_max_dirty_percent", "Dirty part of the dirtiest compacted log", |observed| {
+    ("ottla_log_cleaner_max_dirty_percent", "Dirty ratio of the dirtiest compacted log", |observed| {
         observed.cleaner.max_dirty_percent()
     }),
     ("ottla_log_cleaner_recopy_percent", "Bytes that the last compactions kept", |observed| {
@@ -65,7 +65,7 @@ static GAUGES: &[Gauge] = &[
     ),
     (
         "ottla_log_cleaner_max_buffer_utilization_percent",
-        "How full the map of keys was at most",
+        "Highest utilization of the log cleaner's offset map",
         |observed| observed.cleaner.max_buffer_utilization_percent(),
     ),
     (
@@ -75,7 +75,7 @@ static GAUGES: &[Gauge] = &[
     ),
     (
         "ottla_log_cleaner_time_since_last_run_ms",
-        "Time since the last look for a log to compact",
+        "Time since the last scan for a log to compact",
         |observed| observed.cleaner.time_since_last_run_ms(observed.clock.now()),
     ),
     ("ottla_active_controller", "1 if this node is the active controller", |observed| {
@@ -95,7 +95,7 @@ static GAUGES: &[Gauge] = &[
     }),
     (
         "ottla_preferred_replica_imbalance",
-        "Partitions of the cluster that their first replica does not lead",
+        "Partitions of the cluster that are not led by their preferred replica",
         |observed| {
             let image = observed.broker.image();
             let partitions = image.topics().flat_map(|topic| topic.partitions.values());

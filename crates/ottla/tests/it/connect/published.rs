@@ -48,8 +48,10 @@ fn published_configurations_are_valid_as_they_are() {
         .unwrap();
     let said = String::from_utf8_lossy(&ran.stdout);
     // Settings that only other implementations use are not errors.
-    let wrong: Vec<_> =
-        said.lines().filter(|line| !line.ends_with(": valid") && !line.contains(": nobody reads ")).collect();
+    let wrong: Vec<_> = said
+        .lines()
+        .filter(|line| !line.ends_with(": valid") && !line.contains(": unknown setting "))
+        .collect();
     assert!(wrong.is_empty() && said.lines().count() >= files.len(), "{wrong:#?}");
 }
 

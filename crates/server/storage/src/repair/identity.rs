@@ -19,10 +19,10 @@ pub(super) fn restored(disk: &dyn Disk, dir: &Path, known: &Known) -> Result<Rem
     let read = |name: &str| pairs.get(name).filter(|value| !value.is_empty());
     let node = read("node.id").or_else(|| read("broker.id")).and_then(|id| id.parse().ok()).map(NodeId);
     let Some(node_id) = known.node_id.or(node) else {
-        return Ok(Remedy::Ask("nothing says which node this is: --node-id".into()));
+        return Ok(Remedy::Ask("the node id is unknown; pass --node-id".into()));
     };
     let Some(cluster_id) = known.cluster_id.as_ref().or_else(|| read("cluster.id")) else {
-        return Ok(Remedy::Ask("nothing says which cluster this is: --cluster-id".into()));
+        return Ok(Remedy::Ask("the cluster id is unknown; pass --cluster-id".into()));
     };
     let stored = read("directory.id").and_then(|id| id.parse().ok()).map(DirectoryId);
     // A quorum voter is identified by its directory id (KIP-853), so one with a metadata log must not get a
@@ -33,7 +33,7 @@ pub(super) fn restored(disk: &dyn Disk, dir: &Path, known: &Known) -> Result<Rem
             Ok(Remedy::Identify(MetaProperties::new(cluster_id.clone(), node_id, directory_id)))
         }
         None => {
-            Ok(Remedy::Ask("nothing says by which id the metadata quorum knows it: --directory-id".into()))
+            Ok(Remedy::Ask("the directory id in the metadata quorum is unknown; pass --directory-id".into()))
         }
     }
 }
@@ -48,9 +48,9 @@ pub(super) fn without_snapshot(disk: &dyn Disk, dir: &Path) -> Result<Remedy, Er
     };
     Ok(match first {
         Some(Offset::ZERO) => Remedy::SetAside,
-        _ => Remedy::Ask(
-            "the metadata log does not go back to its begin: copy it from another controller".into(),
-        ),
+        _ => {
+            Remedy::Ask("the metadata log does not start at offset 0; copy it from another controller".into())
+        }
     })
 }
 

@@ -124,7 +124,7 @@ impl Repair<'_> {
         if self.disk.metadata(path).context("look at", path)?.is_dir {
             self.disk.set_aside(path).context("set aside", path)?;
             self.moved_away.extend(partition_of(path));
-            self.lost.push(format!("{} is set aside", path.display()));
+            self.lost.push(format!("{} was moved to the backup directory", path.display()));
         } else {
             self.disk.remove_file(path).context("set aside", path)?;
         }
@@ -187,7 +187,7 @@ impl Repair<'_> {
         open.set_len(position).context("cut", &file)?;
         open.sync_data().context("sync", &file)?;
         self.lost.push(format!(
-            "{}: everything from offset {end} on, cut at byte {position} of {}; {} later segments",
+            "{}: all records from offset {end}, truncated at byte {position} of {}; {} later segments",
             path.display(),
             FileKind::Log.name(base),
             later.len()

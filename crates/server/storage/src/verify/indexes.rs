@@ -41,7 +41,7 @@ impl<E: Entry> IndexCursor<E> {
             cursor.fault(
                 report,
                 bytes.len() / E::SIZE,
-                format!("has {} bytes, not whole entries", bytes.len()),
+                format!("has {} bytes, which is not a multiple of the entry size", bytes.len()),
             );
             return Ok(cursor);
         }
@@ -51,7 +51,7 @@ impl<E: Entry> IndexCursor<E> {
         let padding = entries.iter().skip(1).rev().take_while(|entry| is_padding(entry)).count();
         if padding > 0 {
             let filled = entries.len() - padding;
-            cursor.fault(report, filled, format!("ends in {padding} entries of zeros"));
+            cursor.fault(report, filled, format!("ends in {padding} entries that are all zeros"));
             entries.truncate(filled);
             if filled == 1 && is_padding(&entries[0]) {
                 entries.clear();
@@ -60,7 +60,7 @@ impl<E: Entry> IndexCursor<E> {
         cursor.entries = entries.into_iter().map(|entry| E::decode(base, entry)).collect();
         let is_out_of_order = |pair: &[E]| pair[0].key() >= pair[1].key();
         if let Some(at) = cursor.entries.windows(2).position(is_out_of_order) {
-            cursor.fault(report, at + 1, "is not after the entry before it".to_owned());
+            cursor.fault(report, at + 1, "has an entry that is not greater than the previous one".to_owned());
         }
         Ok(cursor)
     }
@@ -108,7 +108,7 @@ impl Indexes {
         while let Some(entry) = self.times.next().filter(|entry| entry.offset <= batch.last_offset) {
             if entry.timestamp != self.max_timestamp {
                 let what = format!(
-                    "says timestamp {} for offset {}; the greatest up to there is {}",
+                    "has timestamp {} for offset {}, but the maximum timestamp up to that offset is {}",
                     entry.timestamp, entry.offset, self.max_timestamp
                 );
                 return self.times.fault(report, self.times.at, what);
@@ -121,8 +121,10 @@ impl Indexes {
         if let Some(entry) = self.offsets.next() {
             let position = u64::from(entry.position);
             if position < batch.position || (position == batch.position && entry.offset < batch.base_offset) {
-                let what =
-                    format!("says that offset {} is at {position}, where no such batch begins", entry.offset);
+                let what = format!(
+                    "maps offset {} to position {position}, where no such batch starts",
+                    entry.offset
+                );
                 self.expected_last_offset = None;
                 return self.offsets.fault(report, self.offsets.at, what);
             }
@@ -134,7 +136,7 @@ impl Indexes {
         match self.expected_last_offset {
             Some(offset) if offset < batch.last_offset => {
                 let what =
-                    format!("says that a batch ends at offset {offset}; one ends at {}", batch.last_offset);
+                    format!("has an entry for offset {offset}, but the batch ends at {}", batch.last_offset);
                 self.expected_last_offset = None;
                 let at = self.offsets.at.saturating_sub(1);
                 self.offsets.fault(report, at, what);
@@ -147,12 +149,17 @@ impl Indexes {
     /// Reports the entries that remain after the last batch.
     pub(super) fn on_end(&mut self, report: &mut Report) {
         if let Some(entry) = self.offsets.next() {
-            let what = format!("says that offset {} is at {}, after the end", entry.offset, entry.position);
+            let what = format!(
+                "maps offset {} to position {}, past the segment's end",
+                entry.offset, entry.position
+            );
             self.offsets.fault(report, self.offsets.at, what);
         }
         if let Some(entry) = self.times.next() {
-            let what =
-                format!("says timestamp {} for offset {}, after the end", entry.timestamp, entry.offset);
+            let what = format!(
+                "has timestamp {} for offset {}, past the segment's end",
+                entry.timestamp, entry.offset
+            );
             self.times.fault(report, self.times.at, what);
         }
     }
@@ -175,7 +182,7 @@ pub(super) fn aborted(
     let bad = versions.enumerate().find(|(_, version)| !matches!(version, Ok(VERSION)));
     if !length.is_multiple_of(ABORTED_SIZE) || bad.is_some() {
         let at = bad.map_or(length / ABORTED_SIZE, |(at, _)| at);
-        report.add(Fault::Derived, severity, &path, Some((at * ABORTED_SIZE) as u64), "is no entry");
+        report.add(Fault::Derived, severity, &path, Some((at * ABORTED_SIZE) as u64), "has an invalid entry");
         return Ok(());
     }
     let mut before = base.0 - 1;
@@ -184,7 +191,7 @@ pub(super) fn aborted(
         let is_valid = entry.first_offset <= marker && before < marker.0 && marker < end;
         if !is_valid || entry.producer_id.0 < 0 || entry.last_stable.0 > marker.0 + 1 {
             let what = format!(
-                "says that producer {} aborted {} to {marker}",
+                "has an invalid aborted transaction of producer {}, offsets {} to {marker}",
                 entry.producer_id, entry.first_offset
             );
             report.add(Fault::Derived, severity, &path, Some((at * ABORTED_SIZE) as u64), what);

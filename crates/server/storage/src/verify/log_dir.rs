@@ -55,7 +55,8 @@ pub(super) fn verify(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result
         {
             let first = *report.topic_ids.entry(topic_partition.topic.clone()).or_insert(id);
             if first != id {
-                let what = format!("is of topic id {}, another partition of the topic of {}", id.0, first.0);
+                let what =
+                    format!("has topic id {}, but another partition of the topic has {}", id.0, first.0);
                 report.add(Fault::OtherTopic { found: id }, Severity::Wrong, &path, None, what);
             }
         }
@@ -78,10 +79,10 @@ fn identity(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<(), Erro
             "is missing: the directory is not formatted",
         ),
         Ok(Some(meta)) if meta.node_id.is_none() => {
-            report.add(Fault::Identity, Severity::Wrong, &path, None, "names no node")
+            report.add(Fault::Identity, Severity::Wrong, &path, None, "has no node id")
         }
         Ok(Some(meta)) if meta.version > 0 && meta.cluster_id.is_none() => {
-            report.add(Fault::Identity, Severity::Wrong, &path, None, "names no cluster");
+            report.add(Fault::Identity, Severity::Wrong, &path, None, "has no cluster id");
         }
         Ok(Some(_)) => {}
         Err(error @ Error::Corrupt { .. }) => report.add_damaged(Fault::Identity, &path, &error),
@@ -125,7 +126,7 @@ fn file(
         return segment::snapshot(disk, path, decompressors, report);
     }
     if !FILES.contains(&name) && !checkpoint::ALL.contains(&name) {
-        report.add(Fault::ForeignFile, Severity::Left, path, None, "is no file of a log directory");
+        report.add(Fault::ForeignFile, Severity::Left, path, None, "is an unknown file");
     }
     Ok(())
 }
@@ -135,10 +136,10 @@ fn partition_of(path: &Path, name: &str, report: &mut Report) -> Option<TopicPar
     match TopicPartition::parse_dir(name) {
         Some((topic_partition, DirKind::Current | DirKind::Future)) => return Some(topic_partition),
         Some((_, DirKind::Deleted)) => {
-            report.add(Fault::Leftover, Severity::Left, path, None, "waits to be removed")
+            report.add(Fault::Leftover, Severity::Left, path, None, "is scheduled for deletion")
         }
         Some((_, DirKind::Stray)) => {
-            report.add(Fault::Leftover, Severity::Left, path, None, "was set aside as a stray")
+            report.add(Fault::Leftover, Severity::Left, path, None, "is a stray partition")
         }
         None => report.add(
             Fault::ForeignDir,
@@ -156,7 +157,7 @@ fn compare(path: &Path, offsets: &Offsets, ends: &Offsets, report: &mut Report) 
     for (partition, offset) in offsets {
         let Some(end) = ends.get(partition) else { continue };
         if offset > end {
-            let what = format!("{partition} has the offset {offset}, and its log ends at {end}");
+            let what = format!("{partition} has the offset {offset}, above its log end offset {end}");
             report.add(Fault::CheckpointEntry(partition.clone()), Severity::Wrong, path, None, what);
         }
     }

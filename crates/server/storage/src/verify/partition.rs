@@ -73,7 +73,8 @@ pub(super) fn verify(
     if let (Some(last), Some(end)) = (epochs.starts.last(), end)
         && last.start > end
     {
-        let what = format!("epoch {} begins at offset {}, and the log ends at {end}", last.epoch, last.start);
+        let what =
+            format!("epoch {} starts at offset {}, above the log end offset {end}", last.epoch, last.start);
         report.add(Fault::Derived, Severity::Wrong, &dir.join(epochs::FILE_NAME), None, what);
     }
     let has_records = end.is_some_and(|end| files.segments.first().is_some_and(|first| end > *first));
@@ -107,10 +108,10 @@ fn files(
                     Severity::Left,
                     &path,
                     None,
-                    "is left of a removal or a compaction",
+                    "is left over from a deletion or compaction",
                 );
             }
-            None => report.add(Fault::ForeignFile, Severity::Left, &path, None, "is no file of a partition"),
+            None => report.add(Fault::ForeignFile, Severity::Left, &path, None, "is an unknown file"),
         }
     }
     Ok(files)
@@ -171,7 +172,7 @@ fn snapshot(
                 report.add(Fault::Derived, Severity::Wrong, &path, None, what);
             }
             if log_end.is_some_and(|end| at > end) {
-                report.add(Fault::Derived, severity, &path, None, "is of an offset after the log's end");
+                report.add(Fault::Derived, severity, &path, None, "has an offset above the log end offset");
             }
         }
     }
@@ -285,7 +286,7 @@ impl EpochChecker {
             Some(before) => self.record_checkpoint_fault(Severity::Wrong, before.what),
             None => {}
         }
-        let of_batch = format!("the batch at offset {offset} is of epoch {epoch}");
+        let of_batch = format!("the batch at offset {offset} has epoch {epoch}");
         match expected {
             EpochLookup::Epoch(expected) if expected == epoch => self.agreed = self.agreed.max(Some(epoch)),
             EpochLookup::Epoch(expected) if self.agreed > Some(epoch) => {
@@ -293,7 +294,7 @@ impl EpochChecker {
             }
             EpochLookup::Epoch(expected) => {
                 let (path, position) = (path.to_owned(), batch.position);
-                let what = format!("says epoch {expected}; {of_batch}");
+                let what = format!("has epoch {expected}, but {of_batch}");
                 self.pending = Some(EpochMismatch { epoch, expected, path, position, what });
             }
             // DeleteRecords truncates the epochs at once but checkpoints the log start offset later; a crash
@@ -303,7 +304,7 @@ impl EpochChecker {
                 self.record_checkpoint_fault(Severity::Left, what);
             }
             EpochLookup::Before(_) | EpochLookup::Nothing => {
-                self.record_checkpoint_fault(Severity::Wrong, format!("knows no epoch there; {of_batch}"));
+                self.record_checkpoint_fault(Severity::Wrong, format!("has no matching entry; {of_batch}"));
             }
         }
     }
@@ -321,7 +322,7 @@ impl EpochChecker {
         position: u64,
         report: &mut Report,
     ) {
-        let what = format!("the batch says epoch {epoch} among batches of epoch {expected}");
+        let what = format!("the batch has epoch {epoch} among batches of epoch {expected}");
         report.add(Fault::BatchEpoch { epoch: expected }, Severity::Wrong, path, Some(position), what);
     }
 

@@ -130,7 +130,7 @@ pub(super) fn snapshot(
                         Severity::Wrong,
                         path,
                         Some(0),
-                        "begins without the header of a snapshot",
+                        "has no snapshot header",
                     );
                 }
                 if let Some(what) = check_offsets(&batch, end, None) {
@@ -144,13 +144,7 @@ pub(super) fn snapshot(
         }
     }
     if !has_footer {
-        report.add(
-            Fault::MetadataSnapshot,
-            Severity::Wrong,
-            path,
-            Some(length),
-            "ends without the footer of a snapshot",
-        );
+        report.add(Fault::MetadataSnapshot, Severity::Wrong, path, Some(length), "has no snapshot footer");
     }
     Ok(())
 }
@@ -158,10 +152,13 @@ pub(super) fn snapshot(
 /// Returns an error message if a batch's offsets are out of order or outside its segment's range.
 fn check_offsets(batch: &BatchInfo, end: Offset, next: Option<Offset>) -> Option<String> {
     if batch.base_offset < end {
-        return Some(format!("batch at offset {} comes after offset {end} was reached", batch.base_offset));
+        return Some(format!(
+            "batch at offset {} overlaps the preceding data, which ends at offset {end}",
+            batch.base_offset
+        ));
     }
     next.filter(|next| batch.last_offset >= *next).map(|next| {
-        format!("batch ends at offset {}, and the next segment begins at {next}", batch.last_offset)
+        format!("batch ends at offset {}, but the next segment starts at {next}", batch.last_offset)
     })
 }
 
@@ -177,17 +174,20 @@ fn records(at: &BatchInfo, bytes: &[u8], decompressors: &mut Decompressors) -> R
     for record in all.map_err(|error| wrong(error.to_string()))? {
         let record = record.map_err(|error| wrong(error.to_string()))?;
         if record.offset < after || record.offset > batch.last_offset() {
-            return Err(wrong(format!("a record has the offset {}", record.offset)));
+            return Err(wrong(format!("a record has the invalid offset {}", record.offset)));
         }
         if record.timestamp > batch.max_timestamp() && batch.max_timestamp() != NO_TIMESTAMP {
-            return Err(wrong(format!("the record at offset {} is younger than the batch", record.offset)));
+            return Err(wrong(format!(
+                "the record at offset {} exceeds the batch's maximum timestamp",
+                record.offset
+            )));
         }
         after = record.offset.next();
         count += 1;
     }
     match i64::from(batch.record_count()) {
         declared if declared == count => Ok(count as u64),
-        declared => Err(wrong(format!("{declared} records promised, {count} found"))),
+        declared => Err(wrong(format!("{declared} records declared, {count} found"))),
     }
 }
 

@@ -114,7 +114,7 @@ fn crash_residue_is_not_corruption() {
     check(&|disk| disk.remove_file(&last(disk, ".timeindex")).unwrap(), "is missing");
     check(
         &|disk| disk.set_content(&last(disk, ".log").with_extension("log.deleted"), b""),
-        "left of a removal",
+        "left over from a deletion",
     );
     let renamed = |disk: &MemoryDisk| {
         let log = files(disk, "plain-0", ".log").remove(0);

@@ -98,7 +98,7 @@ mod tests {
         check(r#"{"partitions":[{"topic":"t","partition":0}]}"#, Err(none));
         let none = r#"No such field exists: `topic` in {"partition":0}"#;
         check(r#"{"partitions":[{"partition":0}]}"#, Err(none));
-        let number = r#"The topic is 7 in {"topic":7,"partition":0}, which is no name"#;
+        let number = r#"The topic is 7 in {"topic":7,"partition":0}, which is not a topic name"#;
         check(r#"{"partitions":[{"topic":7,"partition":0}]}"#, Err(number));
         check(r#"{"version":1}"#, Err("Missing partitions field"));
         check(r#"{"partitions":[],"version":2}"#, Err("Not supported version field value 2"));

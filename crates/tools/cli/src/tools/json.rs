@@ -32,7 +32,7 @@ pub(super) fn partition(row: &Value) -> Result<TopicPartition> {
     let topic = field(row, "topic")?;
     let topic = topic
         .as_str()
-        .ok_or_else(|| Failure::Error(format!("The topic is {topic} in {row}, which is no name")))?;
+        .ok_or_else(|| Failure::Error(format!("The topic is {topic} in {row}, which is not a topic name")))?;
     let topic = topic.trim();
     let index = number(row, "partition")?;
     let index = i32::try_from(index)

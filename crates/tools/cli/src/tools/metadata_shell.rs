@@ -109,7 +109,7 @@ impl Shell {
             "ls" => self.list(targets_or_here, console),
             "cat" | "tree" => targets.iter().for_each(|target| self.show(verb, target, console)),
             "find" => targets_or_here.iter().for_each(|target| self.find(target, console)),
-            _ => console.line(format_args!("Unknown command \"{verb}\"; help lists those that there are.")),
+            _ => console.line(format_args!("Unknown command \"{verb}\"; run help for a list.")),
         }
         false
     }

@@ -1,7 +1,7 @@
 //! `kafka-reassign-partitions`: moves partitions to other brokers, and replicas to other log directories.
 //!
 //! ```text
-//!  --generate: propose ─► --execute: start ─► --verify: if complete, clear the throttles   (--cancel: revert)
+//!  --generate: propose ─► --execute: start ─► --verify: if done, clear the throttles (--cancel: revert)
 //! ```
 
 mod log_dirs;

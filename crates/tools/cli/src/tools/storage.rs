@@ -143,7 +143,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
 
 fn config(arguments: &Arguments) -> Result<NodeConfig> {
     let Some(file) = arguments.get("config") else {
-        return failed("One of --config and --directory must say which directories are meant.");
+        return failed("Specify the directories with --config or --directory.");
     };
     let bytes =
         std::fs::read(file).map_err(|error| Failure::Error(format!("{file} cannot be read: {error}")))?;

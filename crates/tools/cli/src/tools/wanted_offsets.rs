@@ -62,7 +62,7 @@ fn parse(text: &str) -> std::result::Result<Vec<Wanted>, Wrong> {
         None => (None, rows.iter().position(|row| row.cells.len() > 1).unwrap_or(rows.len())),
     };
     if let Some(row) = rows[..named.unwrap_or(0)].iter().find(|row| row.cells.len() > 2) {
-        return Err((row.line, "it stands above the names of the columns".to_owned()));
+        return Err((row.line, "it precedes the header row".to_owned()));
     }
     if named.is_none() && begin == rows.len() && !rows.is_empty() {
         return Err((rows[0].line, "expected [group,]topic,partition,offset".to_owned()));
@@ -79,7 +79,7 @@ fn parse(text: &str) -> std::result::Result<Vec<Wanted>, Wrong> {
             None => wanted.push(one),
             Some((_, offset)) if offset == one.offset => {}
             Some((line, _)) => {
-                return Err((row.line, format!("line {line} wants another offset of {}", one.partition)));
+                return Err((row.line, format!("line {line} has a different offset for {}", one.partition)));
             }
         }
     }
@@ -192,8 +192,8 @@ mod tests {
         check("t;0;1.2E+11", 1, "the offset is \"1.2E+11\", which is not a whole number");
         check("topic,partition,offset\nt,0,", 2, "the offset is missing");
         check("t,0", 1, "expected [group,]topic,partition,offset, but there are 2 values");
-        check("t,0,20\nt,0,21", 2, "line 1 wants another offset of t-0");
-        check("t,0,20\ntopic,partition,offset\nu,0,1", 1, "it stands above the names of the columns");
+        check("t,0,20\nt,0,21", 2, "line 1 has a different offset for t-0");
+        check("t,0,20\ntopic,partition,offset\nu,0,1", 1, "it precedes the header row");
         check("nothing", 1, "expected [group,]topic,partition,offset");
         check("PK\u{3}\u{4}", 0, "it is a workbook, not text: save it as CSV");
     }

@@ -229,13 +229,14 @@ fn a_damaged_directory_is_repaired_when_told_to() {
     let line = format!("kafka-storage repair --directory {shown} --execute --keep {}", kept.display());
     let done = run(&line);
     assert_eq!((done.code, done.errors.as_str()), (0, ""), "{}", done.output);
-    let cut =
-        format!("LOST   {shown}/t-0: everything from offset 0 on, cut at byte 0 of 00000000000000000000.log");
+    let cut = format!(
+        "LOST   {shown}/t-0: all records from offset 0, truncated at byte 0 of 00000000000000000000.log"
+    );
     assert!(done.output.contains(&cut), "{}", done.output);
     assert_eq!(std::fs::read(kept.join("photos/sea.jpg")).unwrap(), b"blue");
     assert!(std::fs::read(kept.join("t-0/00000000000000000000.log")).unwrap().starts_with(b"this is not"));
     assert_eq!(run(&format!("kafka-storage verify --directory {shown}")).code, 0);
     let again = run(&line);
-    assert!(again.output.ends_with(&format!("{shown}: 0 to repair, 0 that cannot be\n")), "{}", again.output);
+    assert!(again.output.ends_with(&format!("{shown}: 0 to repair, 0 unrepairable\n")), "{}", again.output);
     assert_eq!(again.code, 0);
 }

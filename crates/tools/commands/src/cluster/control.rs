@@ -47,7 +47,7 @@ pub(super) fn is_served(dir: &Path) -> bool {
 pub(super) fn tell(dir: &Path, order: Order) -> Result<String> {
     let cannot = |error: std::io::Error| {
         Failure::Error(format!(
-            "No cluster runs in {}: {error}. Start one with ottla cluster.",
+            "No cluster is running in {}: {error}. Start one with ottla cluster.",
             dir.display()
         ))
     };
@@ -67,7 +67,7 @@ pub(super) fn serve(dir: &Path, orders: UnboundedSender<(Order, oneshot::Sender<
     // Remove a stale socket left by a killed cluster.
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path)
-        .map_err(|error| Failure::Error(format!("{} cannot be made: {error}", path.display())))?;
+        .map_err(|error| Failure::Error(format!("{} cannot be created: {error}", path.display())))?;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let orders = orders.clone();
@@ -93,7 +93,7 @@ pub(super) fn serve(dir: &Path, orders: UnboundedSender<(Order, oneshot::Sender<
 
 async fn ask(orders: &UnboundedSender<(Order, oneshot::Sender<Told>)>, order: Order) -> Told {
     let (answer, told) = oneshot::channel();
-    let ending = || Failure::Error("the cluster is about to end".to_owned());
+    let ending = || Failure::Error("the cluster is shutting down".to_owned());
     orders.send((order, answer)).map_err(|_| ending())?;
     told.await.map_err(|_| ending())?
 }

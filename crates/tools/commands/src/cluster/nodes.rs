@@ -81,7 +81,7 @@ impl Quorum {
             return Ok(vec!["--standalone".to_owned()]);
         }
         let Ok(cluster) = cluster_id.parse::<Uuid>() else {
-            return failed(format!("{cluster_id} is no id of a cluster."));
+            return failed(format!("{cluster_id} is not a valid cluster id."));
         };
         let voters = (1_u128..).zip(&self.servers).map(|(id, server)| {
             let directory = Uuid::from_u128(cluster.as_u128() ^ (id << 64));
@@ -112,12 +112,12 @@ impl Nodes {
         let count = count.unwrap_or(if there > 0 { there } else { NODES });
         if count < there {
             return failed(format!(
-                "The cluster in {} has {there} nodes: without some of them its partitions may be out of reach.",
+                "The cluster in {} has {there} nodes: without some of them its partitions may be unavailable.",
                 dir.display()
             ));
         }
         std::fs::create_dir_all(dir)
-            .map_err(|error| Failure::Error(format!("{} cannot be made: {error}", dir.display())))?;
+            .map_err(|error| Failure::Error(format!("{} cannot be created: {error}", dir.display())))?;
         let cluster_id = cluster_id(dir)?;
         let quorum = match there {
             0 => Quorum::new(port, count),
@@ -182,7 +182,7 @@ impl Nodes {
     /// Kills, stops or starts a node.
     pub(super) fn carry_out(&mut self, order: Order) -> Told {
         let (Order::Kill(id) | Order::Stop(id) | Order::Start(id)) = order else {
-            return failed("this is nothing for a node");
+            return failed("this command does not apply to a node");
         };
         self.note_ended();
         let Some(place) = self.nodes.iter().position(|node| node.id == id) else {
@@ -195,13 +195,13 @@ impl Nodes {
             }
             (Order::Start(_), running) => {
                 self.nodes[place].process = running;
-                failed(format!("Node {id} runs already."))
+                failed(format!("Node {id} is already running."))
             }
-            (_, None) => failed(format!("Node {id} does not run.")),
+            (_, None) => failed(format!("Node {id} is not running.")),
             (Order::Stop(_), Some(process)) => {
                 terminate(&process);
                 self.nodes[place].process = Some(process);
-                Ok(format!("Node {id} hands over and stops."))
+                Ok(format!("Node {id} is shutting down."))
             }
             (_, Some(mut process)) => {
                 let killed = process.kill().and_then(|()| process.wait());
@@ -231,7 +231,7 @@ impl Nodes {
         let ended = self.nodes.iter().find(|node| node.process.is_none()).map_or(0, |node| node.id);
         let log = std::fs::read_to_string(self.dir.join(format!("{ended}.log"))).unwrap_or_default();
         let last = log.lines().last().unwrap_or("it said nothing");
-        format!("Node {ended} ended: {last}")
+        format!("Node {ended} exited: {last}")
     }
 
     /// Stops the nodes in reverse order, each with a controlled shutdown.
@@ -300,7 +300,7 @@ fn cluster_id(dir: &Path) -> Result<String> {
     };
     let meta = properties::read(&meta).map_err(|error| Failure::Error(error.to_string()))?;
     meta.get("cluster.id").cloned().ok_or_else(|| {
-        Failure::Error(format!("{}: there is no cluster.id in it", dir.join("1/meta.properties").display()))
+        Failure::Error(format!("{}: cluster.id is missing", dir.join("1/meta.properties").display()))
     })
 }
 
@@ -369,5 +369,5 @@ fn port_of(file: &Path) -> Result<u16> {
         let (name, address) = listener.split_once("://")?;
         (name != "CONTROLLER").then(|| address.rsplit(':').next()?.trim().parse().ok()).flatten()
     });
-    port.ok_or_else(|| Failure::Error(format!("{}: listeners name no port for clients", file.display())))
+    port.ok_or_else(|| Failure::Error(format!("{}: listeners has no client port", file.display())))
 }

@@ -23,12 +23,13 @@ pub(super) fn run(arguments: &[String], console: &mut Console) -> Result<()> {
         match argument.as_str() {
             "--records" => {
                 let text = value()?;
-                options.records =
-                    text.parse().map_err(|_| Failure::Usage(format!("{text} is no number of records.")))?;
+                options.records = text
+                    .parse()
+                    .map_err(|_| Failure::Usage(format!("{text} is not a number of records.")))?;
             }
             "--bootstrap-server" => options.bootstrap_servers = value()?.clone(),
             _ if file.is_none() && !argument.starts_with('-') => file = Some(argument),
-            _ => return usage(format!("{argument} means nothing here.")),
+            _ => return usage(format!("Unexpected argument {argument}.")),
         }
     }
     let Some(file) = file else { return usage("Which file?") };
@@ -37,7 +38,7 @@ pub(super) fn run(arguments: &[String], console: &mut Console) -> Result<()> {
         Ok(preview(connectors::PLUGINS, &Providers::all(), &connector.config, &options).await?)
     })?;
     if shown.is_empty() {
-        console.error(format_args!("There was nothing to read for {} s.", options.patience.as_secs()));
+        console.error(format_args!("No records arrived within {} s.", options.patience.as_secs()));
     }
     for record in shown {
         console.line(format_args!("{record}"));

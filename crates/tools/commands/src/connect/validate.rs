@@ -41,8 +41,8 @@ pub(super) fn run(files: &[String], console: &mut Console) -> Result<()> {
 fn findings(validation: &Validation) -> Vec<String> {
     let errors = validation.configs.iter().flat_map(|info| info.errors.iter().cloned());
     let unknown = validation.unknown().into_iter().map(|(name, nearest)| match nearest {
-        Some(nearest) => format!("nobody reads {name}; is {nearest} meant?"),
-        None => format!("nobody reads {name}"),
+        Some(nearest) => format!("unknown setting {name}; did you mean {nearest}?"),
+        None => format!("unknown setting {name}"),
     });
     errors.chain(unknown).collect()
 }

@@ -16,7 +16,7 @@ const WORK: Duration = Duration::from_millis(10);
 
 /// `demo member jobs SERVER`: works until it is killed or its standard input ends.
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
-    let [server] = arguments else { return failed("a member is started by its demo") };
+    let [server] = arguments else { return failed("members can be started only by their demo") };
     std::thread::spawn(|| {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         std::process::exit(0);

@@ -32,7 +32,7 @@ fn lock(known: &Known) -> MutexGuard<'_, HashMap<i32, Orders>> {
 /// Runs `demo member orders SERVER COMMANDS EVENTS NAME` until it is killed or the driver exits.
 pub(in super::super) fn run(arguments: &[String]) -> Result<()> {
     let [server, commands, events, name] = arguments else {
-        return failed("a clerk is started by its demo");
+        return failed("clerks can be started only by their demo");
     };
     std::thread::spawn(|| {
         // The driver writes nothing; EOF means that it has exited.

@@ -27,7 +27,7 @@ pub(super) struct Table {
 }
 
 fn refused(error: rusqlite::Error) -> Failure {
-    Failure::Error(format!("a database of the demo: {error}"))
+    Failure::Error(format!("demo database: {error}"))
 }
 
 fn open(file: &Path) -> Result<Connection> {

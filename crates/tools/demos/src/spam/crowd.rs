@@ -11,7 +11,7 @@ use super::super::numbers::mix;
 
 pub(super) const FLOOD: &str = "posts too much: user";
 pub(super) const COPY: &str = "posted by many:";
-pub(super) const JOURNEY: &str = "in two countries at a time: user";
+pub(super) const JOURNEY: &str = "in two countries at once: user";
 
 /// More than 20 posts in a one-minute tumbling window.
 pub(super) const FLOOD_POSTS: usize = 21;

@@ -110,7 +110,7 @@ impl Commands {
             Named::None => {
                 let quoted: Vec<_> = names.iter().map(|name| format!("'{name}'")).collect();
                 let text = format!("invalid choice: '{word}' (choose from {})", quoted.join(", "));
-                let hint = nearest(word, names).map(|name| format!("is {name} meant?"));
+                let hint = nearest(word, names).map(|name| format!("did you mean {name}?"));
                 Err(self.hinted_mistake(None, &text, hint))
             }
         }
@@ -252,7 +252,7 @@ impl Reading<'_> {
                 Err(self.mistake(&format!("ambiguous option: --{name} could match {names}")))
             }
             Named::None => {
-                let hint = nearest(name, names).map(|name| format!("is --{name} meant?"));
+                let hint = nearest(name, names).map(|name| format!("did you mean --{name}?"));
                 let text = format!("unrecognized arguments: '{argument}'");
                 Err(self.commands.hinted_mistake(Some(self.command), &text, hint))
             }

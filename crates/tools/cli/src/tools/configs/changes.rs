@@ -44,7 +44,7 @@ fn parse(text: &str) -> Result<Vec<(String, String)>> {
         None => {
             let why = "requirement failed: Invalid entity config: all configs to be added must be in the format \"key=val\" \
                        or  \"key=[val1,val2]\" to group values which contain commas.";
-            failed(hinted(why.to_owned(), bracketed(text).map(|text| format!("is {text} meant?"))))
+            failed(hinted(why.to_owned(), bracketed(text).map(|text| format!("did you mean {text}?"))))
         }
     }
 }

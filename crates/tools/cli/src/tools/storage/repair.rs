@@ -84,7 +84,7 @@ fn one(
     }
     if plan.to_repair() == 0 || !execute {
         console.line(format_args!(
-            "{shown}: {} to repair{}, {} that cannot be",
+            "{shown}: {} to repair{}, {} unrepairable",
             plan.to_repair(),
             if plan.to_repair() > 0 { " (with --execute)" } else { "" },
             plan.to_ask()

@@ -54,9 +54,9 @@ fn walk(dir: &Path) -> Result<Report> {
 fn summary(dir: &Path, report: &Report) -> String {
     let Report { partitions, segments, batches, records, bytes, .. } = report;
     let verdict = match report.wrong().count() {
-        0 => "nothing is wrong".to_owned(),
-        1 => "1 thing is wrong".to_owned(),
-        count => format!("{count} things are wrong"),
+        0 => "no problems".to_owned(),
+        1 => "1 problem".to_owned(),
+        count => format!("{count} problems"),
     };
     format!(
         "{}: {partitions} partitions, {segments} segments, {batches} batches, {records} records, {bytes} bytes: {verdict}",
