@@ -1,4 +1,4 @@
-//! `ottla sql`: the prompt, with a SQL server, a schema registry and a node beside it where none is there.
+//! `ottla sql`: the prompt. Starts a SQL server, a schema registry and a node if they are not running.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -68,7 +68,7 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, String> {
         .thread_stack_size(sql::STACK_BYTES)
         .enable_all()
         .build();
-    runtime.map_err(|error| format!("no threads can be had: {error}"))
+    runtime.map_err(|error| format!("cannot spawn threads: {error}"))
 }
 
 /// `ottla demo shop [SERVER]`.
@@ -77,7 +77,7 @@ pub fn shop(arguments: &[String]) -> ExitCode {
     let arguments: Vec<_> = arguments.iter().filter(|argument| *argument != "--keep").cloned().collect();
     if arguments.len() > 1 || arguments.iter().any(|argument| argument.starts_with('-')) {
         println!(
-            "{}\nottla demo shop [http://HOST:PORT]    on a SQL server that runs; without it one is started\n\
+            "{}\nottla demo shop [http://HOST:PORT]    use this SQL server; by default one is started\n\
              ottla demo shop --keep                keep it running for the web console until Ctrl-C",
             cli::demo::SHOP.1
         );
@@ -107,7 +107,7 @@ fn ask(arguments: &[String]) -> Result<bool, String> {
     with_server(server, false, async |server: &str| prompt::run(arguments, server).await)
 }
 
-/// Does something with a server: the given one, the one that runs here, or one that is started for it.
+/// Runs an action against a SQL server: the given one, a running local one, or one started for the purpose.
 fn with_server(
     server: Option<String>,
     prints_addresses: bool,

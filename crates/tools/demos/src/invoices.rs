@@ -1,11 +1,12 @@
-//! Supermarket counters write invoices, and a group whose members come, go and die stores each of them exactly once.
+//! Supermarket counters produce invoices. A consumer group stores each exactly once while its members join,
+//! leave and are killed.
 //!
 //! ```text
 //! 2,000 counters ──► topic ──► 4 members ──► 8 ──► one killed, then the node ──► 3 ──► SQLite
-//!       └────────────────── the invoices that must stand there, from the seed ──────────► compared one by one
+//!       └────────────────── the expected invoices, computed from the seed ─────────────► compared one by one
 //! ```
-//! An invoice and the offset behind it are stored in one transaction of the database, and a member begins at the offset that it
-//! finds there, not at the group's. So there is no moment in which one is stored and the other is not.
+//! Invoices and their partition's next offset are written in one database transaction. A member resumes from
+//! that offset, not from the group's committed offset, so the two cannot diverge.
 
 mod clerk;
 mod store;
@@ -31,10 +32,10 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
     super::KEEP,
-    value("counters", "NUMBER", "How many counters. (default: 2000)"),
-    value("invoices", "NUMBER", "How many invoices each of them writes. (default: 50)"),
-    value("rate", "NUMBER", "Invoices a second in all; 0 for as fast as it goes. (default: 10000)"),
-    value("database", "FILE", "Where the database is made and stays; without it, it goes with the demo."),
+    value("counters", "NUMBER", "Number of counters. (default: 2000)"),
+    value("invoices", "NUMBER", "Invoices per counter. (default: 50)"),
+    value("rate", "NUMBER", "Invoices per second in total; 0 for no limit. (default: 10000)"),
+    value("database", "FILE", "Where to create and keep the database; by default it is temporary."),
 ]);
 
 const PARTITIONS: i32 = 12;
@@ -42,7 +43,7 @@ const PARTITIONS: i32 = 12;
 const SCRIPT: &[(u64, Scene)] =
     &[(10, Scene::Join(4)), (25, Scene::KillMember), (55, Scene::KillNode), (70, Scene::LeaveAllBut(3))];
 
-/// An invoice as it stands in a record: `{"counter":2,"number":3,"cents":1999,"sent_us":5}`.
+/// An invoice, encoded in a record as `{"counter":2,"number":3,"cents":1999,"sent_us":5}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Invoice {
     counter: u32,
@@ -68,16 +69,16 @@ impl Invoice {
     }
 }
 
-/// What an invoice is over: 0.99 to 120.98.
+/// Returns an invoice's amount in cents: 0.99 to 120.98.
 fn cents(seed: u64, counter: u32, number: u32) -> u32 {
     99 + (mix(seed, u64::from(counter) << 32 | u64::from(number), 5) % 12_000) as u32
 }
 
-/// The work of a member, which is told where the database is.
+/// Creates a member's handler. Its argument is the path of the database.
 pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
     match told {
         [database] => Ok(Box::new(Clerk::new(Store::open(database.as_ref())?))),
-        _ => failed("a member is started by its demo"),
+        _ => failed("members can be started only by their demo"),
     }
 }
 
@@ -112,7 +113,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     while !cast.is_over() {
         unreadable += u64::from(cast.heard().await?.is_some());
     }
-    let complete = cast.summarise("From counter to database").await?;
+    let complete = cast.summarise("Latency from counter to database").await?;
     let right = judge(&store, seed, (counters, each), &mut cast)? && complete && unreadable == 0;
     if let Some(kept) = kept {
         cast.line(format_args!("They are in {}.", kept.display()));
@@ -121,7 +122,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     Ok(right)
 }
 
-/// Compares each row with the invoice that the seed gives.
+/// Compares each row with the invoice computed from the seed.
 fn judge(store: &Store, seed: u64, (counters, each): (u32, u32), cast: &mut Cast<'_>) -> Result<bool> {
     let mut times = vec![0_u32; counters as usize * each as usize];
     let (mut strange, mut sum) = (0_u64, 0_u64);
@@ -138,14 +139,14 @@ fn judge(store: &Store, seed: u64, (counters, each): (u32, u32), cast: &mut Cast
     let right = (missing, repeated, strange) == (0, 0, 0);
     if right {
         cast.line(format_args!(
-            "{} invoices of {counters} counters stand in the database, each exactly once: {}.{:02} in all.",
+            "{} invoices of {counters} counters are in the database, each exactly once: {}.{:02} in total.",
             times.len(),
             sum / 100,
             sum % 100
         ));
     } else {
         cast.wrong(format_args!(
-            "of {} invoices {missing} are missing, {repeated} stand there more than once, {strange} are none of them.",
+            "of {} invoices {missing} are missing, {repeated} are duplicated, {strange} are unexpected.",
             times.len()
         ));
     }

@@ -1,12 +1,11 @@
-//! Smart meters: readings are produced, each house's load is summed, and who draws more than 2 kW gets an SMS.
+//! Smart meters: consumers sum the readings of each house, and a house that draws more than 2 kW gets an SMS.
 //!
 //! ```text
 //! population (seeded) ──► producer, key = house ──► topic ──► a group of four: last reading per meter, sum per house ──► SMS
-//!        └────────── the alerts that must come, computed from the seed alone ──────────► compared at the end
+//!        └────────── the expected alerts, computed from the seed alone ─────────────────► compared
 //! ```
-//! All readings of a house have its number as key, so they stand in one partition in the order in which they were sent; so
-//! what the group finds is exact, not approximate. Whoever takes over a partition reads it from its beginning and knows every
-//! house's load then, as the one before did.
+//! Readings are keyed by house, so those of one house are in one partition, in order, and the results are
+//! exact. A partition's new owner rebuilds the loads by reading it from the beginning.
 
 mod population;
 mod reader;
@@ -34,19 +33,19 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
     super::KEEP,
-    value("meters", "NUMBER", "How many meters. (default: 50000)"),
-    value("readings", "NUMBER", "How often each of them reads. (default: 5)"),
-    value("rate", "NUMBER", "Readings a second in all; 0 for as fast as it goes. (default: 25000)"),
-    value("limit-watts", "WATTS", "Above this a house gets an SMS. (default: 2000)"),
+    value("meters", "NUMBER", "Number of meters. (default: 50000)"),
+    value("readings", "NUMBER", "Readings per meter. (default: 5)"),
+    value("rate", "NUMBER", "Readings per second in total; 0 for no limit. (default: 25000)"),
+    value("limit-watts", "WATTS", "The load above which a house gets an SMS. (default: 2000)"),
 ]);
 
 const SCRIPT: &[(u64, Scene)] = &[(20, Scene::KillMember), (55, Scene::KillNode), (75, Scene::Join(1))];
 
-/// The work of a member, which is told the limit in watts.
+/// Creates a member's handler. Its argument is the limit in watts.
 pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
     match told.first().and_then(|limit| limit.parse().ok()) {
         Some(limit_watts) => Ok(Box::new(Reader::new(limit_watts))),
-        None => failed("a member is started by its demo"),
+        None => failed("members can be started only by their demo"),
     }
 }
 
@@ -82,25 +81,25 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
             cast.tell(format_args!("{}", sms(&alert, &population, limit_watts)));
         }
     }
-    let complete = cast.summarise("From meter to group").await?;
+    let complete = cast.summarise("Latency from meter to consumer").await?;
     let expected = population.expected(rounds, limit_watts);
     let right = found.judge(&expected, &mut cast);
     cast.finish().await?;
     Ok(right && complete)
 }
 
-/// What the members say.
+/// The results that the members reported.
 #[derive(Debug, Default)]
 struct Found {
     alerts: BTreeMap<u32, Alert>,
-    /// Alerts that the next reader raised again, because nobody knew whether the one before had.
+    /// Alerts that a new owner raised again, because their offsets had not been committed.
     repeated: u64,
-    /// Things that must not be.
+    /// Duplicate or out-of-order readings.
     disorder: u64,
 }
 
 impl Found {
-    /// Gives the alert that is new.
+    /// Handles a member's line, and returns its alert unless that is a duplicate.
     fn take(&mut self, line: &str) -> Option<Alert> {
         let Some([house, round, meter, watts]) = numbers::from_line("alert", line) else {
             self.disorder += 1;
@@ -116,26 +115,24 @@ impl Found {
         None
     }
 
-    /// Whether it is what had to come.
+    /// Returns whether the alerts match `expected`.
     fn judge(&self, expected: &[Alert], cast: &mut Cast<'_>) -> bool {
         let found: Vec<Alert> = self.alerts.values().copied().collect();
         let right = found == expected && self.disorder == 0;
         if right {
             let repeated = match self.repeated {
                 0 => String::new(),
-                repeated => format!(" ({repeated} were found twice because of the kills, and sent once)"),
+                repeated => format!(" ({repeated} were detected twice because of the kills, but sent once)"),
             };
             cast.line(format_args!(
-                "Each meter's readings came in order, none is missing. {} houses got an SMS: exactly those that had \
-                 to{repeated}.",
+                "Each meter's readings arrived in order, and none is missing. {} houses got an SMS, exactly as expected{repeated}.",
                 found.len()
             ));
         } else {
             let missing = expected.iter().filter(|alert| !found.contains(alert)).count();
             let wrong = found.iter().filter(|alert| !expected.contains(alert)).count();
             cast.wrong(format_args!(
-                "{} alerts expected, {} found, {missing} missing or different, {wrong} that should not be; {} readings \
-                 twice or out of order.",
+                "{} alerts expected, {} found, {missing} missing or different, {wrong} unexpected; {} readings duplicated or out of order.",
                 expected.len(),
                 found.len(),
                 self.disorder

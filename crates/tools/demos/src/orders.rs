@@ -1,8 +1,8 @@
-//! Event sourcing: commands to orders become events, each once, whoever is killed.
+//! Event sourcing: each order command becomes exactly one event, while processes are killed.
 //!
 //! ```text
 //! commands ─► clerks (killed) ─► events and offsets in one transaction ─► the orders, rebuilt from zero
-//!     └─────────── what must come of them, from the seed alone ───────────────► compared, byte by byte
+//!     └─────────── the expected orders, computed from the seed ───────────────► compared, byte by byte
 //! ```
 
 mod clerk;
@@ -30,25 +30,25 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
     super::KEEP,
-    value("orders", "NUMBER", "How many orders; each gets four commands. (default: 10000)"),
-    value("rate", "NUMBER", "Commands a second in all; 0 for as fast as it goes. (default: 1500)"),
-    value("kills", "NUMBER", "How often a clerk or a node is killed. (default: 20)"),
+    value("orders", "NUMBER", "Number of orders; each gets four commands. (default: 10000)"),
+    value("rate", "NUMBER", "Commands per second in total; 0 for no limit. (default: 1500)"),
+    value("kills", "NUMBER", "Number of kills of a clerk or a node. (default: 20)"),
 ]);
 
 const PARTITIONS: i32 = 6;
 const CLERKS: u32 = 3;
-/// Every so many kills a node dies, else a clerk.
+/// One kill in this many hits a node; the others hit a clerk.
 const NODE_EVERY: u64 = 4;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The nodes' settings besides those of any node of a cluster.
+/// Overrides of the nodes' default settings.
 const SETTINGS: &[(&str, &str)] = &[
     ("ottla.http.address", "127.0.0.1:0"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1000"),
 ];
 
-/// The clerks, each a process that is started again when it has ended.
+/// The clerk processes. Each is restarted when it exits.
 struct Clerks {
     processes: Vec<Process>,
     arguments: [String; 3],
@@ -66,7 +66,7 @@ impl Clerks {
         )
     }
 
-    /// kill -9 and a new one in its place.
+    /// Kills a clerk with SIGKILL and starts a replacement.
     fn restart(&mut self, number: u32) -> Result<()> {
         let new = self.start(number)?;
         self.processes[number as usize] = new;
@@ -113,10 +113,10 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         if found > 0 {
             last_news = Instant::now();
         } else if last_news.elapsed() > PATIENCE {
-            return failed(format!("{done} of {total} commands became events, and no more come."));
+            return failed(format!("{done} of {total} commands became events before progress stopped."));
         }
         while let Ok((who, line)) = lines.try_recv() {
-            // One that was killed has another in its place already; one that gave up gets one.
+            // A killed clerk has been replaced already; one that exited on an error is replaced here.
             if let (Who::Member(number), Some(line)) = (who, line)
                 && !common.quiet
             {
@@ -148,7 +148,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     sending.await.map_err(|error| Failure::Error(error.to_string()))??;
     let seconds = start.elapsed().as_secs_f64();
     console.line(format_args!(
-        "{total} commands to {orders} orders in {seconds:.1} s; {killed} times a clerk or a node was killed."
+        "{total} commands to {orders} orders in {seconds:.1} s; {killed} kills of a clerk or a node."
     ));
 
     let (first, faults) = rebuild(&server).await?;
@@ -157,13 +157,12 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     let right = faults == 0 && done == total && bytes[0] == bytes[1] && bytes[0] == bytes[2];
     if right {
         console.line(format_args!(
-            "Every order's events are numbered without a gap. Rebuilt from zero, the orders are the same to the byte, twice, and \
-             those that had to come."
+            "Every order's events are numbered without a gap. Two rebuilds from offset 0 are byte-identical and match the expected orders."
         ));
     } else {
         console.flush();
         console.error(format_args!(
-            "WRONG: {done} events for {total} commands, {faults} out of order; rebuilt alike: {}; as they had to be: {}",
+            "WRONG: {done} events for {total} commands, {faults} out of order; rebuilds identical: {}; as expected: {}",
             bytes[0] == bytes[1],
             bytes[0] == bytes[2]
         ));
@@ -172,7 +171,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     Ok(right)
 }
 
-/// Reads all committed events as they come.
+/// Returns a `read_committed` consumer of the events.
 async fn reader(server: &str) -> Result<Consumer> {
     let options = Consumer::builder(server).isolation_level(IsolationLevel::ReadCommitted);
     let mut reader = options.max_poll_records(5000).build().await?;
@@ -182,7 +181,7 @@ async fn reader(server: &str) -> Result<Consumer> {
     Ok(reader)
 }
 
-/// The orders by all events from the first, and how many of these were not the next of their order.
+/// Rebuilds the orders from all events. Also returns the number of out-of-sequence events.
 async fn rebuild(server: &str) -> Result<(Orders, u64)> {
     let (mut all, mut all_faults) = (Orders::new(), 0);
     for partition in 0..PARTITIONS {

@@ -1,11 +1,11 @@
-//! Drivers report where they are, many times a second, and whoever looks for a ride is told the latest place of any of them.
+//! Drivers report their positions, and queries return the latest position of any driver.
 //!
 //! ```text
-//! 100,000 drivers ──► compacted topic ──► a group of four: the latest place per driver, in memory ◄── where is driver 17?
-//!        └────── the last place of each driver, from the seed ──────► compared at the end with what is served
+//! 100,000 drivers ──► compacted topic ──► 4 members: latest position per driver, in memory ◄── queries
+//!        └────── each driver's last position, from the seed ──────► compared with the responses at the end
 //! ```
-//! The topic is the table: whoever takes over a partition reads it from its beginning, of which compaction has left little more
-//! than the latest place of each driver.
+//! The topic is the table's changelog. A partition's new owner reads it from the beginning, where compaction
+//! has left little more than the latest position of each driver.
 
 mod places;
 
@@ -33,21 +33,21 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
     super::KEEP,
-    value("drivers", "NUMBER", "How many drivers. (default: 100000)"),
-    value("places", "NUMBER", "How often each of them reports where it is. (default: 3)"),
-    value("rate", "NUMBER", "Reports a second in all; 0 for as fast as it goes. (default: 30000)"),
-    value("queries", "NUMBER", "Questions a second. (default: 1000)"),
+    value("drivers", "NUMBER", "Number of drivers. (default: 100000)"),
+    value("places", "NUMBER", "Position reports per driver. (default: 3)"),
+    value("rate", "NUMBER", "Reports per second in total; 0 for no limit. (default: 30000)"),
+    value("queries", "NUMBER", "Queries per second. (default: 1000)"),
 ]);
 
 const PARTITIONS: i32 = 8;
 
-/// Segments that end soon can be compacted soon.
+/// Segments roll quickly, so that they can be compacted soon.
 const COMPACTED: &[(&str, &str)] =
     &[("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
 
 const SCRIPT: &[(u64, Scene)] = &[(25, Scene::KillMember), (60, Scene::KillNode), (75, Scene::Join(1))];
 
-/// Questions are asked so many times a second, several at once.
+/// Queries are sent in batches, this many times per second.
 const TICKS: u64 = 100;
 
 pub(super) fn work(_told: &[String]) -> Result<Box<dyn Work>> {
@@ -90,7 +90,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
             _ = ticks.tick() => passengers.ask(seed, queries.div_ceil(TICKS), &mut cast),
         }
     }
-    let complete = cast.summarise("From driver to table").await?;
+    let complete = cast.summarise("Latency from driver to table").await?;
     passengers.summarise(&mut cast);
     tell_compaction(&mut cast).await?;
     let right = judge(seed, drivers, rounds, &mut cast).await?;
@@ -98,24 +98,24 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     Ok(right && complete)
 }
 
-/// Where a driver's places stand.
+/// Returns the partition of a driver's records.
 fn partition_of(driver: u32) -> usize {
     let partitions = PARTITIONS.unsigned_abs() as usize;
     partition_of_key(driver.to_string().as_bytes(), partitions).0.unsigned_abs() as usize
 }
 
-/// Those who ask while drivers are on their way.
+/// The queries that are sent while records are being produced.
 #[derive(Default)]
 struct Passengers {
     drivers: u32,
-    /// When each place was sent, in the order of the records; 0 before that.
+    /// When each position was sent, by record index; 0 if not yet sent.
     sent_at: Arc<[AtomicU64]>,
     asked: u64,
-    /// Questions for which there was nobody.
+    /// Queries for a partition that no member was serving.
     unserved: u64,
-    /// How old the places were that they got.
+    /// The age of the returned positions.
     ages: Latencies,
-    /// How long there had been a newer place than the one that they got.
+    /// For how long a newer position than the returned one had existed.
     staleness: Latencies,
 }
 
@@ -124,7 +124,7 @@ impl Passengers {
         for _ in 0..questions {
             self.asked += 1;
             let driver = (mix(seed, self.asked, 7) % u64::from(self.drivers)) as u32;
-            // Who has not sent anything yet is not to be found.
+            // Skip drivers that have not reported yet.
             if self.sent_at[driver as usize].load(Ordering::Relaxed) == 0 {
                 continue;
             }
@@ -145,22 +145,22 @@ impl Passengers {
 
     fn summarise(&self, cast: &mut Cast<'_>) {
         cast.line(format_args!(
-            "{} questions on the way, {} of them while nobody had the driver's partition.",
+            "{} queries during the run, {} of them while the driver's partition was unavailable.",
             self.asked, self.unserved
         ));
-        cast.line(format_args!("Age of the places served: {}.", self.ages.summary()));
+        cast.line(format_args!("Age of the positions served: {}.", self.ages.summary()));
         cast.line(format_args!(
-            "Staleness, the time for which a newer place had existed: {}.",
+            "Staleness, the time for which a newer position had existed: {}.",
             self.staleness.summary()
         ));
     }
 }
 
-/// Asks for every driver, and compares with the last place that the seed gives.
+/// Queries every driver, and compares the response with the last position computed from the seed.
 async fn judge(seed: u64, drivers: u32, rounds: u32, cast: &mut Cast<'_>) -> Result<bool> {
     let (mut answers, mut right) = (0, 0);
     let mut hear = |line: Option<String>| {
-        // Answers to earlier questions may still come.
+        // Responses to earlier queries may still arrive.
         let Some(line) = line.filter(|line| line.starts_with("last ")) else { return answers };
         answers += 1;
         if let Some([driver, round, latitude, longitude, sent_us]) = from_line("last", &line) {
@@ -179,15 +179,15 @@ async fn judge(seed: u64, drivers: u32, rounds: u32, cast: &mut Cast<'_>) -> Res
     }
     if right == drivers {
         cast.line(format_args!(
-            "{drivers} drivers were asked for at the end: the last place of each is served."
+            "{drivers} drivers were queried at the end: the latest position of each is served."
         ));
     } else {
-        cast.wrong(format_args!("the last place of {} drivers is not served.", drivers - right));
+        cast.wrong(format_args!("the latest position of {} drivers is not served.", drivers - right));
     }
     Ok(right == drivers)
 }
 
-/// Says what compaction spared the last one who took over a partition.
+/// Prints how few records the new owner of a partition had to read, thanks to compaction.
 async fn tell_compaction(cast: &mut Cast<'_>) -> Result<()> {
     let mut least = (0, 0);
     for partition in 0..PARTITIONS.unsigned_abs() as usize {
@@ -207,7 +207,7 @@ async fn tell_compaction(cast: &mut Cast<'_>) -> Result<()> {
     let (records, next) = least;
     if next > 0 {
         cast.line(format_args!(
-            "Compaction: whoever took over a partition read {records} records for {next} places."
+            "Compaction: a partition's new owner read {records} records instead of {next}."
         ));
     }
     Ok(())

@@ -1,9 +1,9 @@
-//! What was probably meant: a sentence of ours below those of Kafka's tools.
+//! "Did you mean" hints, which Ottla prints below Kafka's error messages.
 
 use base::config::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 use base::text::nearest;
 
-/// Configs that people set for clients.
+/// Commonly used client configs.
 const CLIENT: [&str; 46] = [
     "acks",
     "auto.commit.interval.ms",
@@ -53,7 +53,7 @@ const CLIENT: [&str; 46] = [
     "transactional.id",
 ];
 
-/// What stands between a sentence and its hint.
+/// The separator between a message and its hint.
 pub const HINT: &str = "\nHint: ";
 
 /// A sentence with a hint below it, if there is one.
@@ -64,19 +64,19 @@ pub fn hinted(text: String, hint: Option<String>) -> String {
     }
 }
 
-/// The client config that was meant by a name that none has.
+/// Returns the client config that is most similar to an unknown name.
 pub fn client_config(name: &str) -> Option<&'static str> {
     nearest(name, CLIENT).filter(|near| *near != name)
 }
 
-/// What a server says of a config, with the one that was meant where it does not know the name.
+/// Adds a suggestion to a server's error about an unknown config name.
 pub fn with_config(text: String) -> String {
     let meant = || {
         let (before, name) = text.rsplit_once("onfig name: ")?;
         let tables = [&TOPIC, &GROUP, &CLIENT_METRICS, &BROKER];
         let table = tables.into_iter().find(|table| before.contains(table.name)).unwrap_or(&BROKER);
         let near = nearest(name, table.definitions.iter().map(|definition| definition.name))?;
-        (near != name).then(|| format!("is {near} meant?"))
+        (near != name).then(|| format!("did you mean {near}?"))
     };
     let hint = meant();
     hinted(text, hint)
@@ -104,10 +104,10 @@ mod tests {
     fn a_server_that_does_not_know_a_config_is_helped_out() {
         let check =
             |text: &str, hint: &str| assert_eq!(with_config(text.to_owned()), format!("{text}{hint}"));
-        check("Unknown topic config name: cleanup.polciy", "\nHint: is cleanup.policy meant?");
+        check("Unknown topic config name: cleanup.polciy", "\nHint: did you mean cleanup.policy?");
         check(
             "Unknown group config name: consumer.sesion.timeout.ms",
-            "\nHint: is consumer.session.timeout.ms meant?",
+            "\nHint: did you mean consumer.session.timeout.ms?",
         );
         check("Unknown topic config name: color", "");
         check("Invalid value x for configuration retention.ms", "");

@@ -1,4 +1,4 @@
-//! `kafka-storage`: directories made a cluster's, or looked at.
+//! `kafka-storage`: formats, inspects, verifies and repairs log directories.
 
 pub(super) mod features;
 mod format;
@@ -143,7 +143,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
 
 fn config(arguments: &Arguments) -> Result<NodeConfig> {
     let Some(file) = arguments.get("config") else {
-        return failed("One of --config and --directory must say which directories are meant.");
+        return failed("Specify the directories with --config or --directory.");
     };
     let bytes =
         std::fs::read(file).map_err(|error| Failure::Error(format!("{file} cannot be read: {error}")))?;
@@ -163,7 +163,7 @@ fn directories(config: &NodeConfig) -> Vec<PathBuf> {
     all
 }
 
-/// The directories that are meant, and whose they are if a configuration was named.
+/// Returns the selected directories, and the node id if a configuration was given.
 fn to_verify(arguments: &Arguments) -> Result<(Vec<PathBuf>, Option<NodeId>)> {
     let given: Vec<PathBuf> = arguments.each("directory").map(PathBuf::from).collect();
     if !given.is_empty() && !arguments.has("config") {

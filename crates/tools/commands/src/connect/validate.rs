@@ -1,5 +1,5 @@
-//! `ottla connect validate FILE …`: what a worker would say to a configuration, without a worker, and what it would not say: keys that
-//! nobody reads, with the nearest right name.
+//! `ottla connect validate FILE …`: validates configurations as a worker would, without starting one. It also
+//! reports unknown keys, with the most similar known name.
 
 use std::path::Path;
 
@@ -41,8 +41,8 @@ pub(super) fn run(files: &[String], console: &mut Console) -> Result<()> {
 fn findings(validation: &Validation) -> Vec<String> {
     let errors = validation.configs.iter().flat_map(|info| info.errors.iter().cloned());
     let unknown = validation.unknown().into_iter().map(|(name, nearest)| match nearest {
-        Some(nearest) => format!("nobody reads {name}; is {nearest} meant?"),
-        None => format!("nobody reads {name}"),
+        Some(nearest) => format!("unknown setting {name}; did you mean {nearest}?"),
+        None => format!("unknown setting {name}"),
     });
     errors.chain(unknown).collect()
 }

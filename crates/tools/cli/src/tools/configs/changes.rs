@@ -1,4 +1,4 @@
-//! What is to be set and taken back.
+//! Parses the configs to add and to delete.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ fn parse(text: &str) -> Result<Vec<(String, String)>> {
         None => {
             let why = "requirement failed: Invalid entity config: all configs to be added must be in the format \"key=val\" \
                        or  \"key=[val1,val2]\" to group values which contain commas.";
-            failed(hinted(why.to_owned(), bracketed(text).map(|text| format!("is {text} meant?"))))
+            failed(hinted(why.to_owned(), bracketed(text).map(|text| format!("did you mean {text}?"))))
         }
     }
 }
@@ -59,7 +59,7 @@ fn unbracketed(name: &str, value: &str) -> String {
     }
 }
 
-/// The same with brackets around values that seem to have commas: `a=b,c` may mean `a=[b,c]`.
+/// Suggests brackets around values that seem to contain commas: `a=b,c` may mean `a=[b,c]`.
 fn bracketed(text: &str) -> Option<String> {
     let mut pairs: Vec<(String, bool)> = Vec::new();
     for entry in split(text, ',') {
