@@ -1,7 +1,8 @@
-//! Records of every internal log: the first byte chooses the record, the second the version, the rest is the value.
+//! Records of every internal log. The first byte selects the record type, the second the version, and the
+//! rest is the value.
 //!
-//! What decodes must encode, and the encoding must decode to a record with the same encoding; its JSON form must lead back
-//! to it. Framed metadata records are decoded from the same bytes.
+//! A decoded record must round-trip through its binary encoding and through JSON. The same bytes are also
+//! decoded as a framed metadata record.
 #![no_main]
 
 use std::marker::PhantomData;

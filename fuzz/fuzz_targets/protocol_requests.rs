@@ -1,6 +1,6 @@
-//! Requests of any api in any version: the first byte chooses the api, the second the version, the rest is the body.
+//! Requests. The first byte selects the API, the second the version, and the rest is the body.
 //!
-//! What decodes must encode, and the encoding must decode to a message with the same encoding.
+//! A decoded request must round-trip: encoding, decoding and encoding it again gives the same bytes.
 #![no_main]
 
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! Batches as a log or a fetch answer holds them: the walk over batches, their headers, and their records read in every
-//! way. The three ways must agree where they are meant to.
+//! Record batches as in a log segment or a fetch response. Iterates over the batches and their headers, and
+//! checks that the three ways to read their records agree.
 #![no_main]
 
 use std::cell::RefCell;
@@ -46,7 +46,7 @@ fn check(bytes: &Bytes, batch: &Batch<'_>, decompressors: &mut Decompressors) {
     assert_eq!((restamped.base_offset(), restamped.max_timestamp()), (Offset(77), 123));
 }
 
-/// Views over a payload that is no codec's are views over its records, the same as the copies of them.
+/// Checks that the zero-copy views of an uncompressed batch equal its decoded records.
 fn check_views(bytes: &Bytes, batch: &Batch<'_>, decompressors: &mut Decompressors) {
     let Ok(views) = RecordViews::new(batch, batch.payload()) else { return };
     if batch.attributes().is_compressed() {

@@ -1,5 +1,5 @@
-//! Compressed bytes of any codec: the first byte chooses it. Read in steps and at once, the outcome is the same; what is
-//! read can be compressed and read again.
+//! Compressed data. The first byte selects the codec. Streaming and one-shot decompression must give the same
+//! result, which must round-trip through the compressor.
 #![no_main]
 
 use std::cell::RefCell;

@@ -1,4 +1,4 @@
-//! Message sets of magic 0 and 1, as old logs hold them, wrappers included.
+//! Legacy message sets (magic 0 and 1), including compressed wrapper messages.
 #![no_main]
 
 use std::cell::RefCell;

@@ -1,5 +1,6 @@
-//! A client's batch before the leader: the first two bytes choose the topic's rules, the rest is the batch, whose
-//! checksum is made right so that the records are reached. What is accepted must be a valid batch that is accepted again.
+//! The leader's validation of a produced batch. The first two bytes select the topic's settings, and the rest
+//! is the batch, whose CRC is corrected so that validation reaches the records. An accepted batch must pass
+//! validation again.
 #![no_main]
 
 use std::cell::RefCell;
@@ -47,8 +48,8 @@ fuzz_target!(|data: &[u8]| {
     let rules = rules(*choice);
     SCRATCH.with_borrow_mut(|scratch| {
         let Ok(batch) = only_batch(&bytes, i16::from(*version % 14)) else { return };
-        // Beside what any decoder may take, a rewritten batch may take what the topic allows and one block of its codec,
-        // and as much again while it grows.
+        // In addition to the usual bound, a rewritten batch may allocate `max.message.bytes` and one codec
+        // block, twice over while its buffer grows.
         let length = bytes.len() + 2 * (rules.max_message_bytes + 128 * 1024) / 16;
         let Ok(accepted) = fuzz::bounded(length, || validate(&batch, &rules, NOW, scratch)) else { return };
         let payload = accepted.rewritten.as_deref().unwrap_or(batch.payload());
@@ -56,8 +57,8 @@ fuzz_target!(|data: &[u8]| {
         let stored = Batch::parse(&stored).expect("what is accepted is a batch");
         assert!(stored.is_crc_valid() && stored.size() <= rules.max_message_bytes);
         assert_eq!(stored.record_count(), accepted.record_count);
-        // A batch that claims the time of an append within range is stored as one with times of its own (as Kafka does),
-        // and those were not looked at.
+        // As in Kafka, a batch that claims `LogAppendTime` with a timestamp in range is stored as
+        // `CreateTime`, although the timestamps of its records were not validated.
         let own_times = batch.attributes().timestamp_type() == TimestampType::CreateTime;
         if own_times && rules.timestamp_type == TimestampType::CreateTime && !rules.trust_headers {
             let again = validate(&stored, &rules, NOW, scratch).expect("what was accepted is accepted again");

@@ -1,8 +1,9 @@
-//! A partition's directory with arbitrary files: opening it never panics, what it yields can be read and appended to, and
-//! memory stays within a small multiple of the files.
+//! Log recovery from a partition directory with arbitrary files. Opening must not panic, the recovered log
+//! must support reads and appends, and memory use must stay within a small multiple of the files' size.
 //!
-//! The input is a list of files: one byte of kind, one of base offset, one of flags, two of length, the bytes. A flag turns
-//! the bytes of a log into a whole batch with a right checksum, so that recovery goes beyond the first batch.
+//! The input is a list of files, each with one byte for its kind, one for its base offset, one of flags, two
+//! for its length, and its content. One flag wraps a segment's content in a batch with a valid CRC, so that
+//! recovery continues past the first batch.
 
 #![no_main]
 
@@ -23,7 +24,7 @@ use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
 const DIR: &str = "/data/t-0";
-/// A byte of input becomes at most this many on the disk, which is in memory too.
+/// The most bytes on the in-memory disk per byte of input.
 const DISK_FACTOR: usize = 16;
 
 fuzz_target!(|input: &[u8]| {
@@ -65,7 +66,7 @@ fuzz_target!(|input: &[u8]| {
     }
 });
 
-/// What a broker does with a log that it has opened.
+/// Uses a recovered log as a broker would.
 fn live_on(mut log: Log) {
     let reader = log.reader();
     let ends = reader.ends();
@@ -111,7 +112,7 @@ fn path(kind: u8, base: u8) -> PathBuf {
     }
 }
 
-/// Small offsets, and the largest there are.
+/// Maps a byte to a base offset that is either small or near the maximum.
 fn base_of(byte: u8) -> Offset {
     Offset(if byte > 250 { i64::MAX - i64::from(255 - byte) } else { i64::from(byte) * 16 })
 }

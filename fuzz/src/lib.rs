@@ -1,6 +1,6 @@
-//! What fuzz targets share: an allocator that counts, and the bound that every decoder keeps.
+//! Shared code of the fuzz targets, including a counting allocator that enforces a memory bound.
 //!
-//! The bound: while `length` bytes of input are decoded, at most `16 × length + 64 KiB` are allocated at the same time.
+//! The bound: decoding `length` bytes of input allocates at most `16 × length + 64 KiB` at a time.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,7 +9,7 @@ mod records;
 
 pub use records::{warm_decompressors, warm_scratch};
 
-/// The system's allocator with a count of live bytes and of their highest number.
+/// The system allocator, counting live bytes and their peak.
 struct Counting;
 
 static LIVE: AtomicUsize = AtomicUsize::new(0);
@@ -20,13 +20,13 @@ unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let live = LIVE.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();
         PEAK.fetch_max(live, Ordering::Relaxed);
-        // SAFETY: the caller's promise is the system's.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         LIVE.fetch_sub(layout.size(), Ordering::Relaxed);
-        // SAFETY: the caller's promise is the system's.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -37,7 +37,7 @@ static ALLOCATOR: Counting = Counting;
 /// Runs `decode` over an input of `length` bytes and checks the bound.
 ///
 /// # Panics
-/// When more was allocated.
+/// If the peak allocation exceeds the bound.
 pub fn bounded<T>(length: usize, decode: impl FnOnce() -> T) -> T {
     let before = LIVE.load(Ordering::Relaxed);
     PEAK.store(before, Ordering::Relaxed);

@@ -1,14 +1,15 @@
-//! Codec states as a long-lived thread has them: made once, so that they do not count as an input's allocation.
+//! Initializes codec state in advance, as on a long-lived thread, so that it does not count towards an
+//! input's allocations.
 
 use wire::compress::{Compression, CompressionType, Compressors, Decompressors};
 use wire::validate::Scratch;
 
-/// Decompressors that have read every codec once.
+/// Returns decompressors that have used every codec once.
 pub fn warm_decompressors() -> Decompressors {
     warm_scratch().decompressors
 }
 
-/// Decompressors and compressors that have seen every codec once.
+/// Returns decompressors and compressors that have used every codec once.
 pub fn warm_scratch() -> Scratch {
     let mut scratch = Scratch { decompressors: Decompressors::new(), compressors: Compressors::new() };
     let input: Vec<u8> = (0..200_000u32).map(|n| (n.wrapping_mul(n) >> 3) as u8).collect();

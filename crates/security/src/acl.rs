@@ -293,7 +293,7 @@ impl Policy {
         Ok(Self { super_users, allows_unprotected: settings.parse("allow.everyone.if.no.acl.found", false)? })
     }
 
-    /// Whether a decision lets a user pass who is not a super user.
+    /// Returns whether `decision` authorizes a principal that is not a super user.
     #[cfg(feature = "server")]
     pub fn allows(&self, decision: Decision<'_>) -> bool {
         match decision {

@@ -127,7 +127,7 @@ impl Usage {
         (self.expires.since(now).as_millis() as i64 - quota.window_ms()).max(0)
     }
 
-    /// Whether it is as good as new.
+    /// Returns whether the recorded usage no longer has any effect.
     pub fn is_expired(&self, now: MonoTime) -> bool {
         self.expires <= now
     }

@@ -136,11 +136,11 @@ impl Mechanism {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Login {
-    /// The identity that was proved.
+    /// The authenticated principal.
     pub principal: Principal,
-    /// When the token that proved it expires.
+    /// The expiry of the token that was used to authenticate, if any.
     pub expires: Option<WallTime>,
-    /// Whether that was a delegation token.
+    /// Whether the client authenticated with a delegation token.
     pub by_delegation_token: bool,
 }
 

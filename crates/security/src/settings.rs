@@ -1,4 +1,4 @@
-//! The security settings of one listener or client, and the machine that they refer to.
+//! The security settings of one listener or client, and access to the files and variables that they name.
 
 use std::fmt;
 use std::io;

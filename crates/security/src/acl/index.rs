@@ -15,11 +15,11 @@ type ByName = OrdMap<Arc<str>, ByPrincipal>;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AclIndex(OrdMap<(ResourceType, PatternType), ByName>);
 
-/// What the ACLs say about one action.
+/// The result of looking up the ACLs for one action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Decision<'a> {
-    /// This ACL decides. A denial takes precedence.
+    /// The ACL that matches. A deny ACL takes precedence over an allow ACL.
     ByAcl(&'a Acl),
     /// The resource has ACLs, but none for this action.
     NoMatch,
@@ -39,7 +39,7 @@ impl AclIndex {
         acls.insert(acls.partition_point(|other| **other < acl), Arc::new(acl));
     }
 
-    /// Removes an ACL and returns it, if it was there.
+    /// Removes an ACL and returns it, if it was present.
     pub fn remove(&mut self, acl: &Acl) -> Option<Arc<Acl>> {
         let kind = (acl.resource_type, acl.pattern);
         let names = self.0.get_mut(&kind)?;
@@ -58,7 +58,7 @@ impl AclIndex {
         Some(removed)
     }
 
-    /// Whether the ACL is there.
+    /// Returns whether the index contains the ACL.
     pub fn contains(&self, acl: &Acl) -> bool {
         let acls = self
             .0

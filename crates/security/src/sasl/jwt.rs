@@ -98,7 +98,8 @@ impl Validator {
             .clone_from(&previous.keys.read().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Whether keys of this age are due, or a token has named an unknown key since the last call, as after a rotation.
+    /// Returns whether to fetch the JWKS again: `age` has reached the refresh interval, or a token has named
+    /// an unknown key since the last call, as after a key rotation.
     pub fn needs_keys(&self, age: std::time::Duration) -> bool {
         self.saw_unknown_key.swap(false, Ordering::Relaxed) || age.as_millis() >= self.refresh_ms
     }

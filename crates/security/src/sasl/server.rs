@@ -1,6 +1,6 @@
 //! The server side of a SASL exchange.
 //!
-//! Invariant: the principal is the name that was proved, never one that was requested.
+//! Invariant: the principal is the authenticated identity, never a requested authorization id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -136,7 +136,7 @@ impl ServerExchange {
         self.mechanism
     }
 
-    /// What a client is told when its login fails. The cause is only for the server's log.
+    /// Returns the error message for a client whose login failed. The cause goes only to the server's log.
     pub fn failure_message(&self) -> String {
         match self.mechanism {
             Mechanism::Plain => "Authentication failed: Invalid username or password".to_owned(),

@@ -8,7 +8,7 @@ use x509_parser::prelude::{AttributeTypeAndValue, GeneralName, X509Certificate, 
 
 use crate::{Result, der, misconfigured};
 
-/// What a certificate says about its owner.
+/// The subject, names and expiry of a certificate.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Certificate {
