@@ -1,4 +1,4 @@
-//! Untyped access to DER values, for the few fields that Kerberos messages and key containers need.
+//! Untyped access to DER values, for key containers, GSS-API token framing and KRB-ERROR.
 
 use x509_parser::asn1_rs::{Any, FromDer};
 
@@ -37,15 +37,12 @@ impl<'a> Der<'a> {
     pub(crate) fn field(self, number: u8) -> Option<Self> {
         self.children().find_map(|child| child.inside(CONTEXT | number))
     }
+}
 
-    pub(crate) fn integer(self) -> Option<i64> {
-        let (first, rest) = self.content.split_first().filter(|(_, rest)| rest.len() < 8)?;
-        Some(rest.iter().fold(i64::from(first.cast_signed()), |number, byte| number << 8 | i64::from(*byte)))
-    }
-
-    pub(crate) fn text(self) -> Option<&'a str> {
-        str::from_utf8(self.content).ok()
-    }
+/// Reads the content of a signed integer of at most 64 bits.
+pub(crate) fn read_integer(content: &[u8]) -> Option<i64> {
+    let (first, rest) = content.split_first().filter(|(_, rest)| rest.len() < 8)?;
+    Some(rest.iter().fold(i64::from(first.cast_signed()), |number, byte| number << 8 | i64::from(*byte)))
 }
 
 pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
@@ -59,12 +56,6 @@ pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
 
 pub(crate) fn sequence(items: &[Vec<u8>]) -> Vec<u8> {
     encode(SEQUENCE, &items.concat())
-}
-
-/// Encodes a sequence of explicitly tagged fields. Empty ones are omitted.
-pub(crate) fn fields(fields: &[(u8, Vec<u8>)]) -> Vec<u8> {
-    let present = fields.iter().filter(|(_, value)| !value.is_empty());
-    sequence(&present.map(|(number, value)| encode(CONTEXT | number, value)).collect::<Vec<_>>())
 }
 
 pub(crate) fn integer(number: u32) -> Vec<u8> {

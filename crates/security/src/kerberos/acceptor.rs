@@ -4,12 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use base::time::WallTime;
+use picky_asn1::wrapper::Optional;
+use picky_krb::constants::types::AP_REP_MSG_TYPE;
+use picky_krb::data_types::{
+    Authenticator, AuthenticatorInner, EncApRepPart, EncApRepPartInner, EncTicketPart, TicketInner,
+};
+use picky_krb::messages::{ApRep, ApRepInner, ApReq};
 use ring::digest::{SHA256, digest};
 
+use super::asn1::{decode, encode, has_flag, integer, present, read_integer, read_time};
 use super::context::{Context, REPLY_TOKEN, REQUEST_TOKEN, unwrap_token, wrap_token};
 use super::files::{Realms, load_keys};
-use super::{Key, Name, Usage, VERSION, decrypt_with_any, malformed, message, open, read_time, tag};
-use crate::der::{self, Der};
+use super::{Key, Name, Usage, VERSION, decrypt_with_any, malformed};
 use crate::jaas::Module;
 use crate::mapping::KerberosRules;
 use crate::sasl::Login;
@@ -42,58 +48,46 @@ impl Acceptor {
 
     /// Checks a client's first token. Also returns the service's proof if the client requires one.
     pub(crate) fn accept(&self, token: &[u8], now: WallTime) -> Result<(Context, Login, Option<Vec<u8>>)> {
-        let request = unwrap_token(REQUEST_TOKEN, token)
-            .and_then(|request| open(request, tag::AP_REQ))
-            .ok_or_else(malformed)?;
-        let (client, session_key) = self.check_ticket(field(request, 3)?, now)?;
-        let encrypted = field(request, 4)?;
-        let plain = session_key.decrypt(Usage::Authenticator, encrypted)?;
-        let authenticator = open(&plain, tag::AUTHENTICATOR)
-            .filter(|fields| Name::read(*fields, 1).as_ref() == Some(&client))
-            .ok_or_else(malformed)?;
-        let (microseconds, time) = (field(authenticator, 4)?, field(authenticator, 5)?);
-        check_fresh(read_time(time).ok_or_else(malformed)?, field(encrypted, 2)?.content, now)
-            .map_err(|error| error.context(&client))?;
-        let login = Login::new(Principal::user(self.rules.apply(&client)?));
-        let sequence = authenticator.field(7).and_then(Der::integer).unwrap_or(0) as u32;
-        let mut proof = None;
-        if has_flag(field(request, 2)?, MUTUAL_REQUIRED) {
-            let part = message(
-                tag::AP_REP_PART,
-                &[
-                    (0, time.encoded.to_vec()),
-                    (1, microseconds.encoded.to_vec()),
-                    (3, der::integer(sequence)),
-                ],
-            );
-            let fields = [
-                (0, der::integer(VERSION)),
-                (1, der::integer(tag::AP_REP.into())),
-                (2, session_key.encrypt(Usage::ApReply, &part)?),
-            ];
-            proof = Some(wrap_token(REPLY_TOKEN, &message(tag::AP_REP, &fields)));
+        let request = decode::<ApReq>(unwrap_token(REQUEST_TOKEN, token).ok_or_else(malformed)?)?.0;
+        let (client, session_key) = self.check_ticket(&request.ticket.0.0, now)?;
+        let plain = session_key.decrypt(Usage::Authenticator, &request.authenticator)?;
+        let authenticator = decode::<Authenticator>(&plain)?.0;
+        if Name::read(&authenticator.crealm, &authenticator.cname).as_ref() != Some(&client) {
+            return Err(malformed());
         }
-        let key = authenticator.field(6).and_then(Key::read).unwrap_or(session_key);
+        check_fresh(
+            read_time(&authenticator.ctime).ok_or_else(malformed)?,
+            &request.authenticator.cipher,
+            now,
+        )
+        .map_err(|error| error.context(&client))?;
+        let login = Login::new(Principal::user(self.rules.apply(&client)?));
+        let sequence = authenticator.seq_number.as_deref().and_then(read_integer).unwrap_or(0);
+        let proof = has_flag(&request.ap_options, MUTUAL_REQUIRED)
+            .then(|| ap_reply(&authenticator, sequence, &session_key))
+            .transpose()?;
+        let key = authenticator.subkey.as_deref().and_then(Key::read).unwrap_or(session_key);
         Ok((Context { key, sequence, is_acceptor: true }, login, proof))
     }
 
     /// Returns the client and the session key.
-    fn check_ticket(&self, ticket: Der<'_>, now: WallTime) -> Result<(Name, Key)> {
-        let ticket = open(ticket.encoded, tag::TICKET).ok_or_else(malformed)?;
-        let plain = decrypt_with_any(&self.keys, Usage::Ticket, field(ticket, 3)?).map_err(|error| match Name::read(ticket, 1) {
-            Some(other) if other != self.service => rejected(format!("the ticket is for {:?}, not {}; check the client's sasl.kerberos.service.name and host name", other.to_string(), self.service)),
-            _ => error,
+    fn check_ticket(&self, ticket: &TicketInner, now: WallTime) -> Result<(Name, Key)> {
+        let plain = decrypt_with_any(&self.keys, Usage::Ticket, &ticket.enc_part).map_err(|error| {
+            match Name::read(&ticket.realm, &ticket.sname) {
+                Some(other) if other != self.service => rejected(format!(
+                    "the ticket is for {:?}, not {}; check the client's sasl.kerberos.service.name and host name",
+                    other.to_string(),
+                    self.service
+                )),
+                _ => error,
+            }
         })?;
-        let part = open(&plain, tag::TICKET_PART).ok_or_else(malformed)?;
+        let part = decode::<EncTicketPart>(&plain)?.0;
         let (client, key) =
-            Name::read(part, 2).zip(part.field(1).and_then(Key::read)).ok_or_else(malformed)?;
-        let (start, end) = part
-            .field(6)
-            .or(part.field(5))
-            .and_then(read_time)
-            .zip(part.field(7).and_then(read_time))
-            .ok_or_else(malformed)?;
-        if has_flag(field(part, 0)?, INVALID)
+            Name::read(&part.crealm, &part.cname).zip(Key::read(&part.key)).ok_or_else(malformed)?;
+        let start = part.starttime.as_deref().unwrap_or(&part.auth_time);
+        let (start, end) = read_time(start).zip(read_time(&part.endtime)).ok_or_else(malformed)?;
+        if has_flag(&part.flags, INVALID)
             || !(start.plus_ms(-CLOCK_SKEW_MS)..end.plus_ms(CLOCK_SKEW_MS)).contains(&now)
         {
             return Err(rejected(format!(
@@ -119,10 +113,18 @@ fn check_fresh(time: WallTime, authenticator: &[u8], now: WallTime) -> Result<()
     }
 }
 
-fn field(fields: Der<'_>, number: u8) -> Result<Der<'_>> {
-    fields.field(number).ok_or_else(malformed)
-}
-
-fn has_flag(flags: Der<'_>, mask: u8) -> bool {
-    flags.content.get(1).is_some_and(|first| first & mask != 0)
+/// Returns the AP-REP token, which authenticates the service to the client.
+fn ap_reply(authenticator: &AuthenticatorInner, sequence: u32, session_key: &Key) -> Result<Vec<u8>> {
+    let part = EncApRepPart::from(EncApRepPartInner {
+        ctime: authenticator.ctime.0.clone().into(),
+        cusec: authenticator.cusec.0.clone().into(),
+        subkey: Optional(None),
+        seq_number: present(integer(sequence)),
+    });
+    let reply = ApRep::from(ApRepInner {
+        pvno: integer(VERSION).into(),
+        msg_type: integer(AP_REP_MSG_TYPE).into(),
+        enc_part: session_key.encrypt(Usage::ApReply, &part)?.into(),
+    });
+    Ok(wrap_token(REPLY_TOKEN, &encode(&reply)?))
 }

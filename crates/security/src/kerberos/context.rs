@@ -1,8 +1,10 @@
 //! GSS-API tokens (RFC 4121), and the negotiation of no security layer that ends the SASL exchange (RFC 4752).
 
 use base::time::Now;
+use picky_krb::data_types::Checksum;
 
-use super::{Key, Ticket, Usage, malformed, typed_bytes};
+use super::asn1::{integer, octets};
+use super::{Key, Ticket, Usage, malformed};
 use crate::der::{self, APPLICATION, Der};
 use crate::{Result, random_bytes, rejected, secrets_match};
 
@@ -32,9 +34,9 @@ impl Context {
         let sequence = u32::from_be_bytes(random_bytes()) >> 2;
         let no_bindings =
             [&16_u32.to_le_bytes()[..], &[0; 16], &INTEGRITY_AND_CONFIDENTIALITY.to_le_bytes()].concat();
-        let extra = [(6, typed_bytes(key.encryption, &key.bytes)), (7, der::integer(sequence))];
-        let request =
-            ticket.present(Usage::Authenticator, typed_bytes(GSS_CHECKSUM, &no_bindings), &extra, now)?;
+        let checksum =
+            Checksum { cksumtype: integer(GSS_CHECKSUM).into(), checksum: octets(no_bindings).into() };
+        let request = ticket.ap_request(Usage::Authenticator, checksum, Some((&key, sequence)), now)?;
         Ok((Self { key, sequence, is_acceptor: false }, wrap_token(REQUEST_TOKEN, &request)))
     }
 

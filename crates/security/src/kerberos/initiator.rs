@@ -3,13 +3,20 @@
 use std::sync::{Mutex, PoisonError};
 
 use base::time::{Now, WallTime};
-
-use super::files::{Realms, load_keys, load_tickets};
-use super::{
-    AES128, AES256, Key, Name, Usage, VERSION, decrypt_with_any, encode_time, malformed, message, no_flags,
-    open, read_time, string, tag, typed_bytes,
+use picky_asn1::wrapper::{Asn1SequenceOf, Optional};
+use picky_krb::constants::types::{AP_REQ_MSG_TYPE, AS_REQ_MSG_TYPE, KRB_ERROR_MSG_TYPE, TGS_REQ_MSG_TYPE};
+use picky_krb::data_types::{
+    self, Authenticator, AuthenticatorInner, Checksum, Microseconds, PaData, PaEncTsEnc,
 };
-use crate::der::{self, Der, OCTETS};
+use picky_krb::messages::{
+    ApReq, ApReqInner, AsRep, AsReq, EncAsRepPart, EncKdcRepPart, EncTgsRepPart, KdcRep, KdcReq, KdcReqBody,
+    TgsRep, TgsReq,
+};
+
+use super::asn1::{decode, encode, integer, no_flags, octets, present, read_time, string, time};
+use super::files::{Realms, load_keys, load_tickets};
+use super::{AES128, AES256, Key, Name, Usage, VERSION, decrypt_with_any, malformed};
+use crate::der::{self, APPLICATION, Der};
 use crate::jaas::Module;
 use crate::{Environment, Result, Settings, misconfigured, random_bytes, rejected};
 
@@ -18,6 +25,8 @@ const LIFETIME_MS: i64 = 24 * 3_600_000;
 const MARGIN_MS: i64 = 60_000;
 const PREAUTH_FAILED: i64 = 24;
 const PREAUTH_REQUIRED: i64 = 25;
+const PA_TGS_REQ: u32 = 1;
+const PA_ENC_TIMESTAMP: u32 = 2;
 
 /// The connection to key distribution centers.
 pub trait Kdc: Environment + Sized {
@@ -129,24 +138,23 @@ impl Initiator {
         let offered =
             [AES256, AES128].into_iter().filter(|kind| keys.iter().any(|key| key.encryption == *kind));
         let request = Request::new(
-            tag::AS_REQ,
+            Exchange::Authentication,
             client,
             granting_service(&client.realm, &client.realm),
             &offered.collect::<Vec<_>>(),
             now,
-        );
+        )?;
         let mut response = self.send(&request, None, kdc).await?;
         // More attempts could lock the account.
         for key in keys.iter().take(2) {
             if matches!(error_code(&response), Some(PREAUTH_REQUIRED | PREAUTH_FAILED)) {
-                let timestamp = key.encrypt(
-                    Usage::Timestamp,
-                    &der::fields(&[(0, encode_time(now.wall)), (1, microseconds(now))]),
-                )?;
-                response = self.send(&request, Some((2, timestamp)), kdc).await?;
+                let timestamp =
+                    PaEncTsEnc { patimestamp: time(now.wall)?.into(), pausec: present(microseconds(now)) };
+                let proof = encode(&key.encrypt(Usage::Timestamp, &timestamp)?)?;
+                response = self.send(&request, Some((PA_ENC_TIMESTAMP, proof)), kdc).await?;
             }
         }
-        request.read_response(&response, &keys, Usage::AsReply)
+        request.read_response(&response, &keys)
     }
 
     async fn request_ticket(
@@ -156,12 +164,16 @@ impl Initiator {
         kdc: &impl Kdc,
         now: Now,
     ) -> Result<Ticket> {
-        let request = Request::new(tag::TGS_REQ, &granting.client, service, &[AES256, AES128], now);
-        let checksum_type = if granting.key.encryption == AES128 { 15 } else { 16 };
-        let checksum = typed_bytes(checksum_type, &granting.key.checksum(Usage::TgsChecksum, &request.body)?);
-        let proof = granting.present(Usage::TgsAuthenticator, checksum, &[], now)?;
-        let response = self.send(&request, Some((1, proof)), kdc).await?;
-        request.read_response(&response, std::slice::from_ref(&granting.key), Usage::TgsReply)
+        let request =
+            Request::new(Exchange::TicketGranting, &granting.client, service, &[AES256, AES128], now)?;
+        let checksum_type: u32 = if granting.key.encryption == AES128 { 15 } else { 16 };
+        let checksum = Checksum {
+            cksumtype: integer(checksum_type).into(),
+            checksum: octets(granting.key.checksum(Usage::TgsChecksum, &encode(&request.body)?)?).into(),
+        };
+        let proof = granting.ap_request(Usage::TgsAuthenticator, checksum, None, now)?;
+        let response = self.send(&request, Some((PA_TGS_REQ, proof)), kdc).await?;
+        request.read_response(&response, std::slice::from_ref(&granting.key))
     }
 
     /// `proof` is the type and value of the pre-authentication data.
@@ -177,75 +189,93 @@ impl Initiator {
                 "krb5.conf names no kdc for the realm {realm}; DNS lookup is not supported"
             ))
         })?;
-        let proof = proof.map(|(kind, value)| {
-            der::sequence(&[der::fields(&[(1, der::integer(kind)), (2, der::encode(OCTETS, &value))])])
-        });
-        let fields = [
-            (1, der::integer(VERSION)),
-            (2, der::integer(request.tag.into())),
-            (3, proof.unwrap_or_default()),
-            (4, request.body.clone()),
-        ];
-        kdc.exchange(addresses, message(request.tag, &fields)).await
+        kdc.exchange(addresses, request.encode(proof)?).await
     }
 }
 
 impl Ticket {
-    /// Returns an AP-REQ whose authenticator has `checksum` and the `extra` fields.
-    pub(super) fn present(
+    /// Returns an AP-REQ for this ticket. `subkey` is a key with the initial sequence number.
+    pub(super) fn ap_request(
         &self,
         usage: Usage,
-        checksum: Vec<u8>,
-        extra: &[(u8, Vec<u8>)],
+        checksum: Checksum,
+        subkey: Option<(&Key, u32)>,
         now: Now,
     ) -> Result<Vec<u8>> {
-        let fields = [
-            (0, der::integer(VERSION)),
-            (1, string(&self.client.realm)),
-            (2, self.client.encode()),
-            (3, checksum),
-            (4, microseconds(now)),
-            (5, encode_time(now.wall)),
-        ];
-        let authenticator =
-            self.key.encrypt(usage, &message(tag::AUTHENTICATOR, &[&fields, extra].concat()))?;
-        Ok(message(
-            tag::AP_REQ,
-            &[
-                (0, der::integer(VERSION)),
-                (1, der::integer(tag::AP_REQ.into())),
-                (2, no_flags()),
-                (3, self.encoded.clone()),
-                (4, authenticator),
-            ],
-        ))
+        let authenticator = Authenticator::from(AuthenticatorInner {
+            authenticator_vno: integer(VERSION).into(),
+            crealm: string(&self.client.realm).into(),
+            cname: self.client.principal_name().into(),
+            cksum: present(checksum),
+            cusec: microseconds(now).into(),
+            ctime: time(now.wall)?.into(),
+            subkey: Optional(subkey.map(|(key, _)| key.encryption_key().into())),
+            seq_number: Optional(subkey.map(|(_, sequence)| integer(sequence).into())),
+            authorization_data: Optional(None),
+        });
+        encode(&ApReq::from(ApReqInner {
+            pvno: integer(VERSION).into(),
+            msg_type: integer(AP_REQ_MSG_TYPE).into(),
+            ap_options: no_flags().into(),
+            ticket: decode::<data_types::Ticket>(&self.encoded)?.into(),
+            authenticator: self.key.encrypt(usage, &authenticator)?.into(),
+        }))
     }
+}
+
+/// The two exchanges with a KDC: AS and TGS.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Exchange {
+    Authentication,
+    TicketGranting,
 }
 
 struct Request {
-    tag: u8,
+    exchange: Exchange,
     client: Name,
     service: Name,
     nonce: u32,
-    body: Vec<u8>,
+    body: KdcReqBody,
 }
 
 impl Request {
-    fn new(tag: u8, client: &Name, service: Name, encryptions: &[u32], now: Now) -> Self {
+    fn new(exchange: Exchange, client: &Name, service: Name, encryptions: &[u32], now: Now) -> Result<Self> {
         let nonce = u32::from_be_bytes(random_bytes()) >> 1;
-        let body = der::fields(&[
-            (0, no_flags()),
-            (1, if tag == tag::AS_REQ { client.encode() } else { Vec::new() }),
-            (2, string(&service.realm)),
-            (3, service.encode()),
-            (5, encode_time(now.wall.plus_ms(LIFETIME_MS))),
-            (7, der::integer(nonce)),
-            (8, der::sequence(&encryptions.iter().copied().map(der::integer).collect::<Vec<_>>())),
-        ]);
-        Self { tag, client: client.clone(), service, nonce, body }
+        let body = KdcReqBody {
+            kdc_options: no_flags().into(),
+            cname: Optional((exchange == Exchange::Authentication).then(|| client.principal_name().into())),
+            realm: string(&service.realm).into(),
+            sname: present(service.principal_name()),
+            from: Optional(None),
+            till: time(now.wall.plus_ms(LIFETIME_MS))?.into(),
+            rtime: Optional(None),
+            nonce: integer(nonce).into(),
+            etype: Asn1SequenceOf(encryptions.iter().copied().map(integer).collect()).into(),
+            addresses: Optional(None),
+            enc_authorization_data: Optional(None),
+            additional_tickets: Optional(None),
+        };
+        Ok(Self { exchange, client: client.clone(), service, nonce, body })
     }
 
-    fn read_response(self, response: &[u8], keys: &[Key], usage: Usage) -> Result<Ticket> {
+    fn encode(&self, proof: Option<(u32, Vec<u8>)>) -> Result<Vec<u8>> {
+        let padata = proof.map(|(kind, value)| PaData {
+            padata_type: integer(kind).into(),
+            padata_data: octets(value).into(),
+        });
+        let request = |message_type: u8| KdcReq {
+            pvno: integer(VERSION).into(),
+            msg_type: integer(message_type).into(),
+            padata: Optional(padata.map(|padata| Asn1SequenceOf(vec![padata]).into())),
+            req_body: self.body.clone().into(),
+        };
+        match self.exchange {
+            Exchange::Authentication => encode(&AsReq::from(request(AS_REQ_MSG_TYPE))),
+            Exchange::TicketGranting => encode(&TgsReq::from(request(TGS_REQ_MSG_TYPE))),
+        }
+    }
+
+    fn read_response(self, response: &[u8], keys: &[Key]) -> Result<Ticket> {
         if let Some(code) = error_code(response) {
             let reason = match code {
                 6 => "the client principal is unknown",
@@ -260,22 +290,31 @@ impl Request {
                 self.client, self.service
             )));
         }
-        let reply = open(response, self.tag + 1).ok_or_else(malformed)?;
-        let plain = decrypt_with_any(keys, usage, reply.field(6).ok_or_else(malformed)?)?;
-        self.read_ticket(reply, &plain).ok_or_else(malformed)
+        let (reply, usage) = match self.exchange {
+            Exchange::Authentication => (decode::<AsRep>(response)?.0, Usage::AsReply),
+            Exchange::TicketGranting => (decode::<TgsRep>(response)?.0, Usage::TgsReply),
+        };
+        let plain = decrypt_with_any(keys, usage, &reply.enc_part)?;
+        // Either tag is valid in either exchange (RFC 4120, 5.4.2). MIT's KDC always uses that of TGS.
+        let part = decode::<EncTgsRepPart>(&plain)
+            .map(|part| part.0)
+            .or_else(|_| decode::<EncAsRepPart>(&plain).map(|part| part.0))?;
+        self.read_ticket(&reply, &part).ok_or_else(malformed)
     }
 
-    fn read_ticket(self, reply: Der<'_>, plain: &[u8]) -> Option<Ticket> {
-        let part = Der::parse(plain)?.children().next()?;
-        let is_requested = part.field(2)?.integer()? == i64::from(self.nonce)
-            && Name::read(part, 9)?.to_string().eq_ignore_ascii_case(&self.service.to_string());
-        let client = Name::read(reply, 3).filter(|name| is_requested && !name.components.is_empty())?;
+    fn read_ticket(self, reply: &KdcRep, part: &EncKdcRepPart) -> Option<Ticket> {
+        let is_requested = der::read_integer(&part.nonce)? == i64::from(self.nonce)
+            && Name::read(&part.srealm, &part.sname)?
+                .to_string()
+                .eq_ignore_ascii_case(&self.service.to_string());
+        let client = Name::read(&reply.crealm, &reply.cname)
+            .filter(|name| is_requested && !name.components.is_empty())?;
         Some(Ticket {
             client,
             service: self.service,
-            key: Key::read(part.field(0)?)?,
-            expires: read_time(part.field(7)?)?,
-            encoded: reply.field(5)?.encoded.to_vec(),
+            key: Key::read(&part.key)?,
+            expires: read_time(&part.end_time)?,
+            encoded: encode(&reply.ticket.0).ok()?,
         })
     }
 }
@@ -285,11 +324,14 @@ fn granting_service(realm: &str, home: &str) -> Name {
     Name { components: vec!["krbtgt".to_owned(), realm.to_owned()], realm: home.to_owned() }
 }
 
+/// Returns the code of a KRB-ERROR. `picky_krb::messages::KrbError` declares the integer `cusec` as a time,
+/// so it cannot decode an error that has this optional field.
 fn error_code(response: &[u8]) -> Option<i64> {
-    open(response, tag::ERROR)?.field(6)?.integer()
+    der::read_integer(Der::parse(response)?.inside(APPLICATION | KRB_ERROR_MSG_TYPE)?.field(6)?.content)
 }
 
-/// Servers take two authenticators with the same time for a replay, so the monotonic clock supplies the last digits.
-fn microseconds(now: Now) -> Vec<u8> {
-    der::integer(now.wall.0.rem_euclid(1000) as u32 * 1000 + (now.mono.0 / 1000 % 1000) as u32)
+/// Returns the microseconds of a timestamp. Servers reject a second authenticator with the same time as a
+/// replay, so the monotonic clock supplies the last three digits.
+fn microseconds(now: Now) -> Microseconds {
+    integer(now.wall.0.rem_euclid(1000) as u32 * 1000 + (now.mono.0 / 1000 % 1000) as u32)
 }

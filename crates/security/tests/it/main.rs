@@ -2,6 +2,7 @@
 #![allow(missing_docs, unreachable_pub, clippy::disallowed_methods)]
 
 mod acls;
+mod kerberos;
 mod sasl;
 mod settings;
 mod tls;

@@ -12,7 +12,7 @@ use crate::{NOWHERE, assert_fails, settings};
 
 const NOW: WallTime = WallTime(1_000_000);
 
-struct Users;
+pub struct Users;
 
 impl CredentialStore for Users {
     fn scram(&self, user: &str, hash: Hash) -> Option<Credential> {
