@@ -5,9 +5,35 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+#[cfg(feature = "security")]
+pub mod kerberos;
+#[cfg(feature = "kafka")]
 mod records;
 
+#[cfg(feature = "kafka")]
 pub use records::{warm_decompressors, warm_scratch};
+
+/// Splits an input into parts. Each but the last has a 16-bit length prefix.
+pub fn split<const N: usize>(mut data: &[u8]) -> Option<[&[u8]; N]> {
+    let mut parts = [data; N];
+    for part in &mut parts[..N - 1] {
+        let (length, rest) = data.split_first_chunk()?;
+        (*part, data) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
+    }
+    parts[N - 1] = data;
+    Some(parts)
+}
+
+/// Returns the input that [`split`] turns into `parts`.
+pub fn join(parts: &[&[u8]]) -> Vec<u8> {
+    let (last, others) = parts.split_last().expect("an input has at least one part");
+    [others.iter().flat_map(|part| prefixed(part)).collect(), last.to_vec()].concat()
+}
+
+/// Returns `bytes` after their length as a big-endian `u16`.
+pub fn prefixed(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u16).to_be_bytes(), bytes].concat()
+}
 
 /// The system allocator, counting live bytes and their peak.
 struct Counting;

@@ -21,6 +21,8 @@ mod s3;
 mod syslog;
 
 use connect::Plugin;
+#[cfg(fuzzing)]
+pub use {mysql_cdc::fuzzing::mysql_binlog, syslog::syslog_record};
 
 /// The built-in connector plugins.
 pub const PLUGINS: &[Plugin] = &[

@@ -19,6 +19,8 @@ mod config;
 mod connection;
 mod cursor;
 mod ddl;
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
 mod history;
 mod json;
 mod position;

@@ -1,0 +1,9 @@
+//! Keytab files.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|data: &[u8]| {
+    // An empty name component takes 2 bytes of input and 24 in a growing vector.
+    let _ = fuzz::bounded(4 * data.len(), || fuzz::kerberos::log_in_with_keytab(data, |_| Vec::new()));
+});
