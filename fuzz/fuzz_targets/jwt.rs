@@ -1,4 +1,5 @@
-//! JSON Web Tokens. The input is a header, claims, a signature and a JWKS document. It is also used as a token.
+//! JSON Web Tokens. The input is split into a header, claims, a signature and a JWKS document, and is also
+//! used as a whole token.
 #![no_main]
 
 use base::time::WallTime;
