@@ -1,15 +1,41 @@
-//! What fuzz targets share: an allocator that counts, and the bound that every decoder keeps.
+//! Shared code of the fuzz targets, including a counting allocator that enforces a memory bound.
 //!
-//! The bound: while `length` bytes of input are decoded, at most `16 × length + 64 KiB` are allocated at the same time.
+//! The bound: decoding `length` bytes of input allocates at most `16 × length + 64 KiB` at a time.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+#[cfg(feature = "security")]
+pub mod kerberos;
+#[cfg(feature = "kafka")]
 mod records;
 
+#[cfg(feature = "kafka")]
 pub use records::{warm_decompressors, warm_scratch};
 
-/// The system's allocator with a count of live bytes and of their highest number.
+/// Splits an input into parts. Each but the last has a 16-bit length prefix.
+pub fn split<const N: usize>(mut data: &[u8]) -> Option<[&[u8]; N]> {
+    let mut parts = [data; N];
+    for part in &mut parts[..N - 1] {
+        let (length, rest) = data.split_first_chunk()?;
+        (*part, data) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
+    }
+    parts[N - 1] = data;
+    Some(parts)
+}
+
+/// Returns the input that [`split`] turns into `parts`.
+pub fn join(parts: &[&[u8]]) -> Vec<u8> {
+    let (last, others) = parts.split_last().expect("an input has at least one part");
+    [others.iter().flat_map(|part| prefixed(part)).collect(), last.to_vec()].concat()
+}
+
+/// Returns `bytes` after their length as a big-endian `u16`.
+pub fn prefixed(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u16).to_be_bytes(), bytes].concat()
+}
+
+/// The system allocator, counting live bytes and their peak.
 struct Counting;
 
 static LIVE: AtomicUsize = AtomicUsize::new(0);
@@ -20,13 +46,13 @@ unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let live = LIVE.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();
         PEAK.fetch_max(live, Ordering::Relaxed);
-        // SAFETY: the caller's promise is the system's.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         LIVE.fetch_sub(layout.size(), Ordering::Relaxed);
-        // SAFETY: the caller's promise is the system's.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -37,7 +63,7 @@ static ALLOCATOR: Counting = Counting;
 /// Runs `decode` over an input of `length` bytes and checks the bound.
 ///
 /// # Panics
-/// When more was allocated.
+/// If the peak allocation exceeds the bound.
 pub fn bounded<T>(length: usize, decode: impl FnOnce() -> T) -> T {
     let before = LIVE.load(Ordering::Relaxed);
     PEAK.store(before, Ordering::Relaxed);
