@@ -21,8 +21,8 @@ use tokio::time::Sleep;
 use crate::clock::SystemClock;
 use crate::framing::{FrameError, Framing, Next};
 use crate::listener::{Activity, Counted};
-use crate::permits::{FREE, Permit, Permits};
-use crate::send::{Sending, Sent};
+use crate::memory_permits::{FREE, Permit, Permits};
+use crate::send_queue::{Sending, Sent};
 use crate::session::{Close, Frame, Session};
 use crate::transport::Transport;
 

@@ -7,22 +7,28 @@
 pub mod clock;
 pub mod connection;
 pub mod connector;
-pub mod dial;
 pub mod framing;
 #[cfg(feature = "http")]
 pub mod http;
-pub mod identity;
 #[cfg(feature = "oauth")]
 pub mod identity_provider;
 #[cfg(feature = "kerberos")]
 mod kdc;
 pub mod listener;
+pub mod memory_permits;
+pub mod node_identity;
 pub mod panics;
 pub mod peer;
-pub mod permits;
+pub mod peer_driver;
 pub mod read_ahead;
-pub mod send;
+pub mod send_queue;
 pub mod session;
 pub mod socket_options;
 pub mod system;
 pub mod transport;
+
+// Earlier names of public modules.
+pub use self::memory_permits as permits;
+pub use self::node_identity as identity;
+pub use self::peer_driver as dial;
+pub use self::send_queue as send;

@@ -29,7 +29,7 @@ use protocol::request::{Request, RequestHeader, Response, decode_response_header
 use wire::output::Output;
 use wire::reader::Reader;
 
-use crate::identity::Identity;
+use crate::node_identity::Identity;
 use crate::session::{Close, Frame, Session};
 
 /// Reconnect backoff after the first failure. It doubles with each further one.

@@ -11,7 +11,7 @@ use base::time::{MonoTime, Now};
 use bytes::Bytes;
 use wire::output::Output;
 
-use crate::permits::Permit;
+use crate::memory_permits::Permit;
 
 /// One request as received, without its size prefix.
 #[derive(Debug)]

@@ -3,9 +3,9 @@
 //! Invariant: with an authorizer, only super users are served until the node has loaded the cluster's ACLs.
 //! `BrokerSession::admit` and the Envelope handler enforce it, and [`Rights`] denies everything until then.
 
+mod acl_checks;
 pub(crate) mod audit;
-pub(crate) mod login;
-mod rights;
+pub(crate) mod sasl_login;
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -16,9 +16,9 @@ use security::acl::{Policy, Subject};
 use security::{Principal, Settings};
 use serde_json::Value;
 
-pub use login::SaslListener;
-pub(crate) use rights::ControllerAccess;
-pub use rights::Rights;
+pub(crate) use acl_checks::ControllerAccess;
+pub use acl_checks::Rights;
+pub use sasl_login::SaslListener;
 
 /// The parts of a node's security that do I/O, implemented by the runtime.
 pub trait SecurityHost: Send + Sync {

@@ -1,7 +1,7 @@
 //! Request handlers, in files named after the Kafka APIs that they handle.
 //!
 //! Only `dispatch` and `session` import from this module. State that outlives a handler and that other
-//! modules use lives outside of it, in `produce`, `fetch`, `offset_lookup` and `gather`.
+//! modules use lives outside of it, in `delayed_produce`, `fetch`, `offset_lookup` and `gather`.
 #![expect(
     clippy::result_large_err,
     reason = "a handler returns a `ControllerReply` only if it is of another API"

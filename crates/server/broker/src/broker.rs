@@ -1,9 +1,9 @@
 //! The state that all connections of a node share: the metadata image, the hosted partitions, the fetch
 //! sessions, and the handles to the controller and the coordinators.
 //!
-//! Invariant: only [`crate::hosting`] changes the image and the partition table, in this order: a topic's
+//! Invariant: only [`crate::replica_manager`] changes the image and the partition table, in this order: a topic's
 //! logs are created before the image lists it, and are removed after the image no longer does.
-//! [`crate::hosting`] describes the exception and the test.
+//! [`crate::replica_manager`] describes the exception and the test.
 
 mod directories;
 mod endpoints;
@@ -27,21 +27,21 @@ use protocol::messages::produce_request::TopicProduceData;
 use replication::fetch_session::FetchSessions;
 
 use crate::access::AccessControl;
-use crate::auto_create::{self, AutoCreation};
-use crate::controller::ControllerHandle;
+use crate::auto_topic_creation::{self, AutoCreation};
+use crate::controller_channel::ControllerHandle;
+use crate::delayed_metadata_response::Failover;
 use crate::dynamic_configs::{ConfigListener, Configs};
-use crate::failover::Failover;
 use crate::groups::{GroupCoordinators, GroupQueue};
+use crate::inter_broker_requests::Others;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
-use crate::others::Others;
+use crate::pipelined_batch_errors::RefusedBatches;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
-use crate::refused_batches::RefusedBatches;
 use crate::remote::TieredStorage;
+use crate::replication_throttle::LeaderThrottle;
 use crate::share::Shares;
 use crate::telemetry::Telemetry;
-use crate::throttled::LeaderThrottle;
 use crate::transactions::{TransactionCoordinators, TransactionQueue};
 
 use directories::Directories;
@@ -256,9 +256,9 @@ impl Broker {
         let (config, layers) = self.configs.both();
         let topics = names.into_iter().map(|name| match &self.tiers {
             Some(tiers) if name == METADATA_TOPIC => {
-                auto_create::remote_metadata_topic(tiers.settings().metadata_topic)
+                auto_topic_creation::remote_metadata_topic(tiers.settings().metadata_topic)
             }
-            _ => auto_create::topic(name, &config, &layers),
+            _ => auto_topic_creation::topic(name, &config, &layers),
         });
         self.auto_creation.create(self, topics.collect(), ControllerRequest::internal);
     }

@@ -14,7 +14,7 @@ use security::acl::ResourceType::{self, Cluster, DelegationToken, Group, Topic, 
 
 use self::Permission::{AnyUser, BeforeLogin, Each, Filtered, OnCluster, TokenOwner};
 use crate::apis;
-pub use crate::call::{Call, frame, frame_as, frame_of, reply};
+pub use crate::handler_context::{Call, frame, frame_as, frame_of, reply};
 
 type Handler = fn(Call<'_>) -> Result<(), Close>;
 type Row = (ApiKey, Permission, Handler);

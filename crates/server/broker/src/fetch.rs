@@ -21,17 +21,17 @@ use base::time::{MonoTime, Now};
 use protocol::messages::fetch_response::{
     FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
+use replication::changed_partitions::News;
 use replication::fetch_session::{OpenFetch, Outcome, PartitionKey, TopicKey};
-use replication::leader::Fetched;
-use replication::news::News;
+use replication::follower_progress::Fetched;
 
 use crate::broker::Broker;
-use crate::call;
-use crate::context::RequestContext;
+use crate::handler_context;
 use crate::partition::FetchWaiter;
 use crate::quotas::Meter;
 use crate::remote::Delay;
-use crate::replies::{Replies, Ticket};
+use crate::request_context::RequestContext;
+use crate::response_queue::{Replies, Ticket};
 use crate::shard::Op;
 use read::{FetchReads, Fetcher, PartitionRead};
 
@@ -256,7 +256,7 @@ impl Fetch {
         if self.context.header.api_version >= LEADER_FROM {
             self.add_current_leaders(broker, &mut response);
         }
-        replies.answer(self.ticket, call::reply(&self.context, &response));
+        replies.answer(self.ticket, handler_context::reply(&self.context, &response));
     }
 
     /// Keeps partitions that the size limits skipped marked as changed, so that the next fetch reads them.

@@ -17,7 +17,7 @@ use protocol::{DecodeError, EncodeError};
 use wire::output::Output;
 
 use crate::broker::Broker;
-use crate::coordinator::{CoordinatorQueue, Event, Leading, Logged, OnEffect, OnReply};
+use crate::coordinator_runtime::{CoordinatorQueue, Event, Leading, Logged, OnEffect, OnReply};
 use crate::shard::OnWritten;
 
 /// The event queue of the group coordinators.

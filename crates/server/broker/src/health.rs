@@ -10,7 +10,7 @@ use storage::quarantine;
 
 use crate::broker::Broker;
 use crate::partition::{PartitionHandle, PartitionShared};
-use crate::repair::Repair;
+use crate::repair_state::Repair;
 
 /// A high watermark that has not moved for this long, with records waiting, is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(5);

@@ -11,51 +11,66 @@
 //! Terms that differ from Apache Kafka's:
 //! - A *shard* is a set of partitions that one thread at a time appends to; see [`shard`].
 //! - A *verb* is a request to the controller or to a coordinator's state machine.
-//! - A *ticket* is a request's position in its connection's response order; see [`replies`].
+//! - A *ticket* is a request's position in its connection's response order; see [`response_queue`].
 //! - A partition's *standing* is its leader and ISR state; see [`partition::Standing`].
 
 pub mod access;
+pub mod alter_partition_sender;
 pub mod apis;
-mod auto_create;
+mod auto_topic_creation;
 pub mod broker;
-pub mod call;
-pub mod cleaning;
-pub mod context;
-pub mod controller;
-pub mod coordinator;
+pub mod compaction_round;
+pub mod controller_channel;
+pub mod coordinator_metrics;
+pub mod coordinator_runtime;
+pub mod delayed_metadata_response;
+mod delayed_produce;
 pub mod dispatch;
 mod dynamic_configs;
-pub mod failover;
 mod fetch;
 mod gather;
 pub mod groups;
+pub mod handler_context;
 pub mod health;
-pub mod hosting;
-pub mod in_sync;
+pub mod inter_broker_requests;
 pub mod lifecycle;
+pub mod log_dir_moves;
 pub mod log_dirs;
 pub mod loggers;
 pub mod metrics;
-pub mod moves;
 mod offset_lookup;
-pub mod others;
 pub mod partition;
-mod produce;
+mod pipelined_batch_errors;
 pub mod producer_ids;
 pub mod queue;
 pub mod quotas;
-mod refused_batches;
 pub mod remote;
-mod repair;
-pub mod replies;
+mod repair_state;
+pub mod replica_manager;
+pub mod replication_throttle;
+pub mod request_context;
+pub mod response_queue;
 pub mod scrubber;
 pub mod session;
 pub mod shard;
 pub mod share;
-pub mod statistics;
 pub mod telemetry;
 #[cfg(test)]
 mod testing;
-pub mod throttled;
 pub mod topic_config;
 pub mod transactions;
+
+// Earlier names of public modules.
+pub use self::alter_partition_sender as in_sync;
+pub use self::compaction_round as cleaning;
+pub use self::controller_channel as controller;
+pub use self::coordinator_metrics as statistics;
+pub use self::coordinator_runtime as coordinator;
+pub use self::delayed_metadata_response as failover;
+pub use self::handler_context as call;
+pub use self::inter_broker_requests as others;
+pub use self::log_dir_moves as moves;
+pub use self::replica_manager as hosting;
+pub use self::replication_throttle as throttled;
+pub use self::request_context as context;
+pub use self::response_queue as replies;

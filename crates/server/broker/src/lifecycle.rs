@@ -25,7 +25,7 @@ use protocol::messages::broker_registration_response::BrokerRegistrationResponse
 use storage::incarnation::Incarnation;
 
 use crate::broker::Broker;
-use crate::controller::Answer;
+use crate::controller_channel::Answer;
 use crate::log_dirs::LogDirState;
 
 /// The backoff before a failed registration or a rejected heartbeat is retried.

@@ -14,20 +14,20 @@ use base::config::NodeConfig;
 use base::ids::{BrokerEpoch, DirectoryId};
 use base::time::Now;
 use storage::config::LogConfig;
-use storage::directory::{DirKind, METADATA_TOPIC, TopicPartition};
 use storage::disk::Disk;
 use storage::error::ErrorKind;
+use storage::file_names::{DirKind, METADATA_TOPIC, TopicPartition};
 use storage::incarnation::Incarnation;
 use storage::log::{Checkpoint, Log};
 use storage::log_dir::{LogDir, PartitionDir};
 
 use crate::broker::Broker;
 
-mod audit;
-mod space;
+mod disk_space;
+mod lost_files;
 mod state;
 
-pub(crate) use self::audit::Audit;
+pub(crate) use self::lost_files::Audit;
 pub use self::state::LogDirState;
 
 /// The number of logs that are created or closed concurrently. Each blocks on an fsync, and the disk can

@@ -13,15 +13,15 @@ use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::time::MonoTime;
 use metadata::image::Partition;
 use replication::acks::Durability;
-use replication::news::News;
-use storage::directory::{DirKind, TopicPartition};
+use replication::changed_partitions::News;
 use storage::error::ErrorKind;
+use storage::file_names::{DirKind, TopicPartition};
 use storage::inventory::Entry;
 use storage::log::Checkpoint;
 use storage::read::LogReader;
 
 use crate::log_dirs::LogDirState;
-use crate::repair::Repair;
+use crate::repair_state::Repair;
 use crate::shard::ShardQueue;
 
 /// A partition's position in its shard. The generation distinguishes successive partitions in the same

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId, ProducerId};
 
-use crate::controller::{ControllerHandle, ProducerIdBlock};
+use crate::controller_channel::{ControllerHandle, ProducerIdBlock};
 
 type IdCallback = Box<dyn FnOnce(Result<ProducerId, ErrorCode>) + Send>;
 

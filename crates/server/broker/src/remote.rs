@@ -7,16 +7,16 @@
 //! Connections use only the cache and the catalog. Everything that blocks is a task of the [`TieringWorker`],
 //! so a store that is down or slow delays only remote reads.
 
-mod cache;
-mod catalog;
+mod chunk_cache;
 mod delete;
+mod executor;
 mod follower;
 mod manager;
+mod metadata_cache;
 mod metadata_topic;
 mod read;
-mod reconcile;
+mod restore_and_orphans;
 mod status;
-mod tasks;
 mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,12 +36,12 @@ use crate::broker::Broker;
 use crate::partition::{PartitionHandle, PartitionShared, TopicIdPartition};
 use crate::queue::Queue;
 use crate::shard::Op;
-use cache::Cache;
-use catalog::Catalog;
+use chunk_cache::Cache;
+pub use executor::TieringWorker;
+use executor::{Clock, Permits, Signal, Task};
+use metadata_cache::Catalog;
 pub(crate) use read::{Delay, RemoteSearch};
 pub use status::TierStatus;
-pub use tasks::TieringWorker;
-use tasks::{Clock, Permits, Signal, Task};
 
 /// The tiered storage state that connections and the worker share.
 pub struct TieredStorage {

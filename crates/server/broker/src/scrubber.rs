@@ -21,7 +21,7 @@ use storage::quarantine;
 
 use crate::broker::Broker;
 use crate::partition::{PartitionHandle, TopicIdPartition};
-use crate::repair::Repair;
+use crate::repair_state::Repair;
 
 /// Bytes verified in one step of a pass.
 const STEP_BYTES: usize = 1 << 20;

@@ -26,17 +26,17 @@ use wire::reader::Reader;
 
 use crate::access::SaslListener;
 use crate::access::audit::AuditedRequest;
-use crate::access::login::LoginState;
+use crate::access::sasl_login::LoginState;
 use crate::apis::api_versions::last_version;
 use crate::apis::{delegation_tokens, error_response};
 use crate::broker::Broker;
-use crate::call::Call;
-pub use crate::call::Gathered;
-use crate::context::{ConnectionContext, RequestContext};
-use crate::controller::Submission;
+use crate::controller_channel::Submission;
 use crate::dispatch::{self, Permission};
 use crate::fetch::ParkedFetch;
-use crate::replies::{Replies, Reply, Tickets};
+use crate::handler_context::Call;
+pub use crate::handler_context::Gathered;
+use crate::request_context::{ConnectionContext, RequestContext};
+use crate::response_queue::{Replies, Reply, Tickets};
 use crate::shard::ShardOps;
 
 /// The maximum number of Produce requests in flight per connection.

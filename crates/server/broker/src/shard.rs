@@ -12,7 +12,7 @@
 mod appender;
 mod queue;
 mod replica;
-mod verifications;
+mod transaction_verification;
 
 use std::sync::Arc;
 
@@ -22,13 +22,13 @@ use base::time::{MonoTime, Now};
 use bytes::Bytes;
 use machine::Producer;
 use replication::acks::Acks;
-use replication::leader::Fetched;
+use replication::follower_progress::Fetched;
 use storage::config::LogConfig;
+use storage::flush::{SyncJob, Synced};
 use storage::log::Log;
-use storage::sync::{SyncJob, Synced};
 use storage::write_back::WriteBack;
 
-use crate::in_sync::InSync;
+use crate::alter_partition_sender::InSync;
 use crate::partition::{PartitionShared, Slot, Standing};
 
 pub(crate) use appender::origin_of;
@@ -36,8 +36,8 @@ pub use appender::{Appender, CoordinatorPart, MISPLACED, MarkerPart, OnWritten, 
 pub use queue::{ShardOps, ShardQueue};
 use replica::HostedReplica;
 pub use replica::{Follow, Followed, OnFollowed};
-use verifications::Verifications;
-pub use verifications::{Verdict, Verification};
+use transaction_verification::Verifications;
+pub use transaction_verification::{Verdict, Verification};
 
 /// An operation on one partition, or on all partitions of a shard.
 pub enum Op {

@@ -8,8 +8,8 @@
 //! it has no thread or clock and is driven through a queue.
 
 mod dead_letters;
-mod delivery;
 pub(crate) mod group_state;
+mod partition_persistence;
 mod read;
 pub(crate) mod request;
 mod state_client;
@@ -33,7 +33,7 @@ use protocol::{DecodeError, EncodeError};
 use wire::output::Output;
 
 use crate::broker::Broker;
-use crate::coordinator::{self, CoordinatorQueue, Leading, Logged, OnEffect};
+use crate::coordinator_runtime::{self, CoordinatorQueue, Leading, Logged, OnEffect};
 use crate::queue::Queue;
 use crate::shard::Op;
 use state_client::StateCall;
@@ -95,7 +95,7 @@ impl Shares {
         let on_reply = Box::new(|reply: Result<Outcome, ErrorCode>| {
             on_outcome(reply.unwrap_or_else(|code| Err(Refusal::of(code))))
         });
-        self.coordinators.queue.submit_one(coordinator::Event::Decide(
+        self.coordinators.queue.submit_one(coordinator_runtime::Event::Decide(
             partition,
             Verb::Run(key, operation),
             on_reply,
@@ -143,7 +143,7 @@ impl Shares {
         );
         // The last `TellAll` is repeated to coordinators that load later, so it must never be older than
         // their own image.
-        events.push(coordinator::Event::TellAll(Arc::new(move || {
+        events.push(coordinator_runtime::Event::TellAll(Arc::new(move || {
             Verb::Configure(image.clone(), config.clone())
         })));
         self.coordinators.queue.submit(&mut events);

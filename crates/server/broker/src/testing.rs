@@ -14,7 +14,7 @@ use protocol::records::register_broker_record::RegisterBrokerRecord;
 use protocol::records::topic_record::TopicRecord;
 
 use crate::broker::{Broker, CoordinatorQueues};
-use crate::controller::ControllerHandle;
+use crate::controller_channel::ControllerHandle;
 use crate::log_dirs::LogDirState;
 use crate::queue::Queue;
 

@@ -21,7 +21,7 @@ use transactions::{Record, Reply, Settings, TRANSACTIONS_TOPIC, TransactionCoord
 use wire::output::Output;
 
 use crate::broker::Broker;
-use crate::coordinator::{CoordinatorQueue, Event, Leading, Logged, OnEffect, OnReply};
+use crate::coordinator_runtime::{CoordinatorQueue, Event, Leading, Logged, OnEffect, OnReply};
 
 /// The event queue of the transaction coordinators.
 pub type TransactionQueue = CoordinatorQueue<TransactionCoordinator>;

@@ -11,7 +11,7 @@ mod join_group;
 mod leave_group;
 mod members;
 mod offset_validation;
-mod rebalance;
+mod rebalance_and_timeouts;
 mod recovery;
 mod requests;
 mod sync_and_heartbeat;

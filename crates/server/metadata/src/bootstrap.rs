@@ -15,7 +15,7 @@ use storage::disk::{Disk, read_file};
 use crate::error::Error;
 use crate::image::{METADATA_VERSION, feature_level};
 use crate::node::io_error;
-use crate::version::level;
+use crate::record_versions::level;
 
 /// The file's name.
 pub const NAME: &str = "bootstrap.checkpoint";

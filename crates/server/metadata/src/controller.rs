@@ -6,23 +6,27 @@
 mod acls;
 mod activation;
 mod alter_partition;
-mod brokers;
+mod assign_replicas_to_dirs;
+mod broker_lifecycle;
+mod broker_sessions;
 mod client_quotas;
 mod configs;
 mod controller_registration;
 pub mod delegation_tokens;
-mod directories;
 pub mod elect_leaders;
-mod election;
-pub mod names;
-pub mod placement;
+mod partition_leader_election;
 mod producer_ids;
 pub mod reassignments;
+pub mod replica_placement;
 pub mod request;
 mod scram;
-mod sessions;
+pub mod topic_names;
 mod topics;
 mod update_features;
+
+// Earlier names of public modules.
+pub use self::replica_placement as placement;
+pub use self::topic_names as names;
 
 use base::ids::{BrokerEpoch, NodeId};
 use base::time::{MonoTime, Now};
@@ -48,9 +52,9 @@ pub use scram::credential_record;
 
 use crate::image::Image;
 use crate::state::State;
-use brokers::Brokers;
-use election::Defaults;
-use sessions::Sessions;
+use broker_lifecycle::Brokers;
+use broker_sessions::Sessions;
+use partition_leader_election::Defaults;
 
 #[cfg(test)]
 mod tests;
@@ -255,7 +259,7 @@ impl Controller {
 
     /// Writes config changes. One that concerns unclean elections applies to leaderless partitions at once.
     fn write_configs(records: Vec<MetadataRecord>, reply: ControllerReply, now: Now) -> Decision<Self> {
-        let is_unclean = |record: &MetadataRecord| matches!(record, MetadataRecord::Config(config) if config.name == election::UNCLEAN_LEADER_ELECTION);
+        let is_unclean = |record: &MetadataRecord| matches!(record, MetadataRecord::Config(config) if config.name == partition_leader_election::UNCLEAN_LEADER_ELECTION);
         let timer =
             records.iter().any(is_unclean).then_some(TimerChange::Arm(ControllerTimer::Balance, now.mono));
         Decision { timers: timer.into_iter().collect(), ..Decision::write(records, reply) }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use protocol::messages::broker_registration_request;
 
 use crate::image::{Image, KRAFT_VERSION, METADATA_VERSION, SupportedVersions};
-use crate::version::level;
+use crate::record_versions::level;
 
 /// The feature of KIP-966: eligible leader replicas.
 pub const ELIGIBLE_LEADER_REPLICAS: &str = "eligible.leader.replicas.version";

@@ -23,8 +23,8 @@ use base::time::WallTime;
 use base::uuid::Uuid;
 use protocol::metadata_record::MetadataRecord;
 use quorum::{SnapshotId, SnapshotWriter, VoterSet};
-use storage::directory::{METADATA_TOPIC, TopicPartition};
 use storage::disk::{Disk, OpenMode};
+use storage::file_names::{METADATA_TOPIC, TopicPartition};
 use storage::log_dir::create_durably;
 use storage::meta_properties::MetaProperties;
 
@@ -105,7 +105,7 @@ impl Format {
         tell: &mut dyn FnMut(String),
     ) -> Result<(), Error> {
         let levels = effective_levels(&self.features, self.release_version.as_deref(), &self.voters)?;
-        if !users.is_empty() && levels.metadata_version < crate::version::level::SCRAM {
+        if !users.is_empty() && levels.metadata_version < crate::record_versions::level::SCRAM {
             return Err(Error::Refused(
                 "SCRAM is only supported in metadata.version 3.5-IV2 or later.".to_owned(),
             ));

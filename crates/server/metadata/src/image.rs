@@ -21,7 +21,7 @@ use protocol::records::access_control_entry_record::AccessControlEntryRecord;
 use protocol::records::delegation_token_record::DelegationTokenRecord;
 use protocol::records::user_scram_credential_record::UserScramCredentialRecord;
 
-use crate::controller::names::collision_key;
+use crate::controller::topic_names::collision_key;
 
 pub use broker::{Broker, Controller, Endpoint, SupportedVersions};
 pub use config::{ConfigOverrides, Resource, ResourceType};

@@ -15,12 +15,15 @@ pub mod features;
 pub mod format;
 pub mod image;
 pub mod node;
+pub mod record_versions;
 pub mod state;
-pub mod version;
+
+// Earlier names of public modules.
+pub use self::record_versions as version;
 
 pub use error::Error;
 
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
-mod transcripts;
+mod transcript_tests;

@@ -15,13 +15,13 @@
 //!   `the_first_image_after_a_restart_has_all_committed_records`.
 
 #[cfg(test)]
-mod apache;
+mod apache_interop_tests;
 mod files;
-mod follow;
+mod follower;
 mod inbound_requests;
 mod load;
 #[cfg(test)]
-mod scale;
+mod scale_tests;
 mod snapshots;
 #[cfg(test)]
 mod tests;
@@ -42,10 +42,10 @@ use quorum::{
 };
 use storage::append::Origin;
 use storage::config::{CleanupPolicy, LogConfig};
-use storage::directory::{METADATA_TOPIC, TopicPartition};
 use storage::disk::Disk;
+use storage::file_names::{METADATA_TOPIC, TopicPartition};
+use storage::flush::{SyncJob, Synced};
 use storage::log::{Log, LogSpec, Recovery};
-use storage::sync::{SyncJob, Synced};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
@@ -54,10 +54,10 @@ use crate::controller::{Controller, ControllerReply, ControllerRequest, Controll
 use crate::delta::Delta;
 use crate::error::Error;
 use crate::image::{Image, KRAFT_VERSION, METADATA_VERSION};
-use crate::version::record_version;
+use crate::record_versions::record_version;
 use files::Files;
 pub(crate) use files::io_error;
-pub use follow::Message;
+pub use follower::Message;
 use inbound_requests::DelayedFetch;
 pub use inbound_requests::OnAnswer;
 use snapshots::Snapshots;

@@ -6,7 +6,7 @@ use base::ids::NodeId;
 use base::time::{MonoTime, Now};
 use metadata::controller::ControllerVerb;
 use metadata::image::{Image, METADATA_VERSION};
-use metadata::version::level;
+use metadata::record_versions::level;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 
 /// The retry backoff, in ms.

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use base::error_code::ErrorCode;
 use base::time::{MonoTime, Now};
-use broker::controller::{Answer, OnReply};
+use broker::controller_channel::{Answer, OnReply};
 use bytes::Bytes;
 use metadata::controller::{Client, ControllerReply, ControllerRequest};
 use net::peer::PeerError;

@@ -9,20 +9,20 @@
 //! `ottla` binary and the simulator run the same node.
 
 mod controller_registration;
-mod delayed_responses;
-mod failure_detector;
+mod dead_broker_detector;
 mod fetcher_manager;
 mod forwarding;
 mod host;
-mod metadata;
+mod metadata_loop;
 mod peers;
 mod periodic_timer;
+mod read_your_writes;
 mod replica_fetcher;
 pub mod settings;
 mod start;
 
 pub use fetcher_manager::{Fetcher, FetcherEvent, FetcherQueue, FetcherThreads};
 pub use host::Host;
-pub use metadata::Metadata;
+pub use metadata_loop::Metadata;
 pub use peers::Dial;
 pub use start::{Node, start};

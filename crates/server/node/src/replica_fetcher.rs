@@ -12,7 +12,7 @@
 //! - After a truncation, the checkpoint files are rewritten before the next Fetch. A stale checkpoint would
 //!   cover the offsets that are appended again.
 
-mod session;
+mod fetch_session;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,8 +22,8 @@ use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::partition::{PartitionHandle, TopicIdPartition};
+use broker::replication_throttle::is_taken_slowly;
 use broker::shard::{Follow, Followed, Op};
-use broker::throttled::is_taken_slowly;
 use metadata::delta::Delta;
 use metadata::image::{Image, ResourceType};
 use net::peer::{Call, PeerError};
@@ -38,7 +38,7 @@ use wire::piece::Piece;
 
 use crate::fetcher_manager::{Event, FetcherEvent, FetcherQueue};
 use crate::peers::{Peers, Purpose};
-use session::Session;
+use fetch_session::Session;
 
 /// The ListOffsets timestamp that requests the log end offset.
 const LATEST: i64 = -1;

@@ -8,19 +8,19 @@ use std::sync::Arc;
 use base::config::NodeConfig;
 use base::config::remote::RemoteSettings;
 use broker::broker::Broker;
-use broker::controller::ControllerHandle;
-use broker::hosting::{HostedDir, Hosting};
+use broker::controller_channel::ControllerHandle;
 use broker::lifecycle::Lifecycle;
 use broker::log_dirs::{Found, LogDirs};
+use broker::replica_manager::{HostedDir, Hosting};
 use metadata::image::Image;
 use metadata::node::MetadataReplica;
 use protocol::messages::broker_registration_request::Listener;
 use storage::disk::Disk;
-use storage::disk::budgeted::BudgetedDisk;
+use storage::disk::resource_exhaustion::BudgetedDisk;
 
 use crate::controller_registration::ControllerRegistration;
 use crate::host::Host;
-use crate::metadata::{Metadata, MetadataParts};
+use crate::metadata_loop::{Metadata, MetadataParts};
 use crate::peers::Peers;
 use crate::settings::{self, RandomAdapter};
 

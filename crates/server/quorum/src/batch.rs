@@ -7,7 +7,7 @@ use wire::batch::Batch;
 use wire::compress::Decompressors;
 use wire::record::Records;
 
-use crate::control::ControlRecord;
+use crate::control_records::ControlRecord;
 use crate::error::Error;
 
 /// The most bytes that a compressed batch may hold. Kafka writes none, but reads them.

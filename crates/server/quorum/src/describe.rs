@@ -9,7 +9,7 @@ use protocol::messages::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 
-use crate::fetch::TOPIC;
+use crate::fetch_messages::TOPIC;
 use crate::node::Quorum;
 use crate::role::Role;
 use crate::voters::{ReplicaKey, Voter};

@@ -10,7 +10,7 @@ use protocol::messages::end_quorum_epoch_response as end_response;
 use protocol::messages::vote_request::{self, VoteRequest};
 use protocol::messages::vote_response;
 
-use crate::fetch::{Answer, Asked, Asker, Leadership, Payload, Question, TOPIC, check_cluster};
+use crate::fetch_messages::{Answer, Asked, Asker, Leadership, Payload, Question, TOPIC, check_cluster};
 use crate::vote::Ballot;
 use crate::voters::{Endpoint, ReplicaKey};
 

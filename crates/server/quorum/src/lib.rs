@@ -12,30 +12,37 @@
 //! [`Effect::Cut`] log truncation.
 
 pub mod batch;
-pub mod control;
+pub mod control_records;
 pub mod describe;
 mod election_messages;
 pub mod error;
-pub mod fetch;
-pub mod joining;
-pub mod logs;
-pub mod membership;
+pub mod fetch_messages;
+pub mod log_divergence;
 pub mod node;
+mod request_round;
 mod rng;
 mod role;
-mod round;
 pub mod snapshot;
 pub mod state_file;
 mod vote;
+pub mod voter_change_messages;
+pub mod voter_changes;
 pub mod voters;
 
+// Earlier names of public modules.
+pub use self::control_records as control;
+pub use self::fetch_messages as fetch;
+pub use self::log_divergence as logs;
+pub use self::voter_change_messages as joining;
+pub use self::voter_changes as membership;
+
 pub use batch::{Content, LogBatch, LogBatches};
-pub use control::ControlRecord;
+pub use control_records::ControlRecord;
 pub use error::Error;
-pub use fetch::{Answer, Asked, Asker, Leadership, Question};
-pub use membership::Change;
+pub use fetch_messages::{Answer, Asked, Asker, Leadership, Question};
 pub use node::{Asking, Effect, Loaded, Quorum, Settings, Silence, Timing};
 pub use snapshot::{Snapshot, SnapshotId, SnapshotWriter};
 pub use state_file::StateFile;
 pub use vote::Ballot;
+pub use voter_changes::Change;
 pub use voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};

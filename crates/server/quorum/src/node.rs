@@ -17,7 +17,7 @@
 //! - The high watermark never decreases, and counts each log only up to its fsynced offset. Apache Kafka
 //!   counts the leader's log end offset before the fsync, so a single-voter quorum can lose acknowledged
 //!   records. Tested by `nothing_is_committed_before_it_is_durable`.
-//! - An epoch has at most one leader, and committed records are never lost. Tested by `node::simulation`.
+//! - An epoch has at most one leader, and committed records are never lost. Tested by `node::simulation_tests`.
 //!
 //! Usage: call [`Quorum::start`] once. Then call [`Quorum::tick`] at [`Quorum::next_timeout`], call
 //! [`Quorum::next_question`] until it returns `None`, and pass each response to [`Quorum::on_answer`] and
@@ -29,9 +29,9 @@ use base::refusal::Refusal;
 use base::time::{MonoTime, Now};
 use bytes::Bytes;
 
-use crate::control::ControlRecord;
+use crate::control_records::ControlRecord;
 use crate::error::Error;
-use crate::fetch::{Answer, Leadership, Payload, Question};
+use crate::fetch_messages::{Answer, Leadership, Payload, Question};
 use crate::rng::Rng;
 use crate::role::{Candidate, FetchState, Follower, Prospective, Role, Unattached};
 use crate::snapshot::SnapshotId;
@@ -40,7 +40,7 @@ use crate::vote::Ballot;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};
 
 #[cfg(test)]
-mod simulation;
+mod simulation_tests;
 #[cfg(test)]
 mod tests;
 
@@ -124,7 +124,7 @@ pub enum Effect {
     Replicate(Bytes),
     /// Pass the leader's high watermark to [`Quorum::follow_to`], after appending the preceding batches.
     Follow(Offset),
-    /// Truncate the log at the divergence point (see [`crate::logs::cut_at`]).
+    /// Truncate the log at the divergence point (see [`crate::log_divergence::cut_at`]).
     Cut {
         /// The diverging epoch: the last one that both logs may share.
         epoch: LeaderEpoch,

@@ -10,7 +10,7 @@ mod unattached;
 
 use base::time::MonoTime;
 
-use crate::round::RequestRound;
+use crate::request_round::RequestRound;
 pub(crate) use candidate::Candidate;
 pub(crate) use follower::{FetchState, Follower};
 pub(crate) use leader::Leader;

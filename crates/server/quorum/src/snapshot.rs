@@ -22,7 +22,7 @@ use protocol::records::snapshot_header_record::SnapshotHeaderRecord;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
-use crate::control::{ControlRecord, control_batch};
+use crate::control_records::{ControlRecord, control_batch};
 use crate::voters::VoterSet;
 
 mod read;

@@ -5,13 +5,13 @@
 //!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected`.
 //! - Leader completeness: a vote goes only to a candidate whose log is at least as up to date as the voter's.
 //!   A majority has every committed record, so every leader has it too (Raft, section 5.4.1). Tested by
-//!   `node::simulation`.
+//!   `node::simulation_tests`.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
 use base::time::Now;
 
-use crate::fetch::{Answer, Asked, Leadership, Payload, Question};
+use crate::fetch_messages::{Answer, Asked, Leadership, Payload, Question};
 use crate::node::{Effect, Quorum};
 use crate::role::Role;
 use crate::voters::{Endpoint, ReplicaKey};

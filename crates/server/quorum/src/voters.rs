@@ -11,7 +11,7 @@ use std::fmt;
 use base::ids::{DirectoryId, NodeId, Offset};
 use protocol::records::voters_record;
 
-use crate::control::ControlRecord;
+use crate::control_records::ControlRecord;
 use crate::error::Error;
 
 /// One replica of the metadata log: a node and the directory in which it keeps the log.

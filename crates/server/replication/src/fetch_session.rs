@@ -19,7 +19,7 @@ use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use base::time::MonoTime;
 
-use crate::news::News;
+use crate::changed_partitions::News;
 
 /// A session may be evicted once it has been idle this long, in ms. A larger or privileged session may evict
 /// it once it is this old.

@@ -4,7 +4,11 @@
 //! The crate does no I/O, reads no clock, and does not depend on protocol messages.
 
 pub mod acks;
+pub mod changed_partitions;
 pub mod fetch_session;
-pub mod leader;
-pub mod news;
+pub mod follower_progress;
 pub mod throttle;
+
+// Earlier names of public modules.
+pub use self::changed_partitions as news;
+pub use self::follower_progress as leader;

@@ -15,9 +15,9 @@
 
 mod acknowledge;
 mod acquire;
+mod in_flight_window;
 #[cfg(test)]
 mod tests;
-mod window;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::settings::Settings;
 use crate::state::{State, StateBatch, delivery, normalize};
 pub use acknowledge::{Acknowledgement, validate};
 pub use acquire::Acquisition;
-use window::{RecordState, Span, Window};
+use in_flight_window::{RecordState, Span, Window};
 
 /// Record counts for metrics, since the last [`SharePartition::take_counts`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

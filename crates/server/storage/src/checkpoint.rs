@@ -15,9 +15,9 @@ use std::path::Path;
 
 use base::ids::{Offset, PartitionIndex};
 
-use crate::directory::TopicPartition;
 use crate::disk::{Disk, read_file, replace_file};
 use crate::error::{Error, IoContext};
+use crate::file_names::TopicPartition;
 
 /// Recovery points: everything below is fsynced.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";

@@ -1,18 +1,23 @@
 //! The file system abstraction: two small synchronous traits, [`Disk`] and [`File`].
 //!
 //! [`os`] is the real file system. [`memory`] is deterministic, injects faults and simulates crashes. Three
-//! wrappers add behaviour: [`budgeted`] survives descriptor and space exhaustion, [`recorder`] records
-//! operations to enumerate crash states, and [`keeping`] backs up whatever is modified.
+//! wrappers add behaviour: [`resource_exhaustion`] survives descriptor and space exhaustion, [`crash_recorder`] records
+//! operations to enumerate crash states, and [`backup`] backs up whatever is modified.
 //!
 //! The crash model: a file's data and length survive up to its last [`File::sync_data`], and a directory's
 //! entries up to its last [`Disk::sync_dir`]. Of later changes, any part may survive.
 
-pub mod budgeted;
+pub mod backup;
+pub mod crash_recorder;
 pub(crate) mod file_cache;
-pub mod keeping;
 pub mod memory;
 pub mod os;
-pub mod recorder;
+pub mod resource_exhaustion;
+
+// Earlier names of public modules.
+pub use self::backup as keeping;
+pub use self::crash_recorder as recorder;
+pub use self::resource_exhaustion as budgeted;
 
 use std::io::{self, IoSlice};
 use std::ops::Range;

@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::ids::Offset;
 
-use crate::directory::FileKind;
 use crate::disk::{File, OpenMode, read_full};
+use crate::file_names::FileKind;
 use crate::location::{LazyFile, LogLocation};
 
 pub(crate) use self::offset::OffsetEntry;

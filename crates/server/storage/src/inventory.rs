@@ -17,9 +17,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::ids::{BrokerEpoch, Offset};
 
-use crate::directory::{TopicPartition, with_suffix};
 use crate::disk::{Disk, File, OpenMode, read_file};
 use crate::error::{Error, IoContext};
+use crate::file_names::{TopicPartition, with_suffix};
 
 pub(crate) const FILE_NAME: &str = ".ottla_inventory";
 /// Replicas that must re-fetch, and from which offset, in the format of [`crate::checkpoint`].

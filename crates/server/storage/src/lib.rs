@@ -8,16 +8,17 @@
 pub mod append;
 pub mod ballast;
 pub mod checkpoint;
-pub mod clean;
 pub mod clean_shutdown;
+pub mod compaction;
 pub mod config;
-pub mod directory;
 pub mod disk;
-pub mod epochs;
 pub mod error;
-pub mod future;
+pub mod file_names;
+pub mod flush;
+pub mod future_replica;
 pub mod incarnation;
 pub mod inventory;
+pub mod leader_epochs;
 pub mod log;
 pub mod log_dir;
 pub mod meta_properties;
@@ -28,9 +29,15 @@ pub mod read;
 pub mod remote;
 pub mod repair;
 pub mod scrub;
-pub mod sync;
 pub mod verify;
 pub mod write_back;
+
+// Earlier names of public modules.
+pub use self::compaction as clean;
+pub use self::file_names as directory;
+pub use self::flush as sync;
+pub use self::future_replica as future;
+pub use self::leader_epochs as epochs;
 
 mod index;
 mod location;

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use base::ids::Offset;
 
-use crate::directory::FileKind;
 use crate::disk::file_cache::Slot;
 use crate::disk::{Disk, File, FileCache, OpenMode, sync_parent};
 use crate::error::{Error, IoContext};
+use crate::file_names::FileKind;
 
 /// The disk and the partition directory, shared by a log, its segments and its readers. The directory is
 /// renamed when the partition is deleted or moved.

@@ -21,18 +21,18 @@ use base::ids::{LeaderEpoch, Offset, TopicId};
 use base::time::{Now, WallTime};
 
 use crate::append::StagedBatches;
-use crate::clean::CleanerHandle;
+use crate::compaction::CleanerHandle;
 use crate::config::LogConfig;
-use crate::directory::TopicPartition;
 use crate::disk::Disk;
-use crate::epochs::{self, Epochs};
 use crate::error::Error;
+use crate::file_names::TopicPartition;
+use crate::flush::Durability;
+use crate::leader_epochs::{self, Epochs};
 use crate::location::LogLocation;
 use crate::producers::Producers;
 use crate::read::LogReader;
 use crate::retention::PendingDeletion;
 use crate::segment::Segment;
-use crate::sync::Durability;
 use crate::view::{Ends, View};
 
 /// The inputs to a log's recovery, from its log directory's checkpoints and markers.
@@ -314,7 +314,7 @@ impl Log {
     pub(crate) fn write_epochs(&mut self) -> Result<(), Error> {
         if self.epochs_changed {
             let epochs = self.reader.epochs().clone();
-            epochs.write(self.location.disk(), &self.location.dir().join(epochs::FILE_NAME))?;
+            epochs.write(self.location.disk(), &self.location.dir().join(leader_epochs::FILE_NAME))?;
             self.epochs_changed = false;
         }
         Ok(())

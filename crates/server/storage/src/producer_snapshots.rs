@@ -5,9 +5,9 @@ use std::io::IoSlice;
 
 use base::ids::Offset;
 
-use crate::directory::FileKind;
 use crate::disk::{OpenMode, remove_if_there};
 use crate::error::{Error, IoContext};
+use crate::file_names::FileKind;
 use crate::log::Log;
 
 /// A periodic snapshot is due after both this many bytes and [`SNAPSHOT_INTERVAL_BATCHES`] batches, which

@@ -13,9 +13,9 @@ use base::ids::Offset;
 use base::time::Now;
 use base::uuid::Uuid;
 
-use crate::directory::{DirKind, FileKind, TopicPartition};
 use crate::disk::{Disk, OpenMode, read_full, remove_dir_with_files, sync_parent};
 use crate::error::{Error, IoContext};
+use crate::file_names::{DirKind, FileKind, TopicPartition};
 use crate::location::LogLocation;
 use crate::log::Log;
 use crate::segment::Segment;

@@ -12,18 +12,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use base::ids::{LeaderEpoch, Offset};
 use wire::piece::Piece;
 
-use crate::directory::TopicPartition;
-use crate::epochs::Epochs;
 use crate::error::Error;
+use crate::file_names::TopicPartition;
+use crate::leader_epochs::Epochs;
 use crate::location::LogLocation;
 use crate::log::Checkpoint;
 use crate::segment::Segment;
 use crate::view::{Ends, View};
 
-mod aborted;
-pub(crate) mod time;
+mod aborted_transactions;
+pub(crate) mod timestamp_lookup;
 
-pub use self::time::TimestampOffset;
+pub use self::timestamp_lookup::TimestampOffset;
 pub use crate::index::AbortedTransaction;
 
 /// One in this many reads that miss the cache of recent batches verifies a CRC.

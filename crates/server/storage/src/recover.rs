@@ -24,10 +24,11 @@ use base::ids::{Offset, TopicId};
 use base::time::Now;
 
 use crate::config::LogConfig;
-use crate::directory::{FileKind, TopicPartition};
 use crate::disk::remove_if_there;
-use crate::epochs::{self, Epochs};
 use crate::error::{Error, IoContext};
+use crate::file_names::{FileKind, TopicPartition};
+use crate::flush::Durability;
+use crate::leader_epochs::{self, Epochs};
 use crate::location::LogLocation;
 use crate::log::{ActiveSegment, Log, LogParts, LogSpec, Recovery};
 use crate::partition_metadata;
@@ -35,17 +36,16 @@ use crate::producers::Producers;
 use crate::quarantine;
 use crate::scan::Step;
 use crate::segment::Segment;
-use crate::sync::Durability;
 use crate::view::Ends;
 
-mod leftovers;
 mod producers;
 mod segment;
+mod temporary_files;
 
-use self::leftovers::FoundSegment;
 pub(crate) use self::producers::load_producers;
 pub(crate) use self::segment::resume;
 use self::segment::{RecoveredSegment, recover_segment, recover_tail};
+use self::temporary_files::FoundSegment;
 
 impl Log {
     /// Creates a new, empty log.
@@ -71,7 +71,7 @@ impl Log {
     /// # Errors
     /// An I/O operation failed, or `partition.metadata` has another topic id.
     pub fn open(spec: LogSpec, recovery: Recovery, now: Now) -> Result<Self, Error> {
-        let names = leftovers::list(&*spec.disk, &spec.dir)?;
+        let names = temporary_files::list(&*spec.disk, &spec.dir)?;
         Self::load(spec, names, recovery, now)
     }
 
@@ -93,9 +93,9 @@ impl Log {
         let location = LogLocation::new(spec.disk.clone(), spec.dir.clone());
         let has_topic_id = names.iter().any(|name| name == partition_metadata::FILE_NAME);
         spec.topic_id = check_topic_id(&spec, has_topic_id)?;
-        let has_epochs = names.iter().any(|name| name == epochs::FILE_NAME);
+        let has_epochs = names.iter().any(|name| name == leader_epochs::FILE_NAME);
         let has_log_start = names.iter().any(|name| name == crate::remote::log_start::FILE_NAME);
-        let found = leftovers::clear(&location, names)?;
+        let found = temporary_files::clear(&location, names)?;
         let mut loading = LogLoader {
             location,
             name: spec.topic_partition.clone(),
@@ -143,7 +143,7 @@ struct LogLoader {
 impl LogLoader {
     /// Reads the leader epoch checkpoint. A corrupt one forces full recovery, which rebuilds it.
     fn read_epochs(&mut self) -> Result<(), Error> {
-        let path = self.location.dir().join(epochs::FILE_NAME);
+        let path = self.location.dir().join(leader_epochs::FILE_NAME);
         match Epochs::read(self.location.disk(), &path) {
             Ok(epochs) => self.epochs = epochs,
             Err(Error::Corrupt { path, reason, .. }) => {

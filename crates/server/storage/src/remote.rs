@@ -14,7 +14,6 @@
 
 mod indexes;
 mod lineage;
-mod local;
 pub(crate) mod log_start;
 mod manifest;
 mod read;
@@ -23,13 +22,14 @@ mod segment;
 mod store;
 #[cfg(test)]
 mod tests;
+mod tiered_log;
 mod upload;
 
 pub use indexes::SegmentIndexes;
 pub use lineage::{History, RemoteLog, Span};
-pub use local::{LocalSegment, RemoteStart, Tiering};
 pub use manifest::Manifest;
 pub use read::{Miss, RemoteRead, RemoteReader, Source};
 pub use segment::{ObjectKind, ObjectName, RemotePartition, RemoteSegment};
 pub use store::{Call, RemoteStore, StoreError, StoredObject, Upload};
+pub use tiered_log::{LocalSegment, RemoteStart, Tiering};
 pub use upload::SegmentUpload;

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use base::ids::Offset;
 use base::time::{MonoTime, Now};
 
-use crate::directory::{FileKind, suffix, with_suffix};
 use crate::disk::remove_if_there;
 use crate::error::{Error, IoContext};
+use crate::file_names::{FileKind, suffix, with_suffix};
 use crate::log::Log;
 use crate::segment::{SEGMENT_FILES, Segment};
 

@@ -6,8 +6,8 @@ use base::ids::Offset;
 use base::time::Now;
 
 use crate::config::LogConfig;
-use crate::directory::TopicPartition;
 use crate::error::Error;
+use crate::file_names::TopicPartition;
 use crate::log::{ActiveSegment, Log};
 use crate::segment::Segment;
 

@@ -15,13 +15,13 @@ use base::ids::Offset;
 use base::time::WallTime;
 use wire::piece::{FileRange, Piece};
 
-use crate::directory::FileKind;
 use crate::disk::{File, OpenMode};
 use crate::error::{Error, IoContext};
+use crate::file_names::FileKind;
+use crate::flush::SyncFile;
 use crate::index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
 use crate::location::{LazyFile, LogLocation};
 use crate::scan::{BatchInfo, Scan, Step};
-use crate::sync::SyncFile;
 
 mod cleaned;
 mod transaction_index;

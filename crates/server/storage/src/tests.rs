@@ -14,10 +14,10 @@ use wire::record::Records;
 
 use crate::append::{AppendRefusal, Appended, Origin};
 use crate::config::LogConfig;
-use crate::directory::TopicPartition;
 use crate::disk::Disk;
 use crate::disk::memory::MemoryDisk;
 use crate::error::Error;
+use crate::file_names::TopicPartition;
 use crate::log::{Log, LogSpec, Recovery};
 use crate::read::LogReader;
 

@@ -3,9 +3,9 @@
 use base::ids::Offset;
 use base::time::Now;
 
-use crate::epochs;
 use crate::error::{Error, IoContext};
-use crate::future::first_offset;
+use crate::future_replica::first_offset;
+use crate::leader_epochs;
 use crate::log::{ActiveSegment, Log};
 use crate::producers::Producers;
 use crate::recover::{load_producers, resume};
@@ -173,7 +173,7 @@ impl Log {
 
     pub(crate) fn change_epochs(
         &mut self,
-        update: impl FnOnce(&mut epochs::Epochs) -> bool,
+        update: impl FnOnce(&mut leader_epochs::Epochs) -> bool,
     ) -> Result<(), Error> {
         let changed = update(&mut self.reader.epochs());
         self.epochs_changed |= changed;

@@ -19,7 +19,7 @@ use wire::reader::Reader;
 
 use super::{AccessControl, Caller};
 use crate::broker::Broker;
-use crate::call::Call;
+use crate::handler_context::Call;
 
 /// For a larger request, only the size is recorded.
 const REQUEST_MAX: usize = 1 << 20;

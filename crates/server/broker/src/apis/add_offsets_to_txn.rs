@@ -11,8 +11,8 @@ use protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
 use security::acl::Operation;
 use transactions::{Reply, Verb};
 
-use crate::call::Call;
 use crate::groups::GroupCoordinators;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AddOffsetsToTxnRequest = call.decode()?;

@@ -20,8 +20,8 @@ use transactions::{EPOCH_A_TRANSACTION, Reply, TopicPartition, Verb};
 
 use crate::access::Rights;
 use crate::broker::Broker;
-use crate::call::Call;
 use crate::gather::gather;
+use crate::handler_context::Call;
 
 /// The first version that batches several transactions.
 const BATCHES_FROM: i16 = 4;

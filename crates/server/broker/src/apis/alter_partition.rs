@@ -1,4 +1,4 @@
 //! AlterPartition: a leader's request to change a partition's ISR (KIP-497). Forwarded to the controller
-//! (`metadata::controller::in_sync`).
+//! (`metadata::controller::alter_partition`).
 
 pub(crate) use super::forward::handle;

@@ -9,8 +9,8 @@ use protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
 
-use crate::call::{self, Call};
-use crate::moves::MoveRequest;
+use crate::handler_context::{self, Call};
+use crate::log_dir_moves::MoveRequest;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AlterReplicaLogDirsRequest = call.decode()?;
@@ -19,7 +19,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         replicas.iter().map(|(topic, index, _)| (topic.clone(), *index)).collect();
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let on_done = move |codes: Vec<ErrorCode>| {
-        replies.answer(ticket, call::reply(&context, &response(partitions_requested, codes)));
+        replies.answer(ticket, handler_context::reply(&context, &response(partitions_requested, codes)));
     };
     call.broker.moves().submit(MoveRequest { replicas, on_done: Box::new(on_done) });
     call.broker.controller().waker().wake_by_ref();

@@ -15,7 +15,7 @@ use protocol::messages::alter_share_group_offsets_response::{
 };
 use security::acl::Operation;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 use crate::share::group_state::{ADMIN_TIMEOUT_MS, Outcomes, ShareGroup};
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

@@ -5,7 +5,7 @@
 //! `other_keys_and_versions_close_the_connection` checks that such a request reaches this handler.
 
 use base::error_code::ErrorCode;
-use net::identity::{Identity, NODE_SOFTWARE};
+use net::node_identity::{Identity, NODE_SOFTWARE};
 use net::session::Close;
 use protocol::api::{Api, ApiKey};
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -14,9 +14,9 @@ use protocol::messages::api_versions_response::{
 };
 
 use crate::broker::Broker;
-use crate::call::{self, Call};
 use crate::dispatch;
-use crate::replies::Reply;
+use crate::handler_context::{self, Call};
+use crate::response_queue::Reply;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let version = call.context.header.api_version;
@@ -31,7 +31,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 .collect(),
             ..ApiVersionsResponse::default()
         };
-        let output = call::frame_as(&call.context, 0, &response)?;
+        let output = handler_context::frame_as(&call.context, 0, &response)?;
         call.replies.answer(call.ticket, Reply::Send(output));
         return Ok(());
     }

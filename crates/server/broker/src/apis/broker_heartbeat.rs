@@ -1,12 +1,12 @@
 //! BrokerHeartbeat: renews a broker's session, and requests fencing or a controlled shutdown (KIP-631).
-//! Forwarded to the controller (`metadata::controller::brokers`).
+//! Forwarded to the controller (`metadata::controller::broker_lifecycle`).
 
 use base::ids::{BrokerEpoch, NodeId};
 use net::session::Close;
 use protocol::request::Request;
 
 use super::forward;
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {
     let request = call.decode_any()?;

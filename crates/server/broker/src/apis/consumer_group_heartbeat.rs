@@ -8,7 +8,7 @@ use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeat
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use security::acl::Operation;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ConsumerGroupHeartbeatRequest = call.decode()?;

@@ -7,7 +7,7 @@ use net::session::Close;
 use protocol::messages::create_partitions_request::CreatePartitionsRequest;
 use protocol::messages::create_partitions_response::{CreatePartitionsResponse, CreatePartitionsTopicResult};
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: CreatePartitionsRequest = call.decode()?;

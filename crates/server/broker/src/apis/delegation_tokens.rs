@@ -20,7 +20,7 @@ use security::sasl::token_hmac;
 
 pub(crate) use super::forward::handle as change;
 use crate::access::{Caller, Rights};
-use crate::call::Call;
+use crate::handler_context::Call;
 
 /// The first version that names the requester.
 const REQUESTER_FROM: i16 = 3;

@@ -9,8 +9,8 @@ use protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGro
 use security::acl::Operation;
 
 use crate::broker::Broker;
-use crate::call::{self, Call};
 use crate::gather::{Part, gather};
+use crate::handler_context::{self, Call};
 use crate::share::group_state::ShareGroup;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
@@ -22,7 +22,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let fallback = groups.iter().map(|group| error_result(group, ErrorCode::NOT_COORDINATOR)).collect();
     let parts = gather(fallback, move |results: Vec<DeletableGroupResult>| {
         let response = DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() };
-        replies.answer(ticket, call::reply(&context, &response));
+        replies.answer(ticket, handler_context::reply(&context, &response));
     });
     for (id, part) in groups.into_iter().zip(parts) {
         if let Err(code) = rights.group(Operation::Delete, &id) {

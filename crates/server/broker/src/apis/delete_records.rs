@@ -19,8 +19,8 @@ use storage::error::Error;
 use storage::log::Log;
 
 use crate::broker::Broker;
-use crate::call::{self, Call};
 use crate::gather::{Part, gather};
+use crate::handler_context::{self, Call};
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 
@@ -37,7 +37,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let keys: Vec<_> = requested.iter().map(|(topic, index, _)| ((*topic).to_owned(), *index)).collect();
     let finish = move |results: Vec<LowWatermark>| {
         let response = response(keys, results);
-        replies.answer(ticket, call::reply(&context, &response));
+        replies.answer(ticket, handler_context::reply(&context, &response));
     };
     let parts = gather(requested.iter().map(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).collect(), finish);
     for ((topic, index, offset), part) in requested.iter().zip(parts) {

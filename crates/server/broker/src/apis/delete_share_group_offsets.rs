@@ -10,7 +10,7 @@ use protocol::messages::delete_share_group_offsets_response::{
 };
 use security::acl::Operation;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 use crate::share::group_state::ShareGroup;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

@@ -8,7 +8,7 @@ use protocol::messages::describe_acls_response::{
 };
 use security::acl::{Acl, AclFilter};
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeAclsRequest = call.decode()?;

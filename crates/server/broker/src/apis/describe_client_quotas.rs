@@ -12,7 +12,7 @@ use protocol::messages::describe_client_quotas_response::{
 };
 use security::quota::{CLIENT_ID, IP, USER};
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;

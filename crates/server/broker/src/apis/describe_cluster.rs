@@ -2,13 +2,13 @@
 
 use base::error_code::ErrorCode;
 use metadata::image::METADATA_VERSION;
-use metadata::version::level::CONTROLLER_REGISTRATION;
+use metadata::record_versions::level::CONTROLLER_REGISTRATION;
 use net::session::Close;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 
 use crate::broker::Broker;
-use crate::call::Call;
+use crate::handler_context::Call;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;

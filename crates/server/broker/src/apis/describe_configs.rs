@@ -8,7 +8,7 @@ use base::config::{ConfigSource, Properties, health_keys};
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use base::time::Now;
-use metadata::controller::names;
+use metadata::controller::topic_names;
 use metadata::image::{Resource, ResourceType};
 use net::session::Close;
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -18,8 +18,8 @@ use protocol::messages::describe_configs_response::{
 use security::acl::Operation;
 
 use crate::broker::Broker;
-use crate::call::Call;
 use crate::dynamic_configs::to_properties;
+use crate::handler_context::Call;
 use crate::health;
 use crate::loggers::BROKER_LOGGER;
 
@@ -89,7 +89,7 @@ fn configs(broker: &Broker, resource: &DescribeConfigsResource) -> Result<Vec<De
     }
     match ResourceType::from_number(resource.resource_type) {
         Some(ResourceType::Topic) => {
-            names::validate(name)
+            topic_names::validate(name)
                 .map_err(|message| Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))?;
             if broker.image().topic_by_name(name).is_none() {
                 return Err(Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ""));

@@ -9,7 +9,7 @@ use security::acl::{Operation, ResourceType};
 
 use crate::gather::gather;
 
-use crate::call::{self, Call};
+use crate::handler_context::{self, Call};
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeGroupsRequest = call.decode()?;
@@ -23,7 +23,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             group.authorized_operations = rights.operations(ResourceType::Group, &group.group_id);
         }
         let response = DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() };
-        replies.answer(ticket, call::reply(&context, &response));
+        replies.answer(ticket, handler_context::reply(&context, &response));
     });
     let (image, rights) = (call.broker.image(), call.rights());
     for (id, part) in request.groups.into_iter().zip(parts) {

@@ -11,7 +11,7 @@ use protocol::messages::describe_log_dirs_response::{
 };
 
 use crate::broker::Broker;
-use crate::call::Call;
+use crate::handler_context::Call;
 use crate::log_dirs::LogDirState;
 use crate::partition::PartitionHandle;
 

@@ -12,8 +12,8 @@ use storage::log::Log;
 use storage::producers::ProducerEntry;
 
 use crate::broker::Broker;
-use crate::call::{self, Call};
 use crate::gather::gather;
+use crate::handler_context::{self, Call};
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 
@@ -30,7 +30,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         };
         let topics = sizes.into_iter().map(topic).collect();
         let response = DescribeProducersResponse { topics, ..DescribeProducersResponse::default() };
-        replies.answer(ticket, call::reply(&context, &response));
+        replies.answer(ticket, handler_context::reply(&context, &response));
     };
     let requested: Vec<(&str, i32)> = request
         .topics

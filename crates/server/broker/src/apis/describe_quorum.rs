@@ -7,7 +7,7 @@ use protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use protocol::messages::describe_quorum_response::DescribeQuorumResponse;
 use quorum::describe::refusal;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeQuorumRequest = call.decode()?;

@@ -22,9 +22,9 @@ use security::acl::{Operation, ResourceType};
 
 use crate::access::Rights;
 use crate::broker::Broker;
-use crate::call::Call;
 use crate::gather::{Part, gather};
-use crate::others::Question;
+use crate::handler_context::Call;
+use crate::inter_broker_requests::Question;
 use crate::partition::TopicIdPartition;
 use crate::share::group_state::{ADMIN_TIMEOUT_MS, ShareGroup};
 use crate::share::request::by_topic;

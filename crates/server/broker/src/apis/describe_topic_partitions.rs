@@ -19,7 +19,7 @@ use security::acl::{Operation, ResourceType};
 use super::metadata::{missing_topic_error, partition_response};
 use crate::access::Rights;
 use crate::broker::Broker;
-use crate::call::Call;
+use crate::handler_context::Call;
 
 /// The Metadata version that describes a partition in the same way as this API.
 const EQUIVALENT_METADATA_VERSION: i16 = 12;

@@ -9,8 +9,8 @@ use protocol::messages::describe_transactions_response::{
 use security::acl::{Operation, ResourceType};
 use transactions::Transaction;
 
-use crate::call::Call;
 use crate::gather::gather;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeTransactionsRequest = call.decode()?;

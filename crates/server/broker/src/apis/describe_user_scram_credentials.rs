@@ -11,7 +11,7 @@ use protocol::messages::describe_user_scram_credentials_response::{
 };
 use security::sasl::scram::Hash;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeUserScramCredentialsRequest = call.decode()?;

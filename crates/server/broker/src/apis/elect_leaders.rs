@@ -7,7 +7,7 @@ use metadata::controller::{ControllerReply, ControllerVerb};
 use net::session::Close;
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ElectLeadersRequest = call.decode()?;

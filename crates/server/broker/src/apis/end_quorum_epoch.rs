@@ -6,7 +6,7 @@ use protocol::messages::end_quorum_epoch_response::EndQuorumEpochResponse;
 use quorum::{Answer, Asked};
 
 use super::fetch_metadata_log::submit_raft_request;
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EndQuorumEpochRequest = call.decode()?;

@@ -13,7 +13,7 @@ use security::acl::Operation;
 use transactions::{EPOCH_A_TRANSACTION, TransactionalId, Verb};
 
 use super::init_producer_id::producer_of_reply;
-use crate::call::Call;
+use crate::handler_context::Call;
 use crate::transactions::TransactionCoordinators;
 
 /// The first version that bumps the producer epoch with every transaction.

@@ -21,8 +21,8 @@ use wire::reader::Reader;
 
 use super::{delegation_tokens, error_response};
 use crate::access::Rights;
-use crate::call::{self, Call};
 use crate::dispatch::{self, Permission};
+use crate::handler_context::{self, Call};
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EnvelopeRequest = call.decode()?;
@@ -64,7 +64,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&enclose(&header, Ok(error_response::to(request, code)?)));
     }
     call.submit_to_controller_as(&caller, &header.clone(), verb, move |context, result| {
-        call::reply(context, &enclose(&header, result.map(Response::from)))
+        handler_context::reply(context, &enclose(&header, result.map(Response::from)))
     });
     Ok(())
 }

@@ -7,7 +7,7 @@ use metadata::controller::{elect_leaders, reassignments};
 use net::session::Close;
 use protocol::request::{Request, Response};
 
-use crate::call::{Call, reply_any};
+use crate::handler_context::{Call, reply_any};
 use crate::share::state_rpc;
 
 /// Responds to the call with `code`.

@@ -10,10 +10,10 @@ use replication::fetch_session::{FetchPartition, PartitionKey, SessionRequest, T
 use security::acl::Operation;
 
 use crate::access::Rights;
-use crate::call::Call;
 use crate::fetch::read::{self, Fetcher};
 use crate::fetch::{Fetch, push};
 pub use crate::fetch::{Isolation, ParkedFetch};
+use crate::handler_context::Call;
 use crate::quotas::Meter;
 
 /// The first version that names topics by id (KIP-516).

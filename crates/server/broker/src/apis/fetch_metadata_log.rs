@@ -7,8 +7,8 @@ use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::FetchResponse;
 use quorum::{Answer, Asked};
 
-use crate::call::{self, Call};
-use crate::controller::Submission;
+use crate::controller_channel::Submission;
+use crate::handler_context::{self, Call};
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FetchRequest = call.decode()?;
@@ -27,6 +27,7 @@ pub(super) fn submit_raft_request<M: Message + 'static>(
     respond: fn(Answer) -> M,
 ) {
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let on_answer = Box::new(move |answer| replies.answer(ticket, call::reply(&context, &respond(answer))));
+    let on_answer =
+        Box::new(move |answer| replies.answer(ticket, handler_context::reply(&context, &respond(answer))));
     call.broker.controller().push(Submission::Replica(raft_request, on_answer));
 }

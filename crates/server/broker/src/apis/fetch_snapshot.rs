@@ -7,7 +7,7 @@ use protocol::messages::fetch_snapshot_response::FetchSnapshotResponse;
 use quorum::{Answer, Asked};
 
 use super::fetch_metadata_log::submit_raft_request;
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FetchSnapshotRequest = call.decode()?;

@@ -17,8 +17,8 @@ use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinator
 use security::acl::Operation;
 
 use crate::broker::BrokerEndpoint;
-use crate::call::Call;
 use crate::groups::GroupCoordinators;
+use crate::handler_context::Call;
 use crate::share::Shares;
 use crate::transactions::TransactionCoordinators;
 

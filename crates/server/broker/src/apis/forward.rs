@@ -9,8 +9,8 @@ use net::session::Close;
 use protocol::request::{Request, Response};
 
 use super::error_response;
-use crate::call::{Call, reply_any};
-use crate::replies::Reply;
+use crate::handler_context::{Call, reply_any};
+use crate::response_queue::Reply;
 
 pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {
     submit(&call, call.decode_any()?, |code| code)

@@ -13,8 +13,8 @@ use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequ
 use protocol::messages::streams_group_describe_response::{self as streams, StreamsGroupDescribeResponse};
 use security::acl::{Operation, ResourceType};
 
-use crate::call::Call;
 use crate::gather::gather;
+use crate::handler_context::Call;
 
 const HAS_DENIED_TOPICS: &str =
     "The group has described topic(s) that the client is not authorized to describe.";

@@ -14,7 +14,7 @@ use protocol::messages::init_producer_id_response::InitProducerIdResponse;
 use security::acl::Operation;
 use transactions::{Reply, TransactionalId, Verb};
 
-use crate::call::Call;
+use crate::handler_context::Call;
 use crate::transactions::TransactionCoordinators;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

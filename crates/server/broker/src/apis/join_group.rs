@@ -7,7 +7,7 @@ use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::JoinGroupResponse;
 use security::acl::Operation;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 /// The first version in which the response's protocol name is nullable.
 const NO_PROTOCOL_FROM: i16 = 7;

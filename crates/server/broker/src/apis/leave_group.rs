@@ -7,7 +7,7 @@ use protocol::messages::leave_group_request::LeaveGroupRequest;
 use protocol::messages::leave_group_response::LeaveGroupResponse;
 use security::acl::Operation;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: LeaveGroupRequest = call.decode()?;

@@ -9,7 +9,7 @@ use net::session::Close;
 use protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use protocol::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
 
-use crate::call::Call;
+use crate::handler_context::Call;
 use crate::loggers::BROKER_LOGGER;
 
 const TOPICS: i8 = ResourceType::Topic as i8;

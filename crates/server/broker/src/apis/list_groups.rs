@@ -7,8 +7,8 @@ use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
 use security::acl::{Operation, ResourceType};
 
-use crate::call::{self, Call};
 use crate::gather::gather;
+use crate::handler_context::{self, Call};
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListGroupsRequest = call.decode()?;
@@ -32,7 +32,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         if !response.error_code.is_none() {
             response.groups.clear();
         }
-        replies.answer(ticket, call::reply(&context, &response));
+        replies.answer(ticket, handler_context::reply(&context, &response));
     });
     for (partition, part) in partitions.into_iter().zip(parts) {
         let request = request.clone();

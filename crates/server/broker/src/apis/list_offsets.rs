@@ -15,8 +15,8 @@ use protocol::messages::list_offsets_response::{
 use security::acl::Operation;
 use storage::read::TimestampOffset;
 
-use crate::call::Call;
 use crate::gather::gather;
+use crate::handler_context::Call;
 use crate::offset_lookup::{LookupResult, OffsetQuery};
 use crate::remote::RemoteSearch;
 

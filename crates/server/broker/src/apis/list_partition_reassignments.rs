@@ -6,7 +6,7 @@ use net::session::Close;
 use protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use protocol::messages::list_partition_reassignments_response::ListPartitionReassignmentsResponse;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListPartitionReassignmentsRequest = call.decode()?;

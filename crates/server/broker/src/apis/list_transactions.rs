@@ -12,8 +12,8 @@ use protocol::messages::list_transactions_response::{ListTransactionsResponse, T
 use security::acl::ResourceType;
 use transactions::{State, Transaction, Transactions};
 
-use crate::call::Call;
 use crate::gather::gather;
+use crate::handler_context::Call;
 
 /// A state that Kafka accepts as a filter but never persists.
 const TRANSIENT_STATE: &str = "PrepareEpochFence";

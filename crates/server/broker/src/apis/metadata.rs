@@ -16,9 +16,9 @@ use security::acl::{Operation, ResourceType};
 
 use crate::access::Rights;
 use crate::broker::Broker;
-use crate::call::Call;
-use crate::context::RequestContext;
-use crate::replies::Expire;
+use crate::handler_context::Call;
+use crate::request_context::RequestContext;
+use crate::response_queue::Expire;
 
 /// The `authorized_operations` bits of a topic when everything is allowed: read, write, create, delete,
 /// alter, describe, describe configs and alter configs.
@@ -61,7 +61,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// A response that waits for a failover; see [`crate::failover`].
+/// A response that waits for a failover; see [`crate::delayed_metadata_response`].
 struct DelayedResponse<F>(Mutex<Option<F>>);
 
 impl<F: FnOnce(()) + Send> Expire for DelayedResponse<F> {
@@ -221,7 +221,7 @@ fn auto_create_or_error(
 
 /// Returns UNKNOWN_TOPIC_OR_PARTITION for a valid topic name, and INVALID_TOPIC_EXCEPTION otherwise.
 pub(super) fn missing_topic_error(name: &str) -> ErrorCode {
-    match metadata::controller::names::validate(name) {
+    match metadata::controller::topic_names::validate(name) {
         Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
     }

@@ -14,7 +14,7 @@ use protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommi
 use protocol::messages::offset_commit_response::OffsetCommitResponse;
 use security::acl::Operation;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 /// The first version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;

@@ -11,7 +11,7 @@ use protocol::messages::offset_delete_response::{
 };
 use security::acl::Operation;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: OffsetDeleteRequest = call.decode()?;

@@ -18,8 +18,8 @@ use protocol::messages::offset_fetch_response::{
 use security::acl::{Operation, ResourceType};
 
 use crate::access::Rights;
-use crate::call::{self, Call};
 use crate::gather::{Part, gather};
+use crate::handler_context::{self, Call};
 
 /// The first version whose response has a top-level error code.
 const ERROR_FROM: i16 = 2;
@@ -41,7 +41,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             true => OffsetFetchResponse { groups, ..OffsetFetchResponse::default() },
             false => single_group_response(groups.into_iter().next().unwrap_or_default(), version),
         };
-        replies.answer(ticket, call::reply(&context, &response));
+        replies.answer(ticket, handler_context::reply(&context, &response));
     });
     let (image, rights) = (call.broker.image(), call.rights());
     for (group, part) in groups.into_iter().zip(parts) {

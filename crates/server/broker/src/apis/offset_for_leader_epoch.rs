@@ -13,7 +13,7 @@ use protocol::messages::offset_for_leader_epoch_response::{
 use security::acl::Operation;
 
 use crate::broker::Broker;
-use crate::call::Call;
+use crate::handler_context::Call;
 use crate::partition::PartitionHandle;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

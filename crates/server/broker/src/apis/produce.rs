@@ -1,4 +1,4 @@
-//! Produce: validates each partition's batch and submits it to the partition's shard. `crate::produce`
+//! Produce: validates each partition's batch and submits it to the partition's shard. `crate::delayed_produce`
 //! collects the results into the response.
 
 use std::sync::{Arc, Mutex};
@@ -17,10 +17,10 @@ use wire::validate::{Refused, only_batch};
 
 use crate::access::Rights;
 use crate::broker::Broker;
-use crate::call::Call;
+use crate::delayed_produce::ProduceState;
+pub use crate::delayed_produce::{PendingProduce, ProducePart};
+use crate::handler_context::Call;
 use crate::partition::PartitionHandle;
-use crate::produce::ProduceState;
-pub use crate::produce::{PendingProduce, ProducePart};
 use crate::shard::{Append, Appender, Effects, Op, Verdict, Verification};
 use crate::transactions::add_partition::AddPartitionRequest;
 

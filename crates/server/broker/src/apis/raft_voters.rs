@@ -5,7 +5,7 @@ use base::error_code::ErrorCode;
 use net::session::Close;
 
 use super::forward;
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {
     // These APIs report an inactive controller as NOT_LEADER_OR_FOLLOWER.

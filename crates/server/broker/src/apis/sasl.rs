@@ -11,9 +11,9 @@ use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use wire::output::Output;
 
-use crate::access::login::SaslStep;
-use crate::call::{Call, frame};
-use crate::replies::{Expire, Replies, Reply, Ticket};
+use crate::access::sasl_login::SaslStep;
+use crate::handler_context::{Call, frame};
+use crate::response_queue::{Expire, Replies, Reply, Ticket};
 
 pub(crate) fn handshake(mut call: Call<'_>) -> Result<(), Close> {
     let request: SaslHandshakeRequest = call.decode()?;

@@ -9,8 +9,8 @@ use protocol::messages::share_acknowledge_response::{
 };
 
 use crate::broker::Broker;
-use crate::call::Call;
-use crate::context::ConnectionContext;
+use crate::handler_context::Call;
+use crate::request_context::ConnectionContext;
 use crate::share::request::{Member, Redirects, ShareRequest, ShareResponse, acknowledgements, by_topic};
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

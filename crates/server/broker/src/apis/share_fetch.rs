@@ -10,9 +10,9 @@ use protocol::messages::share_fetch_response::{
 };
 
 use crate::broker::Broker;
-use crate::call::Call;
-use crate::context::ConnectionContext;
+use crate::handler_context::Call;
 use crate::quotas::Meter;
+use crate::request_context::ConnectionContext;
 use crate::share::request::{
     Fetch, Member, Redirects, ShareRequest, ShareResponse, acknowledgements, by_topic,
 };

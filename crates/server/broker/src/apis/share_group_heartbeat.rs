@@ -9,7 +9,7 @@ use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatReques
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use security::acl::Operation;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 use crate::share::Shares;
 use crate::share::group_state::ShareGroup;
 use crate::share::request::is_member_id;

@@ -5,8 +5,8 @@ use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use net::session::Close;
 
-use crate::call::{Call, reply_any};
 use crate::gather::gather;
+use crate::handler_context::{Call, reply_any};
 use crate::share::{Shares, state_rpc};
 
 pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {

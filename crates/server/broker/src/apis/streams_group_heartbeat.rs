@@ -10,7 +10,7 @@ use base::refusal::Refusal;
 use base::time::MonoTime;
 use groups::streams::{MISSING_INTERNAL_TOPICS, StreamsReply, is_enabled, validate};
 use groups::{Reply, Verb};
-use metadata::controller::names;
+use metadata::controller::topic_names;
 use net::session::Close;
 use protocol::api::ApiKey;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
@@ -20,7 +20,7 @@ use security::acl::Operation;
 
 use crate::access::{Caller, Rights};
 use crate::broker::Broker;
-use crate::call::{Call, controller_request};
+use crate::handler_context::{Call, controller_request};
 
 /// The CreateTopics version that is used for internal topics.
 const CREATE_TOPICS_VERSION: i16 = 7;
@@ -82,7 +82,7 @@ fn admit(call: &Call<'_>, request: &StreamsGroupHeartbeatRequest) -> Result<(), 
             names.join(",")
         ));
     }
-    if let Some(names) = topics_where(|topic| names::validate(topic).is_err()) {
+    if let Some(names) = topics_where(|topic| topic_names::validate(topic).is_err()) {
         return invalid(format!("Topic names {} are not valid topic names.", names.join(",")));
     }
     topics.iter().try_for_each(|topic| rights.topic(Operation::Describe, topic)).map_err(bare)?;

@@ -8,7 +8,7 @@ use protocol::messages::get_telemetry_subscriptions_response::GetTelemetrySubscr
 use protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use protocol::messages::push_telemetry_response::PushTelemetryResponse;
 
-use crate::call::Call;
+use crate::handler_context::Call;
 use crate::telemetry::Client;
 
 pub(crate) fn subscriptions(mut call: Call<'_>) -> Result<(), Close> {

@@ -27,8 +27,8 @@ use protocol::messages::txn_offset_commit_response::{
 use security::acl::Operation;
 
 use super::offset_commit::{merge, remove_rejected};
-use crate::call::Call;
 use crate::groups::GroupCoordinators;
+use crate::handler_context::Call;
 use crate::transactions::add_partition::AddPartitionRequest;
 
 /// The first version that makes the group's partition part of the transaction.

@@ -1,4 +1,4 @@
 //! UnregisterBroker: removes a broker's registration. Forwarded to the controller
-//! (`metadata::controller::brokers`).
+//! (`metadata::controller::broker_lifecycle`).
 
 pub(crate) use super::forward::handle;

@@ -6,7 +6,7 @@ use protocol::messages::vote_response::VoteResponse;
 use quorum::{Answer, Asked};
 
 use super::fetch_metadata_log::submit_raft_request;
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: VoteRequest = call.decode()?;

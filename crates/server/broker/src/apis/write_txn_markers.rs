@@ -15,8 +15,8 @@ use protocol::messages::write_txn_markers_response::{
 };
 use transactions::EPOCH_A_TRANSACTION;
 
-use crate::call::Call;
 use crate::gather::gather;
+use crate::handler_context::Call;
 use crate::shard::ShardOps;
 use crate::transactions::markers::write_marker_locally;
 

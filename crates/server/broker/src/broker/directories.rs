@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use metadata::image::METADATA_VERSION;
-use metadata::version::level;
+use metadata::record_versions::level;
 
 use super::Broker;
+use crate::log_dir_moves::Moves;
 use crate::log_dirs::LogDirState;
-use crate::moves::Moves;
 
 /// The broker's log directories and the replica moves between them.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use base::ids::NodeId;
 
 use super::Broker;
-use crate::context::ConnectionContext;
+use crate::request_context::ConnectionContext;
 
 /// A broker's address for one client's listener.
 #[derive(Clone, Debug, PartialEq, Eq)]

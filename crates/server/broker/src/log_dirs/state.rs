@@ -11,7 +11,7 @@ use std::task::Waker;
 use base::ids::DirectoryId;
 use storage::disk::Disk;
 
-use super::space::{SpaceGuard, SpaceMeasurement};
+use super::disk_space::{SpaceGuard, SpaceMeasurement};
 
 /// A log directory of this broker.
 pub struct LogDirState {
@@ -26,7 +26,7 @@ pub struct LogDirState {
     pub(crate) has_suspects: AtomicBool,
     /// Records were quarantined since the size limit was last enforced.
     pub(crate) has_quarantined: AtomicBool,
-    /// Wakes the thread that runs [`crate::hosting::Hosting::run`].
+    /// Wakes the thread that runs [`crate::replica_manager::Hosting::run`].
     waker: Waker,
 }
 
@@ -97,7 +97,7 @@ impl LogDirState {
         measured
     }
 
-    /// Asks [`crate::hosting::Hosting`] to review the directory assignments and repair states of the
+    /// Asks [`crate::replica_manager::Hosting`] to review the directory assignments and repair states of the
     /// replicas.
     pub(crate) fn request_review(&self) {
         self.needs_review.store(true, Ordering::Release);

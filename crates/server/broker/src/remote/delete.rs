@@ -15,9 +15,9 @@ use futures_util::future::try_join_all;
 use metadata::image::Image;
 use storage::remote::{ObjectKind, RemoteSegment, StoreError};
 
-use super::catalog::SegmentState;
+use super::metadata_cache::SegmentState;
 use super::{Context, Failure, Replica, lock};
-use crate::controller::describe_high_watermark;
+use crate::controller_channel::describe_high_watermark;
 use crate::dynamic_configs::to_properties;
 use crate::partition::TopicIdPartition;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use base::config::remote::METADATA_TOPIC;
 use base::ids::PartitionIndex;
 
-use super::catalog::metadata_partition;
+use super::metadata_cache::metadata_partition;
 use super::{Activity, Context, Failure, Kind, Replica, lock};
 use crate::partition::TopicIdPartition;
 

@@ -22,10 +22,10 @@ use wire::compress::{Compression, Decompressors};
 use wire::output::Output;
 use wire::record::Records;
 
-use super::catalog::{self, SegmentState, metadata_partition};
+use super::metadata_cache::{self, SegmentState, metadata_partition};
 use super::{Context, Failure, lock};
+use crate::inter_broker_requests::{self, Question};
 use crate::offset_lookup::{self, EARLIEST, LATEST};
-use crate::others::{self, Question};
 use crate::partition::TopicIdPartition;
 
 const READ_BYTES: i32 = 1 << 20;
@@ -112,7 +112,7 @@ impl Context {
             while let Some(segment) = segments.next_if(|_| batch.uncompressed_size() < BATCH_BYTES) {
                 for state in states {
                     let mut value = Output::with_capacity(128);
-                    catalog::record(segment, *state, self.broker.node(), now.wall)
+                    metadata_cache::record(segment, *state, self.broker.node(), now.wall)
                         .encode(0, &mut value)
                         .map_err(|error| Failure::Metadata(error.to_string()))?;
                     batch.append(
@@ -124,7 +124,7 @@ impl Context {
                 }
             }
             let (sender, receiver) = oneshot::channel();
-            others::produce(
+            inter_broker_requests::produce(
                 &self.broker,
                 (id, METADATA_TOPIC.to_owned()),
                 index,

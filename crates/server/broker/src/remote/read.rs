@@ -16,7 +16,7 @@ use storage::remote::{
     Source, Span, StoreError,
 };
 
-use super::cache::{Key, Part};
+use super::chunk_cache::{Key, Part};
 use super::{Activity, Context, Failure, Kind, TieredStorage, lock};
 use crate::partition::{PartitionShared, TopicIdPartition};
 

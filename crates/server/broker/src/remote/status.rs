@@ -5,7 +5,7 @@ use base::time::Now;
 use serde_json::json;
 use storage::Ends;
 
-use super::catalog::SegmentState;
+use super::metadata_cache::SegmentState;
 use super::{Kind, lock};
 use crate::partition::PartitionShared;
 

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use storage::remote::{LocalSegment, ObjectKind, RemoteSegment, SegmentUpload};
 
-use super::catalog::SegmentState;
+use super::metadata_cache::SegmentState;
 use super::{Context, Failure, Kind, Replica, lock};
 
 /// An upload that is retried under one segment id.

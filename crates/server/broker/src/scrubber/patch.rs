@@ -15,9 +15,9 @@ use storage::log::Log;
 use storage::scrub::Patched;
 
 use crate::broker::Broker;
-use crate::others::Question;
+use crate::inter_broker_requests::Question;
 use crate::partition::{DEBUGGING_REPLICA_ID, PartitionHandle};
-use crate::repair::Repair;
+use crate::repair_state::Repair;
 use crate::shard::Op;
 
 /// The largest damaged range that is patched in place.

@@ -8,8 +8,8 @@ use machine::Marker;
 use storage::append::{AppendRefusal, Appended, Origin};
 
 use super::Effects;
-use crate::produce::ProducePart;
-use crate::replies::Replies;
+use crate::delayed_produce::ProducePart;
+use crate::response_queue::Replies;
 
 /// The source of a batch, which receives the result of its append.
 pub enum Appender {

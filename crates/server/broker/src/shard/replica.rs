@@ -11,7 +11,7 @@
 
 mod follower;
 mod inventory;
-mod leader;
+mod isr;
 fn is_restoring(shared: &PartitionShared) -> bool {
     shared.reader().tiering().is_some_and(|tiering| tiering.is_restoring)
 }
@@ -28,20 +28,20 @@ use base::ids::{NodeId, Offset, ProducerId};
 use base::time::{MonoTime, Now};
 use machine::Producer;
 use replication::acks::{Acks, Durability, ReplicaEnds, answering_end, leader_end};
-use replication::leader::Followers;
+use replication::follower_progress::Followers;
 use storage::Ends;
 use storage::append::{AppendRefusal, Appended};
 use storage::config::LogConfig;
 use storage::error::Error;
+use storage::flush::Synced;
 use storage::log::Log;
-use storage::sync::Synced;
 
 use super::{Adopt, Append, Appender, Effects, OnLogStart, Visit};
+use crate::alter_partition_sender::InSync;
 use crate::broker::Broker;
-use crate::in_sync::InSync;
 use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionShared, Role, Slot, Standing};
-use crate::repair::LOG_END;
+use crate::repair_state::LOG_END;
 use inventory::RecordedExtent;
 
 pub use follower::{Follow, Followed, OnFollowed};

@@ -22,7 +22,7 @@ use wire::record::{Record, RecordHeader};
 
 use super::read::{read, records_of, unreadable};
 use crate::broker::Broker;
-use crate::others;
+use crate::inter_broker_requests;
 use crate::partition::PartitionShared;
 use crate::shard::OnWritten;
 
@@ -95,7 +95,7 @@ impl Write {
 
     /// Appends the batch with `acks=all`, here or on the leader.
     pub(super) fn send(self, broker: &Broker, on_written: OnWritten) {
-        others::produce(broker, self.topic, self.partition, self.batch, on_written);
+        inter_broker_requests::produce(broker, self.topic, self.partition, self.batch, on_written);
     }
 }
 

@@ -15,8 +15,8 @@ use groups::{Client, Reply, Verb};
 
 use super::{OnOutcome, Shares};
 use crate::broker::Broker;
-use crate::call::Call;
 use crate::gather::gather;
+use crate::handler_context::Call;
 use crate::partition::TopicIdPartition;
 
 /// How long an administrative request waits for the share coordinators. It is below the clients' request

@@ -15,9 +15,9 @@ use wire::piece::Piece;
 use super::Shares;
 use crate::access::Rights;
 use crate::broker::{Broker, BrokerEndpoint};
-use crate::call::Call;
-use crate::context::ConnectionContext;
+use crate::handler_context::Call;
 use crate::partition::TopicIdPartition;
+use crate::request_context::ConnectionContext;
 
 /// The longest member id: the text form of a UUID.
 const MEMBER_ID_MAX: usize = 36;

@@ -15,7 +15,7 @@ use protocol::api::ApiKey;
 use super::worker::{Event, Message};
 use super::{OnOutcome, ShareQueue, Shares, is_state_stored, state_rpc};
 use crate::broker::Broker;
-use crate::others::Question;
+use crate::inter_broker_requests::Question;
 
 const BACKOFF_MS: i64 = 10;
 const BACKOFF_MAX_MS: i64 = 200;

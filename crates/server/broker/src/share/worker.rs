@@ -14,7 +14,7 @@ use base::refusal::Refusal;
 use base::time::{MonoTime, Now};
 use wire::compress::Decompressors;
 
-use super::delivery::{Completion, Delivery, Services};
+use super::partition_persistence::{Completion, Delivery, Services};
 use super::request::ShareRequest;
 use super::state_client::{StateCall, StateClient};
 use super::{ShareQueue, is_state_stored};

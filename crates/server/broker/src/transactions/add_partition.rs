@@ -14,7 +14,7 @@ use transactions::{EPOCH_A_TRANSACTION, Reply, TRANSACTIONS_TOPIC, TopicPartitio
 
 use super::TransactionCoordinators;
 use crate::broker::Broker;
-use crate::others::Question;
+use crate::inter_broker_requests::Question;
 use crate::shard::OnWritten;
 
 /// A request to add or verify one partition of a transaction.

@@ -23,9 +23,9 @@ use replication::acks::Acks;
 use transactions::{EPOCH_A_TRANSACTION, Ending, TopicPartition, Verb, WriteMarkers};
 
 use crate::broker::Broker;
-use crate::coordinator::{Event, marker_batch};
+use crate::coordinator_runtime::{Event, marker_batch};
 use crate::gather::{Part, gather};
-use crate::others::Question;
+use crate::inter_broker_requests::Question;
 use crate::shard::{Append, Appender, MarkerPart, OnWritten, Op, ShardOps};
 
 /// Writes markers to the partitions that still lack one, and then reports the successful ones to the

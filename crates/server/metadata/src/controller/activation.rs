@@ -11,11 +11,11 @@ use protocol::records::begin_transaction_record::BeginTransactionRecord;
 use protocol::records::config_record::ConfigRecord;
 use protocol::records::end_transaction_record::EndTransactionRecord;
 
-use super::election::MIN_INSYNC_REPLICAS;
+use super::partition_leader_election::MIN_INSYNC_REPLICAS;
 use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{METADATA_VERSION, ResourceType};
+use crate::record_versions::level;
 use crate::state::State;
-use crate::version::level;
 
 /// Returns the activation records. `state` is the state at the log end offset.
 pub(crate) fn records(

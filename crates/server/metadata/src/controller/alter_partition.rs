@@ -13,8 +13,8 @@ use protocol::messages::alter_partition_response as response;
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use protocol::metadata_record::MetadataRecord;
 
-use super::brokers::Brokers;
-use super::election::{Target, change};
+use super::broker_lifecycle::Brokers;
+use super::partition_leader_election::{Target, change};
 use crate::image::{LeaderRecoveryState, Partition};
 
 /// The `leader` value of a `PartitionChangeRecord` that does not change the leader.

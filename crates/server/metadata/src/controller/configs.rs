@@ -4,7 +4,7 @@
 //! broker config is written even if its value is unchanged, which makes the broker reload a file such as a
 //! keystore. Checks that need a running broker are done by the broker before it forwards the request.
 
-pub(super) mod check;
+pub(super) mod validation;
 
 use std::collections::BTreeMap;
 
@@ -21,11 +21,11 @@ use protocol::metadata_record::MetadataRecord;
 use protocol::records::clear_elr_record::ClearElrRecord;
 use protocol::records::config_record::ConfigRecord;
 
-use crate::controller::election::MIN_INSYNC_REPLICAS;
+use crate::controller::partition_leader_election::MIN_INSYNC_REPLICAS;
 use crate::controller::request::ControllerSettings;
 use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{ConfigOverrides, Image, METADATA_VERSION, Resource, ResourceType};
-use crate::version::level;
+use crate::record_versions::level;
 
 /// The longest error message that can be encoded. For a longer one, Kafka responds with UNKNOWN_SERVER_ERROR.
 const MESSAGE_LENGTH_MAX: usize = i16::MAX as usize;
@@ -186,12 +186,12 @@ impl AlterConfigs<'_> {
             match new {
                 None => drop(all.remove(name)),
                 Some(text) => {
-                    check::length(text)?;
+                    validation::length(text)?;
                     all.insert(name.to_owned(), text.to_owned());
                 }
             }
         }
-        check::resource(self.image, &self.settings.layers(self.image, self.local), resource, &all)?;
+        validation::resource(self.image, &self.settings.layers(self.image, self.local), resource, &all)?;
         let written = changes.into_iter().chain(dropped.iter().map(|name| (*name, None)));
         records.extend(written.map(|(name, value)| {
             MetadataRecord::Config(ConfigRecord {

@@ -11,8 +11,8 @@ use protocol::records::register_controller_record::{
 
 use super::{Controller, ControllerReply};
 use crate::image::METADATA_VERSION;
+use crate::record_versions::level;
 use crate::state::State;
-use crate::version::level;
 
 /// Handles a ControllerRegistration request.
 pub(crate) fn register(

@@ -21,7 +21,7 @@ use security::{Principal, secrets_match};
 use super::ControllerTimer;
 use super::topics::RECORDS_PER_REQUEST_MAX;
 use crate::image::{Image, METADATA_VERSION};
-use crate::version::level;
+use crate::record_versions::level;
 
 /// The first version whose response names the requester.
 const REQUESTER_FROM: i16 = 3;

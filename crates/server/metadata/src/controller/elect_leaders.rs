@@ -12,7 +12,7 @@ use protocol::messages::elect_leaders_response::{
 };
 use protocol::metadata_record::MetadataRecord;
 
-use super::election::{Defaults, ElectionType, Target, change, may_elect_uncleanly};
+use super::partition_leader_election::{Defaults, ElectionType, Target, change, may_elect_uncleanly};
 use super::topics::{RECORDS_PER_REQUEST_MAX, too_many_records};
 use crate::image::{Image, Topic};
 

@@ -4,7 +4,7 @@
 //!  [1 2 3] → [1 2 4]:  replicas [1 2 4 3], adding 4, removing 3 ─► 4 is in the ISR ─► replicas [1 2 4]
 //! ```
 //! A reassignment is completed by a later change to the partition, usually the AlterPartition that expands
-//! the ISR: see [`super::election::Target`].
+//! the ISR: see [`super::partition_leader_election::Target`].
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ use protocol::messages::list_partition_reassignments_response::{
 };
 use protocol::metadata_record::MetadataRecord;
 
-use super::election::{Defaults, ElectionType, Target, change, may_elect_uncleanly};
+use super::partition_leader_election::{Defaults, ElectionType, Target, change, may_elect_uncleanly};
 use super::topics::{RECORDS_PER_REQUEST_MAX, check_assignment, too_many_records};
 use crate::image::{Image, Partition, Topic};
 

@@ -17,7 +17,7 @@ use security::sasl::scram::{Credential, Hash, ITERATIONS};
 
 use super::topics::check_record_count;
 use crate::image::{Image, METADATA_VERSION};
-use crate::version::level;
+use crate::record_versions::level;
 
 /// Returns the record that stores a user's SCRAM credential.
 pub fn credential_record(user: &str, hash: Hash, credential: Credential) -> MetadataRecord {

@@ -23,7 +23,7 @@ use protocol::records::register_broker_record::RegisterBrokerRecord;
 use protocol::records::topic_record::TopicRecord;
 use serde_json::Value;
 
-use super::election::{BrokerEvent, Defaults, MIN_INSYNC_REPLICAS, elect};
+use super::partition_leader_election::{BrokerEvent, Defaults, MIN_INSYNC_REPLICAS, elect};
 use super::{Access, AllowAll, ControllerReply, ControllerRequest, ControllerVerb};
 use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{Image, Resource, ResourceType, feature_level};

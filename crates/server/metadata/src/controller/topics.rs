@@ -8,7 +8,7 @@ use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId};
 use base::refusal::Refusal;
 
-use super::placement::default_directory;
+use super::replica_placement::default_directory;
 use crate::image::{Image, LeaderRecoveryState, Partition};
 
 /// The most partitions that one request may create.

@@ -15,12 +15,12 @@ use protocol::messages::update_features_response::{UpdatableFeatureResult, Updat
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::config_record::ConfigRecord;
 
-use super::election::{Defaults, MIN_INSYNC_REPLICAS};
+use super::partition_leader_election::{Defaults, MIN_INSYNC_REPLICAS};
 use crate::features::{ELIGIBLE_LEADER_REPLICAS, FeatureDefinition, metadata_version_name};
 use crate::image::{
     Image, KRAFT_VERSION, METADATA_VERSION, Resource, ResourceType, SupportedVersions, feature_level,
 };
-use crate::version::level;
+use crate::record_versions::level;
 
 /// The values of `upgrade_type`.
 const UPGRADE: i8 = 1;

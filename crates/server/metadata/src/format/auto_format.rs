@@ -10,8 +10,8 @@ use std::path::Path;
 use base::ids::{DirectoryId, NodeId};
 use base::time::WallTime;
 use quorum::{Endpoint, ReplicaKey, Voter, VoterSet};
-use storage::directory::{METADATA_TOPIC, TopicPartition};
 use storage::disk::Disk;
+use storage::file_names::{METADATA_TOPIC, TopicPartition};
 use storage::log_dir::{LOCK_FILE, LogDir};
 use storage::meta_properties::{self, MetaProperties};
 

@@ -9,7 +9,7 @@ use crate::features::{
     metadata_version_by_name, metadata_version_name,
 };
 use crate::image::{KRAFT_VERSION, METADATA_VERSION};
-use crate::version::level;
+use crate::record_versions::level;
 
 /// The feature levels of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

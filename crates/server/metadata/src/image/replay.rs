@@ -21,7 +21,7 @@ use protocol::records::register_controller_record::RegisterControllerRecord;
 
 use super::{Broker, Controller, Endpoint, Image, LeaderRecoveryState, Partition, Resource, ResourceType};
 use super::{SupportedVersions, Topic};
-use crate::controller::names::collision_key;
+use crate::controller::topic_names::collision_key;
 
 /// The `leader` value of a `PartitionChangeRecord` that does not change the leader.
 pub(crate) const NO_LEADER_CHANGE: i32 = -2;

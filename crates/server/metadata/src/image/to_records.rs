@@ -17,7 +17,7 @@ use protocol::records::register_controller_record::{
 use protocol::records::topic_record::TopicRecord;
 
 use super::{Broker, Controller, Image, METADATA_VERSION, Partition, Topic};
-use crate::version::level;
+use crate::record_versions::level;
 
 impl Image {
     /// Passes each record to `take`: `metadata.version` first, then in Kafka's order features, brokers,

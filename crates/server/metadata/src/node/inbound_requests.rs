@@ -6,8 +6,8 @@
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
 use base::time::{MonoTime, Now};
-use quorum::fetch::Payload;
-use quorum::logs::Holdings;
+use quorum::fetch_messages::Payload;
+use quorum::log_divergence::Holdings;
 use quorum::{Answer, Asked, Question, SnapshotId};
 use wire::piece::Piece;
 

@@ -19,7 +19,7 @@ use super::files::{Files, SnapshotFile};
 use super::inbound_requests::is_fetchable;
 use crate::error::Error;
 use crate::image::{Image, METADATA_VERSION};
-use crate::version::record_version;
+use crate::record_versions::record_version;
 
 /// Replaying less log than this does not slow startup noticeably.
 const REPLAY_BYTES_MIN: u64 = 1 << 20;

@@ -8,7 +8,7 @@ use protocol::messages::describe_quorum_request::{DescribeQuorumRequest, Partiti
 use wire::batch::Batch;
 
 use super::{Effect, Loaded, Quorum, Settings, Timing};
-use crate::fetch::{Answer, Asked, Payload, Question};
+use crate::fetch_messages::{Answer, Asked, Payload, Question};
 use crate::state_file::StateFile;
 use crate::vote::Ballot;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};
@@ -141,7 +141,7 @@ fn static_voters_leave_no_trace_in_the_log() {
 #[test]
 fn describe_reports_directory_ids_only_for_dynamic_voters() {
     let asked = PartitionData::default();
-    let topic = TopicData { topic_name: crate::fetch::TOPIC.to_owned(), partitions: vec![asked] };
+    let topic = TopicData { topic_name: crate::fetch_messages::TOPIC.to_owned(), partitions: vec![asked] };
     let request = DescribeQuorumRequest { topics: vec![topic] };
     let directory = |history| {
         let mut quorum = open(history, None, 0, 0);

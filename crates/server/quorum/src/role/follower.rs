@@ -10,7 +10,7 @@
 //! - A controller fetches only when its whole log is fsynced, because the leader counts the fetch offset
 //!   toward the high watermark. Asserted in `next_fetch`.
 //! - The log is never truncated below the high watermark: a diverging epoch that ends below it is a fatal
-//!   error. Tested by `node::simulation`.
+//!   error. Tested by `node::simulation_tests`.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
@@ -18,7 +18,7 @@ use base::time::{MonoTime, Now};
 
 use super::Role;
 use crate::error::Error;
-use crate::fetch::{Answer, Leadership, Payload, Question};
+use crate::fetch_messages::{Answer, Leadership, Payload, Question};
 use crate::node::{Effect, Quorum};
 use crate::snapshot::SnapshotId;
 use crate::voters::Endpoint;

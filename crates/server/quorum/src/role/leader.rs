@@ -16,10 +16,10 @@ use protocol::records::kraft_version_record::KRaftVersionRecord;
 use protocol::records::leader_change_message::{self, LeaderChangeMessage};
 
 use super::Role;
-use crate::control::{ControlRecord, control_batch};
-use crate::membership::PendingChange;
+use crate::control_records::{ControlRecord, control_batch};
 use crate::node::{Effect, Quorum};
-use crate::round::RequestRound;
+use crate::request_round::RequestRound;
+use crate::voter_changes::PendingChange;
 use crate::voters::{ReplicaKey, Voter, VoterSet};
 
 /// The progress of a replica that has not fetched for this long is dropped, in ms. It is Kafka's observer

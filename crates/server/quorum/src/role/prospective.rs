@@ -8,7 +8,7 @@ use base::time::{MonoTime, Now};
 
 use super::Role;
 use crate::node::{Effect, Quorum};
-use crate::round::RequestRound;
+use crate::request_round::RequestRound;
 
 /// The state of a prospective voter.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use base::time::{MonoTime, Now};
 
 use super::Role;
 use crate::node::{Effect, Quorum};
-use crate::round::RequestRound;
+use crate::request_round::RequestRound;
 use crate::voters::ReplicaKey;
 
 /// The state of a resigned leader.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::Snapshot;
 use crate::batch::{Content, LogBatches};
-use crate::control::ControlRecord;
+use crate::control_records::ControlRecord;
 use crate::error::Error;
 use crate::voters::VoterSet;
 

@@ -7,7 +7,7 @@ use base::refusal::Refusal;
 use base::time::MonoTime;
 
 use super::SharePartition;
-use super::window::{RecordState, Span};
+use super::in_flight_window::{RecordState, Span};
 
 /// The offset has no record.
 const GAP: i8 = 0;

@@ -7,7 +7,7 @@ use base::time::MonoTime;
 use protocol::messages::share_fetch_response::AcquiredRecords;
 
 use super::SharePartition;
-use super::window::{RecordState, Span};
+use super::in_flight_window::{RecordState, Span};
 
 /// With this many spans no new record enters the window. It bounds the records that wait for different times.
 const SPANS_MAX: usize = 10_000;

@@ -10,7 +10,7 @@ use wire::validate::{AppendRules, Refused, Scratch};
 
 use super::{AppendRefusal, Origin, RecordError};
 use crate::config::LogConfig;
-use crate::directory::TopicPartition;
+use crate::file_names::TopicPartition;
 
 /// A batch in its final form, except for its base offset and leader epoch.
 pub(super) struct ValidatedBatch {

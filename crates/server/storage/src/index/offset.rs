@@ -10,7 +10,7 @@
 use base::ids::Offset;
 
 use super::Entry;
-use crate::directory::FileKind;
+use crate::file_names::FileKind;
 
 /// The batch that starts at `position` ends with `offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@
 use base::ids::Offset;
 
 use super::Entry;
-use crate::directory::FileKind;
+use crate::file_names::FileKind;
 
 /// The largest timestamp so far, and the last offset of the batch that has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use wire::batch::Batch;
 
 use crate::append::marker_of;
 use crate::config::LogConfig;
-use crate::directory::FileKind;
 use crate::error::Error;
+use crate::file_names::FileKind;
 use crate::index::AbortedTransaction;
 use crate::location::LogLocation;
 use crate::producers::{CompletedTransaction, Marker, ProducerBatch, Producers, snapshot};

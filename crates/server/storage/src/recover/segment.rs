@@ -8,8 +8,8 @@ use base::time::Now;
 
 use super::producers::apply;
 use crate::config::LogConfig;
-use crate::epochs::Epochs;
 use crate::error::Error;
+use crate::leader_epochs::Epochs;
 use crate::log::ActiveSegment;
 use crate::producers::Producers;
 use crate::scan::{BatchInfo, Step};

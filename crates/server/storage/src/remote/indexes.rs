@@ -18,8 +18,8 @@ use wire::crc::crc32c;
 use super::manifest::Manifest;
 use super::segment::{ObjectKind, RemoteSegment};
 use super::store::{RemoteStore, StoreError};
-use crate::epochs::Epochs;
 use crate::index::{ABORTED_SIZE, AbortedTransaction, Entry, OffsetEntry, TimeEntry};
+use crate::leader_epochs::Epochs;
 use crate::producers::Producers;
 
 const MAGIC: &[u8; 4] = b"OTC1";

@@ -10,7 +10,7 @@ use base::ids::Offset;
 use base::uuid::Uuid;
 
 use super::segment::RemoteSegment;
-use crate::epochs::{EpochStart, Epochs};
+use crate::leader_epochs::{EpochStart, Epochs};
 use crate::read::LogReader;
 
 /// The completely uploaded segments of a partition.

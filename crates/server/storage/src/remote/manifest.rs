@@ -9,7 +9,7 @@ use base::uuid::Uuid;
 use serde_json::{Map, Value, json};
 
 use super::segment::{RemotePartition, RemoteSegment};
-use crate::epochs::EpochStart;
+use crate::leader_epochs::EpochStart;
 
 /// The parts of `.indexes`, in their order. The last one is optional.
 const SECTIONS: [&str; 5] = ["offset", "timestamp", "producerSnapshot", "leaderEpoch", "transaction"];

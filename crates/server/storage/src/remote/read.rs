@@ -15,7 +15,7 @@ use super::segment::RemoteSegment;
 use super::upload::{check_batch, check_crc};
 use crate::error::Error;
 use crate::index::AbortedTransaction;
-use crate::read::time::first_in_batch;
+use crate::read::timestamp_lookup::first_in_batch;
 use crate::read::{LogReader, ReadError, TimestampOffset};
 use crate::scan::BatchInfo;
 

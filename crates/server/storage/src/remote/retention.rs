@@ -7,9 +7,9 @@ use base::ids::Offset;
 use base::time::Now;
 
 use super::lineage::RemoteLog;
-use super::local::{LocalSegment, Tiering};
-use crate::directory::FileKind;
+use super::tiered_log::{LocalSegment, Tiering};
 use crate::error::Error;
+use crate::file_names::FileKind;
 use crate::log::Log;
 use crate::read::LogReader;
 

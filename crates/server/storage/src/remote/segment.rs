@@ -12,7 +12,7 @@ use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::time::WallTime;
 use base::uuid::Uuid;
 
-use crate::epochs::EpochStart;
+use crate::leader_epochs::EpochStart;
 
 /// The characters of an id in base64.
 const ID_LENGTH: usize = 22;

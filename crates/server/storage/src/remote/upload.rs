@@ -15,11 +15,11 @@ use wire::crc::crc32c;
 use wire::piece::FileRange;
 
 use super::indexes;
-use super::local::LocalSegment;
 use super::segment::{RemotePartition, RemoteSegment};
-use crate::epochs::{EpochStart, Epochs};
+use super::tiered_log::LocalSegment;
 use crate::error::Error;
 use crate::index::{Entry, OffsetEntry, TimeEntry};
+use crate::leader_epochs::{EpochStart, Epochs};
 use crate::read::LogReader;
 use crate::scan::{BatchInfo, is_crc_valid};
 use crate::segment::Segment;

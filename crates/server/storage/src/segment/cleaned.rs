@@ -15,9 +15,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use base::ids::Offset;
 
 use super::Segment;
-use crate::directory::{FileKind, suffix, with_suffix};
 use crate::disk::{OpenMode, remove_if_there};
 use crate::error::{Error, IoContext};
+use crate::file_names::{FileKind, suffix, with_suffix};
 use crate::index::{ABORTED_SIZE, AbortedTransaction, OffsetIndex, TimeIndex};
 use crate::location::{LazyFile, LogLocation};
 

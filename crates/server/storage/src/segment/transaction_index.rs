@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use base::ids::Offset;
 
 use super::Segment;
-use crate::directory::FileKind;
 use crate::disk::{File, OpenMode, read_file, remove_if_there};
 use crate::error::{Error, IoContext};
+use crate::file_names::FileKind;
 use crate::index::{ABORTED_SIZE, AbortedTransaction};
 
 impl Segment {

@@ -301,7 +301,7 @@ fn a_log_has_one_owner_and_many_readers() {
     fn is_send<T: Send>() {}
     fn is_sync<T: Send + Sync>() {}
     is_send::<Log>();
-    is_send::<crate::sync::SyncJob>();
+    is_send::<crate::flush::SyncJob>();
     is_sync::<LogReader>();
 }
 

@@ -16,7 +16,7 @@ use wire::compress::CompressionType;
 use wire::control::{ControlRecordType, EndTxnMarker};
 
 use super::*;
-use crate::clean::{CleanError, CleanMemory, CleanRound, CleanStats, CleanedSegment, Pace, dirtiest};
+use crate::compaction::{CleanError, CleanMemory, CleanRound, CleanStats, CleanedSegment, Pace, dirtiest};
 use crate::config::CleanupPolicy;
 
 mod crashes;

@@ -4,10 +4,10 @@ use std::io::IoSlice;
 
 use super::script::{Mode, check, reopen, run};
 use super::*;
-use crate::directory::FileKind;
 use crate::disk::OpenMode;
+use crate::disk::crash_recorder::RecorderDisk;
 use crate::disk::memory::Crash;
-use crate::disk::recorder::RecorderDisk;
+use crate::file_names::FileKind;
 use crate::incarnation;
 use crate::log_dir::LogDir;
 

@@ -7,9 +7,9 @@ use base::ids::{BrokerEpoch, TopicId};
 use base::uuid::Uuid;
 
 use super::*;
-use crate::directory::DirKind;
+use crate::disk::crash_recorder::RecorderDisk;
 use crate::disk::memory::{Crash, Fault};
-use crate::disk::recorder::RecorderDisk;
+use crate::file_names::DirKind;
 use crate::log_dir::LogDir;
 
 /// A marker is `STEP` times the number of completed steps, plus the durable end offset of the current `t-0`.

@@ -3,9 +3,9 @@
 use base::uuid::Uuid;
 
 use super::*;
-use crate::directory::DirKind;
-use crate::disk::recorder::RecorderDisk;
-use crate::future::MoveError;
+use crate::disk::crash_recorder::RecorderDisk;
+use crate::file_names::DirKind;
+use crate::future_replica::MoveError;
 use crate::log_dir::LogDir;
 
 const DIRS: [&str; 2] = ["/a", "/b"];

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base::ids::Offset;
 
 use super::{DATA, append, batch, disk, now, read_all, small_config, spec};
-use crate::disk::budgeted::BudgetedDisk;
+use crate::disk::resource_exhaustion::BudgetedDisk;
 use crate::disk::{Disk, read_file};
 use crate::log::Log;
 use crate::scrub::Patched;

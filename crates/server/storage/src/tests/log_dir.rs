@@ -5,9 +5,9 @@ use std::io;
 use base::ids::{BrokerEpoch, DirectoryId, NodeId};
 
 use super::*;
-use crate::directory::{DirKind, FileKind};
 use crate::disk::memory::{Crash, Fault};
 use crate::disk::read_file;
+use crate::file_names::{DirKind, FileKind};
 use crate::log_dir::{LogDir, PartitionDir};
 use crate::meta_properties::MetaProperties;
 

@@ -1,9 +1,9 @@
 //! Recovery after a process crash: the page cache survives, so only the log's tail is checked.
 
 use super::*;
-use crate::directory::FileKind;
 use crate::disk::memory::Crash;
 use crate::disk::read_file;
+use crate::file_names::FileKind;
 
 /// One segment with an index entry for each batch but the first, so that some of them are in the file and
 /// some are not.

@@ -4,9 +4,9 @@ use base::error_code::ErrorCode;
 
 use super::*;
 use crate::config::CleanupPolicy;
-use crate::directory::FileKind;
 use crate::disk::memory::Crash;
 use crate::disk::read_file;
+use crate::file_names::FileKind;
 
 fn log(disk: &MemoryDisk, batches: i32) -> Log {
     let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
@@ -285,7 +285,7 @@ fn leftovers_of_deletion_and_compaction() {
         let left = disk.files(&dir);
         assert!(
             left.iter().all(|path| FileKind::parse(path.file_name().unwrap().to_str().unwrap()).is_some()
-                || path.ends_with(crate::epochs::FILE_NAME)),
+                || path.ends_with(crate::leader_epochs::FILE_NAME)),
             "{left:?}"
         );
     };
@@ -449,7 +449,7 @@ fn epochs_whose_checkpoint_is_lost_or_damaged_are_found_in_the_batches() {
         log.stage(now(0), LeaderEpoch(4), batch(&[(0, "a")]), Origin::Client).unwrap();
         log.write_staged(now(0)).unwrap();
         drop(log);
-        let path = Path::new(DATA).join("t-0").join(crate::epochs::FILE_NAME);
+        let path = Path::new(DATA).join("t-0").join(crate::leader_epochs::FILE_NAME);
         match content {
             None => disk.remove_file(&path).unwrap(),
             Some(content) => disk.set_content(&path, content.as_bytes()),

@@ -5,9 +5,9 @@ use base::ids::{BrokerEpoch, DirectoryId, NodeId, TopicId};
 use base::uuid::Uuid;
 
 use super::*;
-use crate::directory::FileKind;
 use crate::disk::{Disk, memory};
-use crate::epochs::{EpochStart, epoch_of, read_entries};
+use crate::file_names::FileKind;
+use crate::leader_epochs::{EpochStart, epoch_of, read_entries};
 use crate::log_dir::LogDir;
 use crate::meta_properties::MetaProperties;
 use crate::verify::verify;
@@ -175,7 +175,7 @@ fn check_epochs_and_snapshots(log: &Log, what: &str) {
     let expect: Vec<Option<i32>> =
         (ends.log_start.0..ends.log_end.0).map(|offset| Some(offset as i32 / 10)).collect();
     let disk = log.location.disk();
-    let stored = read_entries(disk, &log.dir().join(crate::epochs::FILE_NAME)).unwrap();
+    let stored = read_entries(disk, &log.dir().join(crate::leader_epochs::FILE_NAME)).unwrap();
     assert_eq!(of(&stored), expect, "{what}");
     assert!(stored.last().is_none_or(|last| last.start < ends.log_end), "{what}: {stored:?}");
     assert_eq!(log.reader().epochs().latest(), stored.last().map(|last| last.epoch), "{what}");

@@ -11,7 +11,7 @@ use metadata::image::{Resource, ResourceType};
 
 use super::Outcome;
 use crate::broker::Broker;
-use crate::call::Call;
+use crate::handler_context::Call;
 use crate::loggers::LevelChange;
 
 /// The `AlterConfigOp.OpType` values.

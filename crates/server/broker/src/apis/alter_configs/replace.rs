@@ -12,7 +12,7 @@ use security::acl::Operation;
 
 use super::preprocess::{self, ConfigChange, ResourceChanges, invalid};
 use super::{Outcome, merge_results, retain_forwarded};
-use crate::call::Call;
+use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: AlterConfigsRequest = call.decode()?;

@@ -15,7 +15,7 @@ use storage::error::Error;
 use storage::remote::RemoteStart;
 
 use super::HostedReplica;
-use crate::repair::Repair;
+use crate::repair_state::Repair;
 use crate::shard::Effects;
 
 /// The action that a fetch response requires of a follower.

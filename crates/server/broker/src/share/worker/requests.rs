@@ -21,7 +21,7 @@ use security::acl::Operation;
 use super::{ShareWorker, Timer};
 use crate::broker::Broker;
 use crate::partition::TopicIdPartition;
-use crate::share::delivery::Delivery;
+use crate::share::partition_persistence::Delivery;
 use crate::share::read::ShareRead;
 use crate::share::request::{Fetch, ShareRequest, ShareResponse};
 

@@ -24,9 +24,9 @@ use protocol::records::topic_record::TopicRecord;
 use super::{
     PARTITIONS_PER_REQUEST_MAX, RECORDS_PER_REQUEST_MAX, check_assignment, new_partition, too_many_records,
 };
-use crate::controller::placement::place;
+use crate::controller::replica_placement::place;
 use crate::controller::request::{Access, ControllerSettings, Random};
-use crate::controller::{configs, names};
+use crate::controller::{configs, topic_names};
 use crate::image::{Image, METADATA_VERSION, Partition, ResourceType};
 
 /// The context for handling CreateTopics.
@@ -53,7 +53,7 @@ impl CreateTopics<'_> {
         let duplicates = duplicates(request);
         let considered = |topic: &&CreatableTopic| {
             !duplicates.contains(topic.name.as_str())
-                && topic.name != names::CLUSTER_METADATA
+                && topic.name != topic_names::CLUSTER_METADATA
                 && self.access.may_create(&topic.name)
         };
         let topics: Vec<_> = request.topics.iter().filter(considered).collect();
@@ -167,7 +167,8 @@ impl CreateTopics<'_> {
     }
 
     fn check_name(&self, name: &str) -> Result<(), Refusal> {
-        names::validate(name).map_err(|reason| Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason))?;
+        topic_names::validate(name)
+            .map_err(|reason| Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason))?;
         if self.image.topic_by_name(name).is_some() {
             let message = format!("Topic '{name}' already exists.");
             return Err(Refusal::new(ErrorCode::TOPIC_ALREADY_EXISTS, message));
@@ -195,7 +196,7 @@ impl CreateTopics<'_> {
             .iter()
             .filter_map(|config| config.value.as_ref().map(|value| pair(&config.name, value)))
             .collect();
-        overrides.values().try_for_each(|value| configs::check::length(value))?;
+        overrides.values().try_for_each(|value| configs::validation::length(value))?;
         topic_config::check(&overrides, &self.layers()).map_err(|error| invalid(error.to_string()))?;
         Ok(overrides)
     }
@@ -336,7 +337,7 @@ impl CreateTopics<'_> {
             |name: &str, message: &str| failure(name, Refusal::new(ErrorCode::INVALID_REQUEST, message));
         response.topics.extend(duplicates.iter().map(|name| invalid(name, "Duplicate topic name.")));
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
-            if topic.name == names::CLUSTER_METADATA {
+            if topic.name == topic_names::CLUSTER_METADATA {
                 let message = "Creation of internal topic __cluster_metadata is prohibited.";
                 response.topics.push(invalid(&topic.name, message));
             } else if !self.access.may_create(&topic.name) {

@@ -15,7 +15,7 @@ use protocol::messages::create_partitions_response::{CreatePartitionsResponse, C
 use protocol::metadata_record::MetadataRecord;
 
 use super::{RECORDS_PER_REQUEST_MAX, check_assignment, new_partition, too_many_records};
-use crate::controller::placement::place;
+use crate::controller::replica_placement::place;
 use crate::controller::request::{Access, Random};
 use crate::image::{Image, METADATA_VERSION, Partition, Topic};
 

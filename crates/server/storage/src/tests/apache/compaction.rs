@@ -9,7 +9,7 @@ use wire::batch::{Attributes, Batch};
 use wire::compress::CompressionType;
 
 use super::*;
-use crate::clean::{CleanMemory, Pace, dirtiest};
+use crate::compaction::{CleanMemory, Pace, dirtiest};
 use crate::config::CleanupPolicy;
 use crate::tests::clean::{keyed, marker};
 

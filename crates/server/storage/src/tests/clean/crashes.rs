@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
+use crate::disk::crash_recorder::RecorderDisk;
 use crate::disk::memory::{Crash, Fault};
-use crate::disk::recorder::RecorderDisk;
 use crate::log_dir::LogDir;
 use crate::tests::faults::describe_failure;
 

@@ -1,8 +1,8 @@
 //! Segment swaps: concurrent changes to the log, concurrent readers, and the resulting files.
 
 use super::*;
-use crate::directory::FileKind;
 use crate::disk::read_file;
+use crate::file_names::FileKind;
 
 /// Returns a log of 40 records with 4 keys and distinct values.
 fn log(disk: &MemoryDisk, config: LogConfig) -> Log {
@@ -26,7 +26,7 @@ fn small() -> LogConfig {
 }
 
 /// Returns a cleaned segment that is ready to be swapped in.
-fn ready(log: &mut Log) -> (CleanedSegment, crate::clean::CleanRound) {
+fn ready(log: &mut Log) -> (CleanedSegment, crate::compaction::CleanRound) {
     let plan = log.reader().cleanable(now(50).wall).unwrap().unwrap();
     let mut round = log.clean_job(&plan, now(50)).unwrap().map(MEMORY, &mut Unthrottled).unwrap();
     (round.next_segment(&mut Unthrottled).unwrap().unwrap().sync().unwrap(), round)

@@ -1,0 +1,95 @@
+//! One compaction round of a hosted log: the cleaner's steps, the shard's steps, and the checkpoints between
+//! them.
+//!
+//! ```text
+//!  begin ─► CleanRound::next_segment ─► swap ─► … ─► finish
+//! ```
+//! [`Cleaning::begin`] persists a log's first cleaner checkpoint before any segment is swapped, so that
+//! recovery knows that the log is compacted.
+
+use std::path::Path;
+use std::sync::mpsc::channel;
+
+use base::config::BrokerConfig;
+use base::time::Now;
+use storage::compaction::{CleanError, CleanJob, CleanMemory, CleanRound, Cleanable, UnsyncedSegment};
+use storage::log::Log;
+
+use crate::broker::Broker;
+use crate::log_dirs::LogDirs;
+use crate::partition::PartitionHandle;
+use crate::shard::Op;
+
+/// A compaction in progress. Each step blocks until the log's shard has run it.
+#[derive(Clone, Copy)]
+pub struct Cleaning<'a, F> {
+    /// The broker that hosts the log.
+    pub broker: &'a Broker,
+    /// The log directories, which store the cleaner checkpoint.
+    pub dirs: &'a LogDirs,
+    /// The partition to compact.
+    pub handle: &'a PartitionHandle,
+    /// Runs the shard, if it has no thread of its own.
+    pub run_shard: F,
+}
+
+/// Returns the memory budget of each of `cleaners` cleaner threads.
+pub fn memory(config: &BrokerConfig, cleaners: usize) -> CleanMemory {
+    let share = |bytes: i64| usize::try_from(bytes).unwrap_or(0) / cleaners;
+    CleanMemory {
+        map_bytes: share(config.log_cleaner_dedupe_buffer_size),
+        load_factor: config.log_cleaner_io_buffer_load_factor,
+        io_bytes: share(config.log_cleaner_io_buffer_size.into()),
+    }
+}
+
+impl<F: FnMut()> Cleaning<'_, F> {
+    /// Gets the cleaning job for `plan` from the shard.
+    ///
+    /// # Errors
+    /// The log has changed since it was planned, or the disk failed.
+    pub fn begin(&mut self, plan: Cleanable) -> Result<CleanJob, CleanError> {
+        let job = self.visit(move |log, now| Ok(log.clean_job(&plan, now)))?.ok_or(CleanError::Aborted)?;
+        if plan.is_first {
+            self.write_first_dirty()?;
+        }
+        Ok(job)
+    }
+
+    /// Fsyncs a cleaned segment and swaps it in for its source segments.
+    ///
+    /// # Errors
+    /// The log has changed, or the disk failed.
+    pub fn swap(&mut self, segment: UnsyncedSegment) -> Result<(), CleanError> {
+        let cleaned = segment.sync()?;
+        self.visit(move |log, now| log.swap(cleaned, now))?.then_some(()).ok_or(CleanError::Aborted)
+    }
+
+    /// Advances the first dirty offset and persists the cleaner checkpoint.
+    ///
+    /// # Errors
+    /// The log is gone, or the disk failed.
+    pub fn finish(&mut self, round: CleanRound) -> Result<(), CleanError> {
+        let done = round.finish()?;
+        self.visit(move |log, _| Ok(log.cleaned(done)))?;
+        self.write_first_dirty()
+    }
+
+    fn write_first_dirty(&self) -> Result<(), CleanError> {
+        let dir = self.handle.shared.reader().dir();
+        Ok(self.dirs.write_first_dirty(self.broker, dir.parent().unwrap_or(Path::new("")))?)
+    }
+
+    /// Runs `run` on the log's shard and waits for its result.
+    fn visit<T: Send + 'static>(
+        &mut self,
+        run: impl FnOnce(&mut Log, Now) -> Result<T, storage::Error> + Send + 'static,
+    ) -> Result<T, CleanError> {
+        let (sender, receiver) = channel();
+        let visit = move |log: &mut Log, now: Now| run(log, now).map(|result| _ = sender.send(result));
+        self.handle.shard.submit_one(Op::Visit(self.handle.slot, Box::new(visit)));
+        (self.run_shard)();
+        // No result means that the log is gone, or that its disk failed, which the shard has reported.
+        receiver.recv().map_err(|_| CleanError::Aborted)
+    }
+}

@@ -1,0 +1,282 @@
+//! The in-memory state of `__remote_log_metadata`: the remote segments, replayed from Kafka's record format.
+//!
+//! ```text
+//!  CopyStarted ─► CopyFinished ─► DeleteStarted ─► DeleteFinished
+//!       └─────────────────────────────▲
+//! ```
+//! Invariant: a segment's state only advances (see `Catalog::apply`), so duplicate and late updates change
+//! nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use base::time::WallTime;
+use base::uuid::Uuid;
+use protocol::records::{
+    remote_log_segment_metadata_record as added, remote_log_segment_metadata_update_record as updated,
+};
+use protocol::remote_log_record::RemoteLogRecord;
+use storage::leader_epochs::EpochStart;
+use storage::remote::{RemoteLog, RemotePartition, RemoteSegment};
+
+use crate::partition::TopicIdPartition;
+
+/// The state of a remote segment, with Kafka's numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SegmentState {
+    CopyStarted = 0,
+    CopyFinished = 1,
+    DeleteStarted = 2,
+    DeleteFinished = 3,
+}
+
+/// The state replayed from the metadata topic.
+#[derive(Default)]
+pub(super) struct Catalog {
+    /// The metadata topic's id and partition count.
+    shape: Option<(TopicId, usize)>,
+    progress: BTreeMap<PartitionIndex, Progress>,
+    partitions: BTreeMap<TopicIdPartition, Segments>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    next: Offset,
+    /// The partition has been read to its end at least once.
+    is_loaded: bool,
+}
+
+#[derive(Default)]
+struct Segments {
+    by_id: BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>,
+    uploaded: Arc<RemoteLog>,
+}
+
+/// Returns the partition of the metadata topic that lists a partition's segments, with Kafka's hash.
+pub(super) fn metadata_partition((topic, index): TopicIdPartition, count: usize) -> PartitionIndex {
+    let of_long = |long: u64| (long ^ (long >> 32)) as i32;
+    let id = topic.0.as_u128();
+    let hash = [of_long(id as u64), of_long((id >> 64) as u64), index.0]
+        .into_iter()
+        .fold(1i32, |hash, part| hash.wrapping_mul(31).wrapping_add(part));
+    PartitionIndex((wire::murmur2::murmur2(&hash.to_be_bytes()) & i32::MAX) % count.max(1) as i32)
+}
+
+/// Returns the record that moves a segment to `state`.
+pub(super) fn record(
+    segment: &RemoteSegment,
+    state: SegmentState,
+    broker: NodeId,
+    now: WallTime,
+) -> RemoteLogRecord {
+    let (name, id, partition) =
+        (segment.partition.topic.to_string(), segment.partition.topic_id.0, segment.partition.index.0);
+    if state != SegmentState::CopyStarted {
+        let topic_id_partition = updated::TopicIdPartitionEntry { name, id, partition, ..Default::default() };
+        return RemoteLogRecord::RemoteLogSegmentMetadataUpdate(
+            updated::RemoteLogSegmentMetadataUpdateRecord {
+                remote_log_segment_id: updated::RemoteLogSegmentIdEntry {
+                    topic_id_partition,
+                    id: segment.id,
+                    ..Default::default()
+                },
+                broker_id: broker.0,
+                event_timestamp_ms: now.0,
+                remote_log_segment_state: state as i8,
+                ..Default::default()
+            },
+        );
+    }
+    let topic_id_partition = added::TopicIdPartitionEntry { name, id, partition, ..Default::default() };
+    let epoch = |entry: &EpochStart| added::SegmentLeaderEpochEntry {
+        leader_epoch: entry.epoch.0,
+        offset: entry.start.0,
+        ..Default::default()
+    };
+    RemoteLogRecord::RemoteLogSegmentMetadata(added::RemoteLogSegmentMetadataRecord {
+        remote_log_segment_id: added::RemoteLogSegmentIdEntry {
+            topic_id_partition,
+            id: segment.id,
+            ..Default::default()
+        },
+        start_offset: segment.start.0,
+        end_offset: segment.end.0 - 1,
+        broker_id: segment.broker.0,
+        max_timestamp_ms: segment.max_timestamp,
+        event_timestamp_ms: segment.created.0,
+        segment_leader_epochs: segment.epochs.iter().map(epoch).collect(),
+        segment_size_in_bytes: i32::try_from(segment.size).unwrap_or(i32::MAX),
+        remote_log_segment_state: state as i8,
+        txn_index_empty: !segment.has_aborts,
+        ..Default::default()
+    })
+}
+
+fn segment_of(record: &added::RemoteLogSegmentMetadataRecord) -> Option<RemoteSegment> {
+    let added::RemoteLogSegmentIdEntry { topic_id_partition: partition_key, id, .. } =
+        &record.remote_log_segment_id;
+    let partition = RemotePartition::new(
+        partition_key.name.as_str().into(),
+        TopicId(partition_key.id),
+        PartitionIndex(partition_key.partition),
+    );
+    let end = record
+        .end_offset
+        .checked_add(1)
+        .filter(|end| (0..*end).contains(&record.start_offset) && *end < i64::MAX)?;
+    let mut segment = RemoteSegment::new(partition, *id, Offset(record.start_offset)..Offset(end));
+    segment.size = u64::try_from(record.segment_size_in_bytes).ok()?;
+    (segment.max_timestamp, segment.has_aborts) = (record.max_timestamp_ms, !record.txn_index_empty);
+    (segment.broker, segment.created) = (NodeId(record.broker_id), WallTime(record.event_timestamp_ms));
+    segment.epochs = record
+        .segment_leader_epochs
+        .iter()
+        .map(|entry| EpochStart { epoch: LeaderEpoch(entry.leader_epoch), start: Offset(entry.offset) })
+        .collect();
+    segment.epochs.sort_by_key(|entry| entry.epoch);
+    Some(segment)
+}
+
+impl Catalog {
+    /// Clears the catalog if the metadata topic was recreated or has more partitions.
+    pub(super) fn set_shape(&mut self, shape: (TopicId, usize)) {
+        if self.shape != Some(shape) {
+            *self = Self { shape: Some(shape), ..Self::default() };
+        }
+    }
+
+    pub(super) fn has_shape(&self, shape: (TopicId, usize)) -> bool {
+        self.shape == Some(shape)
+    }
+
+    /// Returns the next offset to read in a partition of the metadata topic.
+    pub(super) fn next_offset(&self, index: PartitionIndex) -> Offset {
+        self.progress.get(&index).map_or(Offset::ZERO, |progress| progress.next)
+    }
+
+    pub(super) fn set_next_offset(&mut self, index: PartitionIndex, next: Offset) {
+        self.progress.entry(index).or_default().next = next;
+    }
+
+    pub(super) fn set_loaded(&mut self, index: PartitionIndex) {
+        self.progress.entry(index).or_default().is_loaded = true;
+    }
+
+    /// Drops the state replayed from one partition of the metadata topic.
+    pub(super) fn reset(&mut self, index: PartitionIndex) {
+        let count = self.shape.map_or(1, |(_, count)| count);
+        self.progress.remove(&index);
+        self.partitions.retain(|partition, _| metadata_partition(*partition, count) != index);
+    }
+
+    pub(super) fn apply(&mut self, record: &RemoteLogRecord) {
+        let (partition_key, id, state) = match record {
+            RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
+                let Some(segment) = segment_of(record) else { return };
+                let (partition_key, id) = ((segment.partition.topic_id, segment.partition.index), segment.id);
+                self.partitions
+                    .entry(partition_key)
+                    .or_default()
+                    .by_id
+                    .entry(id)
+                    .or_insert((Arc::new(segment), SegmentState::CopyStarted));
+                (partition_key, id, record.remote_log_segment_state)
+            }
+            RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record) => {
+                let updated::RemoteLogSegmentIdEntry { topic_id_partition: partition_key, id, .. } =
+                    &record.remote_log_segment_id;
+                (
+                    (TopicId(partition_key.id), PartitionIndex(partition_key.partition)),
+                    *id,
+                    record.remote_log_segment_state,
+                )
+            }
+            // Kafka writes neither snapshots nor partition deletions to the topic.
+            _ => return,
+        };
+        let Some(segments) = self.partitions.get_mut(&partition_key) else { return };
+        let Some((segment, known)) = segments.by_id.get_mut(&id) else { return };
+        let later = [SegmentState::CopyFinished, SegmentState::DeleteStarted, SegmentState::DeleteFinished]
+            .into_iter()
+            .find(|later| *later as i8 == state && later > known);
+        let Some(later) = later else { return };
+        *known = later;
+        match later {
+            SegmentState::CopyFinished => Arc::make_mut(&mut segments.uploaded).insert(segment.clone()),
+            _ => Arc::make_mut(&mut segments.uploaded).remove(segment),
+        }
+        if later == SegmentState::DeleteFinished {
+            segments.by_id.remove(&id);
+        }
+        if segments.by_id.is_empty() {
+            self.partitions.remove(&partition_key);
+        }
+    }
+
+    /// Returns a partition's uploaded segments, or `None` until its metadata partition has been read to the
+    /// end.
+    pub(super) fn uploaded(&self, partition: TopicIdPartition) -> Option<Arc<RemoteLog>> {
+        let progress = self.progress.get(&metadata_partition(partition, self.shape?.1))?;
+        progress.is_loaded.then(|| {
+            self.partitions.get(&partition).map(|segments| segments.uploaded.clone()).unwrap_or_default()
+        })
+    }
+
+    pub(super) fn state_of(&self, segment: &RemoteSegment) -> Option<SegmentState> {
+        let segments = self.partitions.get(&(segment.partition.topic_id, segment.partition.index))?;
+        segments.by_id.get(&segment.id).map(|(_, state)| *state)
+    }
+
+    /// Returns a partition's segments in every state.
+    pub(super) fn segments(
+        &self,
+        partition: TopicIdPartition,
+    ) -> impl Iterator<Item = &(Arc<RemoteSegment>, SegmentState)> {
+        self.partitions.get(&partition).into_iter().flat_map(|segments| segments.by_id.values())
+    }
+
+    /// Returns the partitions whose segments one partition of the metadata topic lists.
+    pub(super) fn partitions(&self, index: PartitionIndex) -> Vec<TopicIdPartition> {
+        let count = self.shape.map_or(1, |(_, count)| count);
+        self.partitions
+            .keys()
+            .copied()
+            .filter(|partition| metadata_partition(*partition, count) == index)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::output::Output;
+
+    use super::*;
+
+    const TOPIC: TopicId = TopicId(Uuid::from_u128(0x0123_4567_89ab_cdef_fedc_ba98_0000_0001));
+
+    /// The expected values are those of Kafka 4.3.0's `RemoteLogMetadataTopicPartitioner`.
+    #[test]
+    fn partitions_are_hashed_as_kafka_does() {
+        let found = [0, 1, 2, 3, 4].map(|index| metadata_partition((TOPIC, PartitionIndex(index)), 50).0);
+        assert_eq!(found, [26, 0, 44, 29, 6,]);
+    }
+
+    /// The expected bytes are those of Kafka 4.3.0's `RemoteLogMetadataSerde`.
+    #[test]
+    fn a_started_upload_is_encoded_as_kafka_does() {
+        let partition = RemotePartition::new("t".into(), TOPIC, PartitionIndex(3));
+        let mut segment = RemoteSegment::new(partition, Uuid::from_u128(7 << 64 | 9), Offset(10)..Offset(20));
+        (segment.size, segment.max_timestamp, segment.has_aborts) = (4096, 1000, true);
+        (segment.broker, segment.created) = (NodeId(2), WallTime(2000));
+        segment.epochs = [EpochStart { epoch: LeaderEpoch(5), start: Offset(10) }].into_iter().collect();
+        let mut output = Output::with_capacity(128);
+        record(&segment, SegmentState::CopyStarted, NodeId(2), WallTime(0)).encode(0, &mut output).unwrap();
+        let hex: String = output.to_bytes().unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(
+            hex,
+            "01000002740123456789abcdeffedcba98000000010000000300000000000000000700000000000000090000000000000000\
+                         0a00000000000000130000000200000000000003e800000000000007d00200000005000000000000000a0000001000000000"
+        );
+    }
+}

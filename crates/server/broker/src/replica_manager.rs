@@ -1,0 +1,456 @@
+//! Applies metadata updates to this node's replicas: creates, configures and deletes their logs. It has the
+//! role of Kafka's `BrokerMetadataPublisher` and `LogManager`.
+//!
+//! ```text
+//!  publish(image, delta):  create new logs ─► publish the image ─► release and rename deleted logs
+//! ```
+//! Invariant: a topic's logs are created before clients see it, so the first Produce after CreateTopics finds
+//! its partition. A deleted topic's logs are released only after clients no longer see it, unless a new topic
+//! in the same update takes its name. That case is checked by the test
+//! `topic_recreated_in_one_update_gets_a_new_log`, and the order by the simulator tests in `seeds.rs`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
+
+use base::config::remote::{RESTORE, Restore};
+use base::ids::{DirectoryId, PartitionIndex, TopicId};
+use base::time::{MonoTime, Now};
+use base::uuid::Uuid;
+use metadata::delta::Delta;
+use metadata::image::{Image, Partition, ResourceType, Topic};
+use storage::config::LogConfig;
+use storage::disk::Disk;
+use storage::file_names::TopicPartition;
+use storage::log::{Log, LogSpec};
+use storage::log_dir::PartitionDir;
+use storage::remote::Tiering;
+
+use crate::alter_partition_sender::InSync;
+use crate::broker::{Broker, Random};
+use crate::log_dirs::LogDirState;
+use crate::partition::{PartitionHandle, PartitionShared};
+use crate::shard::{Adopt, Op, ShardQueue};
+use crate::transactions::TransactionCoordinators;
+
+mod config_and_leader_state;
+pub(crate) mod dir_assignments;
+mod dir_moves;
+mod dir_placement;
+mod lost_replicas;
+mod offline_dirs;
+mod replica_deletion;
+mod stray_logs;
+
+use dir_assignments::Assignments;
+use lost_replicas::Repairs;
+
+/// A log directory with the shards that own its partitions.
+pub struct HostedDir {
+    state: Arc<LogDirState>,
+    shards: Vec<Arc<ShardQueue>>,
+    /// The number of partitions in the directory.
+    partitions: usize,
+    /// Whether its partitions have been taken offline after a failure.
+    is_taken_offline: bool,
+}
+
+/// Creates a log from each specification and returns the results in the same order. The runtime does it in
+/// parallel, because each log blocks until its `partition.metadata` is on disk.
+pub type CreateLogs = Box<dyn Fn(Vec<LogSpec>, Now) -> Vec<Result<Log, storage::Error>> + Send>;
+
+/// Creates, configures and deletes the replicas of a node.
+pub struct Hosting {
+    broker: Arc<Broker>,
+    disk: Arc<dyn Disk>,
+    create_logs: CreateLogs,
+    dirs: Vec<HostedDir>,
+    random: Random,
+    /// Renamed partition directories and the times to delete them, sorted by time.
+    removals: Vec<(MonoTime, PathBuf)>,
+    /// Logs found at startup that the first metadata update has not claimed yet.
+    #[expect(clippy::vec_box, reason = "a vector of one has room for four")]
+    found: BTreeMap<TopicPartition, Vec<Box<Log>>>,
+    /// Future replicas (unfinished moves between log directories) found at startup.
+    futures: Vec<PartitionDir>,
+    /// The directories that AlterReplicaLogDirs requested for replicas that did not exist yet.
+    preferred: BTreeMap<TopicPartition, Arc<LogDirState>>,
+    /// The first metadata update was applied, so a partition that a later one adds cannot have a log yet.
+    is_published: bool,
+    /// Logs were renamed or moved, and the checkpoint files still list them.
+    has_stale_checkpoints: bool,
+    /// Directory assignments that the controller does not know yet.
+    assignments: Assignments,
+    repairs: Repairs,
+    /// The AlterPartition requests of this node's leaders.
+    in_sync: Arc<InSync>,
+    /// The incarnation id that this process registers with; `None` if it does not register.
+    incarnation: Option<Uuid>,
+    /// The metadata has this incarnation's registration. Until then, leadership in the metadata belongs to
+    /// the previous incarnation, whose logs may have been longer, and is ignored.
+    is_registered: bool,
+}
+
+/// The settings that a topic's configs give its partitions.
+#[derive(Clone)]
+struct PartitionConfig {
+    log: Arc<LogConfig>,
+    min_in_sync: i32,
+    tiering: Option<Tiering>,
+}
+
+impl HostedDir {
+    /// Creates a directory with its shards. Panics if there are none.
+    pub fn new(state: Arc<LogDirState>, shards: Vec<Arc<ShardQueue>>) -> Self {
+        assert!(!shards.is_empty(), "every directory has a shard");
+        Self { state, shards, partitions: 0, is_taken_offline: false }
+    }
+}
+
+/// A partition whose log is to be created, with the index of its log directory.
+struct NewPartition<'a> {
+    topic: &'a Topic,
+    index: PartitionIndex,
+    dir: usize,
+    config: PartitionConfig,
+}
+
+impl Hosting {
+    /// Creates an instance without partitions. `dirs` are the online directories. By default, logs are
+    /// created sequentially.
+    pub fn new(broker: Arc<Broker>, disk: Arc<dyn Disk>, dirs: Vec<HostedDir>, random: Random) -> Self {
+        let assignments = Assignments::new(broker.clone());
+        let in_sync = InSync::new(broker.controller().waker());
+        let create_logs: CreateLogs =
+            Box::new(|specs, now| specs.into_iter().map(|spec| Log::create(spec, now)).collect());
+        Self {
+            broker,
+            disk,
+            create_logs,
+            dirs,
+            random,
+            removals: Vec::new(),
+            found: BTreeMap::new(),
+            futures: Vec::new(),
+            preferred: BTreeMap::new(),
+            is_published: false,
+            has_stale_checkpoints: false,
+            repairs: Repairs::default(),
+            assignments,
+            in_sync,
+            incarnation: None,
+            is_registered: true,
+        }
+    }
+
+    /// Prevents this node from leading until the metadata has its registration as `incarnation`.
+    pub fn lead_only_as(&mut self, incarnation: Uuid) {
+        (self.incarnation, self.is_registered) = (Some(incarnation), false);
+    }
+
+    /// Replaces the function that creates logs.
+    pub fn create_logs_with(&mut self, create_logs: CreateLogs) {
+        self.create_logs = create_logs;
+    }
+
+    /// Does the pending work: takes the partitions of failed directories offline, starts and finishes replica
+    /// moves, sends AssignReplicasToDirs and AlterPartition, and deletes renamed directories whose delay has
+    /// passed.
+    ///
+    /// # Errors
+    /// The last log directory failed, or the one with the metadata log. The node must shut down.
+    pub fn run(&mut self, now: Now) -> Result<(), String> {
+        self.take_failed_dirs_offline()?;
+        self.start_requested_moves(now);
+        self.end_moves(now);
+        self.review_if_requested();
+        self.assignments.submit(now);
+        self.in_sync.submit(&self.broker, now);
+        self.delete_renamed_dirs(now);
+        Ok(())
+    }
+
+    /// Applies a metadata update.
+    ///
+    /// `write_checkpoints` is called after logs were deleted. Their entries must be gone before a log of the
+    /// same name is created, which would otherwise inherit a log start offset beyond its end and a recovery
+    /// point that it never reached.
+    pub fn publish(
+        &mut self,
+        image: Arc<Image>,
+        delta: &Delta,
+        now: Now,
+        write_checkpoints: impl Fn(&Broker),
+    ) {
+        let own = image.broker(self.broker.node());
+        let is_registered =
+            self.incarnation.is_none_or(|id| own.is_some_and(|broker| broker.incarnation_id == id));
+        let is_newly_registered = !std::mem::replace(&mut self.is_registered, is_registered) && is_registered;
+        self.in_sync.set_image(image.clone());
+        self.apply_broker_configs(&image, delta);
+        let before = self.broker.image();
+        assert!(before.offset() <= image.offset(), "older metadata would delete the logs of newer topics");
+        let deleted = delta.topics_deleted.iter();
+        let deleted = deleted.filter_map(|(id, name)| Some((before.topic_by_id(*id)?, name)));
+        let (replaced, deleted_topics): (Vec<_>, Vec<_>) =
+            deleted.partition(|(_, name)| image.topic_by_name(name).is_some());
+        for (topic, _) in replaced {
+            self.remove_topic(topic, now);
+        }
+        self.rewrite_stale_checkpoints(&write_checkpoints);
+        let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
+        let restore = |topic: &Topic| image.topic_config(&topic.name).get(RESTORE)?.parse::<Restore>().ok();
+        created
+            .clone()
+            .filter_map(restore)
+            .for_each(|restore| self.broker.producer_ids().discard_below(restore.producer_id));
+        let created = created.flat_map(|topic| topic.partitions.keys().map(move |index| (topic, *index)));
+        let changed = delta.partitions_changed.iter();
+        let changed = changed.filter_map(|(id, index)| Some((image.topic_by_id(*id)?, *index)));
+        let (mut new, mut configs, mut reassigned) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let mut touched = Vec::new();
+        for (topic, index) in created.chain(changed) {
+            if topic.partition(index).is_some_and(|partition| self.is_assigned_here(partition)) {
+                touched.push((topic.id, index));
+                new.extend(self.host(&image, topic, index, &mut configs, now));
+            } else if self.broker.hosted(topic.id, index).is_some() {
+                reassigned.push((topic, index));
+            }
+        }
+        if !self.is_published {
+            self.drop_unassigned_repairs(&image);
+        }
+        self.repairs.persist();
+        self.create(new, now);
+        for (id, index) in touched {
+            if let Some(handle) = self.broker.hosted(id, index) {
+                self.review(&image, &handle);
+            }
+        }
+        if is_newly_registered || delta.features_changed || !delta.configs_changed.is_empty() {
+            self.dirs.iter().for_each(|dir| dir.state.request_review());
+        }
+        if is_newly_registered {
+            image.topics().for_each(|topic| self.configure(&image, topic));
+        }
+        for resource in &delta.configs_changed {
+            if resource.kind == ResourceType::Topic
+                && let Some(topic) = image.topic_by_name(&resource.name)
+            {
+                self.configure(&image, topic);
+            }
+        }
+        self.rename_strays(now);
+        assert!(!self.has_unclaimed(), "every startup log is hosted or renamed by the first update");
+        self.is_published = true;
+        let held = self.broker.failover().record_crashes(&before, &image, delta, now);
+        self.broker.set_image(image.clone());
+        held.iter().for_each(|response| response.expire());
+        self.broker.groups().on_metadata_update(&self.broker, delta);
+        TransactionCoordinators::on_metadata_update(&self.broker, delta);
+        if let Some(shares) = self.broker.shares() {
+            shares.on_metadata_update(&self.broker, delta);
+        }
+        self.notify_active_brokers(&image, delta);
+        self.count_isr_changes(&before, &image, delta);
+        self.resume_moves(now);
+        for (topic, _) in deleted_topics {
+            self.remove_topic(topic, now);
+        }
+        for (topic, index) in reassigned {
+            tracing::info!(topic = %topic.name, partition = %index, "the replica was assigned to other brokers");
+            self.remove_replica(topic, index, now);
+        }
+        self.rewrite_stale_checkpoints(&write_checkpoints);
+    }
+
+    /// Releases all partitions. Each log arrives at the receiver once its shard has run the operations
+    /// submitted before.
+    pub fn release_all(self) -> Receiver<Log> {
+        let (sender, receiver) = channel();
+        for handle in self.broker.partitions() {
+            let sender = sender.clone();
+            let take = move |log| {
+                // The receiver is gone only if the caller no longer wants to close the logs.
+                let _ = sender.send(log);
+            };
+            handle.shard.submit_one(Op::Release(handle.slot, Box::new(take)));
+        }
+        receiver
+    }
+
+    /// Returns when [`Hosting::run`] must be called next, even without events.
+    pub fn next_timeout(&self) -> Option<MonoTime> {
+        self.removals
+            .first()
+            .map(|(at, _)| *at)
+            .into_iter()
+            .chain(self.in_sync.next_timeout())
+            .chain(self.assignments.next_timeout())
+            .min()
+    }
+
+    /// Makes every leader shrink its ISR by the followers that have lagged for longer than
+    /// `replica.lag.time.max.ms`.
+    pub fn check_in_sync(&self) {
+        let lag_ms = self.broker.config().replica_lag_time_max_ms;
+        for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
+            shard.submit_one(Op::CheckInSync(lag_ms));
+        }
+    }
+
+    fn count_isr_changes(&self, before: &Image, image: &Image, delta: &Delta) {
+        let node = self.broker.node();
+        for (topic, index) in &delta.partitions_changed {
+            let [before, after] = [before, image].map(|image| {
+                image.partition(*topic, *index).filter(|one| one.leader == node).map(|one| one.isr.len())
+            });
+            if let (Some(before), Some(after)) = (before, after) {
+                self.broker.metrics().count_isr(before, after);
+            }
+        }
+    }
+
+    /// Notifies the leaders of brokers that may have become eligible for the ISR.
+    fn notify_active_brokers(&self, image: &Image, delta: &Delta) {
+        let changed = delta.brokers_changed.iter().filter_map(|id| image.broker(*id));
+        for broker in changed.filter(|broker| broker.is_active() && broker.id != self.broker.node()) {
+            for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
+                shard.submit_one(Op::IsAlive(broker.id, broker.epoch));
+            }
+        }
+    }
+
+    /// Makes every shard apply retention to its logs.
+    pub fn maintain(&self) {
+        for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
+            shard.submit_one(Op::Maintain);
+        }
+    }
+
+    /// Applies retention immediately in directories that are full.
+    pub fn reclaim_space(&self) {
+        for shard in self.dirs.iter().filter(|dir| dir.state.is_full()).flat_map(|dir| &dir.shards) {
+            shard.submit_one(Op::Maintain);
+        }
+    }
+
+    /// Makes every shard expire producers that have been idle for longer than `producer.id.expiration.ms`.
+    pub fn expire_producers(&self) {
+        for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
+            shard.submit_one(Op::ExpireProducers);
+        }
+    }
+
+    fn is_assigned_here(&self, partition: &Partition) -> bool {
+        partition.replicas.contains(&self.broker.node())
+    }
+
+    /// Handles a partition that is assigned to this node: updates its leader and ISR if it is hosted, or
+    /// adopts an existing log. Otherwise returns the log to create. `configs` caches each topic's settings.
+    fn host<'a>(
+        &mut self,
+        image: &Image,
+        topic: &'a Topic,
+        index: PartitionIndex,
+        configs: &mut BTreeMap<TopicId, PartitionConfig>,
+        now: Now,
+    ) -> Option<NewPartition<'a>> {
+        let partition = topic.partition(index)?;
+        let config = configs.entry(topic.id).or_insert_with(|| self.partition_config(image, topic)).clone();
+        // An offline replica stays hosted: a new log in its place would hide its data.
+        if let Some(handle) = self.broker.hosted(topic.id, index) {
+            let standing = self.publish_leader_state(&handle.shared, partition, config.min_in_sync);
+            handle.shard.submit_one(Op::Stand(handle.slot, standing));
+            return None;
+        }
+        let name = TopicPartition::new(topic.name.as_ref(), index.0);
+        if let Some(log) = self.claim_startup_log(&name, topic, now) {
+            let dir = self.dir_of(&log.dir()).expect("a startup log is in a log directory");
+            self.adopt_existing(log, NewPartition { topic, index, dir, config });
+            return None;
+        }
+        let assigned = partition.directory(self.broker.node()).unwrap_or(DirectoryId::UNASSIGNED);
+        let Some(dir) = self.choose_dir(assigned, &name, self.is_new(topic.id, index)) else {
+            tracing::warn!(partition = %name, directory = %assigned, "not creating the log: it may exist in an offline directory");
+            return None;
+        };
+        self.check_replaced_disk(&name, assigned);
+        if let Some(log) = self.promote(&name, topic.id, dir, now) {
+            self.adopt_existing(log, NewPartition { topic, index, dir, config });
+            return None;
+        }
+        // Counted now, so that the next placement in this update sees it.
+        self.dirs[dir].partitions += 1;
+        Some(NewPartition { topic, index, dir, config })
+    }
+
+    /// Creates and adopts the logs of new partitions.
+    fn create(&mut self, new: Vec<NewPartition<'_>>, now: Now) {
+        let spec = |new: &NewPartition<'_>| {
+            let topic_partition = TopicPartition::new(new.topic.name.as_ref(), new.index.0);
+            LogSpec {
+                disk: self.disk.clone(),
+                dir: self.dirs[new.dir].state.path().join(topic_partition.dir_name()),
+                topic_partition,
+                topic_id: Some(new.topic.id),
+                config: new.config.log.clone(),
+            }
+        };
+        let created = (self.create_logs)(new.iter().map(spec).collect(), now);
+        for (new, created) in new.into_iter().zip(created) {
+            self.dirs[new.dir].partitions -= 1;
+            match created {
+                Ok(log) => self.adopt(log, new),
+                Err(error) => {
+                    let (topic, partition) = (&new.topic.name, new.index);
+                    tracing::error!(%topic, %partition, %error, "cannot create the partition's log");
+                    self.dirs[new.dir].state.observe(&error);
+                }
+            }
+        }
+    }
+
+    /// Returns the index of the log directory that contains a partition directory.
+    fn dir_of(&self, partition: &Path) -> Option<usize> {
+        self.dirs.iter().position(|dir| partition.parent() == Some(dir.state.path()))
+    }
+
+    /// Reports an error on a partition directory to its log directory.
+    fn observe(&self, partition: &Path, error: &storage::Error) {
+        if let Some(dir) = self.dir_of(partition) {
+            self.dirs[dir].state.observe(error);
+        }
+    }
+
+    fn adopt(&mut self, mut log: Log, new: NewPartition<'_>) {
+        let NewPartition { topic, index, dir, config } = new;
+        let partition = topic.partition(index).expect("the partition is of this topic");
+        let standing = self.leader_state_of(partition, config.min_in_sync);
+        let dir = &mut self.dirs[dir];
+        dir.partitions += 1;
+        let hash = topic.id.0.as_u128() as usize ^ index.0 as usize;
+        let shard = dir.shards[hash % dir.shards.len()].clone();
+        let slot = shard.reserve();
+        log.open_tiered(config.tiering);
+        let reader = log.reader();
+        let (name, state) = (topic.name.clone(), dir.state.clone());
+        let shared = Arc::new(PartitionShared::new(topic.id, name, index, &standing, reader, state));
+        self.broker.tiered_storage().into_iter().for_each(|tiers| _ = shared.tiers.set(tiers.clone()));
+        let is_tiered = config.tiering.is_some();
+        self.repairs.adopt(&shared, !self.is_published);
+        let (config, in_sync) = (config.log, self.in_sync.clone());
+        let adopt = Adopt { slot, log, shared: shared.clone(), config, standing, in_sync };
+        shard.submit_one(Op::Adopt(Box::new(adopt)));
+        let handle = PartitionHandle { shard, slot, shared };
+
+        self.broker.insert_partition(handle);
+        if is_tiered {
+            self.begin_tiering(topic);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

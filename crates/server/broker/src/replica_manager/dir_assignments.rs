@@ -1,0 +1,131 @@
+//! Reports the log directory of each replica to the controller (AssignReplicasToDirs, KIP-858), like Kafka's
+//! `AssignmentsManager`.
+//!
+//! ```text
+//!  a log is created, found or moved ─► differs from the metadata ─► pending ─► in flight ─► done, or retried
+//! ```
+//! At most one request is in flight. Its assignments are retried until the controller responds without a
+//! top-level error; a newer assignment of the same replica replaces the retried one.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use base::error_code::ErrorCode;
+use base::ids::{BrokerEpoch, DirectoryId, TopicId};
+use base::time::{MonoTime, Now};
+use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use protocol::messages::assign_replicas_to_dirs_request::{
+    AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
+};
+
+use crate::broker::Broker;
+use crate::controller_channel::Answer;
+use crate::partition::TopicIdPartition;
+
+/// The maximum number of replicas per request, as in Apache Kafka.
+const REQUEST_MAX: usize = 2000;
+
+/// The backoff after a failed request.
+pub(crate) const RETRY_MS: i64 = 500;
+
+/// The directory assignments that remain to be reported.
+pub(super) struct Assignments {
+    broker: Arc<Broker>,
+    state: Arc<Mutex<AssignmentState>>,
+}
+
+#[derive(Default)]
+struct AssignmentState {
+    pending: BTreeMap<TopicIdPartition, DirectoryId>,
+    /// The assignments of the request in flight; empty if there is none.
+    in_flight: BTreeMap<TopicIdPartition, DirectoryId>,
+    /// The last request failed.
+    has_failed: bool,
+    /// The earliest time for the next request.
+    next: MonoTime,
+}
+
+impl Assignments {
+    pub(super) fn new(broker: Arc<Broker>) -> Self {
+        Self { broker, state: Arc::default() }
+    }
+
+    /// Sets the directory to report for a replica; `None` if there is nothing to report.
+    pub(super) fn set(&self, replica: TopicIdPartition, directory: Option<DirectoryId>) {
+        match directory {
+            Some(directory) => self.state().pending.insert(replica, directory),
+            None => self.state().pending.remove(&replica),
+        };
+    }
+
+    /// Returns when the next request is due.
+    pub(super) fn next_timeout(&self) -> Option<MonoTime> {
+        let state = self.state();
+        let is_registered = self.broker.producer_ids().epoch() != BrokerEpoch::default();
+        (is_registered && !state.pending.is_empty() && state.in_flight.is_empty()).then_some(state.next)
+    }
+
+    /// Sends the pending assignments, if this broker is registered and no request is in flight.
+    pub(super) fn submit(&self, now: Now) {
+        let is_registered = self.broker.producer_ids().epoch() != BrokerEpoch::default();
+        let request = {
+            let mut state = self.state();
+            if std::mem::take(&mut state.has_failed) {
+                state.next = now.mono.plus_ms(RETRY_MS);
+            }
+            if now.mono < state.next {
+                return;
+            }
+            if !is_registered || state.pending.is_empty() || !state.in_flight.is_empty() {
+                return;
+            }
+            let rest = state.pending.keys().nth(REQUEST_MAX).copied();
+            let rest = rest.map(|rest| state.pending.split_off(&rest)).unwrap_or_default();
+            state.in_flight = std::mem::replace(&mut state.pending, rest);
+            request(&self.broker, &state.in_flight)
+        };
+        let state = self.state.clone();
+        let on_reply = Box::new(move |result: Answer| {
+            let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+            let in_flight = std::mem::take(&mut state.in_flight);
+            match result {
+                Ok(ControllerReply::AssignReplicasToDirs(response))
+                    if response.error_code == ErrorCode::NONE => {}
+                other => {
+                    tracing::warn!(?other, "AssignReplicasToDirs failed; retrying");
+                    state.has_failed = true;
+                    in_flight
+                        .into_iter()
+                        .for_each(|(replica, dir)| _ = state.pending.entry(replica).or_insert(dir));
+                }
+            }
+        });
+        let verb = ControllerVerb::AssignReplicasToDirs(request);
+        self.broker.controller().submit(ControllerRequest::internal(verb), on_reply);
+    }
+
+    fn state(&self) -> MutexGuard<'_, AssignmentState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Builds an AssignReplicasToDirs request with the current broker epoch.
+pub(crate) fn request(
+    broker: &Broker,
+    replicas: &BTreeMap<TopicIdPartition, DirectoryId>,
+) -> AssignReplicasToDirsRequest {
+    let mut directories: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<PartitionData>>> = BTreeMap::new();
+    for ((topic, index), directory) in replicas {
+        let partitions = directories.entry(*directory).or_default().entry(*topic).or_default();
+        partitions.push(PartitionData { partition_index: index.0 });
+    }
+    let topic = |(id, partitions): (TopicId, _)| TopicData { topic_id: id.0, partitions };
+    let directories = directories
+        .into_iter()
+        .map(|(id, topics)| DirectoryData { id: id.0, topics: topics.into_iter().map(topic).collect() });
+    AssignReplicasToDirsRequest {
+        broker_id: broker.node().0,
+        broker_epoch: broker.producer_ids().epoch().0,
+        directories: directories.collect(),
+    }
+}

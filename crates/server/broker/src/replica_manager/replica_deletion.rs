@@ -1,0 +1,98 @@
+//! Removes replicas from this node: releases the log, renames its directory immediately, and deletes the
+//! files later.
+//!
+//! Invariant: a log's checkpoint entries are dropped before another log of the same name is created. Checked
+//! by the test `topic_recreated_in_one_update_gets_a_new_log`.
+
+use std::path::PathBuf;
+
+use base::ids::PartitionIndex;
+use base::time::Now;
+use base::uuid::Uuid;
+use metadata::image::Topic;
+use storage::disk::remove_dir_with_files;
+use storage::file_names::{DirKind, TopicPartition};
+use storage::read::LogReader;
+
+use super::Hosting;
+use crate::broker::Broker;
+use crate::shard::Op;
+
+impl Hosting {
+    pub(super) fn remove_topic(&mut self, topic: &Topic, now: Now) {
+        topic.partitions.keys().for_each(|index| self.remove_replica(topic, *index, now));
+    }
+
+    pub(super) fn remove_replica(&mut self, topic: &Topic, index: PartitionIndex, now: Now) {
+        let Some(handle) = self.broker.remove_partition(topic.id, index) else { return };
+        let name = TopicPartition::new(topic.name.as_ref(), index.0);
+        if let Some(dir) = self.dir_of(&handle.shared.reader().dir()) {
+            self.dirs[dir].partitions -= 1;
+        }
+        self.cancel_move(&handle, now);
+        self.assignments.set(handle.shared.replica(), None);
+        self.repairs.remove(&name);
+        self.rename_log_dir(&name, handle.shared.reader(), DirKind::Deleted, now);
+        let (shard, slot) = (handle.shard.clone(), handle.slot);
+        handle.shard.submit_one(Op::Release(
+            slot,
+            Box::new(move |log| {
+                drop(log);
+                shard.vacate(slot);
+            }),
+        ));
+    }
+
+    /// Renames a partition directory with a `-delete` or `-stray` suffix, so that it is never opened again.
+    /// This is immediate, because a new topic may take the name while in-flight appends still go to the old
+    /// files. A deleted directory is removed later; a stray one is left for an operator.
+    pub(super) fn rename_log_dir(
+        &mut self,
+        name: &TopicPartition,
+        reader: &LogReader,
+        kind: DirKind,
+        now: Now,
+    ) {
+        if self.dir_of(&reader.dir()).is_some_and(|dir| !self.dirs[dir].state.is_online()) {
+            // If the directory comes back, the next startup finds the log unclaimed.
+            return;
+        }
+        let unique = Uuid::from_u128((self.random)());
+        let path = reader.dir().with_file_name(name.renamed_dir(kind, unique));
+        if let Err(error) = reader.rename_dir(&path) {
+            tracing::error!(partition = %name, %error, "cannot rename the partition directory");
+            return self.observe(&path, &error);
+        }
+        if kind == DirKind::Deleted {
+            self.remove_later(path, now);
+        }
+        self.has_stale_checkpoints = true;
+    }
+
+    pub(super) fn rewrite_stale_checkpoints(&mut self, write_checkpoints: &impl Fn(&Broker)) {
+        if !self.has_unclaimed() && std::mem::take(&mut self.has_stale_checkpoints) {
+            write_checkpoints(&self.broker);
+        }
+    }
+
+    pub(super) fn remove_later(&mut self, path: PathBuf, now: Now) {
+        let delay_ms = self.broker.config().log_segment_delete_delay_ms;
+        let due = now.mono.plus_ms(delay_ms);
+        let position = self.removals.partition_point(|(at, _)| *at <= due);
+        self.removals.insert(position, (due, path));
+    }
+
+    pub(super) fn delete_renamed_dirs(&mut self, now: Now) {
+        let needs_space = self.dirs.iter().any(|dir| dir.state.is_full());
+        let delay_ms = self.broker.config().log_segment_delete_delay_ms;
+        // When space is short, the delay shrinks to one second, which lets the shard release the log.
+        let horizon = now.mono.plus_ms(if needs_space { (delay_ms - 1000).max(0) } else { 0 });
+        let due = self.removals.partition_point(|(at, _)| *at <= horizon);
+        for (_, path) in self.removals.drain(..due).collect::<Vec<_>>() {
+            if let Err(error) = remove_dir_with_files(&*self.disk, &path) {
+                tracing::error!(%error, "cannot delete a deleted partition's files");
+                self.observe(&path, &error);
+            }
+        }
+    }
+}

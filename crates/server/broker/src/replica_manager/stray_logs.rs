@@ -1,0 +1,107 @@
+//! Matches the logs found at startup to the topics in the first metadata update.
+//!
+//! Invariant: after that update, each of them is hosted or has been renamed as stray or deleted. Asserted in
+//! [`Hosting::publish`].
+
+use std::collections::BTreeSet;
+
+use base::ids::{NodeId, TopicId};
+use base::time::Now;
+use metadata::image::{Image, Topic};
+use storage::file_names::{DirKind, TopicPartition};
+use storage::log::Log;
+
+use super::{Hosting, NewPartition};
+
+impl Hosting {
+    /// Adds a log that was found at startup. The first metadata update decides which topic it belongs to.
+    pub fn found(&mut self, log: Box<Log>) {
+        self.found.entry(log.topic_partition().clone()).or_default().push(log);
+    }
+
+    /// Returns whether any log found at startup is still unclaimed. If so, the checkpoint files must not be
+    /// rewritten, because that would drop its log start offset.
+    pub fn has_unclaimed(&self) -> bool {
+        !self.found.is_empty()
+    }
+
+    /// Deletes the logs found at startup that were reassigned or deleted while the broker was down.
+    /// `deleted_topics` reads the metadata log: a topic that is merely unknown may belong to a controller
+    /// that lost its data, and is kept as a stray.
+    pub fn delete_obsolete(
+        &mut self,
+        image: &Image,
+        deleted_topics: impl FnOnce() -> BTreeSet<TopicId>,
+        now: Now,
+    ) {
+        let deleted = std::cell::LazyCell::new(deleted_topics);
+        for (name, mut logs) in std::mem::take(&mut self.found) {
+            let is_obsolete = |id: TopicId| match image.partition(id, name.partition) {
+                Some(partition) => !self.is_assigned_here(partition) && partition.leader != NodeId::NONE,
+                None => deleted.contains(&id),
+            };
+            let was_hosted = self.repairs.was_hosted(&name);
+            let obsolete: Vec<_> =
+                logs.extract_if(.., |log| was_hosted && log.topic_id().is_some_and(is_obsolete)).collect();
+            for log in obsolete {
+                tracing::info!(partition = %name, "deleting a replica that was deleted or reassigned meanwhile");
+                self.repairs.remove(&name);
+                self.rename_log_dir(&name, &log.reader(), DirKind::Deleted, now);
+            }
+            if !logs.is_empty() {
+                self.found.insert(name, logs);
+            }
+        }
+    }
+
+    /// Claims the log found at startup for this partition. A log with another topic id is renamed as a stray.
+    ///
+    /// A crash during a move between directories can leave two logs. The longer one wins, because later
+    /// appends went to only one of them; on a tie, the one in the assigned directory.
+    pub(super) fn claim_startup_log(
+        &mut self,
+        name: &TopicPartition,
+        topic: &Topic,
+        now: Now,
+    ) -> Option<Log> {
+        let found = self.found.remove(name)?;
+        let of_topic = |log: &Log| log.topic_id().is_none_or(|id| id == topic.id);
+        let (mut own, strays): (Vec<_>, Vec<_>) = found.into_iter().partition(|log| of_topic(log));
+        for stray in strays {
+            tracing::warn!(partition = %name, "renaming a stray log that has another topic id");
+            self.rename_log_dir(name, &stray.reader(), DirKind::Stray, now);
+        }
+        let assigned =
+            topic.partition(name.partition).and_then(|partition| partition.directory(self.broker.node()));
+        let is_assigned =
+            |log: &Log| self.dir_of(&log.dir()).and_then(|dir| self.dirs[dir].state.id()) == assigned;
+        own.sort_by_key(|log| (log.ends().log_end, is_assigned(log)));
+        let newest = own.pop();
+        for older in own {
+            tracing::warn!(partition = %name, dir = %older.dir().display(), "deleting the old copy of a moved replica");
+            self.rename_log_dir(name, &older.reader(), DirKind::Deleted, now);
+        }
+        newest.map(|log| *log)
+    }
+
+    pub(super) fn adopt_existing(&mut self, mut log: Log, new: NewPartition<'_>) {
+        log.update_config(new.config.log.clone());
+        if let Err(error) = log.assign_topic_id(new.topic.id) {
+            // The log is offline from now on, and appends to it fail.
+            tracing::error!(partition = %log.topic_partition(), %error, "cannot write the topic id to partition.metadata");
+            self.dirs[new.dir].state.observe(&error);
+        }
+        self.adopt(log, new);
+    }
+
+    /// Renames all unclaimed logs as strays.
+    pub(super) fn rename_strays(&mut self, now: Now) {
+        for (name, logs) in std::mem::take(&mut self.found) {
+            self.repairs.remove(&name);
+            for log in logs {
+                tracing::warn!(partition = %name, "renaming a stray log that is not assigned to this broker");
+                self.rename_log_dir(&name, &log.reader(), DirKind::Stray, now);
+            }
+        }
+    }
+}

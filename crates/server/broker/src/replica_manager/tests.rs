@@ -1,0 +1,284 @@
+//! Tests of `Hosting` on an in-memory disk, one metadata update at a time.
+
+use std::cell::RefCell;
+use std::task::Waker;
+
+use base::error_code::ErrorCode;
+use base::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
+use base::time::WallTime;
+use machine::contract::Stamp;
+use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
+use protocol::metadata_record::MetadataRecord;
+use protocol::records::config_record::ConfigRecord;
+use protocol::records::partition_change_record::PartitionChangeRecord;
+use protocol::records::partition_record::PartitionRecord;
+use protocol::records::remove_topic_record::RemoveTopicRecord;
+use protocol::records::topic_record::TopicRecord;
+use replication::follower_progress::Fetched;
+use storage::append::Origin;
+use storage::disk::DirEntry;
+use storage::disk::memory::MemoryDisk;
+use storage::future_replica::MoveError;
+use storage::partition_metadata;
+use wire::builder::BatchBuilder;
+use wire::compress::Compression;
+
+use super::*;
+use crate::log_dir_moves::MoveRequest;
+use crate::offset_lookup::lookup;
+use crate::shard::{Effects, Shard};
+use crate::testing::broker;
+
+const NOW: Now = Now { mono: MonoTime(0), wall: WallTime(0) };
+
+/// A node with two log directories, and the metadata that was published to it.
+struct Node {
+    disk: MemoryDisk,
+    broker: Arc<Broker>,
+    hosting: Hosting,
+    image: Image,
+    dirs: [Arc<LogDirState>; 2],
+    /// The contents of the first directory each time that checkpoints were written.
+    checkpoints: RefCell<Vec<Vec<String>>>,
+}
+
+fn id(number: u128) -> Uuid {
+    Uuid::from_u128(number)
+}
+
+/// Returns the records of a topic with one partition and no directory assignment.
+fn topic(name: &str, number: u128) -> [MetadataRecord; 2] {
+    [
+        MetadataRecord::Topic(TopicRecord {
+            name: name.to_owned(),
+            topic_id: id(number),
+            ..TopicRecord::default()
+        }),
+        MetadataRecord::Partition(PartitionRecord {
+            topic_id: id(number),
+            partition_id: 0,
+            replicas: vec![1],
+            isr: vec![1],
+            leader: 1,
+            directories: vec![DirectoryId::UNASSIGNED.0],
+            ..PartitionRecord::default()
+        }),
+    ]
+}
+
+fn removal(number: u128) -> MetadataRecord {
+    MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id: id(number), ..RemoveTopicRecord::default() })
+}
+
+impl Node {
+    fn new() -> Self {
+        let disk = MemoryDisk::new();
+        let waker = || Waker::noop().clone();
+        let dirs = ["/a", "/b"].map(|path| {
+            disk.shared().create_dir_all(Path::new(path)).expect("the disk has no faults");
+            let number = u128::from(path.as_bytes()[1]);
+            Arc::new(LogDirState::new(path.into(), Some(DirectoryId(id(number))), path == "/a", waker()))
+        });
+        let broker = broker(&dirs);
+        let hosted =
+            |dir: &Arc<LogDirState>| HostedDir::new(dir.clone(), vec![Arc::new(ShardQueue::new(waker()))]);
+        let hosting =
+            Hosting::new(broker.clone(), disk.shared(), dirs.iter().map(hosted).collect(), Arc::new(|| 9));
+        let image = Image::empty("cluster");
+        Self { disk, broker, hosting, image, dirs, checkpoints: RefCell::default() }
+    }
+
+    /// Replays these records and publishes the resulting image.
+    fn publish(&mut self, records: impl IntoIterator<Item = MetadataRecord>) {
+        let (before, mut delta) = (self.image.clone(), Delta::default());
+        for record in records {
+            delta.note(&before, &record);
+            let stamp = Stamp::new(Offset(self.image.offset().0 + 1), LeaderEpoch(1));
+            self.image.replay(stamp, &record).expect("the record is valid");
+        }
+        let (disk, checkpoints) = (&self.disk, &self.checkpoints);
+        self.hosting.publish(Arc::new(self.image.clone()), &delta, NOW, |_| {
+            checkpoints.borrow_mut().push(partitions_in(disk, "/a"));
+        });
+    }
+
+    fn hosts(&self, number: u128) -> bool {
+        self.broker.hosted(TopicId(id(number)), PartitionIndex(0)).is_some()
+    }
+}
+
+/// Lists the partition directories in a log directory, each with its topic id as a number.
+fn partitions_in(disk: &MemoryDisk, dir: &str) -> Vec<String> {
+    let disk = disk.shared();
+    let mut found = Vec::new();
+    for DirEntry { name, .. } in disk.list(Path::new(dir)).expect("the disk has no faults") {
+        let path = Path::new(dir).join(&name).join(partition_metadata::FILE_NAME);
+        let of = partition_metadata::read(&*disk, &path).expect("whole");
+        found.push(format!("{name} of {}", of.expect("the topic id is stored").0.as_u128()));
+    }
+    found.sort();
+    found
+}
+
+#[test]
+fn topic_recreated_in_one_update_gets_a_new_log() {
+    let mut node = Node::new();
+    node.publish([]);
+    node.publish(topic("t", 1));
+    assert_eq!(partitions_in(&node.disk, "/a"), ["t-0 of 1"]);
+    node.publish([removal(1)].into_iter().chain(topic("t", 2)));
+    assert_eq!((node.hosts(1), node.hosts(2)), (false, true));
+    let after = partitions_in(&node.disk, "/a");
+    assert_eq!(after.len(), 2, "{after:?}");
+    assert_eq!(after[0], "t-0 of 2");
+    assert!(after[1].starts_with("t-0.") && after[1].ends_with("-delete of 1"), "{after:?}");
+    assert_eq!(
+        *node.checkpoints.borrow(),
+        [&after[1..]],
+        "checkpoints were rewritten before the new log was created"
+    );
+}
+
+#[test]
+fn only_new_partitions_are_created_while_a_directory_is_offline() {
+    let mut node = Node::new();
+    node.dirs[1].fail("a test");
+    let known_before: Vec<_> = topic("t", 1).into_iter().collect();
+    node.publish(known_before);
+    assert!(!node.hosts(1), "its log may be in the offline directory");
+    node.publish(topic("u", 2));
+    assert_eq!((node.hosts(1), node.hosts(2)), (false, true));
+}
+
+#[test]
+fn missing_file_of_a_deleted_topic_does_not_fail_the_directory() {
+    for is_deleted in [false, true] {
+        let mut node = Node::new();
+        node.publish([]);
+        node.publish(topic("t", 1));
+        let handle = node.broker.hosted(TopicId(id(1)), PartitionIndex(0)).expect("the partition is hosted");
+        // Like an fsync in flight: the shard sees its failure before it sees the topic's deletion.
+        let source = std::io::ErrorKind::NotFound.into();
+        let gone = storage::Error::Io { action: "sync", path: "/a/t-0".into(), source };
+        handle.shard.submit_one(Op::Visit(handle.slot, Box::new(|_, _| Err(gone))));
+        if is_deleted {
+            node.publish([removal(1)]);
+        }
+        let (mut shard, mut ops, mut effects) = (Shard::default(), Vec::new(), Effects::default());
+        handle.shard.drain(&mut ops);
+        shard.run(&mut ops, NOW, &mut effects);
+        assert_eq!((node.dirs[0].is_online(), effects.failures.is_empty()), (is_deleted, is_deleted));
+    }
+}
+
+/// Creates topic `t` with one record, led by this node and followed by broker 2. Returns it with its shard.
+fn replicated(node: &mut Node, isr: &[i32], min_in_sync: i32) -> (PartitionHandle, Shard) {
+    let [name, MetadataRecord::Partition(partition)] = topic("t", 1) else { panic!("a topic, a partition") };
+    let directories = vec![DirectoryId::UNASSIGNED.0; 2];
+    let (replicas, isr) = (vec![1, 2], isr.to_vec());
+    let partition = PartitionRecord { replicas, isr, directories, leader_epoch: 0, ..partition };
+    let config = ConfigRecord {
+        resource_type: ResourceType::Topic.number(),
+        resource_name: "t".to_owned(),
+        name: "min.insync.replicas".to_owned(),
+        value: Some(min_in_sync.to_string()),
+        ..ConfigRecord::default()
+    };
+    node.publish([]);
+    node.publish([name, MetadataRecord::Config(config), MetadataRecord::Partition(partition)]);
+    let handle = node.broker.hosted(TopicId(id(1)), PartitionIndex(0)).expect("the partition is hosted");
+    let append = |log: &mut Log, now| {
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.append(5, None, Some(b"v"), &[]);
+        log.stage(now, LeaderEpoch(0), batch.finish(), Origin::Client).expect("a good batch");
+        log.write_staged(now)
+    };
+    handle.shard.submit_one(Op::Visit(handle.slot, Box::new(append)));
+    let mut shard = Shard::default();
+    run(&mut shard, &handle);
+    (handle, shard)
+}
+
+fn run(shard: &mut Shard, handle: &PartitionHandle) {
+    let mut ops = Vec::new();
+    handle.shard.drain(&mut ops);
+    shard.run(&mut ops, NOW, &mut Effects::default());
+}
+
+/// Returns a fetch by broker 2 at `offset`.
+fn fetched(offset: i64) -> Fetched {
+    let (epoch, log_start) = (BrokerEpoch(1), Offset::ZERO);
+    Fetched { node: NodeId(2), epoch, offset: Offset(offset), log_start, is_alive: true }
+}
+
+#[test]
+fn new_leader_returns_offset_not_available_until_its_high_watermark_catches_up() {
+    let mut node = Node::new();
+    let (handle, mut shard) = replicated(&mut node, &[1, 2], 1);
+    // ListOffsets by replica id and timestamp.
+    let broker = node.broker.clone();
+    let list_offset = |replica_id: i32, timestamp: i64| {
+        let request = ListOffsetsRequest { replica_id, ..Default::default() };
+        let partition = ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() };
+        lookup(&broker, 9, &request, "t", &partition).map(|found| found.map(|found| found.offset.0))
+    };
+    assert_eq!(
+        (list_offset(-1, -1), list_offset(-1, 5), list_offset(-2, -1)),
+        (Ok(Some(0)), Ok(None), Ok(Some(1))),
+        "not committed"
+    );
+
+    let elected = PartitionChangeRecord { topic_id: id(1), partition_id: 0, leader: 1, ..Default::default() };
+    node.publish([MetadataRecord::PartitionChange(elected)]);
+    run(&mut shard, &handle);
+    let unknown = Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+    assert_eq!(
+        (list_offset(-1, -1), list_offset(-1, 5)),
+        (unknown, unknown),
+        "its predecessor may have committed the record"
+    );
+    assert_eq!((list_offset(-1, -2), list_offset(-2, -1)), (Ok(Some(0)), Ok(Some(1))));
+
+    handle.shard.submit_one(Op::Fetched(handle.slot, fetched(1)));
+    run(&mut shard, &handle);
+    assert_eq!((list_offset(-1, -1), list_offset(-1, 5)), (Ok(Some(1)), Ok(Some(0))));
+}
+
+#[test]
+fn high_watermark_does_not_advance_below_min_isr() {
+    for (min_in_sync, alone) in [(1, 1), (2, 0)] {
+        let mut node = Node::new();
+        let (handle, mut shard) = replicated(&mut node, &[1], min_in_sync);
+        let committed = || handle.shared.reader().ends().high_watermark.0;
+        assert_eq!(committed(), alone, "the leader has it, and min.insync.replicas={min_in_sync}");
+        handle.shard.submit_one(Op::Fetched(handle.slot, fetched(1)));
+        run(&mut shard, &handle);
+        assert_eq!(committed(), alone, "a follower outside the ISR does not count");
+        let joined = PartitionChangeRecord {
+            topic_id: id(1),
+            partition_id: 0,
+            isr: Some(vec![1, 2]),
+            ..Default::default()
+        };
+        node.publish([MetadataRecord::PartitionChange(joined)]);
+        run(&mut shard, &handle);
+        assert_eq!(committed(), 1);
+    }
+}
+
+#[test]
+fn missing_future_replica_of_a_deleted_topic_does_not_fail_the_target() {
+    for is_deleted in [true, false] {
+        let mut node = Node::new();
+        node.publish([]);
+        node.publish(topic("t", 1));
+        let on_done = Box::new(|codes: Vec<_>| assert_eq!(codes, [ErrorCode::NONE]));
+        node.broker.moves().submit(MoveRequest { replicas: vec![("t".into(), 0, "/b".into())], on_done });
+        node.hosting.start_requested_moves(NOW);
+        let moved = node.broker.moves().all().remove(0);
+        let (path, source) = (moved.future.dir().to_path_buf(), std::io::ErrorKind::NotFound.into());
+        node.publish(is_deleted.then(|| removal(1)));
+        moved.fail(&MoveError::Target(storage::Error::Io { action: "sync", path, source }), &node.broker);
+        assert_eq!(node.dirs[1].is_online(), is_deleted);
+    }
+}

@@ -1,0 +1,153 @@
+//! The leader side of a replica: tracks follower positions, computes the high watermark, and proposes ISR
+//! expansions and shrinks to the controller (KIP-497).
+//!
+//! Invariant: the high watermark waits for the union of the current and the proposed ISR (Kafka's maximal
+//! ISR) until the controller has decided. The shrinking case is checked by the test
+//! `lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed`.
+
+use base::error_code::ErrorCode;
+use base::ids::{BrokerEpoch, NodeId, Offset};
+use base::time::{MonoTime, Now};
+use replication::follower_progress::Fetched;
+
+use super::HostedReplica;
+use crate::alter_partition_sender::InSyncChange;
+use crate::partition::Role;
+use crate::shard::OnLogStart;
+
+impl HostedReplica {
+    /// Records a follower's fetch offset, and expands the ISR if it has caught up.
+    pub(in crate::shard) fn on_follower_fetch(&mut self, fetched: Fetched, now: Now) {
+        let Role::Leader { replicas, .. } = &self.standing.role else { return };
+        if replicas.contains(&fetched.node) {
+            // A follower that repeats a fetch may have rejected a corrupt batch.
+            let log_end = self.ends().log_end;
+            let is_repeated =
+                fetched.offset < log_end && self.followers.fetch_offset(fetched.node) == Some(fetched.offset);
+            if is_repeated && std::mem::replace(&mut self.suspected, fetched.offset) != fetched.offset {
+                self.shared.suspect(fetched.offset);
+            }
+            self.followers.fetched(fetched, log_end, now);
+            self.maybe_expand_isr();
+        }
+    }
+
+    /// Handles a follower becoming active in the metadata. It may have caught up already, with its fetch now
+    /// parked.
+    pub(in crate::shard) fn on_broker_active(&mut self, node: NodeId, epoch: BrokerEpoch) {
+        if self.followers.is_alive(node, epoch) {
+            self.maybe_expand_isr();
+        }
+    }
+
+    /// Proposes adding the followers that have caught up to the ISR.
+    pub(super) fn maybe_expand_isr(&mut self) {
+        if self.proposed_isr.is_none() {
+            self.rejected_members.clear();
+        }
+        self.expand_isr_without_rejected();
+    }
+
+    /// Like [`HostedReplica::maybe_expand_isr`], but skips followers that the controller rejected. Two of
+    /// them would otherwise be proposed alternately without a backoff.
+    fn expand_isr_without_rejected(&mut self) {
+        let Role::Leader { in_sync, replicas } = &self.standing.role else { return };
+        if self.proposed_isr.is_some() || in_sync.len() == replicas.len() {
+            return;
+        }
+        let committed = self.ends().high_watermark;
+        let may_join = |node: &&NodeId| {
+            !in_sync.contains(node)
+                && !self.rejected_members.contains(node)
+                && self.followers.may_join(**node, committed)
+                && self.in_sync.is_eligible(self.shared.replica(), **node, self.followers.epoch_of(**node))
+        };
+        let joining: Vec<NodeId> = replicas.iter().filter(may_join).copied().collect();
+        if !joining.is_empty() {
+            self.propose_isr(in_sync.iter().copied().chain(joining).collect());
+        }
+    }
+
+    /// Proposes removing the followers that have lagged for longer than `lag_ms`. If there are none, retries
+    /// rejected expansions, because a caught-up follower of an idle partition triggers no new attempt.
+    pub(in crate::shard) fn maybe_shrink_isr(&mut self, lag_ms: i64, now: Now) {
+        let Role::Leader { in_sync, .. } = &self.standing.role else { return };
+        if self.proposed_isr.is_some() {
+            return;
+        }
+        let log_end = self.ends().log_end;
+        let lags = |node: &NodeId| self.followers.lags(*node, log_end, self.leader_since, lag_ms, now);
+        let (out, remaining): (Vec<_>, Vec<_>) = in_sync.iter().copied().partition(lags);
+        if !out.is_empty() {
+            tracing::info!(partition = %self.log.topic_partition(), ?out, "shrinking the ISR by lagging followers");
+            out.iter().for_each(|node| self.followers.mark_stalled(*node));
+            self.propose_isr(remaining);
+        } else {
+            self.maybe_expand_isr();
+        }
+    }
+
+    /// Calls `callback` once every ISR member's log start offset has reached `log_start`, or at `deadline`.
+    pub(in crate::shard) fn await_log_start(
+        &mut self,
+        log_start: Offset,
+        deadline: MonoTime,
+        callback: OnLogStart,
+    ) {
+        self.log_start_waiters.push((log_start, deadline, callback));
+    }
+
+    pub(super) fn complete_log_start_waiters(&mut self, now: Now) {
+        if self.log_start_waiters.is_empty() {
+            return;
+        }
+        let Role::Leader { in_sync, .. } = &self.standing.role else { return };
+        let followers = &self.followers;
+        let is_done = |log_start| in_sync.iter().all(|node| followers.begins_at(*node, log_start));
+        let is_finished = |(log_start, deadline, _): &mut (Offset, MonoTime, OnLogStart)| {
+            is_done(*log_start) || *deadline <= now.mono
+        };
+        let finished: Vec<_> = self.log_start_waiters.extract_if(.., is_finished).collect();
+        for (log_start, _, callback) in finished {
+            callback(if is_done(log_start) { Ok(()) } else { Err(ErrorCode::REQUEST_TIMED_OUT) });
+        }
+    }
+
+    fn propose_isr(&mut self, in_sync: Vec<NodeId>) {
+        assert!(self.standing.leads(), "only a leader proposes an ISR");
+        assert!(self.proposed_isr.is_none(), "at most one ISR change is proposed at a time");
+        let epochs = in_sync.iter().map(|node| (*node, self.followers.epoch_of(*node))).collect();
+        self.in_sync.ask(InSyncChange {
+            replica: self.shared.replica(),
+            leader_epoch: self.standing.epoch,
+            partition_epoch: self.standing.partition_epoch,
+            others: epochs,
+        });
+        self.proposed_isr = Some(in_sync);
+    }
+
+    /// Handles the rejection of the ISR that was proposed in this partition epoch. Other followers may have
+    /// caught up since.
+    pub(in crate::shard) fn on_isr_rejected(&mut self, partition_epoch: i32) {
+        if self.standing.partition_epoch == partition_epoch
+            && let Some(rejected_members) = self.proposed_isr.take()
+        {
+            self.rejected_members.extend(rejected_members);
+            self.expand_isr_without_rejected();
+        }
+    }
+
+    /// Returns the high watermark candidate: the minimum of `own` and the offsets of the current and proposed
+    /// ISR. Returns `None` if a follower's offset is unknown or the ISR is below `min.insync.replicas`.
+    pub(super) fn high_watermark_candidate(&self, own: Offset) -> Option<Offset> {
+        let Role::Leader { in_sync, .. } = &self.standing.role else { return None };
+        if in_sync.is_empty() && self.proposed_isr.is_none() {
+            return (self.standing.min_in_sync <= 1).then_some(own);
+        }
+        let proposed_isr = self.proposed_isr.iter().flatten().filter(|node| !in_sync.contains(node));
+        let meets_min_isr = in_sync.len() + 1 >= self.standing.min_in_sync;
+        meets_min_isr
+            .then(|| self.followers.committed(own, in_sync.iter().chain(proposed_isr).copied()))
+            .flatten()
+    }
+}

@@ -1,0 +1,192 @@
+//! The follower side of the metadata log: appends and replays fetched batches, truncates, and installs
+//! snapshots. Committed records are published as on the leader.
+//!
+//! Invariants:
+//! - A record that cannot be decoded is not appended, so that the log stays readable and an upgraded binary
+//!   fetches the record again. Tested by `an_undecodable_record_is_not_appended`.
+//! - The published image never goes backwards. Tested by
+//!   `no_topic_seems_deleted_during_truncation_or_voter_changes`.
+
+use base::ids::{LeaderEpoch, Offset};
+use base::time::Now;
+use bytes::Bytes;
+use machine::Stamp;
+use protocol::metadata_record::MetadataRecord;
+use protocol::request::{Request, Response};
+use quorum::{
+    Answer, Asker, Asking, Content, Endpoint, LogBatch, LogBatches, Silence, Snapshot, SnapshotId,
+    log_divergence,
+};
+
+use super::load::{self, whole_batches};
+use super::{MetadataReplica, UnpublishedBatch};
+use crate::delta::Delta;
+use crate::error::Error;
+use crate::image::ReplayError;
+
+/// How long the leader may delay a Fetch that has no new data, as in Kafka.
+const MAX_WAIT_MS: i32 = 500;
+
+/// An outbound Raft request.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Message {
+    /// The request number, to pass back with the response or failure.
+    pub number: u64,
+    /// The destination.
+    pub to: Endpoint,
+    /// The request.
+    pub request: Request,
+}
+
+impl MetadataReplica {
+    /// Returns the next Raft request to send; call it until it returns `None`. Report each result to
+    /// [`MetadataReplica::on_answer`].
+    pub fn next_question(&mut self, now: Now) -> Option<Message> {
+        let Asking { number, whom: to, question } = self.quorum.next_question(now)?;
+        let asker = Asker {
+            cluster_id: self.settings.cluster_id.clone(),
+            key: self.quorum.local().key,
+            max_wait_ms: MAX_WAIT_MS,
+            max_bytes: self.settings.fetch_max_bytes,
+        };
+        Some(Message { number, to, request: question.to_request(&asker) })
+    }
+
+    /// Handles the response to request `number`, or its failure.
+    ///
+    /// # Errors
+    /// A fatal error: the process must halt.
+    pub fn on_answer(
+        &mut self,
+        number: u64,
+        answer: Result<Response, Silence>,
+        now: Now,
+    ) -> Result<(), Error> {
+        let answer = answer.and_then(|response| {
+            Answer::from_response(response).map_err(|reason| {
+                tracing::warn!(reason, "a controller answered what cannot be");
+                Silence::Unknown
+            })
+        });
+        let mut effects = Vec::new();
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(silence) => {
+                self.quorum.on_silence(number, silence, now, &mut effects);
+                return self.apply(effects, now);
+            }
+        };
+        let answered = self.quorum.on_answer(number, answer, now, &mut effects);
+        answered.map_err(|error| Error::Quorum { path: self.log.dir().to_path_buf(), error })?;
+        self.apply(effects, now)
+    }
+
+    /// Decodes, appends and replays fetched batches.
+    pub(super) fn replicate(&mut self, bytes: Bytes, now: Now) -> Result<(), Error> {
+        let whole = bytes.slice(..whole_batches(&bytes));
+        let mut batches = Vec::new();
+        for batch in LogBatches::new(whole.clone()) {
+            let batch = batch.map_err(|error| Error::Quorum { path: self.log.dir().to_path_buf(), error })?;
+            let records = self.read(&batch)?;
+            batches.push((batch, records));
+        }
+        let staged = self.log.stage_replicated(now, self.quorum.epoch(), whole);
+        let staged = staged.map_err(|refusal| {
+            let reason = refusal.message.unwrap_or(refusal.reason);
+            Error::Refused(format!("{}: {reason}", self.log.dir().display()))
+        })?;
+        let Some(appended) = staged else { return Ok(()) };
+        self.log.write_staged(now)?;
+        let end = appended.last_offset.next();
+        let mut last_epoch = LeaderEpoch(0);
+        for (batch, records) in batches.into_iter().take_while(|(batch, _)| batch.end <= end) {
+            last_epoch = batch.epoch;
+            self.replay(batch, records)?;
+        }
+        self.quorum.followed(end, last_epoch);
+        Ok(())
+    }
+
+    /// Decodes the metadata records of a batch. Fails on an unknown record.
+    fn read(&self, batch: &LogBatch) -> Result<Vec<MetadataRecord>, Error> {
+        let Content::Data(values) = &batch.content else { return Ok(Vec::new()) };
+        let read = |(offset, value): &(Offset, Bytes)| {
+            let stamp = Stamp::new(*offset, batch.epoch);
+            let record = MetadataRecord::decode(value.clone()).map_err(|error| Error::Replay {
+                path: self.log.dir().to_path_buf(),
+                error: ReplayError { stamp, reason: format!("it cannot be read: {error}") },
+            });
+            record.map(|(record, _)| record)
+        };
+        values.iter().map(read).collect()
+    }
+
+    fn replay(&mut self, batch: LogBatch, records: Vec<MetadataRecord>) -> Result<(), Error> {
+        let path = || self.log.dir().to_path_buf();
+        if let Content::Control(controls) = &batch.content {
+            for (offset, record) in controls {
+                let taken = self.quorum.take_control(*offset, record);
+                taken.map_err(|error| Error::Quorum { path: path(), error })?;
+            }
+            self.shard.skip_to(batch.end);
+            self.sync_kraft_version();
+            return Ok(());
+        }
+        let replayed = self.shard.replicated(Stamp::new(batch.base, batch.epoch), &records);
+        replayed.map_err(|error| Error::Replay { path: path(), error })?;
+        let mut delta = Delta::default();
+        records.iter().for_each(|record| delta.note(&self.appended, record));
+        self.appended = self.shard.hard().image().clone();
+        let (end, timestamp, size) = (batch.end, batch.timestamp, batch.size as u64);
+        self.unpublished.push_back(UnpublishedBatch { end, delta, timestamp, size });
+        Ok(())
+    }
+
+    /// Truncates the log where it diverges from the leader's, and reloads the state.
+    pub(super) fn truncate(&mut self, epoch: LeaderEpoch, end: Offset, now: Now) -> Result<(), Error> {
+        let own = self.log.reader().end_offset_for_epoch(epoch);
+        let to = log_divergence::cut_at(own, epoch, end, self.log.ends().log_start);
+        tracing::info!(%to, "the metadata log is cut where it parts from the leader's");
+        self.log.truncate_to(to, now)?;
+        self.reload(now)
+    }
+
+    /// Installs a snapshot fetched from the leader, whose log starts after this one ends, and reloads the
+    /// state.
+    pub(super) fn install_snapshot(&mut self, id: SnapshotId, bytes: Vec<u8>, now: Now) -> Result<(), Error> {
+        let path = self.log.dir().join(id.file_name());
+        let size = bytes.len();
+        let bytes = Bytes::from(bytes);
+        Snapshot::read(bytes.clone()).map_err(|error| Error::Quorum { path, error })?;
+        self.files.write_snapshot(id, &bytes)?;
+        tracing::info!(end_offset = id.end_offset.0, bytes = size, "metadata snapshot taken from the leader");
+        self.reload(now)
+    }
+
+    /// Reloads the state from disk, as at startup.
+    fn reload(&mut self, now: Now) -> Result<(), Error> {
+        let settings = &self.settings;
+        let loaded = load::load(
+            &mut self.log,
+            &self.files,
+            &settings.cluster_id,
+            settings.static_voters.as_ref(),
+            now,
+        )?;
+        let log_end = self.log.ends().log_end;
+        self.quorum.reloaded(loaded.history, log_end, loaded.last_epoch);
+        self.appended = loaded.state.image().clone();
+        self.unpublished.clear();
+        self.needs_image_diff = true;
+        self.loaded_end = log_end;
+        self.shard.load(loaded.committed, loaded.committed_end, loaded.state, log_end);
+        self.snapshots.reloaded(loaded.snapshots, loaded.bytes_since_snapshot, loaded.last_timestamp);
+        if let Some(offset) = self.quorum.high_watermark() {
+            self.commit(offset);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

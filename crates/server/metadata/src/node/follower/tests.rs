@@ -1,0 +1,346 @@
+//! Tests of an observer that follows a controller: after any fault, both end with the same image.
+
+use std::path::Path;
+use std::sync::mpsc::{Receiver, channel};
+
+use base::ids::NodeId;
+use protocol::messages::delete_topics_request::DeleteTopicsRequest;
+use protocol::request::{Request, Response};
+use quorum::{Answer, Asked, Question};
+use storage::disk::memory::{Crash, MemoryDisk};
+
+use super::*;
+use crate::controller::{ControllerRequest, ControllerVerb};
+use crate::image::Image;
+use crate::node::tests::create;
+use crate::node::{NodeEffect, NodeSettings};
+use crate::testing::{Counting, Harness, endpoints, settings};
+
+/// A broker-only node with its own disk.
+struct Follower {
+    disk: MemoryDisk,
+    node: MetadataReplica,
+    /// The delta of each published image.
+    deltas: Vec<Delta>,
+    /// The number of its last request.
+    asked: u64,
+    /// The response to its fetch that is delayed at the leader.
+    waiting: Option<Receiver<Answer>>,
+}
+
+fn follower_settings() -> NodeSettings {
+    let dir = Path::new("/broker");
+    NodeSettings {
+        node_id: NodeId(2),
+        endpoints: Vec::new(),
+        servers: endpoints(),
+        is_controller: false,
+        ..settings(dir)
+    }
+}
+
+fn open(disk: &MemoryDisk, now: Now) -> MetadataReplica {
+    let random = Box::new(Counting(500));
+    MetadataReplica::open(disk.shared(), follower_settings(), now, random).expect("it may follow")
+}
+
+impl Follower {
+    fn new(now: Now) -> Self {
+        let disk = MemoryDisk::new();
+        Self { node: open(&disk, now), disk, deltas: Vec::new(), asked: 0, waiting: None }
+    }
+
+    /// Reopens the replica from its disk.
+    fn restart(&mut self, now: Now) {
+        self.node = open(&self.disk, now);
+        self.waiting = None;
+    }
+
+    /// Fails the request in flight.
+    fn fail_request(&mut self, now: Now) {
+        self.waiting = None;
+        self.node.on_answer(self.asked, Err(Silence::Unknown), now).expect("it asks again");
+    }
+
+    /// Fetches until the leader has no new data.
+    fn catch_up(&mut self, leader: &mut Harness) {
+        loop {
+            leader.run();
+            self.publish(leader.now);
+            let answer = match self.waiting.take() {
+                Some(waiting) => waiting,
+                None => match self.ask(leader) {
+                    Some(answer) => answer,
+                    // It is backing off after a failed fetch.
+                    None => {
+                        leader.advance(1000);
+                        continue;
+                    }
+                },
+            };
+            let Ok(answered) = answer.try_recv() else {
+                self.waiting = Some(answer);
+                return;
+            };
+            let response = match answered.content {
+                quorum::fetch_messages::Payload::Part { .. } => {
+                    Response::FetchSnapshot(answered.to_snapshot())
+                }
+                _ => Response::Fetch(answered.to_fetch()),
+            };
+            self.node.on_answer(self.asked, Ok(response), leader.now).expect("it can go on");
+        }
+    }
+
+    fn ask(&mut self, leader: &mut Harness) -> Option<Receiver<Answer>> {
+        let Message { number, to, request } = self.node.next_question(leader.now)?;
+        assert_eq!(to.port, 9093);
+        self.asked = number;
+        let cluster_id = leader.settings.cluster_id.clone();
+        let asked = match &request {
+            Request::Fetch(request) => Asked::from_fetch(request, &cluster_id),
+            Request::FetchSnapshot(request) => Asked::from_snapshot(request, &cluster_id),
+            other => panic!("{other:?}"),
+        };
+        let (told, answer) = channel();
+        let on_answer = Box::new(move |answer| drop(told.send(answer)));
+        let now = leader.now;
+        leader
+            .node()
+            .answer(asked.expect("a question that can be answered"), on_answer, now)
+            .expect("a disk");
+        Some(answer)
+    }
+
+    fn publish(&mut self, now: Now) {
+        let mut effects = Vec::new();
+        self.node.run(now, &mut effects).expect("no disk fault");
+        for effect in effects {
+            match effect {
+                NodeEffect::Publish { delta, .. } => self.deltas.push(delta),
+                NodeEffect::Sync(job) => self.node.synced(job.run(), now).expect("no disk fault"),
+                NodeEffect::Reply { .. } => panic!("it was asked nothing"),
+            }
+        }
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.node.image().topics().map(|topic| topic.name.to_string()).collect()
+    }
+}
+
+/// Crashes and reopens the leader, with fsyncs enabled from now on.
+fn restart(leader: &mut Harness, crash: Crash) {
+    leader.node = None;
+    leader.disk.crash(crash);
+    leader.sync = true;
+    leader.open().expect("what a crash leaves can be opened");
+}
+
+/// Asserts that both have published the same image.
+fn assert_same(follower: &Follower, leader: &mut Harness) {
+    let image: Image = leader.image().as_ref().clone();
+    assert_eq!(*follower.node.image(), image);
+}
+
+#[test]
+fn a_broker_has_the_image_of_its_controller() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    follower.catch_up(&mut leader);
+    assert_same(&follower, &mut leader);
+    assert_eq!(follower.deltas, [Delta::from_nothing(&leader.image())]);
+    leader.submit(create("a", 3));
+    follower.catch_up(&mut leader);
+    assert_same(&follower, &mut leader);
+    let topic = leader.image().topic_by_name("a").expect("created").id;
+    assert_eq!(follower.deltas[1].topics_created, [topic].into_iter().collect());
+
+    // After a restart it resumes from its log end offset.
+    follower.restart(leader.now);
+    leader.submit(create("b", 1));
+    follower.catch_up(&mut leader);
+    assert_same(&follower, &mut leader);
+}
+
+#[test]
+fn uncommitted_records_are_never_published() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    leader.sync = false;
+    leader.submit(create("lost", 1));
+    follower.catch_up(&mut leader);
+    assert!(follower.names().is_empty(), "it is not durable");
+    let fetched = follower.node.log.ends().log_end;
+
+    restart(&mut leader, Crash::LoseUnsynced);
+    leader.run();
+    assert!(
+        leader.node().log.reader().end_offset_for_epoch(LeaderEpoch(1)) < Some((LeaderEpoch(1), fetched))
+    );
+    follower.fail_request(leader.now);
+    leader.submit(create("kept", 1));
+    follower.catch_up(&mut leader);
+    assert_eq!(follower.names(), ["kept"]);
+    assert_same(&follower, &mut leader);
+}
+
+#[test]
+fn no_topic_seems_deleted_during_truncation_or_voter_changes() {
+    for moves in [false, true] {
+        let mut leader = Harness::serving();
+        let mut follower = Follower::new(leader.now);
+        leader.submit(create("kept", 1));
+        follower.catch_up(&mut leader);
+        leader.sync = false;
+        leader.submit(create("open", 1));
+        follower.catch_up(&mut leader);
+        if moves {
+            let endpoint = quorum::Endpoint { name: "OTHER".to_owned(), ..endpoints().remove(0) };
+            leader.settings.endpoints.push(endpoint);
+            restart(&mut leader, Crash::KeepAll);
+            follower.fail_request(leader.now);
+            follower.catch_up(&mut leader);
+        } else {
+            let end = follower.node.log.ends().log_end;
+            follower.node.truncate(LeaderEpoch(1), end, leader.now).expect("no disk fault");
+            follower.publish(leader.now);
+        }
+        assert!(follower.deltas.iter().all(|delta| delta.topics_deleted.is_empty()), "{:?}", follower.deltas);
+        assert_same(&follower, &mut leader);
+    }
+}
+
+#[test]
+fn the_first_image_after_a_restart_has_all_committed_records() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    leader.submit(create("a", 1));
+    follower.catch_up(&mut leader);
+    assert_eq!(follower.names(), ["a"]);
+    // It restarts with uncommitted records in its log.
+    leader.sync = false;
+    leader.submit(create("b", 1));
+    follower.catch_up(&mut leader);
+    follower.restart(leader.now);
+    follower.deltas.clear();
+    follower.catch_up(&mut leader);
+    assert!(follower.deltas.is_empty(), "an image without a would make strays of its logs");
+    restart(&mut leader, Crash::KeepAll);
+    follower.fail_request(leader.now);
+    follower.catch_up(&mut leader);
+    assert_eq!(follower.deltas.len(), 1);
+    assert_eq!(follower.names(), ["a", "b"]);
+    assert_same(&follower, &mut leader);
+}
+
+#[test]
+fn a_broker_that_comes_late_begins_with_a_snapshot() {
+    let mut leader = Harness::new();
+    leader.settings.snapshot_bytes = 1;
+    leader.settings.retention_bytes = 1000;
+    leader.open().expect("formatted");
+    leader.run();
+    let mut early = Follower::new(leader.now);
+    early.catch_up(&mut leader);
+    leader.register(1, 1);
+    leader.heartbeat(1);
+    leader.submit(create("gone", 1));
+    early.catch_up(&mut leader);
+    early.fail_request(leader.now);
+    for round in 0..20 {
+        leader.submit(create(&format!("t{round}"), 2));
+    }
+    let request = DeleteTopicsRequest { topic_names: vec!["gone".to_owned()], ..Default::default() };
+    leader.submit(ControllerRequest::internal(ControllerVerb::DeleteTopics(request)));
+    assert!(leader.node().log.ends().log_start > Offset::ZERO, "the log begins later");
+
+    let before = early.node.image();
+    early.catch_up(&mut leader);
+    assert_same(&early, &mut leader);
+    let gone = before.topic_by_name("gone").expect("it was there").id;
+    let told: Vec<_> = early.deltas.iter().flat_map(|delta| delta.topics_deleted.keys()).collect();
+    assert_eq!(told, [&gone], "what a snapshot leaves out is told as deleted");
+
+    let mut late = Follower::new(leader.now);
+    late.catch_up(&mut leader);
+    assert_same(&late, &mut leader);
+    // It restarts with a snapshot of all committed records, followed by uncommitted ones in its log.
+    leader.sync = false;
+    leader.submit(create("after", 1));
+    late.catch_up(&mut leader);
+    late.restart(leader.now);
+    late.deltas.clear();
+    late.catch_up(&mut leader);
+    assert_eq!(late.deltas.len(), 1);
+    restart(&mut leader, Crash::KeepAll);
+    late.fail_request(leader.now);
+    late.catch_up(&mut leader);
+    assert_same(&late, &mut leader);
+    let after = leader.image().topic_by_name("after").expect("it is committed").id;
+    assert!(late.deltas[1..].iter().any(|delta| delta.topics_created.contains(&after)), "{:?}", late.deltas);
+}
+
+#[test]
+fn a_controller_of_another_cluster_ends_the_node() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    let Message { number, request, .. } =
+        follower.node.next_question(leader.now).expect("it looks for a leader");
+    let Request::Fetch(request) = request else { panic!("a fetch") };
+    let code = Asked::from_fetch(&request, "another").expect_err("of another cluster");
+    let response =
+        protocol::messages::fetch_response::FetchResponse { error_code: code, ..Default::default() };
+    let answered = follower.node.on_answer(number, Ok(Response::Fetch(response)), leader.now);
+    assert!(answered.is_err_and(|error| error.to_string().contains("another cluster")));
+    let Question::Fetch { epoch, .. } =
+        Asked::from_fetch(&request, &leader.settings.cluster_id).expect("of this one").question
+    else {
+        panic!("a fetch")
+    };
+    assert_eq!((epoch, leader.node().leader().1), (LeaderEpoch(0), LeaderEpoch(1)));
+}
+
+#[test]
+fn an_undecodable_record_is_not_appended() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    follower.catch_up(&mut leader);
+    let end = follower.node.log.ends().log_end;
+    let mut batch = wire::builder::BatchBuilder::new(wire::compress::Compression::None)
+        .base_offset(end)
+        .partition_leader_epoch(LeaderEpoch(1));
+    batch.append(0, None, Some(&[1, 99, 0, 0]), &[]);
+    let error = follower.node.replicate(batch.finish(), leader.now).expect_err("an unknown record type");
+    assert!(error.to_string().contains("unknown record type 99"), "{error}");
+    follower.restart(leader.now);
+    assert_eq!(follower.node.log.ends().log_end, end);
+}
+
+#[test]
+fn a_fetch_is_delayed_until_new_records_or_its_deadline() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    let mut delayed_fetch = |leader: &mut Harness| {
+        follower.catch_up(leader);
+        let response = follower.waiting.take().expect("a delayed fetch");
+        follower.fail_request(leader.now);
+        response
+    };
+    let has_records = |response: &Receiver<Answer>| {
+        let content = response.try_recv().ok()?.content;
+        Some(matches!(content, quorum::fetch_messages::Payload::Batches { bytes, .. } if !bytes.is_empty()))
+    };
+
+    let response = delayed_fetch(&mut leader);
+    leader.advance(i64::from(MAX_WAIT_MS) - 1);
+    leader.run();
+    assert_eq!(has_records(&response), None);
+    leader.advance(1);
+    leader.run();
+    assert_eq!(has_records(&response), Some(false));
+
+    let response = delayed_fetch(&mut leader);
+    leader.submit(create("a", 1));
+    assert_eq!(has_records(&response), Some(true));
+}

@@ -1,0 +1,141 @@
+//! Proves that a broker's process has exited, so that the controller need not wait for its session to expire.
+//!
+//! Every controller, active or not, probes each broker and notes at which address that broker epoch responds.
+//! The proof has two parts: a reason for suspicion (the heartbeat connection closed, or this controller just
+//! became active), and a refused connection at an address where the process responded within the last session
+//! timeout. In all other cases the session decides, as in Kafka.
+
+use std::collections::BTreeMap;
+
+use base::config::SecurityProtocol;
+use base::ids::{BrokerEpoch, NodeId};
+use base::time::{MonoTime, Now};
+use metadata::image::{Endpoint, Image};
+use net::node_identity::Identity;
+use net::peer::{PeerError, Route};
+use protocol::request::Response;
+
+/// Probes after a suspicion. An exiting process may reset a connection before its listener closes.
+const SUSPICION_PROBES: u32 = 4;
+
+/// The liveness probe state of each unfenced broker.
+pub(crate) struct FailureDetector {
+    session_timeout_ms: i64,
+    brokers: BTreeMap<NodeId, WatchedBroker>,
+}
+
+struct WatchedBroker {
+    identity: Identity,
+    endpoints: Vec<Endpoint>,
+    /// The endpoint to probe.
+    current: usize,
+    /// When the process last responded there.
+    reached_at: Option<MonoTime>,
+    /// `None` while a probe is in flight.
+    next_probe: Option<MonoTime>,
+    suspicion_probes: u32,
+}
+
+pub(crate) fn probe_route(endpoint: &Endpoint) -> Route {
+    if endpoint.security_protocol == SecurityProtocol::Plaintext as i16 {
+        Route::Plaintext
+    } else {
+        Route::InterBroker
+    }
+}
+
+impl FailureDetector {
+    pub(crate) fn new(session_timeout_ms: i64) -> Self {
+        Self { session_timeout_ms, brokers: BTreeMap::new() }
+    }
+
+    /// Watches the unfenced brokers other than `own`. The inter-broker `listener` is tried first.
+    pub(crate) fn watch(&mut self, image: &Image, own: NodeId, listener: &str) {
+        self.brokers.retain(|id, watched| {
+            image.broker(*id).is_some_and(|broker| !broker.fenced && broker.epoch == watched.identity.epoch)
+        });
+        // This node has credentials for no other secured listener.
+        let is_usable =
+            |endpoint: &Endpoint| endpoint.name == listener || probe_route(endpoint) == Route::Plaintext;
+        for broker in image
+            .brokers()
+            .filter(|broker| broker.id != own && !broker.fenced && broker.endpoints.iter().any(is_usable))
+        {
+            self.brokers.entry(broker.id).or_insert_with(|| {
+                let mut endpoints = broker.endpoints.clone();
+                endpoints.retain(is_usable);
+                endpoints.sort_by_key(|endpoint| endpoint.name != listener);
+                let identity = Identity::new(image.cluster_id(), broker.id, broker.epoch);
+                WatchedBroker {
+                    identity,
+                    endpoints,
+                    current: 0,
+                    reached_at: None,
+                    next_probe: Some(MonoTime(0)),
+                    suspicion_probes: 0,
+                }
+            });
+        }
+    }
+
+    /// Probes at once the brokers that `is_suspected` selects.
+    pub(crate) fn suspect(&mut self, is_suspected: impl Fn(NodeId, BrokerEpoch) -> bool) {
+        for (_, watched) in
+            self.brokers.iter_mut().filter(|(id, watched)| is_suspected(**id, watched.identity.epoch))
+        {
+            watched.suspicion_probes = SUSPICION_PROBES;
+            watched.next_probe = watched.next_probe.and(Some(MonoTime(0)));
+        }
+    }
+
+    /// Returns the probes to send now.
+    pub(crate) fn due_probes(&mut self, now: Now) -> Vec<(NodeId, BrokerEpoch, Endpoint)> {
+        let due = self.brokers.iter_mut().filter_map(|(id, watched)| {
+            watched.next_probe.take_if(|at| *at <= now.mono)?;
+            Some((*id, watched.identity.epoch, watched.endpoints[watched.current].clone()))
+        });
+        due.collect()
+    }
+
+    /// Handles the result of a probe. Returns `true` if the process is proven to have exited.
+    pub(crate) fn on_probe(
+        &mut self,
+        id: NodeId,
+        epoch: BrokerEpoch,
+        result: &Result<Response, PeerError>,
+        now: Now,
+    ) -> bool {
+        let Some(watched) = self.brokers.get_mut(&id).filter(|watched| watched.identity.epoch == epoch)
+        else {
+            return false;
+        };
+        let probes_left = std::mem::take(&mut watched.suspicion_probes);
+        watched.next_probe = Some(now.mono.plus_ms(self.session_timeout_ms / 3));
+        watched.reached_at.take_if(|at| at.plus_ms(self.session_timeout_ms) < now.mono);
+        match result {
+            Ok(Response::ApiVersions(response))
+                if Identity::read(response).as_ref() == Some(&watched.identity) =>
+            {
+                watched.reached_at = Some(now.mono)
+            }
+            Err(PeerError::Refused(_)) if watched.reached_at.is_some() => return probes_left > 0,
+            Err(_) if watched.reached_at.is_some() => {
+                if probes_left > 1 {
+                    (watched.suspicion_probes, watched.next_probe) = (probes_left - 1, Some(now.mono));
+                }
+            }
+            _ => {
+                (watched.reached_at, watched.current) =
+                    (None, (watched.current + 1) % watched.endpoints.len());
+                if watched.current > 0 {
+                    watched.next_probe = Some(now.mono);
+                }
+            }
+        }
+        false
+    }
+
+    pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
+        self.brokers.values().filter_map(|watched| watched.next_probe).min()
+    }
+}

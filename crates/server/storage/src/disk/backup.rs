@@ -1,0 +1,207 @@
+//! A disk wrapper that makes backups: before a file is overwritten, truncated, replaced or removed, the
+//! affected bytes are copied to a backup directory.
+//!
+//! ```text
+//! /data/t-0/000.log      truncated to 400 bytes  ->  <kept>/t-0/000.log.from-400     the tail
+//! /data/t-0/000.index    overwritten             ->  <kept>/t-0/000.index            the whole file
+//! ```
+//! Invariant: the backup is fsynced before the change is made. Files created through this wrapper are not
+//! backed up. `every_planted_corruption_is_repaired` checks the backups' content.
+
+use std::collections::BTreeSet;
+use std::io::{self, IoSlice};
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use base::time::WallTime;
+use wire::piece::RangeFile;
+
+use super::{DirEntry, Disk, File, Lock, Metadata, OpenMode, read_full};
+use crate::file_names::with_suffix;
+
+/// The size of the copy buffer.
+const CHUNK: usize = 1024 * 1024;
+
+/// A disk that backs up data before modifying it.
+#[derive(Clone)]
+pub struct KeepingDisk {
+    inner: Arc<dyn Disk>,
+    /// A backup keeps its file's path relative to this directory.
+    root: PathBuf,
+    kept: PathBuf,
+    state: Arc<Mutex<BackupState>>,
+}
+
+#[derive(Default)]
+struct BackupState {
+    /// Files that need no further backup: created through this disk, or already copied whole.
+    exempt: BTreeSet<PathBuf>,
+    /// The copies, in the order of the changes.
+    copies: Vec<PathBuf>,
+}
+
+impl KeepingDisk {
+    /// Backs up changes below `root` in the directory `kept`, which is created on demand.
+    pub fn new(inner: Arc<dyn Disk>, root: &Path, kept: &Path) -> Self {
+        Self { inner, root: root.to_owned(), kept: kept.to_owned(), state: Arc::default() }
+    }
+
+    /// Returns the paths of the backups so far, in the order of the changes.
+    pub fn copies(&self) -> Vec<PathBuf> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).copies.clone()
+    }
+
+    /// Recursively moves a directory to the backup directory.
+    ///
+    /// # Errors
+    /// An I/O operation failed; some files may exist in both places.
+    pub fn set_aside(&self, dir: &Path) -> io::Result<()> {
+        for entry in self.list(dir)? {
+            let path = dir.join(&entry.name);
+            if entry.is_dir { self.set_aside(&path)? } else { self.remove_file(&path)? }
+        }
+        self.inner.create_dir_all(&self.backup_path(dir))?;
+        self.inner.remove_dir(dir)
+    }
+
+    fn backup_path(&self, path: &Path) -> PathBuf {
+        self.kept.join(path.strip_prefix(&self.root).unwrap_or(path))
+    }
+
+    /// Backs up a file from position `from` on, unless it needs no further backup.
+    fn back_up(&self, path: &Path, from: u64) -> io::Result<()> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.exempt.contains(path) {
+            return Ok(());
+        }
+        let file = match self.inner.open(path, OpenMode::Read) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                state.exempt.insert(path.to_owned());
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        };
+        let length = file.len()?;
+        let whole = self.backup_path(path);
+        let backup = if from == 0 { whole } else { with_suffix(&whole, &format!(".from-{from}")) };
+        if from == 0 {
+            state.exempt.insert(path.to_owned());
+        } else if from >= length {
+            return Ok(());
+        }
+        let dir = backup.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        self.inner.create_dir_all(dir)?;
+        let copy = self.inner.open(&backup, OpenMode::Truncate)?;
+        let mut buffer = vec![0; CHUNK.min(usize::try_from(length - from).unwrap_or(CHUNK))];
+        let mut position = from;
+        while position < length {
+            let filled = read_full(&*file, &mut buffer, position)?;
+            if filled == 0 {
+                break;
+            }
+            copy.write_at(&mut [IoSlice::new(&buffer[..filled])], position - from)?;
+            position += filled as u64;
+        }
+        copy.sync_data()?;
+        self.inner.sync_dir(dir)?;
+        state.copies.push(backup);
+        Ok(())
+    }
+}
+
+impl Disk for KeepingDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        match mode {
+            OpenMode::Truncate => self.back_up(path, 0)?,
+            // Record a newly created file as needing no backup.
+            OpenMode::Create => match self.inner.metadata(path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => self.back_up(path, 0)?,
+                found => drop(found?),
+            },
+            OpenMode::Read | OpenMode::Write => {}
+        }
+        let file = self.inner.open(path, mode)?;
+        Ok(Arc::new(KeepingFile { disk: self.clone(), path: path.to_owned(), file }))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.back_up(to, 0)?;
+        self.back_up(from, 0)?;
+        self.inner.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.back_up(path, 0)?;
+        self.inner.remove_file(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_dir(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
+        self.inner.list(dir)
+    }
+
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        self.inner.metadata(path)
+    }
+
+    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+        self.inner.create_dir_all(dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.inner.sync_dir(dir)
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
+        self.inner.lock(path)
+    }
+}
+
+struct KeepingFile {
+    disk: KeepingDisk,
+    path: PathBuf,
+    file: Arc<dyn File>,
+}
+
+impl RangeFile for KeepingFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.file.read_at(buffer, position)
+    }
+
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.file.descriptor()
+    }
+}
+
+impl File for KeepingFile {
+    fn write_at(&self, buffers: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
+        if position < self.file.len()? {
+            self.disk.back_up(&self.path, 0)?;
+        }
+        self.file.write_at(buffers, position)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        if length < self.file.len()? {
+            self.disk.back_up(&self.path, length)?;
+        }
+        self.file.set_len(length)
+    }
+
+    fn set_modified(&self, modified: WallTime) -> io::Result<()> {
+        self.file.set_modified(modified)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+}

@@ -1,0 +1,209 @@
+//! A disk wrapper that keeps resource exhaustion from becoming a disk failure.
+//!
+//! | error | recovery before the operation is retried |
+//! |---|---|
+//! | `EMFILE`, `ENFILE` | close cached files, then wait for other descriptors to be closed |
+//! | `ENOSPC`, `EDQUOT` | give up a part of the log directory's [`crate::ballast`] |
+//!
+//! A failed sync is never retried: the kernel may have dropped the pages.
+
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use base::time::WallTime;
+use wire::piece::RangeFile;
+
+use super::{DirEntry, Disk, File, FileCache, Lock, Metadata, OpenMode, Space};
+use crate::ballast;
+use crate::error::{is_out_of_descriptors, is_out_of_space};
+use crate::file_names::suffix;
+
+/// Attempts to get a descriptor, with a [`Disk::back_off`] before all but the first two.
+const DESCRIPTOR_ATTEMPTS: u32 = 6_000;
+/// Buffers of a write that fit on the stack.
+const FEW_BUFFERS: usize = 16;
+
+/// Wraps a disk; see the module.
+#[derive(Clone)]
+pub struct BudgetedDisk(Arc<Shared>);
+
+struct Shared {
+    inner: Arc<dyn Disk>,
+    files: FileCache,
+    log_dirs: Vec<PathBuf>,
+    releasing: Mutex<()>,
+}
+
+impl BudgetedDisk {
+    /// Keeps about `open_files` files of `inner` open. Each of `log_dirs` may have a ballast file.
+    pub fn new(inner: Arc<dyn Disk>, open_files: usize, log_dirs: Vec<PathBuf>) -> Self {
+        Self(Arc::new(Shared {
+            inner,
+            files: FileCache::new(open_files),
+            log_dirs,
+            releasing: Mutex::default(),
+        }))
+    }
+
+    /// The log directory whose ballast `path` may use. Compaction can wait for space and gets none.
+    fn ballast_of(&self, path: &Path) -> Option<usize> {
+        let can_wait =
+            path.ends_with(ballast::FILE_NAME) || path.to_string_lossy().ends_with(suffix::CLEANED);
+        self.0.log_dirs.iter().position(|dir| !can_wait && path.starts_with(dir))
+    }
+
+    fn retry<T>(
+        &self,
+        ballast: Option<usize>,
+        mut run: impl FnMut(&dyn Disk) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let Shared { inner, files, log_dirs, releasing } = &*self.0;
+        let mut attempts = 0;
+        loop {
+            match (run(&**inner), ballast) {
+                (Err(error), _) if is_out_of_descriptors(&error) && attempts < DESCRIPTOR_ATTEMPTS => {
+                    files.shrink();
+                    if attempts > 0 {
+                        inner.back_off();
+                    }
+                    attempts += 1;
+                }
+                (Err(error), Some(dir)) if is_out_of_space(&error) => {
+                    let _releasing = releasing.lock().unwrap_or_else(PoisonError::into_inner);
+                    if !self.release_ballast(&log_dirs[dir]) {
+                        return Err(error);
+                    }
+                }
+                (result, _) => return result,
+            }
+        }
+    }
+
+    fn release_ballast(&self, dir: &Path) -> bool {
+        ballast::release(self, dir).unwrap_or(false)
+    }
+}
+
+impl Disk for BudgetedDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        let ballast = self.ballast_of(path);
+        let inner = self.retry(ballast, |disk| disk.open(path, mode))?;
+        self.0.files.open.fetch_add(1, Ordering::Relaxed);
+        Ok(Arc::new(BudgetedFile { inner, disk: self.clone(), ballast }))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.retry(self.ballast_of(to), |disk| disk.rename(from, to))
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.0.inner.remove_file(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.inner.remove_dir(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
+        self.retry(None, |disk| disk.list(dir))
+    }
+
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        self.0.inner.metadata(path)
+    }
+
+    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+        self.retry(self.ballast_of(dir), |disk| disk.create_dir_all(dir))
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.retry(None, |disk| disk.sync_dir(dir))
+    }
+
+    fn incarnation(&self, dir: &Path) -> io::Result<Option<String>> {
+        self.retry(None, |disk| disk.incarnation(dir))
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
+        self.retry(self.ballast_of(path), |disk| disk.lock(path))
+    }
+
+    fn identity(&self, path: &Path) -> io::Result<Option<String>> {
+        self.retry(None, |disk| disk.identity(path))
+    }
+
+    fn is_restored(&self, path: &Path) -> io::Result<bool> {
+        self.0.inner.is_restored(path)
+    }
+
+    fn space(&self, dir: &Path) -> Option<Space> {
+        self.0.inner.space(dir)
+    }
+
+    fn file_cache(&self) -> Option<&FileCache> {
+        Some(&self.0.files)
+    }
+}
+
+struct BudgetedFile {
+    inner: Arc<dyn File>,
+    disk: BudgetedDisk,
+    ballast: Option<usize>,
+}
+
+impl Drop for BudgetedFile {
+    fn drop(&mut self) {
+        self.disk.0.files.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl RangeFile for BudgetedFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.inner.read_at(buffer, position)
+    }
+
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.inner.descriptor()
+    }
+}
+
+impl File for BudgetedFile {
+    fn write_at(&self, buffers: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
+        // A partial write advances the slices, so each attempt gets its own.
+        self.disk.retry(self.ballast, |_| match [IoSlice::new(&[]); FEW_BUFFERS].get_mut(..buffers.len()) {
+            Some(few) => {
+                few.copy_from_slice(buffers);
+                self.inner.write_at(few, position)
+            }
+            None => self.inner.write_at(&mut buffers.to_vec(), position),
+        })
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.inner.sync_data()
+    }
+
+    fn begin_write_back(&self, range: Range<u64>) -> io::Result<()> {
+        self.inner.begin_write_back(range)
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.inner.set_len(length)
+    }
+
+    fn allocate(&self, length: u64) -> io::Result<()> {
+        self.inner.allocate(length)
+    }
+
+    fn set_modified(&self, modified: WallTime) -> io::Result<()> {
+        self.inner.set_modified(modified)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.inner.len()
+    }
+}
