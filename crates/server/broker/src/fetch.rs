@@ -10,6 +10,7 @@
 //! `DelayedFetch`. The fetch session's cached partition state is updated only with a response that is sent.
 
 pub(crate) mod read;
+mod replica_selector;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

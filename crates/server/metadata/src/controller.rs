@@ -264,11 +264,6 @@ impl Controller {
             records.iter().any(is_unclean).then_some(TimerChange::Arm(ControllerTimer::Balance, now.mono));
         Decision { timers: timer.into_iter().collect(), ..Decision::write(records, reply) }
     }
-
-    /// Renews the broker's session, and returns the change to its expiry timer.
-    fn renew_session(&mut self, id: NodeId, epoch: BrokerEpoch) -> TimerChange<ControllerTimer> {
-        TimerChange::Arm(ControllerTimer::Session(id), self.sessions.renew(id, epoch))
-    }
 }
 
 fn write<R>(
@@ -440,14 +435,6 @@ impl Soft for Controller {
             }
             ControllerTimer::Balance => return self.run_periodic_elections(&view, now),
         };
-        self.sessions.set_now(now);
-        match view.hard.image().broker(id) {
-            Some(broker) if !broker.fenced && !self.sessions.is_valid(id, broker.epoch) => {
-                self.sessions.touch(id, true, false, base::ids::Offset::NONE);
-                let records = self.brokers(&view).fence(broker);
-                Decision { records, ..Decision::nothing() }
-            }
-            _ => Decision::nothing(),
-        }
+        self.fence_if_session_expired(view, now, id)
     }
 }

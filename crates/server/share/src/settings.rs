@@ -66,17 +66,6 @@ impl Settings {
         }
     }
 
-    /// The delay before a record that was delivered `deliveries` times is delivered again.
-    pub(crate) fn backoff_after(&self, deliveries: i16) -> i64 {
-        match deliveries {
-            ..=0 => 0,
-            _ => self
-                .backoff_ms
-                .saturating_mul(1 << (deliveries - 1).min(32))
-                .min(self.backoff_max_ms.max(self.backoff_ms)),
-        }
-    }
-
     /// Whether records can be delayed. Later records may then be delivered before them.
     pub(crate) fn has_delays(&self) -> bool {
         self.backoff_ms > 0 || self.time_header.is_some()

@@ -2,7 +2,6 @@
 //!
 //! ```text
 //! stage:           validate → check producer state → assign offsets → queue [stamped header | payload]
-//! duplicate_scan:  on a sequence error, look in the log for batches that the producer snapshot omitted
 //! write_staged:    one vectored write → index entries → publish the new log end offset to readers
 //! ```
 
@@ -16,7 +15,6 @@ use crate::error::Error;
 use crate::index::AbortedTransaction;
 use crate::producers::ProducerRefusal;
 
-mod duplicate_scan;
 mod marker;
 mod stage;
 mod validate;

@@ -12,18 +12,19 @@
 //! `periodic_snapshots_bound_the_replay`.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use base::error_code::ErrorCode;
 use base::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
 use wire::batch::Batch;
 
-use crate::append::Origin;
 use crate::index::AbortedTransaction;
 
 pub use self::entry::{BatchEntry, ProducerEntry};
 
+mod deduplication;
 mod entry;
+mod epoch_and_sequence_checks;
+mod last_stable_offset;
 pub mod snapshot;
 
 /// The state of all producers of one log.
@@ -165,52 +166,6 @@ impl Producers {
         self.entries.get(&id)
     }
 
-    /// Returns the cached batch with the same producer epoch and sequence range, if there is one.
-    pub fn duplicate(&self, batch: &ProducerBatch) -> Option<BatchEntry> {
-        let entry = self.entries.get(&batch.producer_id)?;
-        if entry.epoch() != batch.producer_epoch {
-            return None;
-        }
-        entry.batches().find(|cached| {
-            cached.base_sequence() == batch.base_sequence && cached.last_sequence == batch.last_sequence
-        })
-    }
-
-    /// Returns the offsets to scan if `batch` may duplicate one that the producer snapshot omitted.
-    pub(crate) fn duplicate_scan_range(&self, batch: &ProducerBatch) -> Option<Range<Offset>> {
-        self.entries.get(&batch.producer_id)?.duplicate_scan_range(batch)
-    }
-
-    /// Adds batches that precede a producer's cached ones. `found` is ordered oldest first.
-    pub(crate) fn prepend_batches(&mut self, id: ProducerId, found: &[BatchEntry]) {
-        if let Some(entry) = self.entries.get_mut(&id) {
-            entry.prepend_batches(found);
-        }
-    }
-
-    /// Checks that a data batch may be appended.
-    ///
-    /// # Errors
-    /// The producer epoch is fenced, the sequence is out of order, or the batch is not transactional while
-    /// its producer has an open transaction.
-    pub fn check(&self, batch: &ProducerBatch, origin: Origin) -> Result<(), ProducerRefusal> {
-        let Some(entry) = self.entries.get(&batch.producer_id) else { return Ok(()) };
-        if origin == Origin::Replication {
-            return Ok(());
-        }
-        entry.check_epoch(batch.producer_id, batch.producer_epoch, batch.base_offset)?;
-        if origin == Origin::Client {
-            entry.check_sequence(batch)?;
-        }
-        if entry.transaction_start().is_some() && !batch.transactional {
-            return Err(ProducerRefusal {
-                code: ErrorCode::INVALID_TXN_STATE,
-                reason: format!("producer {} has an open transaction", batch.producer_id),
-            });
-        }
-        Ok(())
-    }
-
     /// Applies a data batch that is staged or already in the log.
     pub fn apply(&mut self, batch: &ProducerBatch) {
         let entry = self.entries.entry(batch.producer_id).or_default();
@@ -223,92 +178,9 @@ impl Producers {
         self.advance(batch.last_offset.next());
     }
 
-    /// Checks that a transaction marker may be appended.
-    ///
-    /// # Errors
-    /// Its producer epoch or coordinator epoch is fenced.
-    pub fn check_marker(&self, marker: &Marker, origin: Origin) -> Result<(), ProducerRefusal> {
-        let Some(entry) = self.entries.get(&marker.producer_id) else { return Ok(()) };
-        entry.check_epoch(marker.producer_id, marker.producer_epoch, marker.offset)?;
-        let is_open = entry.transaction_start().is_some();
-        if origin == Origin::EpochMarker && is_open && marker.producer_epoch == entry.epoch() {
-            return Err(ProducerRefusal {
-                code: ErrorCode::INVALID_PRODUCER_EPOCH,
-                reason: format!(
-                    "the marker of producer {} has the epoch {} of the open transaction, and ended an earlier one",
-                    marker.producer_id, marker.producer_epoch
-                ),
-            });
-        }
-        if marker.coordinator_epoch < entry.coordinator_epoch() {
-            return Err(ProducerRefusal {
-                code: ErrorCode::TRANSACTION_COORDINATOR_FENCED,
-                reason: format!(
-                    "coordinator epoch {} of producer {} is older than {}",
-                    marker.coordinator_epoch,
-                    marker.producer_id,
-                    entry.coordinator_epoch()
-                ),
-            });
-        }
-        Ok(())
-    }
-
-    /// Applies a marker that is staged or already in the log. Returns the transaction that it completes, if
-    /// one was open.
-    pub fn apply_marker(&mut self, marker: &Marker) -> Option<CompletedTransaction> {
-        let entry = self.entries.entry(marker.producer_id).or_default();
-        entry.set_epoch(marker.producer_epoch);
-        entry.set_coordinator_epoch(marker.coordinator_epoch);
-        entry.set_last_timestamp(marker.timestamp);
-        let first_offset = entry.transaction_start();
-        entry.set_transaction_start(None);
-        self.advance(marker.offset.next());
-        let first_offset = first_offset?;
-        self.ongoing.remove(&first_offset);
-        self.unreplicated.insert(first_offset, marker.offset);
-        Some(CompletedTransaction {
-            transaction: AbortedTransaction {
-                producer_id: marker.producer_id,
-                first_offset,
-                last_offset: marker.offset,
-                last_stable: self.ongoing.keys().next().copied().unwrap_or(marker.offset.next()),
-            },
-            committed: marker.committed,
-        })
-    }
-
-    /// Returns the first offset of the earliest transaction that is open or whose marker is not yet below the
-    /// high watermark.
-    pub fn first_unstable_offset(&self) -> Option<Offset> {
-        let open = self.ongoing.keys().next();
-        let decided = self.unreplicated.keys().next();
-        open.into_iter().chain(decided).min().copied()
-    }
-
-    /// Removes completed transactions whose marker is below the high watermark.
-    pub fn on_high_watermark(&mut self, high_watermark: Offset) {
-        while let Some(first) = self.unreplicated.first_entry() {
-            if *first.get() >= high_watermark {
-                break;
-            }
-            first.remove();
-        }
-    }
-
-    /// Returns the last stable offset: the first unstable offset, capped at the high watermark.
-    pub fn last_stable(&self, high_watermark: Offset) -> Offset {
-        self.first_unstable_offset().map_or(high_watermark, |offset| offset.min(high_watermark))
-    }
-
     /// Expires producers that have been idle for `expiration_ms` and have no open transaction.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.entries.retain(|_, entry| !entry.is_expired(now_ms, expiration_ms));
-    }
-
-    /// Removes completed transactions whose marker is below the new log start offset.
-    pub fn truncate_from_start(&mut self, start: Offset) {
-        self.unreplicated.retain(|_, marker| *marker >= start);
     }
 }
 

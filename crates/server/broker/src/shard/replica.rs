@@ -10,11 +10,9 @@
 //! by the offset that it waits for.
 
 mod follower;
+mod high_watermark;
 mod inventory;
 mod isr;
-fn is_restoring(shared: &PartitionShared) -> bool {
-    shared.reader().tiering().is_some_and(|tiering| tiering.is_restoring)
-}
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +25,7 @@ use base::error_code::ErrorCode;
 use base::ids::{NodeId, Offset, ProducerId};
 use base::time::{MonoTime, Now};
 use machine::Producer;
-use replication::acks::{Acks, Durability, ReplicaEnds, answering_end, leader_end};
+use replication::acks::{Acks, Durability, ReplicaEnds, answering_end};
 use replication::follower_progress::Followers;
 use storage::Ends;
 use storage::append::{AppendRefusal, Appended};
@@ -387,28 +385,6 @@ impl HostedReplica {
         must_fsync || self.log.flush_due(now)
     }
 
-    fn advance_high_watermark(&mut self) {
-        let ends = self.ends();
-        let own = leader_end(self.durability, ends.log_end, ends.durable_end);
-        if let Some(committed) =
-            self.high_watermark_candidate(own).filter(|committed| *committed > ends.high_watermark)
-        {
-            assert!(committed <= own, "the high watermark covers only what the leader has stored");
-            self.log.set_high_watermark(committed);
-            self.shared.advanced(ends.high_watermark, committed);
-        }
-    }
-
-    /// Records since when the high watermark has been stuck below the log end offset. `before` is its
-    /// previous value.
-    fn track_stall(&self, before: Offset, now: Now) {
-        let ends = self.log.ends();
-        let since = self.shared.waiting_since().filter(|_| ends.high_watermark == before).unwrap_or(now.mono);
-        self.shared.set_waiting_since(
-            (self.standing.leads() && ends.high_watermark < ends.log_end).then_some(since),
-        );
-    }
-
     fn acknowledge(&mut self, effects: &mut Effects) {
         let ends = self.ends();
         let ends = ReplicaEnds {
@@ -448,6 +424,10 @@ impl HostedReplica {
             .drain(..)
             .for_each(|(.., callback)| callback(Err(ErrorCode::KAFKA_STORAGE_ERROR)));
     }
+}
+
+fn is_restoring(shared: &PartitionShared) -> bool {
+    shared.reader().tiering().is_some_and(|tiering| tiering.is_restoring)
 }
 
 fn durability_of(config: &LogConfig) -> Durability {

@@ -1,10 +1,15 @@
-//! Broker sessions and metadata offsets, like Kafka's `BrokerHeartbeatManager`. They are kept in memory only,
-//! and are lost on controller failover.
+//! Broker sessions, and the fencing of a broker whose session expired, like Kafka's `BrokerHeartbeatManager`.
+//!
+//! Sessions and the brokers' metadata offsets are kept in memory only, and are lost on controller failover.
 
 use std::collections::BTreeMap;
 
 use base::ids::{BrokerEpoch, NodeId, Offset};
 use base::time::{MonoTime, Now};
+use machine::{Decision, TimerChange, View};
+
+use super::{Controller, ControllerTimer};
+use crate::state::State;
 
 /// The sessions of all brokers.
 #[derive(Debug)]
@@ -28,6 +33,31 @@ struct HeartbeatState {
 
 const NO_HEARTBEAT: HeartbeatState =
     HeartbeatState { active: false, metadata_offset: Offset::NONE, controlled_shutdown_offset: Offset::NONE };
+
+impl Controller {
+    /// Renews the broker's session, and returns the change to its expiry timer.
+    pub(super) fn renew_session(&mut self, id: NodeId, epoch: BrokerEpoch) -> TimerChange<ControllerTimer> {
+        TimerChange::Arm(ControllerTimer::Session(id), self.sessions.renew(id, epoch))
+    }
+
+    /// Fences the broker unless it is fenced already or has renewed its session.
+    pub(super) fn fence_if_session_expired(
+        &mut self,
+        view: View<'_, State>,
+        now: Now,
+        id: NodeId,
+    ) -> Decision<Self> {
+        self.sessions.set_now(now);
+        match view.hard.image().broker(id) {
+            Some(broker) if !broker.fenced && !self.sessions.is_valid(id, broker.epoch) => {
+                self.sessions.touch(id, true, false, Offset::NONE);
+                let records = self.brokers(&view).fence(broker);
+                Decision { records, ..Decision::nothing() }
+            }
+            _ => Decision::nothing(),
+        }
+    }
+}
 
 impl Sessions {
     pub(crate) fn new(timeout_ms: i64) -> Self {

@@ -2,10 +2,9 @@
 
 use std::ops::Range;
 
-use base::error_code::ErrorCode;
-use base::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
+use base::ids::{Offset, ProducerEpoch, Sequence};
 
-use super::{ProducerBatch, ProducerRefusal};
+use super::ProducerBatch;
 
 /// The number of batches cached per producer, which is the limit on its in-flight requests.
 const BATCHES_MAX: usize = 5;
@@ -163,53 +162,5 @@ impl ProducerEntry {
 
     pub(super) fn is_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
         self.transaction_start.is_none() && now_ms.saturating_sub(self.last_timestamp) >= expiration_ms
-    }
-
-    pub(super) fn check_epoch(
-        &self,
-        id: ProducerId,
-        epoch: ProducerEpoch,
-        offset: Offset,
-    ) -> Result<(), ProducerRefusal> {
-        if epoch >= self.epoch {
-            return Ok(());
-        }
-        Err(ProducerRefusal {
-            code: ErrorCode::INVALID_PRODUCER_EPOCH,
-            reason: format!("epoch {epoch} of producer {id} at offset {offset} is older than {}", self.epoch),
-        })
-    }
-
-    pub(super) fn check_sequence(&self, batch: &ProducerBatch) -> Result<(), ProducerRefusal> {
-        let refused = |what: &str| {
-            Err(ProducerRefusal {
-                code: ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
-                reason: format!(
-                    "sequence {} of producer {} with epoch {} at offset {} {what}; last is {:?} of epoch {}",
-                    batch.base_sequence,
-                    batch.producer_id,
-                    batch.producer_epoch,
-                    batch.base_offset,
-                    self.last_batch().map(|last| last.last_sequence.0),
-                    self.epoch,
-                ),
-            })
-        };
-        if self.epoch == ProducerEpoch::NONE {
-            // Without a known epoch there is no sequence to check against.
-            return Ok(());
-        }
-        if batch.producer_epoch != self.epoch {
-            return if batch.base_sequence.0 == 0 {
-                Ok(())
-            } else {
-                refused("is not 0 in a new producer epoch")
-            };
-        }
-        let next = match self.last_batch() {
-            Some(last) if last.last_sequence.0 >= 0 => last.last_sequence.advanced(1),
-            _ => Sequence(0),
-        };
-        if batch.base_sequence == next { Ok(()) } else { refused("is out of order") }
     }
 }

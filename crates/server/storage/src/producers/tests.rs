@@ -1,4 +1,5 @@
 use super::*;
+use crate::append::Origin;
 
 fn batch(epoch: i16, base: i32, count: i32, offset: i64) -> ProducerBatch {
     ProducerBatch {

@@ -1,9 +1,5 @@
-//! The leader side of a replica: tracks follower positions, computes the high watermark, and proposes ISR
-//! expansions and shrinks to the controller (KIP-497).
-//!
-//! Invariant: the high watermark waits for the union of the current and the proposed ISR (Kafka's maximal
-//! ISR) until the controller has decided. The shrinking case is checked by the test
-//! `lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed`.
+//! ISR expansion and shrinking: the leader tracks its followers' positions and proposes changes to the
+//! controller (KIP-497). DeleteRecords waits here for the ISR's log start offsets.
 
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId, Offset};
@@ -135,19 +131,5 @@ impl HostedReplica {
             self.rejected_members.extend(rejected_members);
             self.expand_isr_without_rejected();
         }
-    }
-
-    /// Returns the high watermark candidate: the minimum of `own` and the offsets of the current and proposed
-    /// ISR. Returns `None` if a follower's offset is unknown or the ISR is below `min.insync.replicas`.
-    pub(super) fn high_watermark_candidate(&self, own: Offset) -> Option<Offset> {
-        let Role::Leader { in_sync, .. } = &self.standing.role else { return None };
-        if in_sync.is_empty() && self.proposed_isr.is_none() {
-            return (self.standing.min_in_sync <= 1).then_some(own);
-        }
-        let proposed_isr = self.proposed_isr.iter().flatten().filter(|node| !in_sync.contains(node));
-        let meets_min_isr = in_sync.len() + 1 >= self.standing.min_in_sync;
-        meets_min_isr
-            .then(|| self.followers.committed(own, in_sync.iter().chain(proposed_isr).copied()))
-            .flatten()
     }
 }

@@ -1,18 +1,47 @@
-//! Duplicate detection for batches that are older than the producer snapshot's entry.
+//! Duplicate detection for idempotent producers: a retry of one of the last five batches gets its original
+//! offsets and is not appended.
 //!
 //! After a restart a producer retries its unacknowledged batches, but a snapshot stores only its last batch.
 //! When a sequence number goes backwards, the log is scanned for the earlier batches, once per producer.
 
+use std::ops::Range;
+
+use base::ids::{Offset, ProducerId};
 use wire::batch::Batch;
 
+use super::{BatchEntry, ProducerBatch, Producers};
 use crate::error::Error;
 use crate::log::Log;
-use crate::producers::{BatchEntry, ProducerBatch};
+
+impl Producers {
+    /// Returns the cached batch with the same producer epoch and sequence range, if there is one.
+    pub fn duplicate(&self, batch: &ProducerBatch) -> Option<BatchEntry> {
+        let entry = self.entries.get(&batch.producer_id)?;
+        if entry.epoch() != batch.producer_epoch {
+            return None;
+        }
+        entry.batches().find(|cached| {
+            cached.base_sequence() == batch.base_sequence && cached.last_sequence == batch.last_sequence
+        })
+    }
+
+    /// Returns the offsets to scan if `batch` may duplicate one that the producer snapshot omitted.
+    pub(crate) fn duplicate_scan_range(&self, batch: &ProducerBatch) -> Option<Range<Offset>> {
+        self.entries.get(&batch.producer_id)?.duplicate_scan_range(batch)
+    }
+
+    /// Adds batches that precede a producer's cached ones. `found` is ordered oldest first.
+    pub(crate) fn prepend_batches(&mut self, id: ProducerId, found: &[BatchEntry]) {
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.prepend_batches(found);
+        }
+    }
+}
 
 impl Log {
     /// Reloads the producer's batches that precede its cached ones, and returns the one that `retried`
     /// duplicates.
-    pub(super) fn find_duplicate_in_log(
+    pub(crate) fn find_duplicate_in_log(
         &mut self,
         retried: &ProducerBatch,
     ) -> Result<Option<BatchEntry>, Error> {

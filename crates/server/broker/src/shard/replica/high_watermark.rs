@@ -1,0 +1,50 @@
+//! Advances a leader's high watermark, which stops while the ISR is below `min.insync.replicas`.
+//!
+//! Invariant: the high watermark waits for the union of the current and the proposed ISR (Kafka's maximal
+//! ISR) until the controller has decided. The shrinking case is checked by the test
+//! `lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed`.
+
+use base::ids::Offset;
+use base::time::Now;
+use replication::acks::leader_end;
+
+use super::HostedReplica;
+use crate::partition::Role;
+
+impl HostedReplica {
+    pub(super) fn advance_high_watermark(&mut self) {
+        let ends = self.ends();
+        let own = leader_end(self.durability, ends.log_end, ends.durable_end);
+        if let Some(committed) =
+            self.high_watermark_candidate(own).filter(|committed| *committed > ends.high_watermark)
+        {
+            assert!(committed <= own, "the high watermark covers only what the leader has stored");
+            self.log.set_high_watermark(committed);
+            self.shared.advanced(ends.high_watermark, committed);
+        }
+    }
+
+    /// Returns the high watermark candidate: the minimum of `own` and the offsets of the current and proposed
+    /// ISR. Returns `None` if a follower's offset is unknown or the ISR is below `min.insync.replicas`.
+    pub(super) fn high_watermark_candidate(&self, own: Offset) -> Option<Offset> {
+        let Role::Leader { in_sync, .. } = &self.standing.role else { return None };
+        if in_sync.is_empty() && self.proposed_isr.is_none() {
+            return (self.standing.min_in_sync <= 1).then_some(own);
+        }
+        let proposed_isr = self.proposed_isr.iter().flatten().filter(|node| !in_sync.contains(node));
+        let meets_min_isr = in_sync.len() + 1 >= self.standing.min_in_sync;
+        meets_min_isr
+            .then(|| self.followers.committed(own, in_sync.iter().chain(proposed_isr).copied()))
+            .flatten()
+    }
+
+    /// Records since when the high watermark has been stuck below the log end offset. `before` is its
+    /// previous value.
+    pub(super) fn track_stall(&self, before: Offset, now: Now) {
+        let ends = self.log.ends();
+        let since = self.shared.waiting_since().filter(|_| ends.high_watermark == before).unwrap_or(now.mono);
+        self.shared.set_waiting_since(
+            (self.standing.leads() && ends.high_watermark < ends.log_end).then_some(since),
+        );
+    }
+}
