@@ -142,7 +142,10 @@ impl Connections {
                 Err(LimitReached::PerIp) => return None,
                 Err(LimitReached::MaxConnections) if !has_warned => {
                     has_warned = true;
-                    tracing::warn!(listener, "max.connections is reached: others wait until one closes");
+                    tracing::warn!(
+                        listener,
+                        "max.connections is reached: new connections wait until one closes"
+                    );
                 }
                 Err(LimitReached::MaxConnections | LimitReached::Descriptors) => {}
             }
@@ -296,7 +299,7 @@ pub async fn accept_paced(
                     }
                     serve(stream, peer, counted);
                 }
-                None => tracing::info!(%peer, "connection refused: its address has too many"),
+                None => tracing::info!(%peer, "connection rejected: max.connections.per.ip is reached"),
             },
             // Probably out of file descriptors or memory. Other connections may close in the meantime.
             Err(error) => {

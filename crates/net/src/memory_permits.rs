@@ -104,7 +104,7 @@ mod tests {
         let permits = Permits::new(100);
         let first = permits.take(60, &waker).expect("there is room");
         assert!(permits.take(60, &waker).is_none());
-        assert!(permits.take(60, &waker).is_none(), "asked twice, waits once");
+        assert!(permits.take(60, &waker).is_none(), "a repeated request registers one waker");
         drop(first);
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
         let whole = permits.take(500, &waker).expect("an oversized frame is admitted alone");

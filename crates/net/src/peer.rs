@@ -256,7 +256,7 @@ impl fmt::Display for PeerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused(why) | Self::Unreachable(why) | Self::Lost(why) => f.write_str(why),
-            Self::Unsupported(key) => write!(f, "the other node has no version of {key} that is known here"),
+            Self::Unsupported(key) => write!(f, "the peer supports no known version of {key}"),
         }
     }
 }
@@ -314,7 +314,7 @@ impl PeerSession {
             match self.frame(&request, version) {
                 Ok(output) => self.send(output, key, version, Some((deadline, on_answer))),
                 Err(why) => {
-                    tracing::debug!(%key, why, "the other node has no version that says so");
+                    tracing::debug!(%key, why, "the request cannot be encoded in a version that the peer supports");
                     on_answer(Err(PeerError::Unsupported(key)));
                 }
             }
@@ -340,7 +340,7 @@ impl PeerSession {
             return Ok(());
         }
         if response.error_code != ErrorCode::NONE {
-            return Err(format!("it refused to say which versions it has: {}", response.error_code));
+            return Err(format!("ApiVersions failed: {}", response.error_code));
         }
         let rows = response.api_keys.iter();
         self.versions = Some(rows.map(|api| (api.api_key, (api.min_version, api.max_version))).collect());
@@ -352,13 +352,13 @@ impl PeerSession {
     fn handle_response(&mut self, frame: Frame) -> Result<(), String> {
         let mut body = Reader::new(frame.bytes);
         let Some(pending) = self.pending.pop_front() else {
-            return Err("it sent a response with no request in flight".to_owned());
+            return Err("received a response with no request in flight".to_owned());
         };
         let InFlightRequest { key, version, correlation_id, call } = pending;
         let id = decode_response_header(key, version, &mut body).map_err(|error| error.to_string());
         let checked = id.and_then(|id| match id == correlation_id {
             true => Ok(()),
-            false => Err(format!("it answered {id} where {correlation_id} was asked")),
+            false => Err(format!("correlation id mismatch: expected {correlation_id}, received {id}")),
         });
         let Some((_, on_answer)) = call else {
             return checked.and_then(|()| self.on_api_versions(version, body));
@@ -413,13 +413,13 @@ pub(crate) fn request_frame(header: &RequestHeader, request: &Request) -> Result
     header.encode(&mut output).map_err(|error| error.to_string())?;
     request.encode(header.api_version, &mut output).map_err(|error| error.to_string())?;
     let size = output.len() - 4;
-    output.patch_i32(0, i32::try_from(size).map_err(|_| format!("a request of {size} bytes"))?);
+    output.patch_i32(0, i32::try_from(size).map_err(|_| format!("the request is too large: {size} bytes"))?);
     Ok(output)
 }
 
 fn decode_api_versions(body: &mut Reader, version: i16) -> Result<ApiVersionsResponse, String> {
     let response = ApiVersionsResponse::decode(body, version);
-    response.map_err(|error| format!("it does not speak Kafka's protocol: {error}"))
+    response.map_err(|error| format!("invalid Kafka response frame: {error}"))
 }
 
 impl Session for PeerSession {
@@ -440,7 +440,7 @@ impl Session for PeerSession {
     fn advance(&mut self, now: Now) -> Result<(), Close> {
         self.now = now.mono;
         if self.deadline().is_some_and(|at| at <= now.mono) {
-            return self.close("it did not answer in time".to_owned());
+            return self.close("the request timed out".to_owned());
         }
         self.send_or_retire()
     }

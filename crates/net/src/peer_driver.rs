@@ -54,7 +54,7 @@ pub async fn keep_secured(
                 continue;
             }
             Err(_) => {
-                peer.refused(false, &"it did not accept in time", clock.now());
+                peer.refused(false, &"the connection attempt timed out", clock.now());
                 continue;
             }
         };

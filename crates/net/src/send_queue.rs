@@ -215,5 +215,5 @@ fn send_range(range: &FileRange, max_bytes: usize, stream: &TcpStream) -> io::Re
 }
 
 fn truncated() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "a segment became shorter while it was sent")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "a segment was truncated while it was being sent")
 }

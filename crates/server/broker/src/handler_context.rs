@@ -155,7 +155,9 @@ impl Call<'_> {
     ) {
         self.ask_controller(verb, |context, result| match respond(result) {
             Ok(response) => reply(context, &response),
-            Err(other) => Reply::Close(format!("{} was answered with {other:?}", context.header.api_key)),
+            Err(other) => {
+                Reply::Close(format!("{} got the unexpected reply {other:?}", context.header.api_key))
+            }
         });
     }
 
@@ -291,7 +293,10 @@ pub fn frame_of(
     write(&mut output)
         .map_err(|error| Close(format!("cannot encode the {} response: {error}", header.api_key)))?;
     let size = output.len() - 4;
-    output.patch_i32(0, i32::try_from(size).map_err(|_| Close(format!("a response of {size} bytes")))?);
+    output.patch_i32(
+        0,
+        i32::try_from(size).map_err(|_| Close(format!("the response is too large: {size} bytes")))?,
+    );
     Ok(output)
 }
 

@@ -148,7 +148,7 @@ impl Lifecycle {
         for feature in &unbuilt {
             let (name, level) = (feature.name, feature.max);
             tracing::warn!(
-                "the cluster has {name} at level {level}, which is not built: its data stays, its requests are refused"
+                "the cluster has {name} at level {level}, which is not implemented: its data is kept, and its requests are rejected"
             );
         }
         self.registration.features = features::registered(&unbuilt);
@@ -446,12 +446,12 @@ mod tests {
         );
         lifecycle.on_answer(accepted(), at(102)).expect("accepted");
         assert_eq!((lifecycle.serving(), request_at(&mut lifecycle, 102)), (None, Some("heartbeat")));
-        lifecycle.on_answer(heartbeat_response(true), at(103)).expect("answered");
+        lifecycle.on_answer(heartbeat_response(true), at(103)).expect("a valid response");
         assert_eq!(
             (request_at(&mut lifecycle, 112), request_at(&mut lifecycle, 113)),
             (None, Some("heartbeat"))
         );
-        lifecycle.on_answer(heartbeat_response(false), at(114)).expect("answered");
+        lifecycle.on_answer(heartbeat_response(false), at(114)).expect("a valid response");
         assert_eq!(lifecycle.serving(), Some(BrokerEpoch(5)));
         assert_eq!(lifecycle.next_timeout(), Some(at(2114).mono));
         dir.fail("a test");
@@ -550,7 +550,7 @@ mod tests {
             };
             assert!(heartbeat.want_shut_down && !lifecycle.may_stop());
             let response = BrokerHeartbeatResponse { should_shut_down, ..Default::default() };
-            lifecycle.on_answer(Ok(ControllerReply::Heartbeat(response)), at(ms)).expect("answered");
+            lifecycle.on_answer(Ok(ControllerReply::Heartbeat(response)), at(ms)).expect("a valid response");
         }
         assert!(lifecycle.may_stop());
     }

@@ -280,7 +280,7 @@ impl LogDirs {
                 false => Err(format!("{} is offline", path.display())),
             };
             if let Err(error) = &marked {
-                tracing::error!(dir = %path.display(), error, "not marked as cleanly stopped: the next start recovers");
+                tracing::error!(dir = %path.display(), error, "the clean shutdown marker was not written: the next startup runs log recovery");
             }
             result = result.and(marked);
         }
@@ -377,7 +377,7 @@ fn check(dir: &LogDir, config: &NodeConfig) -> Result<String, String> {
     };
     if meta.version == 0 {
         return Err(format!(
-            "{path} is from ZooKeeper's days and stays as it is: name an empty directory in log.dirs, and copy the topics \
+            "{path} belongs to a ZooKeeper-mode cluster and is left unchanged: name an empty directory in log.dirs, and copy the topics \
              over from the old cluster with Kafka's MirrorMaker"
         ));
     }

@@ -198,7 +198,7 @@ impl<S: Soft> Shard<S> {
 
     /// Becomes the leader of `epoch`. `next_offset` is the log end offset.
     pub fn elected(&mut self, epoch: LeaderEpoch, next_offset: Offset, now: Now, out: &mut Vec<Output<S>>) {
-        assert!(self.leading.is_none_or(|leading| leading < epoch), "epochs only grow");
+        assert!(self.leading.is_none_or(|leading| leading < epoch), "the epoch only increases");
         assert!(self.next_offset <= next_offset, "the whole log was loaded");
         self.leading = Some(epoch);
         self.next_offset = next_offset;

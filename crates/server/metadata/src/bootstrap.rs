@@ -41,7 +41,7 @@ pub(crate) fn write(records: &[MetadataRecord], now: WallTime) -> Vec<u8> {
     for record in records {
         let mut value = wire::output::Output::new();
         record.encode(0, &mut value).expect("bootstrap records are small and of version 0");
-        writer.append(&value.to_bytes().expect("all of it is in memory"));
+        writer.append(&value.to_bytes().expect("the output has no file ranges"));
     }
     writer.finish()
 }

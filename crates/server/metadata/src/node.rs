@@ -376,13 +376,13 @@ impl MetadataReplica {
                 }
                 quorum::Effect::Changed(id, outcome) => self.on_voter_change(id, outcome),
                 quorum::Effect::Elected(epoch) => {
-                    tracing::info!(epoch = epoch.0, "this node leads the metadata quorum");
+                    tracing::info!(epoch = epoch.0, "became the leader of the metadata quorum");
                     self.shard.elected(epoch, self.log.ends().log_end, now, &mut self.outputs);
                     self.handle_outputs(now);
                     self.log.write_staged(now)?;
                 }
                 quorum::Effect::Resigned => {
-                    tracing::info!("this node does not lead the metadata quorum any more");
+                    tracing::info!("no longer the leader of the metadata quorum");
                     let mut outputs = Vec::new();
                     self.shard.stepped_down(&mut outputs);
                     outputs.into_iter().for_each(|output| self.release(output));

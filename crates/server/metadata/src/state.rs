@@ -63,17 +63,17 @@ impl Hard for State {
         let refuse = |reason: &str| Err(ReplayError { stamp, reason: reason.to_owned() });
         match record {
             MetadataRecord::BeginTransaction(_) if self.transaction.is_some() => {
-                return refuse("a metadata transaction begins inside another");
+                return refuse("BeginTransactionRecord inside an open metadata transaction");
             }
             MetadataRecord::BeginTransaction(_) => {
                 self.transaction = Some((Arc::new(self.image.clone()), stamp.offset));
             }
             MetadataRecord::EndTransaction(_) if self.transaction.take().is_none() => {
-                return refuse("a metadata transaction ends that never began");
+                return refuse("EndTransactionRecord without an open metadata transaction");
             }
             MetadataRecord::AbortTransaction(_) => match self.transaction.take() {
                 Some((before, _)) => self.image = before.as_ref().clone(),
-                None => return refuse("a metadata transaction aborts that never began"),
+                None => return refuse("AbortTransactionRecord without an open metadata transaction"),
             },
             MetadataRecord::RegisterBroker(record) => {
                 self.registrations.insert(NodeId(record.broker_id), stamp.offset);

@@ -134,7 +134,7 @@ impl Harness {
 
     pub(crate) fn call_as(&mut self, request: ControllerRequest) -> ControllerReply {
         let id = self.submit(request);
-        let (answered, reply) = self.replies.pop().expect("an answer");
+        let (answered, reply) = self.replies.pop().expect("a reply");
         assert_eq!(answered, id);
         reply.expect("this node leads")
     }

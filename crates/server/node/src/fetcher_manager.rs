@@ -184,7 +184,7 @@ impl FetcherManager {
             self.add_fetcher();
         }
         if count > 1 || self.queues.len() > 1 {
-            tracing::info!(count, "assigned the followed partitions to the replica fetchers");
+            tracing::info!(count, "assigned the follower partitions to the replica fetchers");
         }
         self.count = count;
         let image = self.template.broker.image();

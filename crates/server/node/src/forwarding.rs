@@ -74,11 +74,11 @@ impl ForwardedRequest {
         let answer = match answer {
             Ok(response) => self.read(response),
             Err(error @ PeerError::Unsupported(_)) => {
-                tracing::warn!(%error, "the active controller cannot be asked");
+                tracing::warn!(%error, "cannot forward the request to the active controller");
                 Err(ErrorCode::UNSUPPORTED_VERSION)
             }
             Err(error) => {
-                tracing::debug!(%error, "the active controller did not answer");
+                tracing::debug!(%error, "no response from the active controller");
                 Err(ErrorCode::NOT_CONTROLLER)
             }
         };
@@ -125,7 +125,7 @@ impl ForwardedRequest {
             direct => direct,
         };
         ControllerReply::from_response(response).map_err(|other| {
-            tracing::error!(api = %other.api_key(), "the active controller answered another question");
+            tracing::error!(api = %other.api_key(), "the active controller's response is for another API");
             ErrorCode::UNKNOWN_SERVER_ERROR
         })
     }

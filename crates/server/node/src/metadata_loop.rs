@@ -401,7 +401,7 @@ impl Metadata {
     /// controller.
     fn reply(&mut self, id: u64, response: ControllerAnswer, now: Now) {
         let LocalRequest { on_reply, retry } =
-            self.local_requests.remove(&id).expect("each request is answered once");
+            self.local_requests.remove(&id).expect("each request gets one reply");
         match retry.filter(|_| response == Err(ErrorCode::NOT_CONTROLLER)) {
             Some((request, deadline)) => {
                 self.forwarded.push(ForwardedRequest::new(request, on_reply, deadline, now))
@@ -564,14 +564,14 @@ impl Metadata {
                     }
                 }
                 Event::Registered(answer) => {
-                    tracing::debug!(?answer, "this controller's registration was answered");
+                    tracing::debug!(?answer, "received the response to this controller's registration");
                     if let Some(registration) = &mut self.registration {
                         registration.on_response(now);
                     }
                 }
                 Event::Quorum(number, answer) => {
                     let answer = answer.map_err(|error| {
-                        tracing::debug!(%error, "a controller did not answer");
+                        tracing::debug!(%error, "a request to a controller failed");
                         match error {
                             PeerError::Refused(_) => Silence::Gone,
                             PeerError::Unsupported(_) => Silence::Unsupported,

@@ -143,7 +143,7 @@ impl ReplicaFetcher {
 
     /// Starts fetching the follower partitions in `share`.
     pub(crate) fn assign(&mut self, image: &Image, share: Share) {
-        assert!(self.share.replace(share).is_none(), "the former share was released");
+        assert!(self.share.replace(share).is_none(), "the previous assignment was released");
         let mut hosted: Vec<TopicIdPartition> =
             self.broker.partitions().iter().map(|handle| handle.shared.replica()).collect();
         hosted.sort_unstable();
@@ -343,7 +343,7 @@ impl ReplicaFetcher {
                     Ok(Response::Fetch(response)) => Some(response.error_code),
                     _ => None,
                 };
-                tracing::debug!(leader = %id, ?refusal, failure = ?other.err(), "a leader did not answer");
+                tracing::debug!(leader = %id, ?refusal, failure = ?other.err(), "a fetch from the leader failed");
                 leader.is_fetch_in_flight = false;
                 leader.session.reset();
                 // Keep this short: the connection has its own backoff, and the leader may change meanwhile.
@@ -419,7 +419,7 @@ impl ReplicaFetcher {
                 self.apply(id, replica, Follow::BeginAfterRemote(Box::new(start)));
             }
             code => {
-                tracing::debug!(%code, leader = %id, "a partition cannot be followed now");
+                tracing::debug!(%code, leader = %id, "cannot replicate the partition; retrying");
                 let Some(partition) = leader.partitions.get_mut(&replica) else { return };
                 let soon = now.mono.plus_ms(FIRST_BACKOFF_MS << partition.failures.min(20));
                 partition.failures = partition.failures.saturating_add(1);

@@ -40,7 +40,7 @@ pub(crate) fn format_empty_dirs(
     if !config.roles.controller && dirs.iter().all(|dir| dir.meta().is_none()) {
         let dirs = config.log_dirs.join(", ");
         return Err(format!(
-            "{dirs}: not formatted, and a broker alone cannot know its cluster: ottla storage format --cluster-id ID \
+            "{dirs}: not formatted, and a broker-only node cannot determine its cluster id: ottla storage format --cluster-id ID \
              --config server.properties, with the ID in meta.properties of a controller"
         ));
     }

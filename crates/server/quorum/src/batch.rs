@@ -55,7 +55,7 @@ impl LogBatches {
         let damaged = |reason: String| Error::Batch { position: self.bytes.len(), reason };
         let batch = Batch::parse(&self.bytes).map_err(|error| damaged(error.to_string()))?;
         if !batch.is_crc_valid() {
-            return Err(damaged("wrong checksum".to_owned()));
+            return Err(damaged("CRC mismatch".to_owned()));
         }
         let records = Records::new(&self.bytes, &mut self.decompressors, DECOMPRESSED_BYTES_MAX);
         let mut records = records.map_err(|error| damaged(error.to_string()))?;

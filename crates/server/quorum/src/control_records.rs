@@ -104,5 +104,5 @@ fn read<M: Message>(what: &'static str, value: Bytes) -> Result<M, Error> {
 fn write<M: Message>(record: &M, version: i16) -> Vec<u8> {
     let mut out = Output::new();
     record.encode(version, &mut out).expect("a control record has no strings of 32 KiB");
-    out.to_bytes().expect("all of it is in memory").to_vec()
+    out.to_bytes().expect("the output has no file ranges").to_vec()
 }

@@ -190,7 +190,7 @@ macro_rules! response_conversions {
                     return Ok(Self::refusal(response.error_code));
                 }
                 let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-                let partition = partition.ok_or("an answer without the partition that was asked for")?;
+                let partition = partition.ok_or("the response lacks the requested partition")?;
                 let leader = partition.leader_id;
                 let node = response.node_endpoints.into_iter().find(|node| node.node_id == leader);
                 let endpoint = node.map(|node| Endpoint { name: String::new(), host: node.host, port: node.port });

@@ -240,7 +240,7 @@ impl Answer {
             Response::AddRaftVoter(response) => Ok(Self::refusal(response.error_code)),
             Response::RemoveRaftVoter(response) => Ok(Self::refusal(response.error_code)),
             Response::UpdateRaftVoter(response) => Ok(voter_change_messages::read_update_response(response)),
-            other => Err(format!("{} is no answer of the metadata quorum", other.api_key())),
+            other => Err(format!("{} is not a Raft response", other.api_key())),
         }
     }
 
@@ -250,7 +250,7 @@ impl Answer {
         }
         let mut topics = response.responses;
         let partition = topics.pop().and_then(|mut topic| topic.partitions.pop());
-        let partition = partition.ok_or("an answer without the partition that was asked for")?;
+        let partition = partition.ok_or("the response lacks the requested partition")?;
         let leader = partition.current_leader;
         let endpoints = response.node_endpoints.iter();
         let endpoint = endpoints.filter(|node| node.node_id == leader.leader_id).find_map(|node| {
@@ -286,7 +286,7 @@ impl Answer {
         }
         let mut topics = response.topics;
         let partition = topics.pop().and_then(|mut topic| topic.partitions.pop());
-        let partition = partition.ok_or("an answer without the partition that was asked for")?;
+        let partition = partition.ok_or("the response lacks the requested partition")?;
         let leader = partition.current_leader;
         let endpoints = response.node_endpoints.iter().filter(|node| node.node_id == leader.leader_id);
         let endpoint = endpoints

@@ -369,7 +369,7 @@ impl Quorum {
 
     /// Records that the local log is fsynced up to `durable_end`, which may advance the high watermark.
     pub fn durable(&mut self, durable_end: Offset, effects: &mut Vec<Effect>) {
-        debug_assert!(durable_end <= self.log_end, "what is durable was appended before");
+        debug_assert!(durable_end <= self.log_end, "the fsynced offset does not exceed the log end offset");
         self.durable_end = self.durable_end.max(durable_end);
         self.advance_high_watermark(effects);
     }
@@ -527,12 +527,12 @@ fn check_voters(
 ) -> Result<(), Error> {
     let reason = match voters.get(local.id) {
         Some(_) if !is_controller => format!(
-            "this node is a broker alone, but the metadata quorum has a voter {} too: give one of them another node.id",
+            "this node is broker-only, but the metadata quorum has a voter {} too: give one of them another node.id",
             local.id
         ),
         None if !is_controller && (has_servers || !voters.is_empty()) => return Ok(()),
         None if !is_controller => {
-            "nobody says where the controllers are: set controller.quorum.bootstrap.servers".to_owned()
+            "no controller address is configured: set controller.quorum.bootstrap.servers".to_owned()
         }
         // A controller outside the voter set is an observer, and may be added later.
         None if has_servers || voters.len() > 1 => return Ok(()),
@@ -540,7 +540,7 @@ fn check_voters(
             "the metadata quorum has no voter: the directory was formatted without one".to_owned()
         }
         None => format!(
-            "this node {} is no voter of the metadata quorum, which has the voters {voters}",
+            "this node {} is not a voter of the metadata quorum, which has the voters {voters}",
             local.id
         ),
         Some(voter) if !voter.key.is_same(local) && voters.len() == 1 => format!(

@@ -61,7 +61,7 @@ impl StateFile {
             serde_json::from_slice(text).map_err(|error| Error::StateFile(error.to_string()))?;
         let number = |key: &str| {
             let number = json.get(key).and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
-            number.ok_or_else(|| Error::StateFile(format!("no 32-bit number {key}")))
+            number.ok_or_else(|| Error::StateFile(format!("{key} is missing or not a 32-bit integer")))
         };
         let data_version = number("data_version")?;
         let directory = match data_version {
@@ -85,7 +85,7 @@ impl StateFile {
 fn uuid(json: &Value, key: &str) -> Result<Uuid, Error> {
     let text = json.get(key).and_then(Value::as_str);
     let uuid = text.and_then(|text| text.parse().ok());
-    uuid.ok_or_else(|| Error::StateFile(format!("no UUID {key}")))
+    uuid.ok_or_else(|| Error::StateFile(format!("{key} is missing or not a UUID")))
 }
 
 #[cfg(test)]

@@ -138,7 +138,7 @@ impl Quorum {
             return ErrorCode::FENCED_LEADER_EPOCH;
         }
         if epoch == self.epoch() && self.leader().is_some_and(|known| known != leader.id) {
-            tracing::error!(%epoch, one = ?self.leader(), other = %leader, "two nodes say that they lead the same epoch");
+            tracing::error!(%epoch, one = ?self.leader(), other = %leader, "two nodes claim leadership of the same epoch");
             return ErrorCode::INVALID_REQUEST;
         }
         let reported = Leadership { code: ErrorCode::NONE, epoch, leader: Some(leader.id), endpoint };

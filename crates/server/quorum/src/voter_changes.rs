@@ -134,7 +134,7 @@ impl Quorum {
                 if !voters.contains(voter.key) {
                     return refuse(
                         ErrorCode::VOTER_NOT_FOUND,
-                        format!("{} is none of the voters {voters}", voter.key),
+                        format!("{} is not in the voter set {voters}", voter.key),
                     );
                 }
                 if voter.endpoints.is_empty() || !supports(&voter, level) {

@@ -110,7 +110,7 @@ pub(crate) fn read_lines(
         found += 1;
     }
     if found != count {
-        return Err(damaged(2, &format!("{count} entries promised, {found} found")));
+        return Err(damaged(2, &format!("expected {count} entries, found {found}")));
     }
     Ok(())
 }

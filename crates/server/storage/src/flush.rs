@@ -222,7 +222,7 @@ impl Log {
             }
             Err(error) => {
                 // The log cannot be made durable without its files. The next write reports it as offline.
-                tracing::error!(log = %self.topic_partition, %error, "cannot be synced");
+                tracing::error!(log = %self.topic_partition, %error, "cannot fsync the log; taking it offline");
                 self.offline = true;
                 None
             }

@@ -32,10 +32,10 @@ const CATCH_UP_BYTES: usize = 1 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
     /// The source log cannot be read.
-    #[error("the replica that is moved: {0}")]
+    #[error("the source replica: {0}")]
     Source(Error),
     /// The destination directory failed.
-    #[error("the directory it is moved to: {0}")]
+    #[error("the target log directory: {0}")]
     Target(Error),
 }
 
@@ -97,7 +97,7 @@ impl Log {
         while future.ends.log_end < self.ends.log_end {
             if future.copy_from(&source, CATCH_UP_BYTES, now)? == 0 && future.ends.log_end < self.ends.log_end
             {
-                let reason = format!("nothing at offset {} before the log's end", future.ends.log_end);
+                let reason = format!("no batch at offset {}, below the log end offset", future.ends.log_end);
                 return Err(MoveError::Source(Error::corrupt(&self.location.dir(), 0, reason)));
             }
         }

@@ -46,7 +46,7 @@ impl Incarnation {
 pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Incarnation>, Error> {
     let path = dir.join(FILE_NAME);
     let Some(found) = read_file(disk, &path).context("read", &path)? else { return Ok(None) };
-    let now = disk.incarnation(dir).context("look at", dir)?;
+    let now = disk.incarnation(dir).context("stat", dir)?;
     let found = String::from_utf8_lossy(&found);
     let mut lines = found.split('\n');
     let stored = lines.next().unwrap_or_default();
@@ -60,7 +60,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Incarnation>, E
 /// # Errors
 /// An I/O operation failed.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, broker: &Incarnation) -> Result<(), Error> {
-    let Some(now) = disk.incarnation(dir).context("look at", dir)? else { return Ok(()) };
+    let Some(now) = disk.incarnation(dir).context("stat", dir)? else { return Ok(()) };
     let epoch = broker.epoch.map(|epoch| epoch.to_string()).unwrap_or_default();
     let ids = broker.ids.iter().map(|id| format!("\n{id}"));
     let text = format!("{now}\n{epoch}{}", ids.collect::<String>());

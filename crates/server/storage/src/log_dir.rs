@@ -331,7 +331,7 @@ pub fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     match disk.metadata(&meta) {
         Ok(_) => return Ok(()),
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
-        Err(error) => return Err(error).context("look for", &meta),
+        Err(error) => return Err(error).context("stat", &meta),
     }
     disk.create_dir_all(path).context("create", path)?;
     for parent in path.ancestors().skip(1) {
@@ -355,7 +355,7 @@ fn is_unwritable(error: &io::Error) -> bool {
 fn read_or_reset(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
     match checkpoint::read_offsets(disk, path) {
         Err(Error::Corrupt { reason, .. }) => {
-            tracing::warn!(path = %path.display(), reason, "checkpoint is damaged and not used");
+            tracing::warn!(path = %path.display(), reason, "ignoring a corrupt checkpoint");
             Ok(Offsets::new())
         }
         other => other,

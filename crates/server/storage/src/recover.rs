@@ -55,9 +55,9 @@ impl Log {
     pub fn create(spec: LogSpec, now: Now) -> Result<Self, Error> {
         match spec.disk.metadata(&spec.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error).context("look at", &spec.dir),
+            Err(error) => return Err(error).context("stat", &spec.dir),
             Ok(_) => {
-                return Err(Error::Refused { path: spec.dir, reason: "there is a log already".into() });
+                return Err(Error::Refused { path: spec.dir, reason: "the log already exists".into() });
             }
         }
         spec.disk.create_dir_all(&spec.dir).context("create", &spec.dir)?;
@@ -405,7 +405,7 @@ impl LogLoader {
     fn drop_unwritten_snapshot(&mut self) -> Result<(), Error> {
         let Some(newest) = self.snapshots.last().copied() else { return Ok(()) };
         let path = self.location.path(FileKind::ProducerSnapshot, newest);
-        if self.location.disk().metadata(&path).context("look at", &path)?.length > 0 {
+        if self.location.disk().metadata(&path).context("stat", &path)?.length > 0 {
             return Ok(());
         }
         self.remove(FileKind::ProducerSnapshot, newest)?;

@@ -173,7 +173,7 @@ impl Scan {
                     (bytes.len() == batch.size && is_crc_valid(bytes, batch.magic), bytes.len());
                 if !valid {
                     let reason = if short < batch.size {
-                        "the file ends inside"
+                        "the batch is truncated"
                     } else {
                         "its checksum does not match"
                     };

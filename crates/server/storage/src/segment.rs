@@ -153,7 +153,7 @@ impl Segment {
             scan.rewind(position);
             return Ok(scan);
         }
-        tracing::warn!(segment = %self.path().display(), position, "the offset index is damaged and not used");
+        tracing::warn!(segment = %self.path().display(), position, "ignoring a corrupt offset index");
         self.scan(0, end)
     }
 
@@ -227,7 +227,7 @@ impl Segment {
     /// Returns the modification time of the `.log` file.
     pub(crate) fn modified(&self) -> Result<WallTime, Error> {
         let path = self.path();
-        Ok(self.location.disk().metadata(&path).context("look at", &path)?.modified)
+        Ok(self.location.disk().metadata(&path).context("stat", &path)?.modified)
     }
 
     /// Returns the last time index entry at or below `timestamp`.
@@ -283,27 +283,29 @@ impl Segment {
 
     /// Truncates the index files of an empty segment.
     pub(crate) fn truncate_unread_indexes(&self) -> Result<(), Error> {
-        self.on_offsets("empty", |index| index.truncate_unread(&self.location, self.base))?;
-        self.on_times("empty", |index| index.truncate_unread(&self.location, self.base))
+        self.on_offsets("reset", |index| index.truncate_unread(&self.location, self.base))?;
+        self.on_times("reset", |index| index.truncate_unread(&self.location, self.base))
     }
 
     /// Empties all indexes.
     pub(crate) fn reset_indexes(&self) -> Result<(), Error> {
         self.reset_aborted()?;
-        self.on_offsets("empty", |index| index.reset(&self.location, self.base))?;
-        self.on_times("empty", |index| index.reset(&self.location, self.base))
+        self.on_offsets("reset", |index| index.reset(&self.location, self.base))?;
+        self.on_times("reset", |index| index.reset(&self.location, self.base))
     }
 
     /// Truncates the `.log` file to `position` and the indexes to offsets below `end`. The file is fsynced,
     /// because a crash could otherwise restore the old tail after newly appended records.
     pub(crate) fn truncate(&self, position: u64, end: Offset) -> Result<(), Error> {
-        self.on_offsets("cut", |index| {
+        self.on_offsets("truncate", |index| {
             index.truncate(&self.location, self.base, |entry| entry.offset < end)
         })?;
-        self.on_times("cut", |index| index.truncate(&self.location, self.base, |entry| entry.offset < end))?;
+        self.on_times("truncate", |index| {
+            index.truncate(&self.location, self.base, |entry| entry.offset < end)
+        })?;
         self.truncate_aborted(end)?;
         let file = self.opened()?;
-        file.set_len(position).map_err(|source| self.failed("cut", FileKind::Log, source))?;
+        file.set_len(position).map_err(|source| self.failed("truncate", FileKind::Log, source))?;
         file.sync_data().map_err(|source| self.failed("sync", FileKind::Log, source))?;
         self.set_size(position);
         Ok(())

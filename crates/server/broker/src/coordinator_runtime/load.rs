@@ -69,7 +69,7 @@ impl<M: Logged> LoadJob<M> {
             let Some(records) = read.records else { break };
             let next = replay.replay_batches(&records.to_bytes().map_err(|error| error.to_string())?)?;
             if next.is_none_or(|next| next <= from) {
-                return Err(format!("no whole batch at offset {from}"));
+                return Err(format!("no complete batch at offset {from}"));
             }
             from = next.unwrap_or(from);
         }
@@ -105,7 +105,7 @@ impl<M: Logged> LogReplay<M> {
                 Err(error) => return Err(error.to_string()),
             };
             if !batch.is_crc_valid() {
-                return Err(format!("the batch at offset {} has a wrong checksum", batch.base_offset()));
+                return Err(format!("the batch at offset {} has a CRC mismatch", batch.base_offset()));
             }
             if batch.base_offset() >= self.high_watermark && self.committed.is_none() {
                 self.committed = Some(self.hard.clone());

@@ -90,7 +90,7 @@ impl LogDirState {
                 0 => {
                     tracing::error!(%dir, "low disk space: writes are refused; delete topics, lower retention or grow the volume")
                 }
-                _ => tracing::info!(%dir, "disk space is back: writes resume"),
+                _ => tracing::info!(%dir, "disk space is available again: writes resume"),
             }
             self.request_review();
         }

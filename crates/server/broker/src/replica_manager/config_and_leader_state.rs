@@ -81,10 +81,16 @@ impl Hosting {
         let config = self.broker.layers().topic_config(&overrides).or_else(|error| {
             // The controller validates configs, but one of another version may accept values that this node
             // does not.
-            tracing::error!(topic = %topic.name, %error, "the topic's configs are not understood; defaults apply");
+            tracing::error!(topic = %topic.name, %error, "the topic's configs are invalid; defaults apply");
             // A log that falls back to untiered would lose track of its remote records.
-            let tiered = overrides.iter().filter(|(name, _)| *name == "remote.storage.enable").map(|(name, value)| (name.clone(), value.clone()));
-            self.broker.layers().topic_config(&tiered.collect()).or_else(|_| self.broker.layers().topic_config(&Properties::new()))
+            let tiered = overrides
+                .iter()
+                .filter(|(name, _)| *name == "remote.storage.enable")
+                .map(|(name, value)| (name.clone(), value.clone()));
+            self.broker
+                .layers()
+                .topic_config(&tiered.collect())
+                .or_else(|_| self.broker.layers().topic_config(&Properties::new()))
         });
         let mut config = config.expect("the node's own configs were checked");
         // The controller rejects compaction on a tiered topic, but the broker default can change afterwards.

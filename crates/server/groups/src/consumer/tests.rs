@@ -346,7 +346,7 @@ fn a_downgraded_group_rebalances_after_a_failover() {
     };
     let response = consumers.harness.submit(1, Verb::Heartbeat(heartbeat));
     let Some(Ok(Reply::Heartbeat(response))) = consumers.harness.take_reply(response) else {
-        panic!("it is heard")
+        panic!("a Heartbeat response")
     };
     assert_eq!(response.error_code, ErrorCode::REBALANCE_IN_PROGRESS);
 }

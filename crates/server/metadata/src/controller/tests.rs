@@ -232,7 +232,7 @@ fn deletion_can_be_switched_off() {
         let topic_names = vec!["a".to_owned()];
         let verb = ControllerVerb::DeleteTopics(DeleteTopicsRequest { topic_names, ..Default::default() });
         let request = ControllerRequest { verb, api_version, access: Arc::new(AllowAll), client: None };
-        let ControllerReply::DeleteTopics(reply) = harness.call_as(request) else { panic!("an answer") };
+        let ControllerReply::DeleteTopics(reply) = harness.call_as(request) else { panic!("a reply") };
         let answer = &reply.responses[0];
         assert_eq!((answer.error_code.0, answer.error_message.as_deref()), (code, Some(message)));
     }
@@ -387,7 +387,7 @@ fn alter_partition_requires_the_current_leader_and_partition_epochs() {
         let request = AlterPartitionRequest { broker_id: 1, broker_epoch: broker.epoch.0, topics };
         let ControllerReply::AlterPartition(reply) = harness.call(ControllerVerb::AlterPartition(request))
         else {
-            panic!("an answer")
+            panic!("a reply")
         };
         let code = reply.topics[0].partitions[0].error_code;
         assert_eq!((reply.error_code, code), (ErrorCode::NONE, expect), "{leader_epoch} {partition_epoch}");
@@ -414,7 +414,7 @@ fn with_eligible_leader_replicas_there_is_one_minimum_for_all_brokers() {
         let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
         let ControllerReply::UpdateFeatures(reply) = harness.call(ControllerVerb::UpdateFeatures(request))
         else {
-            panic!("an answer")
+            panic!("a reply")
         };
         assert_eq!((reply.error_code, reply.error_message), (ErrorCode::NONE, None));
     };

@@ -199,12 +199,12 @@ impl Image {
     fn add_topic(&mut self, name: &str, id: Uuid) -> Outcome {
         let id = TopicId(id);
         if let Some(other) = self.topic_ids.get(name) {
-            return Err(format!("topic {name} with id {id} is there already, with id {other}"));
+            return Err(format!("topic {name} with id {id} already exists with id {other}"));
         }
         let name: Arc<str> = name.into();
         let topic = Topic { id, name: name.clone(), partitions: OrdMap::new() };
         if self.topics.insert(id, Arc::new(topic)).is_some() {
-            return Err(format!("topic id {id} is there already"));
+            return Err(format!("topic id {id} already exists"));
         }
         if let Some(key) = collision_key(&name) {
             let mut names = self.colliding.get(key.as_str()).cloned().unwrap_or_default();

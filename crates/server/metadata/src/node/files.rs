@@ -59,7 +59,7 @@ impl Files {
         for entry in self.disk.list(&self.dir).map_err(|error| io_error("list", &self.dir, error))? {
             let Some(id) = SnapshotId::parse(&entry.name) else { continue };
             let path = self.dir.join(&entry.name);
-            let metadata = self.disk.metadata(&path).map_err(|error| io_error("look at", &path, error))?;
+            let metadata = self.disk.metadata(&path).map_err(|error| io_error("stat", &path, error))?;
             let timestamp = self.timestamp(&path)?.unwrap_or(metadata.modified);
             files.push(SnapshotFile { id, size: metadata.length, timestamp });
         }

@@ -64,7 +64,7 @@ impl MetadataReplica {
     ) -> Result<(), Error> {
         let answer = answer.and_then(|response| {
             Answer::from_response(response).map_err(|reason| {
-                tracing::warn!(reason, "a controller answered what cannot be");
+                tracing::warn!(reason, "invalid response from a controller");
                 Silence::Unknown
             })
         });
@@ -146,7 +146,7 @@ impl MetadataReplica {
     pub(super) fn truncate(&mut self, epoch: LeaderEpoch, end: Offset, now: Now) -> Result<(), Error> {
         let own = self.log.reader().end_offset_for_epoch(epoch);
         let to = log_divergence::cut_at(own, epoch, end, self.log.ends().log_start);
-        tracing::info!(%to, "the metadata log is cut where it parts from the leader's");
+        tracing::info!(%to, "truncated the metadata log where it diverges from the leader's");
         self.log.truncate_to(to, now)?;
         self.reload(now)
     }
@@ -159,7 +159,11 @@ impl MetadataReplica {
         let bytes = Bytes::from(bytes);
         Snapshot::read(bytes.clone()).map_err(|error| Error::Quorum { path, error })?;
         self.files.write_snapshot(id, &bytes)?;
-        tracing::info!(end_offset = id.end_offset.0, bytes = size, "metadata snapshot taken from the leader");
+        tracing::info!(
+            end_offset = id.end_offset.0,
+            bytes = size,
+            "installed a metadata snapshot from the leader"
+        );
         self.reload(now)
     }
 

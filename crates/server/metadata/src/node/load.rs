@@ -75,7 +75,7 @@ pub(super) fn load(
     let (start, covered) = (log.ends().log_start, loaded.committed_end);
     if start > covered {
         return Err(Error::Refused(format!(
-            "{}: the metadata log starts at offset {start}, but no snapshot goes that far: restore the missing \
+            "{}: the metadata log starts at offset {start}, but no snapshot covers the records below it: restore the missing \
              *.checkpoint file or the whole directory",
             log.dir().display()
         )));
@@ -172,7 +172,10 @@ fn read_batches(
             take(batch)?;
         }
         if next <= from {
-            return Err(Error::Refused(format!("{}: no whole batch at offset {from}", log.dir().display())));
+            return Err(Error::Refused(format!(
+                "{}: no complete batch at offset {from}",
+                log.dir().display()
+            )));
         }
         from = next;
     }

@@ -161,8 +161,10 @@ fn snapshot(
     image.for_each_record(|record| {
         let mut value = wire::output::Output::new();
         let version = record_version(&record, metadata_version);
-        record.encode(version, &mut value).expect("what was replayed can be written at the same level");
-        writer.append(&value.to_bytes().expect("all of it is in memory"));
+        record
+            .encode(version, &mut value)
+            .expect("replayed records can be encoded at the same metadata.version");
+        writer.append(&value.to_bytes().expect("the output has no file ranges"));
     });
     writer.finish()
 }

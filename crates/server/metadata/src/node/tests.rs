@@ -234,7 +234,7 @@ fn a_rejected_batch_fails_only_its_own_request() {
     };
     let request = CreateTopicsRequest { topics: names.iter().map(topic).collect(), ..Default::default() };
     let id = harness.submit(ControllerRequest::internal(ControllerVerb::CreateTopics(request)));
-    let (answered, reply) = harness.replies.pop().expect("an answer");
+    let (answered, reply) = harness.replies.pop().expect("a reply");
     assert_eq!((answered, reply), (id, Err(base::error_code::ErrorCode::UNKNOWN_SERVER_ERROR)));
     assert_eq!(harness.image().topic_count(), 0);
     harness.submit(create("a", 1));

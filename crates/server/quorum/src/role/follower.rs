@@ -170,7 +170,7 @@ impl Quorum {
     ) -> Result<(), Error> {
         if answer.leadership.code == ErrorCode::INCONSISTENT_CLUSTER_ID {
             return Err(Error::Voters(
-                "the controllers are of another cluster: its id is not the one in this node's meta.properties"
+                "the controllers belong to another cluster: its id is not the one in this node's meta.properties"
                     .to_owned(),
             ));
         }

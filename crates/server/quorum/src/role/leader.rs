@@ -196,7 +196,7 @@ impl Quorum {
         let last_fetch = leader.last_majority_fetch(voters, self.local.key.id);
         if last_fetch.is_some_and(|last_fetch| last_fetch.plus_ms(self.timing.fetch_ms * 3 / 2) <= now.mono) {
             tracing::warn!(
-                "a majority of the metadata quorum is silent: this node does not lead it any more"
+                "no fetch from a majority of the voters: resigning as the leader of the metadata quorum"
             );
             return self.resign(now, effects);
         }

@@ -24,7 +24,7 @@ impl Quorum {
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
-        assert!(epoch > self.epoch(), "epochs only grow");
+        assert!(epoch > self.epoch(), "the epoch only increases");
         self.state = StateFile { leader_epoch: epoch, leader_id: leader, voted: None };
         effects.push(self.persist_state());
         let wait_ms = self.election_ms();

@@ -24,7 +24,7 @@ impl Snapshot {
         let (mut has_header, mut has_footer) = (false, false);
         for batch in LogBatches::new(bytes) {
             if has_footer {
-                return Err(Error::Snapshot("something follows the footer".to_owned()));
+                return Err(Error::Snapshot("records follow the footer".to_owned()));
             }
             match batch?.content {
                 Content::Control(records) => {

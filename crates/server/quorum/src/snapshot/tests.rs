@@ -70,7 +70,7 @@ fn a_snapshot_without_a_footer_is_rejected() {
     check([BOOTSTRAP, BOOTSTRAP].concat(), "follows the footer");
     let mut damaged = BOOTSTRAP.to_vec();
     damaged[150] ^= 1;
-    check(damaged, "wrong checksum");
+    check(damaged, "CRC mismatch");
 }
 
 #[test]

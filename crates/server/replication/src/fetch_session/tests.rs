@@ -48,7 +48,7 @@ fn an_incremental_response_has_only_changed_partitions() {
     let full = sessions.open(request(0, 0, &[0, 1, 2]), AT, || 42).unwrap();
     assert_eq!((full.session_id, full.incremental), (42, false));
     let same = [outcome(5, false); 3];
-    assert_eq!(sessions.answer(&full, &same), [true; 3], "a full fetch is answered in full");
+    assert_eq!(sessions.answer(&full, &same), [true; 3], "a full fetch gets a full response");
 
     let next = sessions.open(request(42, 1, &[]), AT, || 0).unwrap();
     assert!(next.incremental);
@@ -64,7 +64,7 @@ fn an_incremental_response_has_only_changed_partitions() {
 
     let next = sessions.open(request(42, 3, &[]), AT, || 0).unwrap();
     let included = sessions.answer(&next, &[outcome(5, false), outcome(6, false), outcome(5, false)]);
-    assert_eq!(included, [true, false, false], "recovery from an error is news");
+    assert_eq!(included, [true, false, false], "recovery from an error is a change");
 }
 
 #[test]

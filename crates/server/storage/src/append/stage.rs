@@ -30,10 +30,7 @@ impl Log {
         header.stamp(self.next_offset, leader_epoch);
         let last_offset = header.view().last_offset();
         if last_offset < self.next_offset || last_offset.0 == i64::MAX {
-            return Err(AppendRefusal::because(
-                ErrorCode::UNKNOWN_SERVER_ERROR,
-                "the log has no more offsets",
-            ));
+            return Err(AppendRefusal::because(ErrorCode::UNKNOWN_SERVER_ERROR, "the offset would overflow"));
         }
         let producer = producer_update(&header, &batch)?;
         match &producer {
@@ -56,7 +53,7 @@ impl Log {
         // lowered.
         let size = header.view().size();
         if size > self.config.segment_bytes as usize {
-            let reason = format!("batch of {size} bytes in segments of {}", self.config.segment_bytes);
+            let reason = format!("batch of {size} bytes exceeds segment.bytes={}", self.config.segment_bytes);
             return Err(AppendRefusal::because(ErrorCode::RECORD_LIST_TOO_LARGE, reason));
         }
         self.maybe_roll(now, &header)?;

@@ -39,11 +39,12 @@ pub(super) fn validate(
         return validate_client_batch(log, config, now, &batch, payload);
     }
     if batch.size() > config.max_message_bytes as usize {
-        let reason = format!("batch of {} bytes, at most {}", batch.size(), config.max_message_bytes);
+        let reason =
+            format!("batch of {} bytes exceeds the limit of {}", batch.size(), config.max_message_bytes);
         return Err(AppendRefusal::because(ErrorCode::MESSAGE_TOO_LARGE, reason));
     }
     if !batch.is_crc_valid() || batch.last_offset_delta() < 0 {
-        let reason = "checksum or offsets of the batch are wrong";
+        let reason = "the batch has an invalid CRC or invalid offsets";
         return Err(AppendRefusal::because(ErrorCode::CORRUPT_MESSAGE, reason));
     }
     let mut header = batch.header();

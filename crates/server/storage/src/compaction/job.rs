@@ -52,7 +52,7 @@ pub struct CleanMemory {
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     /// The log was truncated, closed or partly deleted, or the node is shutting down.
-    #[error("the compaction was given up")]
+    #[error("the compaction was aborted")]
     Aborted,
     /// The offset map cannot hold the keys of the first dirty batch.
     #[error("log.cleaner.dedupe.buffer.size is too small for the keys of one batch")]

@@ -118,7 +118,7 @@ impl CleanedSegmentWriter {
         segment.write_cleaned_aborts(aborted)?;
         // Keep the last source's modification time: retention and legacy tombstone expiry depend on it.
         let modified = self.result.sources.last().expect("a group has a segment").modified()?;
-        self.file.set_modified(modified).context("set the time of", &self.path())?;
+        self.file.set_modified(modified).context("set the modification time of", &self.path())?;
         Ok(UnsyncedSegment { location: self.location, file: self.file, result: self.result })
     }
 

@@ -179,7 +179,7 @@ fn replay(disk: &MemoryDisk, handles: &mut Vec<Arc<dyn File>>, change: &Change) 
         Change::SyncDir(path) => disk.sync_dir(path),
         Change::Mark(_) => Ok(()),
     };
-    done.expect("what worked once works again");
+    done.expect("a recorded change can be replayed");
 }
 
 impl Disk for RecorderDisk {

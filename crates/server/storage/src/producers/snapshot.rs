@@ -98,7 +98,7 @@ pub(crate) fn read(
     match Producers::from_snapshot(bytes.into(), end, now_ms, expiration_ms) {
         Ok(producers) => Ok(Some(producers)),
         Err(reason) => {
-            tracing::warn!(path = %path.display(), %reason, "producer snapshot is damaged and not used");
+            tracing::warn!(path = %path.display(), %reason, "ignoring a corrupt producer snapshot");
             Ok(None)
         }
     }

@@ -56,7 +56,7 @@ pub(super) fn clear(location: &Arc<LogLocation>, mut names: Vec<String>) -> Resu
     let mut segments = Vec::with_capacity(logs.len());
     for (base, kinds) in logs {
         let path = location.path(FileKind::Log, base);
-        let size = location.disk().metadata(&path).context("look at", &path)?.length;
+        let size = location.disk().metadata(&path).context("stat", &path)?.length;
         segments.push(FoundSegment { base, size, kinds });
     }
     snapshots.sort_unstable();
@@ -111,7 +111,7 @@ fn complete_swaps(location: &LogLocation, names: &[String]) -> Result<(), Error>
 fn end_of(location: &LogLocation, name: &str, base: Offset) -> Result<Offset, Error> {
     let path = location.dir().join(name);
     let file = location.disk().open(&path, crate::disk::OpenMode::Read).context("open", &path)?;
-    let size = file.len().context("look at", &path)?;
+    let size = file.len().context("stat", &path)?;
     let mut scan = Scan::new(file, 0, size);
     let mut end = base;
     while let Step::Batch(batch) = scan.next_header().context("read", &path)? {

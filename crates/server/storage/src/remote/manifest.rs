@@ -111,7 +111,7 @@ fn segment_of(metadata: &Value) -> Result<RemoteSegment, String> {
     };
     let (start, last): (i64, i64) = (number(metadata, "startOffset")?, number(metadata, "endOffset")?);
     if start < 0 || last < start || last == i64::MAX {
-        return Err(format!("[{start}, {last}] is no range of offsets"));
+        return Err(format!("[{start}, {last}] is not a valid offset range"));
     }
     let mut segment = RemoteSegment::new(partition, uuid(id, "id")?, Offset(start)..Offset(last + 1));
     segment.max_timestamp = number(metadata, "maxTimestampMs")?;
@@ -119,7 +119,7 @@ fn segment_of(metadata: &Value) -> Result<RemoteSegment, String> {
     segment.created = WallTime(number(metadata, "eventTimestampMs")?);
     let epochs = &metadata["segmentLeaderEpochs"];
     for name in epochs.as_object().ok_or("segmentLeaderEpochs is missing")?.keys() {
-        let epoch = LeaderEpoch(name.parse().map_err(|_| format!("{name} is no leader epoch"))?);
+        let epoch = LeaderEpoch(name.parse().map_err(|_| format!("{name} is not a leader epoch"))?);
         segment.epochs.push(EpochStart { epoch, start: Offset(number(epochs, name)?) });
     }
     segment.epochs.sort_by_key(|entry| entry.epoch);
@@ -137,5 +137,5 @@ fn uuid(object: &Value, name: &str) -> Result<Uuid, String> {
     object[name]
         .as_str()
         .and_then(|text| text.parse().ok())
-        .ok_or_else(|| format!("{name} is missing or no id"))
+        .ok_or_else(|| format!("{name} is missing or not a valid id"))
 }

@@ -33,7 +33,7 @@ fn staged_batches_are_written_and_become_visible_together() {
             log.stage(now(0), LeaderEpoch(7), batch(&[(n, "x")]), Origin::Client).unwrap();
             assert_eq!(log.reader().ends().log_end, Offset(20 * round));
         }
-        assert_eq!(disk.operations(), before, "staging asks the disk for nothing");
+        assert_eq!(disk.operations(), before, "staging does no I/O");
         log.write_staged(now(0)).unwrap();
         assert_eq!(log.reader().ends().log_end, Offset(20 * round + 20));
         // The first write also persists the leader epoch.

@@ -75,7 +75,7 @@ impl HostedReplica {
         let lags = |node: &NodeId| self.followers.lags(*node, log_end, self.leader_since, lag_ms, now);
         let (out, remaining): (Vec<_>, Vec<_>) = in_sync.iter().copied().partition(lags);
         if !out.is_empty() {
-            tracing::info!(partition = %self.log.topic_partition(), ?out, "shrinking the ISR by lagging followers");
+            tracing::info!(partition = %self.log.topic_partition(), ?out, "removing lagging followers from the ISR");
             out.iter().for_each(|node| self.followers.mark_stalled(*node));
             self.propose_isr(remaining);
         } else {

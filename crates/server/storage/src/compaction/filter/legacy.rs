@@ -79,7 +79,7 @@ pub(crate) fn messages_of(
     let ascend = messages.is_sorted_by(|one, next| one.offset < next.offset);
     let fits = messages.last().is_none_or(|last| last.offset <= entry.offset());
     if !ascend || !fits || messages.first().is_some_and(|first| first.offset < Offset::ZERO) {
-        return Err("offsets of messages do not ascend".into());
+        return Err("message offsets do not increase".into());
     }
     Ok((entry, messages))
 }

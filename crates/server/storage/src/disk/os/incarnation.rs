@@ -62,13 +62,13 @@ mod tests {
     fn a_directorys_incarnation_is_stable() {
         let dir = tempfile::tempdir().unwrap();
         let Some(first) = of(dir.path()).unwrap() else {
-            testkit::unsupported("this kernel does not number its mounts once and for all");
+            testkit::unsupported("this kernel has no unique mount ids");
             return;
         };
         assert_eq!(of(dir.path()).unwrap().as_deref(), Some(first.as_str()));
         let other = tempfile::tempdir().unwrap();
         assert_ne!(of(other.path()).unwrap(), Some(first), "another directory is not the same");
-        assert_eq!(of(Path::new("/")).unwrap(), None, "there are mounts below, of which nothing is said");
+        assert_eq!(of(Path::new("/")).unwrap(), None, "a directory with submounts has no incarnation");
     }
 
     #[test]
