@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_out_whole_whatever_the_reads() {
+    fn frames_are_reassembled_for_any_read_size() {
         let sizes = [0, 1, 5, 4096, SHARED_BUFFER - 4, SHARED_BUFFER, 200_000, 3];
         let mut stream = Vec::new();
         for (index, size) in sizes.into_iter().enumerate() {

@@ -68,6 +68,7 @@ pub(crate) struct Activity {
 
 /// A connection's slot in the counts. Dropping it releases the slot.
 #[derive(Debug)]
+#[doc(alias = "ConnectionSlot")]
 pub struct Counted {
     connections: Connections,
     listener: String,

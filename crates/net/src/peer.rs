@@ -45,6 +45,7 @@ const HANDSHAKE_TIMEOUT_MS: i64 = 5_000;
 const LOG_INTERVAL_MS: i64 = 30_000;
 
 /// The callback that receives a call's response or error.
+#[doc(alias = "ResponseCallback")]
 pub type OnAnswer = Box<dyn FnOnce(Result<Response, PeerError>) + Send>;
 
 /// A request to another node, with its deadline and callback.
@@ -203,15 +204,15 @@ impl Peer {
 
     /// Reports a failed connection attempt: fails all queued calls and starts the backoff. `is_certain` means
     /// that the host refused the connection.
-    pub fn refused(&self, is_certain: bool, why: &dyn fmt::Display, now: Now) {
+    pub fn refused(&self, is_certain: bool, reason: &dyn fmt::Display, now: Now) {
         let failed = {
             let mut state = self.state();
             state.fail(now.mono);
             std::mem::take(&mut state.queued)
         };
-        let why = format!("{} cannot be reached: {why}", self.address);
-        self.warn(&why, now.mono);
-        let error = if is_certain { PeerError::Refused(why) } else { PeerError::Unreachable(why) };
+        let reason = format!("{} cannot be reached: {reason}", self.address);
+        self.warn(&reason, now.mono);
+        let error = if is_certain { PeerError::Refused(reason) } else { PeerError::Unreachable(reason) };
         failed.into_iter().for_each(|call| (call.on_answer)(Err(error.clone())));
     }
 
@@ -255,7 +256,7 @@ impl PeerState {
 impl fmt::Display for PeerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(why) | Self::Unreachable(why) | Self::Lost(why) => f.write_str(why),
+            Self::Refused(reason) | Self::Unreachable(reason) | Self::Lost(reason) => f.write_str(reason),
             Self::Unsupported(key) => write!(f, "the peer supports no known version of {key}"),
         }
     }
@@ -313,8 +314,8 @@ impl PeerSession {
             };
             match self.frame(&request, version) {
                 Ok(output) => self.send(output, key, version, Some((deadline, on_answer))),
-                Err(why) => {
-                    tracing::debug!(%key, why, "the request cannot be encoded in a version that the peer supports");
+                Err(reason) => {
+                    tracing::debug!(%key, reason, "the request cannot be encoded in a version that the peer supports");
                     on_answer(Err(PeerError::Unsupported(key)));
                 }
             }
@@ -371,9 +372,9 @@ impl PeerSession {
                 on_answer(Ok(response));
                 self.check_node()
             }
-            Err(why) => {
-                on_answer(Err(PeerError::Lost(format!("{}: {why}", self.peer.address))));
-                Err(why)
+            Err(reason) => {
+                on_answer(Err(PeerError::Lost(format!("{}: {reason}", self.peer.address))));
+                Err(reason)
             }
         }
     }
@@ -399,10 +400,10 @@ impl PeerSession {
         deadlines.chain(self.handshake_deadline).min()
     }
 
-    fn close<T>(&mut self, why: String) -> Result<T, Close> {
-        let why = format!("{}: {why}", self.peer.address);
-        self.close_reason = Some(why.clone());
-        Err(Close(why))
+    fn close<T>(&mut self, reason: String) -> Result<T, Close> {
+        let reason = format!("{}: {reason}", self.peer.address);
+        self.close_reason = Some(reason.clone());
+        Err(Close(reason))
     }
 }
 
@@ -419,7 +420,7 @@ pub(crate) fn request_frame(header: &RequestHeader, request: &Request) -> Result
 
 fn decode_api_versions(body: &mut Reader, version: i16) -> Result<ApiVersionsResponse, String> {
     let response = ApiVersionsResponse::decode(body, version);
-    response.map_err(|error| format!("invalid Kafka response frame: {error}"))
+    response.map_err(|error| format!("invalid ApiVersions response: {error}"))
 }
 
 impl Session for PeerSession {
@@ -429,8 +430,8 @@ impl Session for PeerSession {
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
         self.now = now.mono;
-        if let Err(why) = self.handle_response(frame) {
-            return self.close(why);
+        if let Err(reason) = self.handle_response(frame) {
+            return self.close(reason);
         }
         self.send_or_retire()
     }
@@ -465,12 +466,12 @@ impl Drop for PeerSession {
             // If the ApiVersions handshake never completed, the queued calls fail as unreachable too.
             if self.versions.is_none() { std::mem::take(&mut state.queued) } else { VecDeque::new() }
         };
-        let why = self.close_reason.take();
-        let why = why.unwrap_or_else(|| format!("{} closed the connection", self.peer.address));
+        let reason = self.close_reason.take();
+        let reason = reason.unwrap_or_else(|| format!("{} closed the connection", self.peer.address));
         for (_, on_answer) in self.pending.drain(..).filter_map(|pending| pending.call) {
-            on_answer(Err(PeerError::Lost(why.clone())));
+            on_answer(Err(PeerError::Lost(reason.clone())));
         }
-        unsent.into_iter().for_each(|call| (call.on_answer)(Err(PeerError::Unreachable(why.clone()))));
+        unsent.into_iter().for_each(|call| (call.on_answer)(Err(PeerError::Unreachable(reason.clone()))));
     }
 }
 

@@ -37,6 +37,7 @@ thread_local! {
 
 /// The send queue of one connection.
 #[derive(Default)]
+#[doc(alias = "SendQueue")]
 pub struct Sending {
     pieces: VecDeque<Piece>,
     length: usize,

@@ -70,7 +70,7 @@ fn negotiated(peer: &Arc<Peer>) -> PeerSession {
 }
 
 #[test]
-fn a_call_is_sent_in_the_highest_common_version_and_answered() {
+fn a_request_uses_the_highest_common_version_and_gets_its_response() {
     let peer = Peer::new("there:1", "here");
     assert_eq!(peer.next_dial(Waker::noop()), None, "no call is queued");
     let responses = send_heartbeat(&peer, 7, 100);

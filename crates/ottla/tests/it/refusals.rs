@@ -86,7 +86,7 @@ fn data_from_zookeepers_days_stay_as_they_are() {
     std::fs::create_dir(dir.path().join("t-0")).unwrap();
     files.iter().for_each(|(name, text)| std::fs::write(dir.path().join(name), text).unwrap());
     let said = refusal(command(dir.path(), free_port(), &[]));
-    check(&said, &[&dir.path().display().to_string(), "ZooKeeper's days and stays as it is", "MirrorMaker"]);
+    check(&said, &[&dir.path().display().to_string(), "ZooKeeper-mode cluster and is left", "MirrorMaker"]);
     for (name, text) in files {
         assert_eq!(std::fs::read_to_string(dir.path().join(name)).unwrap(), text, "{name}");
     }

@@ -44,6 +44,7 @@ pub struct InSyncChange {
 }
 
 /// The pending and in-flight ISR changes of all leaders on this node.
+#[doc(alias = "AlterPartitionManager")]
 pub struct InSync {
     waker: Waker,
     state: Mutex<AlterPartitionState>,
@@ -107,21 +108,21 @@ impl InSync {
             request(broker, &state.in_flight)
         };
         let (manager, owner) = (self.clone(), broker.clone());
-        let on_reply = Box::new(move |answer| manager.on_response(&owner, answer));
+        let on_reply = Box::new(move |response| manager.on_response(&owner, response));
         let verb = ControllerVerb::AlterPartition(request);
         broker.controller().submit(ControllerRequest::internal(verb), on_reply);
     }
 
-    fn on_response(&self, broker: &Broker, answer: Answer) {
+    fn on_response(&self, broker: &Broker, reply: Answer) {
         let mut in_flight = std::mem::take(&mut self.state().in_flight);
-        match answer {
+        match reply {
             Ok(ControllerReply::AlterPartition(response)) if response.error_code == ErrorCode::NONE => {
                 notify_rejected(broker, &in_flight, &response);
                 let retriable = retriable_partitions(&response);
                 in_flight.retain(|replica, _| retriable.contains(replica));
             }
             other => {
-                tracing::warn!(answer = ?other, "AlterPartition failed; retrying");
+                tracing::warn!(reply = ?other, "AlterPartition failed; retrying");
             }
         }
         if !in_flight.is_empty() {

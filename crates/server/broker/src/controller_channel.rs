@@ -15,6 +15,7 @@ use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsReques
 use quorum::Asked;
 
 /// The controller's reply, or an error for the whole request, such as NOT_CONTROLLER.
+#[doc(alias = "ControllerResponse")]
 pub type Answer = Result<ControllerReply, ErrorCode>;
 
 /// The callback for an [`Answer`].

@@ -64,10 +64,12 @@ pub trait Logged:
 /// The callback for a coordinator's reply.
 pub type OnReply<R> = Box<dyn FnOnce(Result<R, ErrorCode>) + Send>;
 /// A read operation on a coordinator's committed state. It gets an error if the coordinator is not available.
+#[doc(alias = "ReadOperation")]
 pub type Look<M> = Box<dyn FnOnce(Result<&Shard<M>, ErrorCode>) + Send>;
 /// Executes a side effect of a partition's state machine, such as writing transaction markers.
 pub type OnEffect<M> = Arc<dyn Fn(PartitionIndex, <M as Soft>::Effect, Now) + Send + Sync>;
 /// Builds the operation that is broadcast to each partition.
+#[doc(alias = "RequestFactory")]
 pub type MakeVerb<M> = Arc<dyn Fn() -> <M as Soft>::Verb + Send + Sync>;
 
 /// An event for the coordinator runtime.
@@ -84,12 +86,14 @@ pub enum Event<M: Logged> {
     Look(PartitionIndex, Look<M>),
     /// An operation for every partition. The latest one is also applied to each partition that finishes
     /// loading later.
+    #[doc(alias = "Broadcast")]
     TellAll(MakeVerb<M>),
     /// A shard reports the result of an append.
     Told(PartitionIndex, LeaderEpoch, Outcome),
 }
 
 /// The election of this node as a coordinator partition's leader.
+#[doc(alias = "Election")]
 pub struct Lead<M: Soft> {
     /// The partition.
     pub partition: PartitionIndex,

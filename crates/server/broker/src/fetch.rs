@@ -132,14 +132,14 @@ impl WakeCondition {
     fn is_met(&self) -> bool {
         match self {
             Self::Bytes(waiter) => waiter.is_done(),
-            Self::News(news) => !news.is_awaited(),
+            Self::News(changes) => !changes.is_awaited(),
         }
     }
 
     fn end(&self) {
         match self {
             Self::Bytes(waiter) => waiter.cancel(),
-            Self::News(news) => news.stop_waiting(),
+            Self::News(changes) => changes.stop_waiting(),
         }
     }
 }
@@ -181,7 +181,7 @@ impl Fetch {
         });
         for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
             let Some(handle) = &found.handle else { continue };
-            self.open.news.iter().for_each(|news| handle.shared.watch(news));
+            self.open.news.iter().for_each(|changes| handle.shared.watch(changes));
             if found.matches_log() && partition.current_leader_epoch == handle.shared.leader_epoch() {
                 let (offset, log_start) = (partition.fetch_offset, partition.log_start_offset);
                 let fetched = Fetched { node, epoch, offset, log_start, is_alive };
@@ -210,9 +210,9 @@ impl Fetch {
         waker: Waker,
     ) -> Option<ParkedFetch> {
         let wait = match &self.open.news {
-            Some(news) => {
-                news.wait(waker);
-                WakeCondition::News(news.clone())
+            Some(changes) => {
+                changes.wait(waker);
+                WakeCondition::News(changes.clone())
             }
             None => {
                 let waiter = FetchWaiter::new(self.min_bytes.max(1) - reads.bytes as i64, waker);
@@ -237,8 +237,8 @@ impl Fetch {
         if throttled.is_some() {
             reads.found.iter_mut().for_each(PartitionRead::drop_records);
         }
-        if let Some(news) = &self.open.news {
-            self.mark_unread_as_changed(news, &reads);
+        if let Some(changes) = &self.open.news {
+            self.mark_unread_as_changed(changes, &reads);
         }
         if reads.bytes > 0 {
             reads.found.iter().for_each(|found| found.count_sent(broker, self.fetcher.replica));
@@ -261,13 +261,13 @@ impl Fetch {
     }
 
     /// Keeps partitions that the size limits skipped marked as changed, so that the next fetch reads them.
-    fn mark_unread_as_changed(&self, news: &News, reads: &FetchReads) {
+    fn mark_unread_as_changed(&self, changes: &News, reads: &FetchReads) {
         for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
             if let Some(handle) = &found.handle
                 && found.is_empty()
                 && partition.fetch_offset < handle.shared.reader().ends().log_end
             {
-                news.add(handle.shared.topic_id, handle.shared.index, false);
+                changes.add(handle.shared.topic_id, handle.shared.index, false);
             }
         }
     }

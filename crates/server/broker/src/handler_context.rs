@@ -57,6 +57,7 @@ pub struct Call<'a> {
 
 /// The per-connection state that handlers use, including the shard operations that are buffered until all
 /// available input is read.
+#[doc(alias = "ConnectionState")]
 pub struct Gathered {
     pub(crate) ops: ShardOps,
     pub(crate) caller: Arc<Caller>,

@@ -17,6 +17,7 @@ use crate::shard::{Append, Appender, OnWritten, Op};
 const WRITE_TIMEOUT_MS: i32 = 10_000;
 
 /// A request to another broker.
+#[doc(alias = "InterBrokerRequest")]
 pub struct Question {
     /// The destination broker.
     pub node: NodeId,
@@ -27,6 +28,7 @@ pub struct Question {
 }
 
 /// The queue of requests to other brokers.
+#[doc(alias = "InterBrokerRequestQueue")]
 pub type Others = Queue<Question>;
 
 /// Appends a batch with `acks=all` on the broker's own behalf, locally or on the partition's leader.

@@ -204,9 +204,9 @@ impl Lifecycle {
     ///
     /// # Errors
     /// The controller has rejected the registration for good, so the broker must exit.
-    pub fn on_answer(&mut self, answer: Answer, now: Now) -> Result<(), String> {
+    pub fn on_answer(&mut self, reply: Answer, now: Now) -> Result<(), String> {
         self.is_in_flight = false;
-        match answer {
+        match reply {
             Ok(ControllerReply::RegisterBroker(response)) => self.on_registration(&response, now)?,
             Ok(ControllerReply::Heartbeat(response)) => {
                 if response.error_code == ErrorCode::NONE {
@@ -215,7 +215,7 @@ impl Lifecycle {
                 self.on_heartbeat(&response, now);
             }
             other => {
-                tracing::warn!(answer = ?other, "a registration or heartbeat request to the controller failed");
+                tracing::warn!(reply = ?other, "a registration or heartbeat request to the controller failed");
                 // Without a controller, leaderships cannot be moved, so there is nothing to wait for.
                 self.may_stop |= self.wants_shutdown;
                 let heartbeat_ms = self.heartbeat_ms();

@@ -94,17 +94,23 @@ pub(crate) enum Outcome {
 
 /// The result of one step of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "MoveStep")]
 pub enum Turn {
     /// This many bytes were copied; there may be more.
     Copied(usize),
-    /// Nothing can be done until this time, or until a waker from [`Moves::add_bell`] is woken.
+    /// Nothing can be done until this time, or until a waker from [`Moves::add_waker`] is woken.
     Waits(Option<MonoTime>),
 }
 
 impl Moves {
     /// Registers a waker that is woken when a move may be able to make progress.
-    pub fn add_bell(&self, waker: Waker) {
+    pub fn add_waker(&self, waker: Waker) {
         self.wakers.lock().unwrap_or_else(PoisonError::into_inner).push(waker);
+    }
+
+    /// An earlier name of [`Moves::add_waker`].
+    pub fn add_bell(&self, waker: Waker) {
+        self.add_waker(waker);
     }
 
     /// Returns the moves in progress.
@@ -247,10 +253,10 @@ impl ReplicaMove {
         let target = self.target.id().unwrap_or(DirectoryId::UNASSIGNED);
         let request = dir_assignments::request(broker, &BTreeMap::from([(self.replica(), target)]));
         let (this, moves) = (self.clone(), broker.moves().clone());
-        let on_reply = Box::new(move |answer: Answer| {
-            let accepted = matches!(&answer, Ok(ControllerReply::AssignReplicasToDirs(response)) if is_accepted(response));
+        let on_reply = Box::new(move |reply: Answer| {
+            let accepted = matches!(&reply, Ok(ControllerReply::AssignReplicasToDirs(response)) if is_accepted(response));
             if !accepted {
-                tracing::warn!(?answer, "AssignReplicasToDirs failed for a moved replica; retrying");
+                tracing::warn!(?reply, "AssignReplicasToDirs failed for a moved replica; retrying");
             }
             this.copying().phase = if accepted { Phase::Accepted } else { Phase::Refused };
             moves.wake_movers();

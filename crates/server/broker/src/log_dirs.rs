@@ -211,7 +211,7 @@ impl LogDirs {
                 Err((_, error)) => state.fail(&error.to_string()),
             }
         }
-        check_rest(&self.states)?;
+        check_online_dirs(&self.states)?;
         Ok(found)
     }
 
@@ -288,12 +288,15 @@ impl LogDirs {
     }
 }
 
+// An earlier public name.
+pub use self::check_online_dirs as check_rest;
+
 /// Checks that the node can keep running on its online directories. As in Apache Kafka, it cannot if all have
 /// failed, or if the one with the metadata log has.
 ///
 /// # Errors
 /// A message that names the failed directories.
-pub fn check_rest(all: &[Arc<LogDirState>]) -> Result<(), String> {
+pub fn check_online_dirs(all: &[Arc<LogDirState>]) -> Result<(), String> {
     if all.iter().all(|dir| !dir.is_online()) {
         let paths: Vec<_> = all.iter().map(|dir| dir.path().display().to_string()).collect();
         return Err(format!("all log directories have failed ({}): the node shuts down", paths.join(", ")));

@@ -56,6 +56,7 @@ pub struct PartitionHandle {
 
 /// A replica's leader and ISR state: its role and the epochs in which it has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "LeaderAndIsr")]
 pub struct Standing {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
@@ -397,17 +398,17 @@ impl PartitionShared {
 
     /// Subscribes a follower's fetch session to this partition's changes. The caller must read the offsets
     /// again afterwards.
-    pub fn watch(&self, news: &Arc<News>) {
+    pub fn watch(&self, changes: &Arc<News>) {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(news)) {
-            sessions.push(Arc::downgrade(news));
+        if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(changes)) {
+            sessions.push(Arc::downgrade(changes));
         }
     }
 
     fn notify_sessions(&self, is_urgent: bool) {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         sessions.retain(|session| {
-            session.upgrade().map(|news| news.add(self.topic_id, self.index, is_urgent)).is_some()
+            session.upgrade().map(|changes| changes.add(self.topic_id, self.index, is_urgent)).is_some()
         });
     }
 

@@ -61,6 +61,7 @@ pub struct HostedDir {
 pub type CreateLogs = Box<dyn Fn(Vec<LogSpec>, Now) -> Vec<Result<Log, storage::Error>> + Send>;
 
 /// Creates, configures and deletes the replicas of a node.
+#[doc(alias = "ReplicaManager")]
 pub struct Hosting {
     broker: Arc<Broker>,
     disk: Arc<dyn Disk>,

@@ -42,8 +42,11 @@ impl LeaderThrottle {
     }
 }
 
+// An earlier public name.
+pub use self::is_follower_throttled as is_taken_slowly;
+
 /// Returns whether `node`'s replica of a partition is throttled on the follower side.
-pub fn is_taken_slowly(image: &Image, replica: TopicIdPartition, node: NodeId) -> bool {
+pub fn is_follower_throttled(image: &Image, replica: TopicIdPartition, node: NodeId) -> bool {
     let is_in_sync =
         image.partition(replica.0, replica.1).is_some_and(|partition| partition.isr.contains(&node));
     !is_in_sync && is_listed(image, FOLLOWER_THROTTLED_REPLICAS, replica, node)
@@ -87,8 +90,9 @@ mod tests {
             };
             let stamp = Stamp::new(image.offset().next(), LeaderEpoch(0));
             image.replay(stamp, &MetadataRecord::Config(record)).expect("the record is valid");
-            let found = [(1, 7), (11, 7), (0, 7)]
-                .map(|(index, node)| is_taken_slowly(&image, (id, PartitionIndex(index)), NodeId(node)));
+            let found = [(1, 7), (11, 7), (0, 7)].map(|(index, node)| {
+                is_follower_throttled(&image, (id, PartitionIndex(index)), NodeId(node))
+            });
             assert_eq!(found, listed, "{value}");
             assert!(
                 !is_listed(&image, LEADER_THROTTLED_REPLICAS, (id, PartitionIndex(1)), NodeId(7)),

@@ -57,6 +57,7 @@ pub enum Op {
     /// Changes the log's config.
     Configure(Slot, Arc<LogConfig>),
     /// Applies a new leader, leader epoch or ISR.
+    #[doc(alias = "LeaderAndIsr")]
     Stand(Slot, Standing),
     /// An fsync has completed.
     Synced(Slot, Synced),
@@ -88,6 +89,7 @@ pub enum Op {
 pub type OnLogStart = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 
 /// The closure of an [`Op::Visit`].
+#[doc(alias = "LogOperation")]
 pub type Visit = Box<dyn FnOnce(&mut Log, Now) -> Result<(), storage::Error> + Send>;
 
 /// A batch to append.

@@ -154,8 +154,8 @@ impl Soft for GroupCoordinator {
                 offsets::commit::commit(classic, context, &request, Some(producer))
             }
             Verb::OffsetFetch(request) => {
-                let answer = offsets::fetch::fetch(context.groups, &request, true);
-                Decision::reply(Reply::OffsetFetch(answer))
+                let response = offsets::fetch::fetch(context.groups, &request, true);
+                Decision::reply(Reply::OffsetFetch(response))
             }
             Verb::OffsetDelete(request) => offsets::delete::delete(classic, context, request),
             Verb::DeleteGroups(ids) => offsets::delete::delete_groups(classic, context, ids),

@@ -32,10 +32,10 @@ pub fn describe(
             if api_version < NOT_FOUND_FROM {
                 return described;
             }
-            let why = if groups.type_of(id).is_some() { "is not a classic group" } else { "not found" };
+            let reason = if groups.type_of(id).is_some() { "is not a classic group" } else { "not found" };
             DescribedGroup {
                 error_code: ErrorCode::GROUP_ID_NOT_FOUND,
-                error_message: Some(format!("Group {id} {why}.")),
+                error_message: Some(format!("Group {id} {reason}.")),
                 ..described
             }
         }

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_belongs_where_java_puts_it() {
+    fn groups_are_partitioned_by_javas_hash_code() {
         let check = |group: &str, expect: i32| assert_eq!(partition_of(group, 50), expect, "{group:?}");
         check("", 0);
         check("a", 47);

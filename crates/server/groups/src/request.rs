@@ -55,6 +55,7 @@ pub struct Client {
 /// An operation of the group coordinator. Reads of committed state bypass it: see, for example,
 /// [`crate::offsets::fetch`].
 #[derive(Clone, Debug)]
+#[doc(alias = "GroupRequest")]
 pub enum Verb {
     /// JoinGroup.
     JoinGroup(JoinGroupRequest),
@@ -116,6 +117,7 @@ pub trait TopicFilter: std::fmt::Debug + Send + Sync {
 
 /// The metadata image and configs that the coordinator uses. They are not in `__consumer_offsets`.
 #[derive(Clone, Debug)]
+#[doc(alias = "CoordinatorContext")]
 pub struct Surroundings {
     /// The cluster's metadata.
     pub image: Arc<Image>,

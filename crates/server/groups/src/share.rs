@@ -42,6 +42,7 @@ pub type Partitions = BTreeSet<(TopicId, PartitionIndex)>;
 /// A request about a share group.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[doc(alias = "ShareGroupRequest")]
 pub enum ShareVerb {
     /// A ShareGroupHeartbeat that passed [`validate`].
     Heartbeat(ShareGroupHeartbeatRequest),

@@ -71,7 +71,7 @@ impl Harness {
 
     /// Takes the reply for a ticket, if it has arrived.
     pub(crate) fn take_reply(&mut self, ticket: Ticket) -> Option<Result<Reply, Failure>> {
-        let index = self.replies.iter().position(|(answered, _)| *answered == ticket)?;
+        let index = self.replies.iter().position(|(replied, _)| *replied == ticket)?;
         Some(self.replies.remove(index).1)
     }
 

@@ -82,6 +82,7 @@ impl Stamp {
 ///
 /// `Clone` must be O(1) (use persistent maps), because the runtime keeps a copy from before each uncommitted
 /// write. The state holds no clock, configuration or metadata image.
+#[doc(alias = "ReplicatedState")]
 pub trait Hard: Clone {
     /// The type of the log's records.
     type Record;
@@ -108,6 +109,7 @@ pub trait Hard: Clone {
 }
 
 /// The leader's in-memory state, which is lost on failover, and its request handling.
+#[doc(alias = "LeaderState")]
 pub trait Soft: Sized {
     /// The replicated state.
     type Hard: Hard;

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_deltas_say_what_changed_from_the_first_image_to_the_last() {
+    fn merged_deltas_cover_all_changes_between_the_images() {
         let mut image = Image::empty("cluster");
         let before: &[_] = &[topic(1, "a"), partition(1, 0), topic(2, "b"), partition(2, 0)];
         let steps: [&[MetadataRecord]; 4] = [
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_delta_names_everything() {
+    fn the_first_delta_lists_the_whole_image() {
         let mut image = Image::empty("cluster");
         let feature = crate::image::feature_level(METADATA_VERSION, 30);
         deltas(&mut image, &[&[feature, topic(1, "a"), partition(1, 0), config("a")]]);

@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn releases_stand_for_their_last_level() {
+    fn a_release_version_maps_to_its_highest_level() {
         let check =
             |text: &str, expect: Option<i16>| assert_eq!(metadata_version_by_name(text), expect, "{text}");
         check("3.3", Some(7));
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_follow_each_other() {
+    fn levels_are_consecutive() {
         let levels: Vec<_> = METADATA_VERSIONS.iter().map(|(level, _)| *level).collect();
         assert_eq!(levels, (level::MINIMUM..=level::LATEST).collect::<Vec<_>>());
         assert_eq!(metadata_version_name(level::LATEST), Some("4.3-IV0"));

@@ -80,7 +80,7 @@ struct Target<'a> {
 }
 
 impl Format {
-    /// Formats the unformatted directories, and passes the lines to print to `tell`. An unreadable directory
+    /// Formats the unformatted directories, and passes the lines to print to `report`. An unreadable directory
     /// is skipped.
     ///
     /// # Errors
@@ -90,9 +90,9 @@ impl Format {
         disk: &dyn Disk,
         now: WallTime,
         random: &mut dyn Random,
-        tell: &mut dyn FnMut(String),
+        report: &mut dyn FnMut(String),
     ) -> Result<(), Error> {
-        self.run_with_users(&[], disk, now, random, tell)
+        self.run_with_users(&[], disk, now, random, report)
     }
 
     /// Like [`Format::run`], with the records of the first SCRAM users.
@@ -102,7 +102,7 @@ impl Format {
         disk: &dyn Disk,
         now: WallTime,
         random: &mut dyn Random,
-        tell: &mut dyn FnMut(String),
+        report: &mut dyn FnMut(String),
     ) -> Result<(), Error> {
         let levels = effective_levels(&self.features, self.release_version.as_deref(), &self.voters)?;
         if !users.is_empty() && levels.metadata_version < crate::record_versions::level::SCRAM {
@@ -110,18 +110,22 @@ impl Format {
                 "SCRAM is only supported in metadata.version 3.5-IV2 or later.".to_owned(),
             ));
         }
-        let empty = self.unformatted(disk, tell)?;
+        let empty = self.unformatted(disk, report)?;
         if empty.is_empty() {
-            tell("All of the log directories are already formatted.".to_owned());
+            report("All of the log directories are already formatted.".to_owned());
             return Ok(());
         }
         let records = levels.records();
-        tell(format!("Bootstrap metadata: {}", describe(&records, levels.metadata_version)));
+        report(format!("Bootstrap metadata: {}", describe(&records, levels.metadata_version)));
         let records = [&records, users].concat();
         let version = metadata_version_name(levels.metadata_version).unwrap_or("?");
         for path in empty {
             let target = self.target(path, random);
-            tell(format!("Formatting {} {} with {METADATA_VERSION} {version}.", target.kind, path.display()));
+            report(format!(
+                "Formatting {} {} with {METADATA_VERSION} {version}.",
+                target.kind,
+                path.display()
+            ));
             write_files(disk, &target, &records, levels.kraft_version, now)?;
             let meta = MetaProperties::new(self.cluster_id.clone(), self.node_id, target.directory_id);
             meta.write(disk, path)?;
@@ -131,7 +135,7 @@ impl Format {
 
     /// Returns the directories without `meta.properties`. Checks that the others belong to this node and
     /// cluster.
-    fn unformatted(&self, disk: &dyn Disk, tell: &mut dyn FnMut(String)) -> Result<Vec<&Path>, Error> {
+    fn unformatted(&self, disk: &dyn Disk, report: &mut dyn FnMut(String)) -> Result<Vec<&Path>, Error> {
         let mut empty = Vec::new();
         let mut formatted: Vec<(&Path, Option<DirectoryId>)> = Vec::new();
         for path in &self.directories {
@@ -143,7 +147,7 @@ impl Format {
                     formatted.push((path, meta.directory_id));
                 }
                 Err(_) => {
-                    tell(format!("I/O error trying to read log directory {}. Ignoring...", path.display()))
+                    report(format!("I/O error trying to read log directory {}. Ignoring...", path.display()))
                 }
             }
         }

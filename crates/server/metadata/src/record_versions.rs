@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_decide_on_the_version() {
+    fn the_metadata_version_selects_the_record_version() {
         let check = |record: MetadataRecord, expect: &[(i16, i16)]| {
             for (level, version) in expect {
                 assert_eq!(record_version(&record, *level), *version, "{record:?} at {level}");

@@ -134,8 +134,8 @@ impl Harness {
 
     pub(crate) fn call_as(&mut self, request: ControllerRequest) -> ControllerReply {
         let id = self.submit(request);
-        let (answered, reply) = self.replies.pop().expect("a reply");
-        assert_eq!(answered, id);
+        let (replied, reply) = self.replies.pop().expect("a reply");
+        assert_eq!(replied, id);
         reply.expect("this node leads")
     }
 

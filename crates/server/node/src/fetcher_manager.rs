@@ -1,4 +1,4 @@
-//! The replica fetchers of a broker. There are `num.replica.fetchers` of them, each with its share of the
+//! The replica fetchers of a broker. There are `num.replica.fetchers` of them, each with its part of the
 //! follower partitions and its own connection to every leader.
 //!
 //! ```text
@@ -8,7 +8,7 @@
 //!                                   shard
 //! ```
 //! Invariant: a partition has at most one fetcher. When the number of fetchers changes, all of them release
-//! their partitions and wait for their pending shard operations before any gets a new share. Asserted in
+//! their partitions and wait for their pending shard operations before any gets a new assignment. Asserted in
 //! `FetcherManager::assign`.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,7 +25,7 @@ use metadata::image::Image;
 use replication::throttle::Throttle;
 
 use crate::peers::Peers;
-use crate::replica_fetcher::{Completion, ReplicaFetcher, Share};
+use crate::replica_fetcher::{Assignment, Completion, ReplicaFetcher};
 
 /// More fetchers than this would only add connections.
 const FETCHERS_MAX: usize = 64;
@@ -47,12 +47,12 @@ pub struct FetcherEvent(pub(crate) Event);
 
 pub(crate) enum Event {
     Published(Arc<Image>, Arc<Delta>),
-    Assigned(Arc<Image>, Share),
+    Assigned(Arc<Image>, Assignment),
     Released(Arc<Release>),
     Completed(NodeId, Box<Completion>),
 }
 
-/// Counts the fetchers that still have partitions of their former share.
+/// Counts the fetchers that still have partitions of their previous assignment.
 pub(crate) struct Release {
     pending: AtomicUsize,
     waker: Waker,
@@ -75,13 +75,19 @@ impl Fetcher {
         for FetcherEvent(event) in events.drain(..) {
             match event {
                 Event::Published(image, delta) => self.replica_fetcher.published(&image, &delta),
-                Event::Assigned(image, share) => self.replica_fetcher.assign(&image, share),
+                Event::Assigned(image, assignment) => {
+                    assert!(
+                        self.release.is_none(),
+                        "the previous assignment's shard operations are complete"
+                    );
+                    self.replica_fetcher.assign(&image, assignment);
+                }
                 Event::Released(release) => {
                     self.replica_fetcher.release();
                     self.release = Some(release);
                 }
-                Event::Completed(leader, answer) => {
-                    self.replica_fetcher.on_answer(leader, *answer, &mut self.peers, now)
+                Event::Completed(leader, completion) => {
+                    self.replica_fetcher.on_completion(leader, *completion, &mut self.peers, now)
                 }
             }
         }
@@ -125,7 +131,7 @@ pub(crate) struct FetcherManager {
     threads: Option<Box<dyn FetcherThreads>>,
     /// Wakes the metadata thread.
     waker: Waker,
-    /// Only grows: fetchers from index `count` on have no share.
+    /// Only grows: fetchers from index `count` on have no assignment.
     queues: Vec<Arc<FetcherQueue>>,
     /// The fetchers without a thread, which the metadata thread runs.
     local: Vec<(Arc<FetcherQueue>, Fetcher)>,
@@ -179,7 +185,6 @@ impl FetcherManager {
     }
 
     fn assign(&mut self, count: usize) {
-        assert!(self.count == 0 && self.release.is_none(), "every fetcher has released its former share");
         while self.queues.len() < count {
             self.add_fetcher();
         }
@@ -189,7 +194,7 @@ impl FetcherManager {
         self.count = count;
         let image = self.template.broker.image();
         for (index, queue) in self.queues[..count].iter().enumerate() {
-            queue.submit_one(FetcherEvent(Event::Assigned(image.clone(), Share { index, count })));
+            queue.submit_one(FetcherEvent(Event::Assigned(image.clone(), Assignment { index, count })));
         }
     }
 

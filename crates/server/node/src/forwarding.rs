@@ -70,8 +70,8 @@ impl ForwardedRequest {
 
     /// Returns the result of an attempt, or `None` to retry: the peer was unreachable or not the active
     /// controller, and the deadline has not passed.
-    pub(crate) fn on_response(&mut self, answer: Result<Response, PeerError>, now: Now) -> Option<Answer> {
-        let answer = match answer {
+    pub(crate) fn on_response(&mut self, reply: Result<Response, PeerError>, now: Now) -> Option<Answer> {
+        let reply = match reply {
             Ok(response) => self.read(response),
             Err(error @ PeerError::Unsupported(_)) => {
                 tracing::warn!(%error, "cannot forward the request to the active controller");
@@ -82,11 +82,11 @@ impl ForwardedRequest {
                 Err(ErrorCode::NOT_CONTROLLER)
             }
         };
-        if answer == Err(ErrorCode::NOT_CONTROLLER) && now.mono < self.deadline {
+        if reply == Err(ErrorCode::NOT_CONTROLLER) && now.mono < self.deadline {
             self.not_before = now.mono.plus_ms(RETRY_MS);
             return None;
         }
-        Some(answer)
+        Some(reply)
     }
 
     /// Fails the request because its deadline passed without reaching an active controller.

@@ -330,7 +330,7 @@ impl Metadata {
         let registration = self.registration.as_mut();
         if let Some(verb) = registration.and_then(|one| one.next_request(&self.broker.image(), now)) {
             let events = self.events.clone();
-            let on_reply = Box::new(move |answer| events.submit_one(Event::Registered(answer)));
+            let on_reply = Box::new(move |response| events.submit_one(Event::Registered(response)));
             self.submit(Submission::Active(ControllerRequest::internal(verb), on_reply), now)?;
         }
         if self.space.is_due(now) {
@@ -355,7 +355,7 @@ impl Metadata {
         member.lifecycle.tick(now)?;
         if let Some(verb) = member.lifecycle.next_request(now) {
             let events = self.events.clone();
-            let on_reply = Box::new(move |answer| events.submit_one(Event::Membership(answer)));
+            let on_reply = Box::new(move |response| events.submit_one(Event::Membership(response)));
             self.submit(Submission::Active(ControllerRequest::internal(verb), on_reply), now)?;
         }
         Ok(())
@@ -385,8 +385,8 @@ impl Metadata {
                 self.detector.suspect(|id, watched| (id, watched) == (broker, epoch));
                 Ok(())
             }
-            Submission::Replica(asked, on_answer) => {
-                self.replica.answer(asked, on_answer, now).map_err(|error| failed(&error))
+            Submission::Replica(requested, on_answer) => {
+                self.replica.answer(requested, on_answer, now).map_err(|error| failed(&error))
             }
         }
     }
@@ -433,7 +433,7 @@ impl Metadata {
 
     fn fence_dead_broker(&self, id: NodeId, epoch: BrokerEpoch) {
         tracing::warn!(broker = %id, "fencing a broker whose process has exited");
-        let on_reply = Box::new(|answer| tracing::debug!(?answer, "a dead broker is fenced"));
+        let on_reply = Box::new(|response| tracing::debug!(?response, "a dead broker is fenced"));
         self.handle.push(Submission::Here(ControllerRequest::internal(exit_heartbeat(id, epoch)), on_reply));
     }
 
@@ -470,8 +470,8 @@ impl Metadata {
                         _ => Purpose::Requests,
                     };
                     let (events, deadline) = (self.events.clone(), forwarded.deadline);
-                    let on_answer = Box::new(move |answer| {
-                        events.submit_one(Event::Forwarded(Box::new(forwarded), answer))
+                    let on_answer = Box::new(move |response| {
+                        events.submit_one(Event::Forwarded(Box::new(forwarded), response))
                     });
                     self.peers.call(
                         Some(self.replica.leader().0),
@@ -490,24 +490,26 @@ impl Metadata {
     fn on_forwarded_response(
         &mut self,
         mut forwarded: ForwardedRequest,
-        answer: Result<Response, PeerError>,
+        response: Result<Response, PeerError>,
         now: Now,
     ) {
-        let Some(answer) = forwarded.on_response(answer, now) else { return self.forwarded.push(forwarded) };
+        let Some(response) = forwarded.on_response(response, now) else {
+            return self.forwarded.push(forwarded);
+        };
         let (request, on_reply, _) = forwarded.into_parts();
         let only_reads = matches!(request.verb, ControllerVerb::DescribeQuorum(_));
-        if request.client.is_none() || answer.is_err() || only_reads {
-            return on_reply(answer);
+        if request.client.is_none() || response.is_err() || only_reads {
+            return on_reply(response);
         }
-        self.handle.push(self.delayed_responses.delay(answer, on_reply, now));
+        self.handle.push(self.delayed_responses.delay(response, on_reply, now));
     }
 
     /// Sends the broker's queued requests to other brokers.
     fn send_broker_requests(&mut self, now: Now) {
-        let mut questions = Vec::new();
-        self.broker.others().drain(&mut questions);
+        let mut requests = Vec::new();
+        self.broker.others().drain(&mut requests);
         let image = self.broker.image();
-        for Question { node, request, on_answer } in questions {
+        for Question { node, request, on_answer } in requests {
             let Some(endpoint) = image.broker(node).and_then(|broker| broker.endpoint(&self.listener)) else {
                 on_answer(Err(PeerError::Unreachable(format!("broker {node} is not registered"))));
                 continue;
@@ -533,7 +535,7 @@ impl Metadata {
     fn send_raft_requests(&mut self, now: Now) {
         while let Some(Message { number, to, request }) = self.replica.next_question(now) {
             let events = self.events.clone();
-            let on_answer = Box::new(move |answer| events.submit_one(Event::Quorum(number, answer)));
+            let on_answer = Box::new(move |response| events.submit_one(Event::Quorum(number, response)));
             let (purpose, max_wait_ms) = match request.api_key() {
                 ApiKey::FETCH | ApiKey::FETCH_SNAPSHOT => (Purpose::MetadataLog, FETCH_MAX_WAIT_MS),
                 _ => (Purpose::Quorum, 0),
@@ -553,24 +555,24 @@ impl Metadata {
         self.events.drain(&mut events);
         for event in events {
             match event {
-                Event::Membership(answer) => {
+                Event::Membership(response) => {
                     let member =
                         self.member.as_mut().expect("only a broker sends registrations and heartbeats");
                     let before = self.broker.producer_ids().epoch();
-                    member.lifecycle.on_answer(answer, now)?;
+                    member.lifecycle.on_answer(response, now)?;
                     let epoch = self.broker.producer_ids().epoch();
                     if epoch != before {
                         self.dirs.note(&Incarnation { epoch: Some(epoch), ids: Vec::new() });
                     }
                 }
-                Event::Registered(answer) => {
-                    tracing::debug!(?answer, "received the response to this controller's registration");
+                Event::Registered(response) => {
+                    tracing::debug!(?response, "received the response to this controller's registration");
                     if let Some(registration) = &mut self.registration {
                         registration.on_response(now);
                     }
                 }
-                Event::Quorum(number, answer) => {
-                    let answer = answer.map_err(|error| {
+                Event::Quorum(number, response) => {
+                    let response = response.map_err(|error| {
                         tracing::debug!(%error, "a request to a controller failed");
                         match error {
                             PeerError::Refused(_) => Silence::Gone,
@@ -578,14 +580,16 @@ impl Metadata {
                             PeerError::Unreachable(_) | PeerError::Lost(_) => Silence::Unknown,
                         }
                     });
-                    self.replica.on_answer(number, answer, now).map_err(|error| failed(&error))?;
+                    self.replica.on_answer(number, response, now).map_err(|error| failed(&error))?;
                 }
                 Event::Probed(id, epoch, result) => {
                     if self.detector.on_probe(id, epoch, &result, now) && self.replica.is_active() {
                         self.fence_dead_broker(id, epoch);
                     }
                 }
-                Event::Forwarded(forwarded, answer) => self.on_forwarded_response(*forwarded, answer, now),
+                Event::Forwarded(forwarded, response) => {
+                    self.on_forwarded_response(*forwarded, response, now)
+                }
             }
         }
         Ok(())

@@ -21,7 +21,7 @@ const DELAY_MS_MAX: i64 = 2000;
 pub(crate) struct DelayedResponses(Vec<DelayedResponse>);
 
 struct DelayedResponse {
-    answer: Answer,
+    response: Answer,
     on_reply: OnReply,
     /// The controller's high watermark after it responded, once known.
     committed: Arc<OnceLock<Offset>>,
@@ -30,9 +30,9 @@ struct DelayedResponse {
 
 impl DelayedResponses {
     /// Delays a response. Returns the DescribeQuorum request to send to the active controller.
-    pub(crate) fn delay(&mut self, answer: Answer, on_reply: OnReply, now: Now) -> Submission {
+    pub(crate) fn delay(&mut self, response: Answer, on_reply: OnReply, now: Now) -> Submission {
         let (committed, deadline) = (Arc::new(OnceLock::new()), now.mono.plus_ms(DELAY_MS_MAX));
-        self.0.push(DelayedResponse { answer, on_reply, committed: committed.clone(), deadline });
+        self.0.push(DelayedResponse { response, on_reply, committed: committed.clone(), deadline });
         describe_high_watermark(move |offset| _ = committed.set(offset.unwrap_or(Offset::ZERO)))
     }
 
@@ -41,7 +41,7 @@ impl DelayedResponses {
         let is_ready = |one: &mut DelayedResponse| {
             one.deadline <= now.mono || one.committed.get().is_some_and(|end| is_published(*end))
         };
-        self.0.extract_if(.., is_ready).for_each(|one| (one.on_reply)(one.answer));
+        self.0.extract_if(.., is_ready).for_each(|one| (one.on_reply)(one.response));
     }
 
     /// Returns the earliest deadline.
@@ -64,9 +64,13 @@ mod tests {
         let (first, second) = (Err(ErrorCode::INVALID_REQUEST), Err(ErrorCode::INVALID_CONFIG));
         let (sender, sent) = channel();
         let mut delayed = DelayedResponses::default();
-        for answer in [first.clone(), second.clone()] {
+        for response in [first.clone(), second.clone()] {
             let sender = sender.clone();
-            delayed.delay(answer, Box::new(move |answer| sender.send(answer).expect("a receiver")), at(0));
+            delayed.delay(
+                response,
+                Box::new(move |response| sender.send(response).expect("a receiver")),
+                at(0),
+            );
         }
         // Only the second response learns the controller's high watermark.
         delayed.0[1].committed.set(Offset(7)).expect("not yet set");

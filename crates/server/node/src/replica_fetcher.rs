@@ -4,7 +4,7 @@
 //! ```text
 //!  metadata update ─► Fetch to each leader ─► response ─► shards append or truncate ─► next Fetch …
 //! ```
-//! Invariants, asserted in `ReplicaFetcher::run` and `ReplicaFetcher::on_answer`:
+//! Invariants, asserted in `ReplicaFetcher::run` and `ReplicaFetcher::on_completion`:
 //! - Each leader has at most one Fetch in flight, and gets the next only after the shards have applied the
 //!   whole previous response.
 //! - After a leader change, a partition is not fetched from the new leader until its shard has applied the
@@ -22,7 +22,7 @@ use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::partition::{PartitionHandle, TopicIdPartition};
-use broker::replication_throttle::is_taken_slowly;
+use broker::replication_throttle::is_follower_throttled;
 use broker::shard::{Follow, Followed, Op};
 use metadata::delta::Delta;
 use metadata::image::{Image, ResourceType};
@@ -62,12 +62,12 @@ pub(crate) enum Completion {
 
 /// The partitions of fetcher number `index` of `count`.
 #[derive(Clone, Copy)]
-pub(crate) struct Share {
+pub(crate) struct Assignment {
     pub(crate) index: usize,
     pub(crate) count: usize,
 }
 
-impl Share {
+impl Assignment {
     /// Hashed, because the partitions of one leader often have indexes with a common stride.
     fn contains(self, (topic, partition): TopicIdPartition) -> bool {
         let key = [&topic.0.as_bytes()[..], &partition.0.to_be_bytes()].concat();
@@ -80,7 +80,7 @@ pub(crate) struct ReplicaFetcher {
     broker: Arc<Broker>,
     events: Arc<FetcherQueue>,
     listener: String,
-    share: Option<Share>,
+    assignment: Option<Assignment>,
     /// Shared by all fetchers of the broker.
     throttle: Arc<Mutex<Throttle>>,
     leaders: BTreeMap<NodeId, LeaderState>,
@@ -132,7 +132,7 @@ impl ReplicaFetcher {
             broker,
             events,
             listener,
-            share: None,
+            assignment: None,
             throttle,
             leaders,
             followed,
@@ -141,9 +141,9 @@ impl ReplicaFetcher {
         }
     }
 
-    /// Starts fetching the follower partitions in `share`.
-    pub(crate) fn assign(&mut self, image: &Image, share: Share) {
-        assert!(self.share.replace(share).is_none(), "the previous assignment was released");
+    /// Starts fetching the follower partitions in `assignment`.
+    pub(crate) fn assign(&mut self, image: &Image, assignment: Assignment) {
+        assert!(self.assignment.replace(assignment).is_none(), "the previous assignment was released");
         let mut hosted: Vec<TopicIdPartition> =
             self.broker.partitions().iter().map(|handle| handle.shared.replica()).collect();
         hosted.sort_unstable();
@@ -152,7 +152,7 @@ impl ReplicaFetcher {
 
     /// Stops fetching. Another fetcher may take the partitions once this one [is settled](Self::is_settled).
     pub(crate) fn release(&mut self) {
-        self.share = None;
+        self.assignment = None;
         let all: Vec<TopicIdPartition> = self.followed.keys().copied().collect();
         all.into_iter().for_each(|replica| self.forget(replica));
     }
@@ -196,13 +196,13 @@ impl ReplicaFetcher {
             configured.filter_map(|resource| Some(image.topic_by_name(&resource.name)?.id)).collect();
         for partition in self.leaders.values_mut().flat_map(|leader| &mut leader.partitions) {
             if configured.contains(&partition.0.0) {
-                partition.1.is_throttled = is_taken_slowly(image, *partition.0, self.broker.node());
+                partition.1.is_throttled = is_follower_throttled(image, *partition.0, self.broker.node());
             }
         }
     }
 
     fn update_partition(&mut self, image: &Image, replica: TopicIdPartition) {
-        if !self.share.is_some_and(|share| share.contains(replica)) {
+        if !self.assignment.is_some_and(|assignment| assignment.contains(replica)) {
             return;
         }
         let (node, handle) = (self.broker.node(), self.broker.hosted(replica.0, replica.1));
@@ -217,7 +217,7 @@ impl ReplicaFetcher {
                 .leaders
                 .get_mut(&partition.leader)
                 .and_then(|leader| leader.partitions.get_mut(&replica));
-            followed.expect("it is followed").is_throttled = is_taken_slowly(image, replica, node);
+            followed.expect("it is followed").is_throttled = is_follower_throttled(image, replica, node);
             return;
         }
         self.forget(replica);
@@ -226,7 +226,7 @@ impl ReplicaFetcher {
             return;
         }
         let leader = self.leaders.entry(partition.leader).or_default();
-        let is_throttled = is_taken_slowly(image, replica, node);
+        let is_throttled = is_follower_throttled(image, replica, node);
         leader.partitions.insert(
             replica,
             PartitionState {
@@ -307,7 +307,7 @@ impl ReplicaFetcher {
             leader.is_fetch_in_flight = true;
             leader.next_at = now.mono;
             let (events, id) = (self.events.clone(), *id);
-            let on_answer = Box::new(move |answer| submit(&events, id, Completion::Fetched(answer)));
+            let on_answer = Box::new(move |response| submit(&events, id, Completion::Fetched(response)));
             let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
             let call = Call { request: Request::Fetch(request), deadline, on_answer };
             peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
@@ -315,15 +315,15 @@ impl ReplicaFetcher {
     }
 
     /// Handles a response from leader `id`, or the completion of a shard operation.
-    pub(crate) fn on_answer(&mut self, id: NodeId, answer: Completion, peers: &mut Peers, now: Now) {
+    pub(crate) fn on_completion(&mut self, id: NodeId, completion: Completion, peers: &mut Peers, now: Now) {
         let backoff = now.mono.plus_ms(i64::from(self.broker.config().replica_fetch_backoff_ms));
         let Some(leader) = self.leaders.get_mut(&id) else { return };
         assert!(
-            !matches!(answer, Completion::Fetched(_))
+            !matches!(completion, Completion::Fetched(_))
                 || (leader.is_fetch_in_flight && leader.pending_operations == 0),
             "a Fetch is the only operation in flight for its leader"
         );
-        match answer {
+        match completion {
             Completion::Fetched(Ok(Response::Fetch(response))) if response.error_code == ErrorCode::NONE => {
                 leader.is_fetch_in_flight = false;
                 leader.has_responded = true;
@@ -350,9 +350,9 @@ impl ReplicaFetcher {
                 let is_session_unknown = refusal == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
                 leader.next_at = if is_session_unknown { now.mono } else { now.mono.plus_ms(20) };
             }
-            Completion::Offset(replica, timestamp, answer) => {
+            Completion::Offset(replica, timestamp, completion) => {
                 leader.pending_operations -= 1;
-                match offset_in(answer) {
+                match offset_in(completion) {
                     Some(offset) => self.handle_out_of_range(id, replica, timestamp, offset, peers, now),
                     None => leader.delay(replica, backoff),
                 }
@@ -463,8 +463,8 @@ impl ReplicaFetcher {
         let image = self.broker.image();
         let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
         let endpoint = image.broker(id).and_then(|broker| broker.endpoint(&self.listener));
-        let asked = leader.partitions.get(&replica).zip(endpoint);
-        let Some((partition, endpoint)) = asked else { return };
+        let requested = leader.partitions.get(&replica).zip(endpoint);
+        let Some((partition, endpoint)) = requested else { return };
         leader.pending_operations += 1;
         let partition_data = ListOffsetsPartition {
             partition_index: replica.1.0,
@@ -478,8 +478,8 @@ impl ReplicaFetcher {
             ..ListOffsetsRequest::default()
         };
         let events = self.events.clone();
-        let on_answer = Box::new(move |answer| {
-            submit(&events, id, Completion::Offset(replica, timestamp, answer));
+        let on_answer = Box::new(move |response| {
+            submit(&events, id, Completion::Offset(replica, timestamp, response));
         });
         let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
         let call = Call { request: Request::ListOffsets(request), deadline, on_answer };
@@ -608,8 +608,8 @@ impl LeaderState {
     }
 }
 
-fn submit(events: &FetcherQueue, leader: NodeId, answer: Completion) {
-    events.submit_one(FetcherEvent(Event::Completed(leader, Box::new(answer))));
+fn submit(events: &FetcherQueue, leader: NodeId, completion: Completion) {
+    events.submit_one(FetcherEvent(Event::Completed(leader, Box::new(completion))));
 }
 
 fn lock(throttle: &Mutex<Throttle>) -> MutexGuard<'_, Throttle> {
@@ -626,8 +626,8 @@ fn forgotten(replicas: &[TopicIdPartition]) -> Vec<ForgottenTopic> {
     topics.collect()
 }
 
-fn offset_in(answer: Result<Response, PeerError>) -> Option<Offset> {
-    let Ok(Response::ListOffsets(response)) = answer else { return None };
+fn offset_in(reply: Result<Response, PeerError>) -> Option<Offset> {
+    let Ok(Response::ListOffsets(response)) = reply else { return None };
     let partition = response.topics.first()?.partitions.first()?;
     (partition.error_code == ErrorCode::NONE && partition.offset >= 0).then_some(Offset(partition.offset))
 }

@@ -19,21 +19,21 @@ fn voter(id: i32, directory: base::uuid::Uuid) -> Option<ReplicaKey> {
     (id >= 0).then(|| ReplicaKey::new(NodeId(id), DirectoryId(directory)))
 }
 
-pub(crate) fn vote_request(ballot: Ballot, asker: &Asker) -> VoteRequest {
+pub(crate) fn vote_request(vote: Ballot, sender: &Asker) -> VoteRequest {
     let partition = vote_request::PartitionData {
         partition_index: 0,
-        replica_epoch: ballot.epoch.0,
-        replica_id: asker.key.id.0,
-        replica_directory_id: asker.key.directory.0,
-        voter_directory_id: ballot.voter.map_or(DirectoryId::default(), |voter| voter.directory).0,
-        last_offset_epoch: ballot.last_epoch.0,
-        last_offset: ballot.log_end.0,
-        pre_vote: ballot.is_pre_vote,
+        replica_epoch: vote.epoch.0,
+        replica_id: sender.key.id.0,
+        replica_directory_id: sender.key.directory.0,
+        voter_directory_id: vote.voter.map_or(DirectoryId::default(), |voter| voter.directory).0,
+        last_offset_epoch: vote.last_epoch.0,
+        last_offset: vote.log_end.0,
+        pre_vote: vote.is_pre_vote,
     };
     let topic = vote_request::TopicData { topic_name: TOPIC.to_owned(), partitions: vec![partition] };
     VoteRequest {
-        cluster_id: Some(asker.cluster_id.clone()),
-        voter_id: ballot.voter.map_or(NodeId::NONE, |voter| voter.id).0,
+        cluster_id: Some(sender.cluster_id.clone()),
+        voter_id: vote.voter.map_or(NodeId::NONE, |voter| voter.id).0,
         topics: vec![topic],
     }
 }
@@ -42,17 +42,17 @@ pub(crate) fn begin_request(
     epoch: LeaderEpoch,
     recipient: Option<ReplicaKey>,
     endpoint: Option<Endpoint>,
-    asker: &Asker,
+    sender: &Asker,
 ) -> BeginQuorumEpochRequest {
     let partition = begin::PartitionData {
         partition_index: 0,
         voter_directory_id: recipient.map_or(DirectoryId::default(), |voter| voter.directory).0,
-        leader_id: asker.key.id.0,
+        leader_id: sender.key.id.0,
         leader_epoch: epoch.0,
     };
     let endpoints = endpoint.map(|Endpoint { name, host, port }| begin::LeaderEndpoint { name, host, port });
     BeginQuorumEpochRequest {
-        cluster_id: Some(asker.cluster_id.clone()),
+        cluster_id: Some(sender.cluster_id.clone()),
         voter_id: recipient.map_or(NodeId::NONE, |voter| voter.id).0,
         topics: vec![begin::TopicData { topic_name: TOPIC.to_owned(), partitions: vec![partition] }],
         leader_endpoints: endpoints.into_iter().collect(),
@@ -63,7 +63,7 @@ pub(crate) fn end_request(
     epoch: LeaderEpoch,
     successors: &[ReplicaKey],
     endpoint: Option<Endpoint>,
-    asker: &Asker,
+    sender: &Asker,
 ) -> EndQuorumEpochRequest {
     let candidate = |key: &ReplicaKey| end::ReplicaInfo {
         candidate_id: key.id.0,
@@ -71,14 +71,14 @@ pub(crate) fn end_request(
     };
     let partition = end::PartitionData {
         partition_index: 0,
-        leader_id: asker.key.id.0,
+        leader_id: sender.key.id.0,
         leader_epoch: epoch.0,
         preferred_successors: successors.iter().map(|key| key.id.0).collect(),
         preferred_candidates: successors.iter().map(candidate).collect(),
     };
     let endpoints = endpoint.map(|Endpoint { name, host, port }| end::LeaderEndpoint { name, host, port });
     EndQuorumEpochRequest {
-        cluster_id: Some(asker.cluster_id.clone()),
+        cluster_id: Some(sender.cluster_id.clone()),
         topics: vec![end::TopicData { topic_name: TOPIC.to_owned(), partitions: vec![partition] }],
         leader_endpoints: endpoints.into_iter().collect(),
     }
@@ -112,14 +112,14 @@ impl Asked {
         if !is_valid {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        let ballot = Ballot {
+        let vote = Ballot {
             epoch: LeaderEpoch(epoch),
             voter: voter(request.voter_id, partition.voter_directory_id),
             log_end: Offset(partition.last_offset),
             last_epoch: LeaderEpoch(last_epoch),
             is_pre_vote: partition.pre_vote,
         };
-        Ok(Self::without_limits(Question::Vote(ballot), partition.replica_id, partition.replica_directory_id))
+        Ok(Self::without_limits(Question::Vote(vote), partition.replica_id, partition.replica_directory_id))
     }
 
     /// Validates and converts a BeginQuorumEpoch request.
@@ -135,7 +135,7 @@ impl Asked {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         let endpoint = request.leader_endpoints.first();
-        let question = Question::BeginEpoch {
+        let body = Question::BeginEpoch {
             epoch: LeaderEpoch(partition.leader_epoch),
             voter: voter(request.voter_id, partition.voter_directory_id),
             endpoint: endpoint.map(|one| Endpoint {
@@ -144,7 +144,7 @@ impl Asked {
                 port: one.port,
             }),
         };
-        Ok(Self::without_limits(question, partition.leader_id, DirectoryId::default().0))
+        Ok(Self::without_limits(body, partition.leader_id, DirectoryId::default().0))
     }
 
     /// Validates and converts an EndQuorumEpoch request.
@@ -168,7 +168,7 @@ impl Asked {
             successors.extend(ids.map(|id| ReplicaKey::new(NodeId(*id), DirectoryId::default())));
         }
         let endpoint = request.leader_endpoints.first();
-        let question = Question::EndEpoch {
+        let body = Question::EndEpoch {
             epoch: LeaderEpoch(partition.leader_epoch),
             successors,
             endpoint: endpoint.map(|one| Endpoint {
@@ -177,7 +177,7 @@ impl Asked {
                 port: one.port,
             }),
         };
-        Ok(Self::without_limits(question, partition.leader_id, DirectoryId::default().0))
+        Ok(Self::without_limits(body, partition.leader_id, DirectoryId::default().0))
     }
 }
 

@@ -21,6 +21,7 @@ pub const TOPIC: &str = "__cluster_metadata";
 
 /// A Raft request from one replica to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "RaftRequest")]
 pub enum Question {
     /// Fetch: requests the batches from `offset` on.
     Fetch {
@@ -79,6 +80,7 @@ pub enum Question {
 
 /// The sender's identity and fetch limits, added to each outbound request.
 #[derive(Clone, Debug)]
+#[doc(alias = "RequestSender")]
 pub struct Asker {
     /// The cluster id. A recipient in another cluster rejects the request.
     pub cluster_id: String,
@@ -105,6 +107,7 @@ pub struct Leadership {
 
 /// The response to a [`Question`].
 #[derive(Clone, Debug, PartialEq)]
+#[doc(alias = "RaftResponse")]
 pub struct Answer {
     /// The error code and the current leader.
     pub leadership: Leadership,
@@ -152,8 +155,8 @@ pub enum Payload {
 
 impl Question {
     /// Returns the Kafka request message.
-    pub fn to_request(self, asker: &Asker) -> Request {
-        let directory = asker.key.directory.0;
+    pub fn to_request(self, sender: &Asker) -> Request {
+        let directory = sender.key.directory.0;
         match self {
             Self::Fetch { epoch, offset, last_epoch, high_watermark } => {
                 let partition = fetch_request::FetchPartition {
@@ -172,13 +175,13 @@ impl Question {
                     partitions: vec![partition],
                 };
                 let replica_state =
-                    fetch_request::ReplicaState { replica_id: asker.key.id.0, ..Default::default() };
+                    fetch_request::ReplicaState { replica_id: sender.key.id.0, ..Default::default() };
                 Request::Fetch(fetch_request::FetchRequest {
-                    cluster_id: Some(asker.cluster_id.clone()),
+                    cluster_id: Some(sender.cluster_id.clone()),
                     replica_state,
-                    max_wait_ms: asker.max_wait_ms,
+                    max_wait_ms: sender.max_wait_ms,
                     min_bytes: 0,
-                    max_bytes: asker.max_bytes,
+                    max_bytes: sender.max_bytes,
                     topics: vec![topic],
                     ..Default::default()
                 })
@@ -199,26 +202,26 @@ impl Question {
                     partitions: vec![partition],
                 };
                 Request::FetchSnapshot(fetch_snapshot_request::FetchSnapshotRequest {
-                    cluster_id: Some(asker.cluster_id.clone()),
-                    replica_id: asker.key.id.0,
-                    max_bytes: asker.max_bytes,
+                    cluster_id: Some(sender.cluster_id.clone()),
+                    replica_id: sender.key.id.0,
+                    max_bytes: sender.max_bytes,
                     topics: vec![topic],
                 })
             }
-            Self::Vote(ballot) => Request::Vote(election_messages::vote_request(ballot, asker)),
+            Self::Vote(vote) => Request::Vote(election_messages::vote_request(vote, sender)),
             Self::BeginEpoch { epoch, voter, endpoint } => {
-                Request::BeginQuorumEpoch(election_messages::begin_request(epoch, voter, endpoint, asker))
+                Request::BeginQuorumEpoch(election_messages::begin_request(epoch, voter, endpoint, sender))
             }
             Self::EndEpoch { epoch, successors, endpoint } => {
-                Request::EndQuorumEpoch(election_messages::end_request(epoch, &successors, endpoint, asker))
+                Request::EndQuorumEpoch(election_messages::end_request(epoch, &successors, endpoint, sender))
             }
             Self::Versions => Request::ApiVersions(voter_change_messages::versions_request()),
-            Self::AddVoter(voter) => Request::AddRaftVoter(voter_change_messages::add_request(voter, asker)),
+            Self::AddVoter(voter) => Request::AddRaftVoter(voter_change_messages::add_request(voter, sender)),
             Self::RemoveVoter(key) => {
-                Request::RemoveRaftVoter(voter_change_messages::remove_request(key, asker))
+                Request::RemoveRaftVoter(voter_change_messages::remove_request(key, sender))
             }
             Self::UpdateVoter { epoch, voter } => {
-                Request::UpdateRaftVoter(voter_change_messages::update_request(epoch, voter, asker))
+                Request::UpdateRaftVoter(voter_change_messages::update_request(epoch, voter, sender))
             }
         }
     }
@@ -325,6 +328,7 @@ impl Leadership {
 
 /// A validated inbound request from another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "InboundRequest")]
 pub struct Asked {
     /// The request.
     pub question: Question,

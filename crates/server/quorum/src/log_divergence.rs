@@ -13,6 +13,7 @@ use crate::snapshot::SnapshotId;
 
 /// The range of the leader's log, and its snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "LogRange")]
 pub struct Holdings {
     /// The log start offset.
     pub log_start: Offset,

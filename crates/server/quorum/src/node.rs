@@ -125,6 +125,7 @@ pub enum Effect {
     /// Pass the leader's high watermark to [`Quorum::follow_to`], after appending the preceding batches.
     Follow(Offset),
     /// Truncate the log at the divergence point (see [`crate::log_divergence::cut_at`]).
+    #[doc(alias = "Truncate")]
     Cut {
         /// The diverging epoch: the last one that both logs may share.
         epoch: LeaderEpoch,
@@ -137,6 +138,7 @@ pub enum Effect {
 
 /// An outbound request to another replica.
 #[derive(Clone, Debug, PartialEq)]
+#[doc(alias = "OutboundRequest")]
 pub struct Asking {
     /// The request number, to pass back with the response or failure.
     pub number: u64,
@@ -148,6 +150,7 @@ pub struct Asking {
 
 /// The reason that a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "RequestFailure")]
 pub enum Silence {
     /// A timeout or another failure that may be transient.
     Unknown,
@@ -311,41 +314,41 @@ impl Quorum {
     pub fn on_answer(
         &mut self,
         number: u64,
-        answer: Answer,
+        response: Answer,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Error> {
         if self.fetch_state.take(number) {
-            return self.on_fetch_response(answer, now, effects);
+            return self.on_fetch_response(response, now, effects);
         }
-        self.update_leader_and_epoch(&answer.leadership, now, effects);
+        self.update_leader_and_epoch(&response.leadership, now, effects);
         let is_leader = self.is_leader();
         // For a leader the round is BeginQuorumEpoch, where any response counts as an acknowledgement.
-        let granted = answer.content == Payload::Vote(true) || is_leader;
+        let granted = response.content == Payload::Vote(true) || is_leader;
         if self.role.round().is_some_and(|round| round.on_response(number, granted)) {
             self.count_pre_votes(now, effects);
             self.count_votes(now, effects);
         } else if is_leader {
-            let levels = match answer.content {
+            let levels = match response.content {
                 Payload::Versions(levels) => Some(levels),
                 _ => None,
             };
             self.on_api_versions_response(number, levels, now, effects);
         } else {
-            self.on_membership_response(number, answer.leadership.code);
+            self.on_membership_response(number, response.leadership.code);
         }
         Ok(())
     }
 
     /// Handles the failure of request `number`.
-    pub fn on_silence(&mut self, number: u64, silence: Silence, now: Now, effects: &mut Vec<Effect>) {
+    pub fn on_silence(&mut self, number: u64, failure: Silence, now: Now, effects: &mut Vec<Effect>) {
         if self.fetch_state.take(number) {
-            return self.on_fetch_failure(silence == Silence::Gone, now);
+            return self.on_fetch_failure(failure == Silence::Gone, now);
         }
         let is_prospective = matches!(self.role, Role::Prospective(_));
         let is_resigned = matches!(self.role, Role::Resigned(_));
         if let Some(round) = self.role.round() {
-            match silence {
+            match failure {
                 // A voter does not support pre-vote: go straight to a real election (KIP-996).
                 Silence::Unsupported if is_prospective => {
                     if round.on_response(number, false) {

@@ -21,6 +21,7 @@ const SUCCESSOR_BACKOFF_MS: i64 = 100;
 
 /// A Vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "VoteRequest")]
 pub struct Ballot {
     /// The candidate's epoch. In a pre-vote it is the sender's current epoch, not yet incremented.
     pub epoch: LeaderEpoch,
@@ -37,11 +38,11 @@ pub struct Ballot {
 impl Quorum {
     /// Handles a Vote, BeginQuorumEpoch or EndQuorumEpoch request, and returns the response. Send it only
     /// after executing the effects.
-    pub fn on_question(&mut self, asked: &Asked, now: Now, effects: &mut Vec<Effect>) -> Answer {
-        let (code, content) = match &asked.question {
-            Question::Vote(ballot) => self.handle_vote_request(asked.key, ballot, now, effects),
+    pub fn on_question(&mut self, request: &Asked, now: Now, effects: &mut Vec<Effect>) -> Answer {
+        let (code, content) = match &request.question {
+            Question::Vote(vote) => self.handle_vote_request(request.key, vote, now, effects),
             Question::BeginEpoch { epoch, voter, endpoint } => {
-                let code = self.handle_leader_epoch(*epoch, asked.key, endpoint.clone(), now, effects);
+                let code = self.handle_leader_epoch(*epoch, request.key, endpoint.clone(), now, effects);
                 let is_recipient = voter.is_none_or(|voter| voter.is_same(self.local.key));
                 let code = if code == ErrorCode::NONE && !is_recipient {
                     ErrorCode::INVALID_VOTER_KEY
@@ -51,7 +52,7 @@ impl Quorum {
                 (code, Payload::Nothing)
             }
             Question::EndEpoch { epoch, successors, endpoint } => {
-                let code = self.handle_leader_epoch(*epoch, asked.key, endpoint.clone(), now, effects);
+                let code = self.handle_leader_epoch(*epoch, request.key, endpoint.clone(), now, effects);
                 if code == ErrorCode::NONE {
                     self.on_leader_resigned(successors, now);
                 }
@@ -71,21 +72,21 @@ impl Quorum {
     fn handle_vote_request(
         &mut self,
         candidate: ReplicaKey,
-        ballot: &Ballot,
+        vote: &Ballot,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> (ErrorCode, Payload) {
-        if ballot.epoch < self.epoch() {
+        if vote.epoch < self.epoch() {
             return (ErrorCode::FENCED_LEADER_EPOCH, Payload::Nothing);
         }
-        if ballot.epoch > self.epoch() {
-            self.advance_epoch(ballot.epoch, None, now, effects);
+        if vote.epoch > self.epoch() {
+            self.advance_epoch(vote.epoch, None, now, effects);
         }
-        if ballot.voter.is_some_and(|voter| !voter.is_same(self.local.key)) {
+        if vote.voter.is_some_and(|voter| !voter.is_same(self.local.key)) {
             return (ErrorCode::INVALID_VOTER_KEY, Payload::Nothing);
         }
-        let is_log_up_to_date = (ballot.last_epoch, ballot.log_end) >= (self.last_epoch, self.log_end);
-        let granted = match ballot.is_pre_vote {
+        let is_log_up_to_date = (vote.last_epoch, vote.log_end) >= (self.last_epoch, self.log_end);
+        let granted = match vote.is_pre_vote {
             true => is_log_up_to_date && !self.has_live_leader(),
             false => self.try_grant_vote(candidate, is_log_up_to_date, now, effects),
         };

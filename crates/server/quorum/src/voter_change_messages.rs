@@ -36,10 +36,10 @@ pub(crate) fn read_versions(response: &ApiVersionsResponse) -> Answer {
     Answer { content: Payload::Versions(levels), ..Answer::refusal(response.error_code) }
 }
 
-pub(crate) fn add_request(voter: Voter, asker: &Asker) -> AddRaftVoterRequest {
+pub(crate) fn add_request(voter: Voter, sender: &Asker) -> AddRaftVoterRequest {
     let listener = |Endpoint { name, host, port }| add::Listener { name, host, port };
     AddRaftVoterRequest {
-        cluster_id: Some(asker.cluster_id.clone()),
+        cluster_id: Some(sender.cluster_id.clone()),
         timeout_ms: AUTO_JOIN_TIMEOUT_MS,
         voter_id: voter.key.id.0,
         voter_directory_id: voter.key.directory.0,
@@ -49,18 +49,18 @@ pub(crate) fn add_request(voter: Voter, asker: &Asker) -> AddRaftVoterRequest {
     }
 }
 
-pub(crate) fn remove_request(key: ReplicaKey, asker: &Asker) -> RemoveRaftVoterRequest {
+pub(crate) fn remove_request(key: ReplicaKey, sender: &Asker) -> RemoveRaftVoterRequest {
     RemoveRaftVoterRequest {
-        cluster_id: Some(asker.cluster_id.clone()),
+        cluster_id: Some(sender.cluster_id.clone()),
         voter_id: key.id.0,
         voter_directory_id: key.directory.0,
     }
 }
 
-pub(crate) fn update_request(epoch: LeaderEpoch, voter: Voter, asker: &Asker) -> UpdateRaftVoterRequest {
+pub(crate) fn update_request(epoch: LeaderEpoch, voter: Voter, sender: &Asker) -> UpdateRaftVoterRequest {
     let listener = |Endpoint { name, host, port }| update::Listener { name, host, port };
     UpdateRaftVoterRequest {
-        cluster_id: Some(asker.cluster_id.clone()),
+        cluster_id: Some(sender.cluster_id.clone()),
         current_leader_epoch: epoch.0,
         voter_id: voter.key.id.0,
         voter_directory_id: voter.key.directory.0,

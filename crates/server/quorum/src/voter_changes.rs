@@ -426,7 +426,7 @@ impl Quorum {
     /// Returns the membership request that is due: UpdateRaftVoter from a voter, or AddRaftVoter or
     /// RemoveRaftVoter from an observer with `controller.quorum.auto.join.enable`.
     pub(crate) fn next_membership_request(&mut self, number: u64, now: Now) -> Option<(Endpoint, Question)> {
-        let question = self.needed_membership_request()?;
+        let request = self.needed_membership_request()?;
         let fetch_ms = self.timing.fetch_ms;
         let Role::Follower(follower) = &mut self.role else { return None };
         if follower.membership_request_at > now.mono {
@@ -434,7 +434,7 @@ impl Quorum {
         }
         follower.membership_request_at = now.mono.plus_ms(fetch_ms);
         follower.membership_request = Some(number);
-        Some((follower.endpoint.clone(), question))
+        Some((follower.endpoint.clone(), request))
     }
 
     /// Returns when the next membership request is due, if one is needed.

@@ -8,7 +8,7 @@
 //!  all  | high watermark   | high watermark, to which the leader contributes its fsynced offset
 //! ```
 //! Invariant: with `flush.messages=1`, an acknowledged record is fsynced on the leader, for both `acks=1` and
-//! `acks=all`. Tested by `the_table_holds`.
+//! `acks=all`. Tested by `each_acks_level_waits_for_its_offset`.
 
 use base::ids::Offset;
 
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_holds() {
+    fn each_acks_level_waits_for_its_offset() {
         let ends = ReplicaEnds { log_end: Offset(30), durable_end: Offset(20), high_watermark: Offset(10) };
         let check = |acks, durability, expect: Option<i64>| {
             assert_eq!(answering_end(acks, durability, ends), expect.map(Offset), "{acks:?} {durability:?}");

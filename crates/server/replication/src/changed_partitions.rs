@@ -16,6 +16,7 @@ use base::ids::{PartitionIndex, TopicId};
 
 /// The changed partitions of one fetch session.
 #[derive(Debug, Default)]
+#[doc(alias = "ChangedPartitions")]
 pub struct News {
     state: Mutex<ChangedPartitions>,
 }
@@ -71,15 +72,15 @@ mod tests {
 
     #[test]
     fn changes_are_returned_once_and_urgent_ones_wake() {
-        let news = News::default();
+        let changes = News::default();
         let id = |index| (TopicId::ZERO, PartitionIndex(index));
-        news.wait(Waker::noop().clone());
-        news.add(TopicId::ZERO, PartitionIndex(2), false);
-        assert!(news.is_awaited());
-        news.add(TopicId::ZERO, PartitionIndex(1), true);
-        news.add(TopicId::ZERO, PartitionIndex(1), true);
-        assert!(!news.is_awaited());
-        assert_eq!(news.take(), BTreeSet::from([id(1), id(2)]));
-        assert!(news.take().is_empty());
+        changes.wait(Waker::noop().clone());
+        changes.add(TopicId::ZERO, PartitionIndex(2), false);
+        assert!(changes.is_awaited());
+        changes.add(TopicId::ZERO, PartitionIndex(1), true);
+        changes.add(TopicId::ZERO, PartitionIndex(1), true);
+        assert!(!changes.is_awaited());
+        assert_eq!(changes.take(), BTreeSet::from([id(1), id(2)]));
+        assert!(changes.take().is_empty());
     }
 }

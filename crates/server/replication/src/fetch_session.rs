@@ -239,7 +239,7 @@ impl FetchSessions {
 
     /// Adds to a follower's delayed fetch the partitions that changed since it was opened or last updated.
     pub fn look_again(&self, fetch: &mut OpenFetch) {
-        let changed = fetch.news.as_ref().map(|news| news.take()).unwrap_or_default();
+        let changed = fetch.news.as_ref().map(|changes| changes.take()).unwrap_or_default();
         let session = self.sessions.get(&fetch.session_id);
         let Some(session) = session.filter(|_| !changed.is_empty()) else { return };
         let known: BTreeSet<_> = fetch.partitions.iter().map(|partition| partition.key.clone()).collect();

@@ -58,6 +58,7 @@ pub type Outcome = Result<State, Refusal>;
 /// A request to the coordinator.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[doc(alias = "ShareCoordinatorRequest")]
 pub enum Verb {
     /// Runs an operation.
     Run(Key, Operation),

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn content_round_trips() {
         let disk = MemoryDisk::new();
         disk.create_dir_all(Path::new("/data")).unwrap();
         assert_eq!(read_offsets(&disk, Path::new(PATH)).unwrap(), Offsets::new());

@@ -70,7 +70,7 @@ mod tests {
     use crate::disk::memory::MemoryDisk;
 
     #[test]
-    fn presence_counts_and_the_epoch_is_read_when_it_is_there() {
+    fn the_marker_is_valid_with_or_without_a_broker_epoch() {
         let check = |text: &str, expect: Option<i64>| {
             let disk = MemoryDisk::new();
             disk.set_content(&Path::new("/d").join(FILE_NAME), text.as_bytes());
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_written_and_removed() {
+    fn the_marker_is_written_and_removed() {
         let disk = MemoryDisk::new();
         let dir = Path::new("/d");
         disk.create_dir_all(dir).unwrap();

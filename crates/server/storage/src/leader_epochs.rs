@@ -20,6 +20,7 @@ pub const FILE_NAME: &str = "leader-epoch-checkpoint";
 
 /// The start offset of each leader epoch in a log (Kafka's `LeaderEpochFileCache`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "LeaderEpochCache")]
 pub struct Epochs {
     entries: Vec<EpochStart>,
 }
@@ -218,9 +219,9 @@ mod tests {
 
     #[test]
     fn the_end_of_an_epoch() {
-        let check = |entries: &[(i32, i64)], asked: i32, expect: Option<(i32, i64)>| {
-            let found = epochs(entries).end_offset_for(LeaderEpoch(asked), Offset(100));
-            assert_eq!(found.map(|(epoch, end)| (epoch.0, end.0)), expect, "{entries:?} {asked}");
+        let check = |entries: &[(i32, i64)], requested: i32, expect: Option<(i32, i64)>| {
+            let found = epochs(entries).end_offset_for(LeaderEpoch(requested), Offset(100));
+            assert_eq!(found.map(|(epoch, end)| (epoch.0, end.0)), expect, "{entries:?} {requested}");
         };
         let some = [(2, 10), (4, 20), (7, 30)];
         check(&some, 7, Some((7, 100)));
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn content_round_trips() {
         let disk = MemoryDisk::new();
         disk.create_dir_all(Path::new("/d")).unwrap();
         let path = Path::new("/d").join(FILE_NAME);

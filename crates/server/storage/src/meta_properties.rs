@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn content_round_trips() {
         let disk = MemoryDisk::new();
         let dir = Path::new("/d");
         disk.create_dir_all(dir).unwrap();

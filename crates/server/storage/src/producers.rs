@@ -29,6 +29,7 @@ pub mod snapshot;
 
 /// The state of all producers of one log.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[doc(alias = "ProducerStateManager")]
 pub struct Producers {
     entries: BTreeMap<ProducerId, ProducerEntry>,
     /// First offsets of transactions that are open.

@@ -300,8 +300,8 @@ impl Segment {
         self.on_offsets("truncate", |index| {
             index.truncate(&self.location, self.base, |entry| entry.offset < end)
         })?;
-        self.on_times("truncate", |index| {
-            index.truncate(&self.location, self.base, |entry| entry.offset < end)
+        self.on_times("truncate", |times| {
+            times.truncate(&self.location, self.base, |entry| entry.offset < end)
         })?;
         self.truncate_aborted(end)?;
         let file = self.opened()?;

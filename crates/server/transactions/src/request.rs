@@ -11,6 +11,7 @@ use crate::{TopicPartition, TransactionalId};
 
 /// A request to the transaction coordinator.
 #[derive(Clone, Debug)]
+#[doc(alias = "TransactionRequest")]
 pub enum Verb {
     /// InitProducerId: a producer starts, or bumps its epoch to recover from an error.
     InitProducerId {

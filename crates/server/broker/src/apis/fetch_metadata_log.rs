@@ -27,7 +27,8 @@ pub(super) fn submit_raft_request<M: Message + 'static>(
     respond: fn(Answer) -> M,
 ) {
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let on_answer =
-        Box::new(move |answer| replies.answer(ticket, handler_context::reply(&context, &respond(answer))));
+    let on_answer = Box::new(move |response| {
+        replies.answer(ticket, handler_context::reply(&context, &respond(response)))
+    });
     call.broker.controller().push(Submission::Replica(raft_request, on_answer));
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Hosting;
-use crate::log_dirs::{LogDirState, check_rest};
+use crate::log_dirs::{LogDirState, check_online_dirs};
 use crate::shard::Op;
 
 impl Hosting {
@@ -17,7 +17,7 @@ impl Hosting {
         for dir in &failed {
             self.take_dir_offline(dir);
         }
-        if failed.is_empty() { Ok(()) } else { check_rest(&self.broker.log_dirs()) }
+        if failed.is_empty() { Ok(()) } else { check_online_dirs(&self.broker.log_dirs()) }
     }
 
     fn take_dir_offline(&mut self, dir: &Arc<LogDirState>) {

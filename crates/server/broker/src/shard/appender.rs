@@ -58,6 +58,7 @@ pub enum Outcome {
 }
 
 /// The listener for the results of coordinators' appends.
+#[doc(alias = "AppendListener")]
 pub trait Told: Send + Sync {
     /// Enqueues a result without processing it. Returns true if the caller must then call [`Told::wake`].
     fn tell(&self, partition: PartitionIndex, epoch: LeaderEpoch, outcome: Outcome) -> bool;

@@ -20,6 +20,7 @@ use super::{Append, Effects, Shard};
 use crate::partition::Slot;
 
 /// The result of a verification.
+#[doc(alias = "VerificationResult")]
 pub type Verdict = Result<(), AppendRefusal>;
 
 /// A pending check with the transaction coordinator, whose result comes back as [`super::Op::Verified`].

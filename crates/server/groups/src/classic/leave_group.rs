@@ -10,12 +10,12 @@ use super::update::GroupUpdate;
 impl GroupUpdate<'_> {
     /// Removes the listed members, and rebalances if any was found. Returns a result for each.
     pub(super) fn leave(&mut self, members: Vec<MemberIdentity>) -> Vec<MemberResponse> {
-        let answers: Vec<_> = members.into_iter().map(|member| self.leave_one(member)).collect();
+        let responses: Vec<_> = members.into_iter().map(|member| self.leave_one(member)).collect();
         let is_empty = matches!(self.group.state, State::Empty);
-        if !is_empty && answers.iter().any(|answer| answer.error_code.is_none()) {
+        if !is_empty && responses.iter().any(|response| response.error_code.is_none()) {
             self.rebalance();
         }
-        answers
+        responses
     }
 
     fn leave_one(&mut self, leaving: MemberIdentity) -> MemberResponse {
@@ -50,10 +50,10 @@ impl GroupUpdate<'_> {
 
 /// Returns UNKNOWN_MEMBER_ID for each member, for a group that is empty or does not exist.
 pub(super) fn unknown_members(members: Vec<MemberIdentity>) -> Vec<MemberResponse> {
-    let answers = members.into_iter().map(|leaving| MemberResponse {
+    let responses = members.into_iter().map(|leaving| MemberResponse {
         member_id: leaving.member_id,
         group_instance_id: leaving.group_instance_id,
         error_code: ErrorCode::UNKNOWN_MEMBER_ID,
     });
-    answers.collect()
+    responses.collect()
 }

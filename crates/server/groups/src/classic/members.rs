@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tie_ends_as_in_apache_kafka() {
+    fn a_protocol_vote_tie_is_broken_as_in_apache_kafka() {
         // Apache Kafka's choices for two members that list two protocols in opposite orders.
         let check = |wins: &str, loses: &str| {
             assert_eq!(select_protocol(&[&format!("{wins} {loses}"), &format!("{loses} {wins}")]), wins);

@@ -116,15 +116,15 @@ pub(crate) fn leave(
         return classic.leave(context, request);
     };
     let mut leaving = Vec::new();
-    let mut answer = |MemberIdentity { member_id, group_instance_id, .. }: MemberIdentity| {
+    let mut response = |MemberIdentity { member_id, group_instance_id, .. }: MemberIdentity| {
         let found = update.resolve_leaving(&member_id, group_instance_id.as_deref());
         let error_code = found.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
         leaving.extend(found.ok().filter(|id| !leaving.contains(id)));
         MemberResponse { member_id, group_instance_id, error_code }
     };
-    let answers = request.members.into_iter().map(&mut answer).collect();
+    let responses = request.members.into_iter().map(&mut response).collect();
     update.leave(classic, &leaving);
-    update.finish(Some(leave_response(context.client.api_version, answers)))
+    update.finish(Some(leave_response(context.client.api_version, responses)))
 }
 
 struct JoinRefusal {

@@ -325,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_names_its_epoch_or_the_one_before() {
+    fn a_heartbeat_needs_the_current_or_previous_member_epoch() {
         let entry = OwnedPartition { partition_id: (Uuid::ZERO, 0), assignment_epoch: 4 };
         let member = Member { epoch: 5, previous_epoch: 4, assigned: [entry].into(), ..Member::default() };
         let check = |epoch: i32, owned: Option<&[i32]>, expect: bool| {

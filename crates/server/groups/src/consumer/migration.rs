@@ -38,8 +38,8 @@ pub(super) fn upgrade(
     let mut records = vec![GroupRecord::GroupMetadata(GroupMetadataKey { group: id.to_owned() }, None)];
     let active = classic.get(id).filter(|group| group.state() != GroupState::Empty);
     if let Some(active) = active {
-        let converted = convert(context, id, active).map_err(|why| {
-            let message = format!("Cannot upgrade classic group {id} to consumer group because {why}.");
+        let converted = convert(context, id, active).map_err(|reason| {
+            let message = format!("Cannot upgrade classic group {id} to consumer group because {reason}.");
             Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
         })?;
         for record in converted {

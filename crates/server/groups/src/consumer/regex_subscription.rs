@@ -142,9 +142,9 @@ impl NameExpression {
 }
 
 fn check(expression: &str) -> Result<(), Refusal> {
-    let refuse = |why| {
+    let refuse = |reason| {
         let message =
-            format!("SubscribedTopicRegex `{expression}` is not a valid regular expression: {why}.");
+            format!("SubscribedTopicRegex `{expression}` is not a valid regular expression: {reason}.");
         Refusal::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message)
     };
     re2::compile(expression).map(drop).map_err(refuse)

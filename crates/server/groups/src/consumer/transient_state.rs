@@ -11,6 +11,7 @@ use crate::{GroupId, MemberId};
 
 /// The transient state of consumer, share and streams groups, which is not in the log.
 #[derive(Debug)]
+#[doc(alias = "TransientState")]
 pub struct Upkeep {
     /// The groups that were checked against the current metadata image, each with its group epoch after the
     /// check.

@@ -58,8 +58,8 @@ pub fn fetch(
                     let name = topic.to_owned();
                     topics.push(OffsetFetchResponseTopics { name, ..OffsetFetchResponseTopics::default() });
                 }
-                let answer = partition(index, Some(found), unstable(topic, index));
-                topics.last_mut().expect("an entry was just pushed").partitions.push(answer);
+                let reply = partition(index, Some(found), unstable(topic, index));
+                topics.last_mut().expect("an entry was just pushed").partitions.push(reply);
             }
             topics
         }

@@ -168,7 +168,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_what_a_plain_map_holds(steps in prop::collection::vec((0..3u8, 0..3u8, 0..4i32, prop::option::of(0..100i64)), 0..60)) {
+        fn the_table_matches_a_plain_map(steps in prop::collection::vec((0..3u8, 0..3u8, 0..4i32, prop::option::of(0..100i64)), 0..60)) {
             let mut table = OffsetTable::default();
             let mut plain = BTreeMap::new();
             for (group, topic, partition, value) in steps {

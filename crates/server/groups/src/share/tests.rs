@@ -61,7 +61,7 @@ fn only_the_latest_initialization_lets_partitions_be_assigned() {
 }
 
 #[test]
-fn a_silent_member_is_removed_and_only_then_may_offsets_change() {
+fn offsets_can_be_altered_only_after_the_last_session_expires() {
     let mut harness = harness();
     let epoch = heartbeat(&mut harness, "a", 0).unwrap().response.member_epoch;
     assert_eq!(heartbeat(&mut harness, "a", epoch + 1), Err(ErrorCode::FENCED_MEMBER_EPOCH));

@@ -159,9 +159,9 @@ impl<'a> ConfiguredTopology<'a> {
                 queue.extend(readers.remove(sink.as_str()).unwrap_or_default());
             }
         }
-        let failed = |why: &str| {
+        let failed = |reason: &str| {
             Err(Problem::Invalid(format!(
-                "Failed to compute number of partitions for all repartition topics{why}."
+                "Failed to compute number of partitions for all repartition topics{reason}."
             )))
         };
         if subtopologies

@@ -34,7 +34,7 @@ enum Verb {
     Add(Vec<i64>),
     Get,
     Park,
-    AnswerParked,
+    ReplyToParked,
     RemindIn(i64),
     Forget,
 }
@@ -58,7 +58,7 @@ impl Soft for Counter {
                 self.parked.push(ticket);
                 Decision::nothing()
             }
-            Verb::AnswerParked => {
+            Verb::ReplyToParked => {
                 let answers = self.parked.drain(..).map(|ticket| (ticket, view.hard.sum)).collect();
                 Decision { answers, ..Decision::write(vec![1], 0) }
             }
@@ -241,7 +241,7 @@ fn timers_fire_once_and_can_be_armed_again_and_cancelled() {
 }
 
 #[test]
-fn records_that_are_not_the_machines_move_its_offsets() {
+fn foreign_records_advance_the_offsets() {
     let mut driver = Driver::elected();
     driver.shard.skip_to(Offset(4));
     assert_eq!(driver.submit(1, Verb::Add(vec![1])), "append 4 [1]");
@@ -253,7 +253,7 @@ fn a_deferred_request_gets_its_reply_from_a_later_decision_or_on_resignation() {
     let mut driver = Driver::elected();
     driver.submit(1, Verb::Park);
     driver.submit(2, Verb::Park);
-    assert_eq!(driver.submit(3, Verb::AnswerParked), "append 1 [1]");
+    assert_eq!(driver.submit(3, Verb::ReplyToParked), "append 1 [1]");
     driver.submit(4, Verb::Park);
     assert_eq!(driver.commit(2), "reply 1: 1000, reply 2: 1000, reply 3: 0");
     assert_eq!(driver.step(|shard, _, out| shard.resigned(out)), "reply 4: NotLeader");

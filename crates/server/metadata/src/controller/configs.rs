@@ -325,8 +325,8 @@ fn unknown() -> Refusal {
 
 /// If any error message is too long to encode, fails every resource and drops all records.
 fn fail_all_if_message_too_long(results: &mut [Result<(), Refusal>], records: &mut Vec<MetadataRecord>) {
-    let too_long = |answer: &Result<(), Refusal>| {
-        let message = answer.as_ref().err().and_then(|refusal| refusal.message.as_ref());
+    let too_long = |response: &Result<(), Refusal>| {
+        let message = response.as_ref().err().and_then(|refusal| refusal.message.as_ref());
         message.is_some_and(|message| message.len() > MESSAGE_LENGTH_MAX)
     };
     if results.iter().any(too_long) {

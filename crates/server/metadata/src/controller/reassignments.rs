@@ -178,9 +178,9 @@ pub(crate) fn list(
             image.topics().filter_map(|topic| ongoing(topic, &mut topic.partitions.keys().copied())).collect()
         }
         Some(topics) => {
-            let named = topics.iter().filter_map(|asked| {
-                let indexes = asked.partition_indexes.iter().map(|index| PartitionIndex(*index));
-                ongoing(image.topic_by_name(&asked.name)?, &mut { indexes })
+            let named = topics.iter().filter_map(|requested| {
+                let indexes = requested.partition_indexes.iter().map(|index| PartitionIndex(*index));
+                ongoing(image.topic_by_name(&requested.name)?, &mut { indexes })
             });
             named.collect()
         }

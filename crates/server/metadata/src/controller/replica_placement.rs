@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_placed_is_refused_in_kafkas_words() {
+    fn impossible_placements_get_kafkas_error_messages() {
         let check = |racks: &[&str], factor: i16, expect: &str| {
             assert_eq!(place(&image(racks), 1, factor, &mut Counting(0)), Err(expect.to_owned()));
         };

@@ -71,6 +71,7 @@ macro_rules! verbs {
     ($($(#[$about:meta])* $name:ident = $api:ident($request:ident => $response:ident),)*) => {
         /// The body of a request that the controller handles.
         #[derive(Clone, Debug, PartialEq)]
+        #[doc(alias = "ControllerRequestBody")]
         pub enum ControllerVerb {
             $($(#[$about])* $name($request),)*
         }

@@ -78,20 +78,20 @@ fn topics_are_created_and_deleted_as_apache_kafka_does() {
         };
         let request =
             ControllerRequest { verb, api_version: version, access: Arc::new(AllowAll), client: None };
-        let answer = match harness.call_as(request) {
+        let reply = match harness.call_as(request) {
             ControllerReply::CreateTopics(response) => to_json(&response, version),
             ControllerReply::DeleteTopics(response) => to_json(&response, version),
             other => panic!("{other:?}"),
         };
-        let answer = comparable(answer.expect("JSON"), is_first, &mut ids);
+        let reply = comparable(reply.expect("JSON"), is_first, &mut ids);
         let recorded = sorted(serde_json::from_str(recorded).expect("JSON"));
-        assert_eq!(ids.hide(&answer.to_string()), recorded.to_string(), "{line}");
+        assert_eq!(ids.hide(&reply.to_string()), recorded.to_string(), "{line}");
     }
 }
 
 /// Normalizes a response as the recorder does, which drops default configs after the first topic.
-fn comparable(mut answer: Value, is_first: bool, ids: &mut Ids) -> Value {
-    if let Some(topics) = answer.get_mut("topics").and_then(Value::as_array_mut) {
+fn comparable(mut response: Value, is_first: bool, ids: &mut Ids) -> Value {
+    if let Some(topics) = response.get_mut("topics").and_then(Value::as_array_mut) {
         for topic in topics {
             // The first topic of the recording is the only one with its default configs.
             if let Some(configs) =
@@ -102,16 +102,16 @@ fn comparable(mut answer: Value, is_first: bool, ids: &mut Ids) -> Value {
             ids.name(topic);
         }
     }
-    sorted(answer)
+    sorted(response)
 }
 
 /// Sorts the topics, because Kafka's response order is unspecified.
-fn sorted(mut answer: Value) -> Value {
-    let list = if answer.get("topics").is_some() { "topics" } else { "responses" };
-    if let Some(topics) = answer.get_mut(list).and_then(Value::as_array_mut) {
+fn sorted(mut response: Value) -> Value {
+    let list = if response.get("topics").is_some() { "topics" } else { "responses" };
+    if let Some(topics) = response.get_mut(list).and_then(Value::as_array_mut) {
         topics.sort_by_key(|topic| topic["name"].to_string());
     }
-    answer
+    response
 }
 
 /// Authorizes by topic name: `create`, `delete` and `configs` in it grant those operations, and `hidden`
@@ -168,7 +168,7 @@ fn unauthorized_topics_are_rejected_without_leaking_details() {
         "create-delete",
     ]);
     let ControllerReply::CreateTopics(created) = harness.call_as(as_caller(verb)) else { panic!("topics") };
-    let answers: Vec<_> = created
+    let responses: Vec<_> = created
         .topics
         .iter()
         .map(|topic| {
@@ -183,7 +183,7 @@ fn unauthorized_topics_are_rejected_without_leaking_details() {
         ("create-delete", 0, 29, -1, false),
         ("denied", 29, 0, -1, false),
     ];
-    assert_eq!(answers, expect);
+    assert_eq!(responses, expect);
 
     let image = harness.image();
     let id = |name: &str| image.topic_by_name(name).expect("created").id.0;
@@ -200,12 +200,12 @@ fn unauthorized_topics_are_rejected_without_leaking_details() {
     ];
     let verb = ControllerVerb::DeleteTopics(DeleteTopicsRequest { topics, ..Default::default() });
     let ControllerReply::DeleteTopics(deleted) = harness.call_as(as_caller(verb)) else { panic!("topics") };
-    let mut answers: Vec<_> = deleted
+    let mut responses: Vec<_> = deleted
         .responses
         .iter()
         .map(|topic| (topic.name.as_deref().unwrap_or("-"), topic.error_code.0))
         .collect();
-    answers.sort_unstable();
+    responses.sort_unstable();
     let expect = [
         ("-", 29),
         ("create-delete", 0),
@@ -215,7 +215,7 @@ fn unauthorized_topics_are_rejected_without_leaking_details() {
         ("hidden-unknown", 29),
         ("unknown", 3),
     ];
-    assert_eq!(answers, expect);
+    assert_eq!(responses, expect);
 }
 
 #[test]
@@ -233,8 +233,8 @@ fn deletion_can_be_switched_off() {
         let verb = ControllerVerb::DeleteTopics(DeleteTopicsRequest { topic_names, ..Default::default() });
         let request = ControllerRequest { verb, api_version, access: Arc::new(AllowAll), client: None };
         let ControllerReply::DeleteTopics(reply) = harness.call_as(request) else { panic!("a reply") };
-        let answer = &reply.responses[0];
-        assert_eq!((answer.error_code.0, answer.error_message.as_deref()), (code, Some(message)));
+        let response = &reply.responses[0];
+        assert_eq!((response.error_code.0, response.error_message.as_deref()), (code, Some(message)));
     }
 }
 

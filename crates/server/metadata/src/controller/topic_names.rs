@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_refused_in_kafkas_words() {
+    fn invalid_names_get_kafkas_error_messages() {
         let check = |name: &str, expect: &str| assert_eq!(validate(name), Err(expect.to_owned()), "{name}");
         check("", "Topic name is invalid: the empty string is not allowed");
         check(".", "Topic name is invalid: '.' is not allowed");
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn all_others_are_fine() {
+    fn valid_names_are_accepted() {
         for name in ["a", "...", "_", "A-1.b_c", &"x".repeat(249)] {
             assert_eq!(validate(name), Ok(()), "{name}");
         }

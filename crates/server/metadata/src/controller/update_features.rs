@@ -66,9 +66,10 @@ impl UpdateFeatures<'_> {
             records.clear();
         }
         let all = |refusal: Refusal| {
-            let why = refusal.message.unwrap_or_default();
-            let message =
-                format!("The update failed for all features since the following feature had an error: {why}");
+            let reason = refusal.message.unwrap_or_default();
+            let message = format!(
+                "The update failed for all features since the following feature had an error: {reason}"
+            );
             Refusal::new(refusal.code, message)
         };
         let (error_code, error_message) = told(outcome.map_err(all));

@@ -27,15 +27,16 @@ pub struct Levels {
 /// # Errors
 /// A level is unknown, unsupported or inconsistent with the others. The message is for the user.
 pub fn effective_levels(
-    asked: &BTreeMap<String, i16>,
+    requested: &BTreeMap<String, i16>,
     release_version: Option<&str>,
     voters: &InitialVoters,
 ) -> Result<Levels, Error> {
-    let metadata_version = metadata_version(asked, release_version)?;
+    let metadata_version = metadata_version(requested, release_version)?;
     let dynamic = *voters != InitialVoters::Configured;
-    let kraft_version = kraft_version(asked.get(KRAFT_VERSION).copied(), dynamic)?;
+    let kraft_version = kraft_version(requested.get(KRAFT_VERSION).copied(), dynamic)?;
     let mut others = BTreeMap::new();
-    for (name, level) in asked.iter().filter(|(name, _)| *name != METADATA_VERSION && *name != KRAFT_VERSION)
+    for (name, level) in
+        requested.iter().filter(|(name, _)| *name != METADATA_VERSION && *name != KRAFT_VERSION)
     {
         let known = FeatureDefinition::find(name).ok_or_else(|| unknown_feature(name))?;
         if !known.has(*level) {
@@ -67,8 +68,8 @@ pub fn effective_levels(
     Ok(Levels { metadata_version, kraft_version, others })
 }
 
-fn metadata_version(asked: &BTreeMap<String, i16>, release_version: Option<&str>) -> Result<i16, Error> {
-    match (asked.get(METADATA_VERSION), release_version) {
+fn metadata_version(requested: &BTreeMap<String, i16>, release_version: Option<&str>) -> Result<i16, Error> {
+    match (requested.get(METADATA_VERSION), release_version) {
         (Some(_), Some(_)) => Err(refused(
             "Use --release-version instead of --feature metadata.version=X to avoid ambiguity.".to_owned(),
         )),
@@ -94,8 +95,8 @@ fn metadata_version(asked: &BTreeMap<String, i16>, release_version: Option<&str>
     }
 }
 
-fn kraft_version(asked: Option<i16>, dynamic: bool) -> Result<i16, Error> {
-    match asked {
+fn kraft_version(requested: Option<i16>, dynamic: bool) -> Result<i16, Error> {
+    match requested {
         Some(0) if dynamic => Err(refused(
             "Cannot set kraft.version to 0 if controller.quorum.voters is empty and one of the flags --standalone, \
              --initial-controllers, or --no-initial-controllers is used. For dynamic controllers support, try removing \

@@ -63,7 +63,7 @@ fn voters_on_disk(disk: &MemoryDisk, dir: &str) -> Option<VoterSet> {
 }
 
 #[test]
-fn directories_are_formatted_in_kafkas_words() {
+fn formatting_prints_kafkas_messages() {
     let check = |voters: InitialVoters, kind: &str| {
         let disk = MemoryDisk::new();
         let lines = run(&disk, &format(&["/a", "/b"], voters)).expect("empty directories");
@@ -175,7 +175,7 @@ fn eligible_leader_replicas_come_with_their_release() {
 }
 
 #[test]
-fn levels_are_checked_in_kafkas_words() {
+fn invalid_levels_get_kafkas_error_messages() {
     let check = |features: &[(&str, i16)],
                  release: Option<&str>,
                  voters: InitialVoters,
@@ -301,7 +301,7 @@ fn a_nonempty_unformatted_directory_is_not_touched() {
 }
 
 #[test]
-fn a_crash_while_formatting_is_no_harm() {
+fn formatting_can_be_repeated_after_a_crash() {
     let mut at = 0;
     loop {
         let disk = MemoryDisk::new();

@@ -124,7 +124,7 @@ fn formatted(data: &Path, port: u16, disk: &Arc<dyn Disk>) -> NodeSettings {
 }
 
 #[test]
-fn apache_kafka_goes_on_where_this_node_stopped_and_back() {
+fn the_metadata_log_round_trips_through_apache_kafka() {
     let Some(script) = testkit::oracle() else { return };
     let root = tempfile::tempdir().expect("a directory");
     let oracle = Oracle { script: script.into(), dir: root.path().to_owned(), port: free_port() };

@@ -43,13 +43,13 @@ impl MetadataReplica {
     /// [`MetadataReplica::on_answer`].
     pub fn next_question(&mut self, now: Now) -> Option<Message> {
         let Asking { number, whom: to, question } = self.quorum.next_question(now)?;
-        let asker = Asker {
+        let sender = Asker {
             cluster_id: self.settings.cluster_id.clone(),
             key: self.quorum.local().key,
             max_wait_ms: MAX_WAIT_MS,
             max_bytes: self.settings.fetch_max_bytes,
         };
-        Some(Message { number, to, request: question.to_request(&asker) })
+        Some(Message { number, to, request: question.to_request(&sender) })
     }
 
     /// Handles the response to request `number`, or its failure.
@@ -59,25 +59,25 @@ impl MetadataReplica {
     pub fn on_answer(
         &mut self,
         number: u64,
-        answer: Result<Response, Silence>,
+        reply: Result<Response, Silence>,
         now: Now,
     ) -> Result<(), Error> {
-        let answer = answer.and_then(|response| {
+        let reply = reply.and_then(|response| {
             Answer::from_response(response).map_err(|reason| {
                 tracing::warn!(reason, "invalid response from a controller");
                 Silence::Unknown
             })
         });
         let mut effects = Vec::new();
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(silence) => {
-                self.quorum.on_silence(number, silence, now, &mut effects);
+        let reply = match reply {
+            Ok(reply) => reply,
+            Err(failure) => {
+                self.quorum.on_silence(number, failure, now, &mut effects);
                 return self.apply(effects, now);
             }
         };
-        let answered = self.quorum.on_answer(number, answer, now, &mut effects);
-        answered.map_err(|error| Error::Quorum { path: self.log.dir().to_path_buf(), error })?;
+        let replied = self.quorum.on_answer(number, reply, now, &mut effects);
+        replied.map_err(|error| Error::Quorum { path: self.log.dir().to_path_buf(), error })?;
         self.apply(effects, now)
     }
 

@@ -15,13 +15,14 @@ use super::MetadataReplica;
 use crate::error::Error;
 
 /// The callback that sends a response.
+#[doc(alias = "ResponseCallback")]
 pub type OnAnswer = Box<dyn FnOnce(Answer) + Send>;
 
 /// A Fetch that waits for new data.
 pub(super) struct DelayedFetch {
-    asked: Asked,
+    request: Asked,
     deadline: MonoTime,
-    on_answer: OnAnswer,
+    on_response: OnAnswer,
 }
 
 /// The state whose change may complete a delayed fetch.
@@ -34,21 +35,21 @@ pub(super) struct LogState {
 }
 
 impl MetadataReplica {
-    /// Handles a Raft request. `on_answer` is called at once, or later for a delayed Fetch.
+    /// Handles a Raft request. `on_response` is called at once, or later for a delayed Fetch.
     ///
     /// # Errors
     /// The disk failed: the process must halt.
-    pub fn answer(&mut self, asked: Asked, on_answer: OnAnswer, now: Now) -> Result<(), Error> {
-        if !matches!(asked.question, Question::Fetch { .. } | Question::Snapshot { .. }) {
+    pub fn answer(&mut self, request: Asked, on_response: OnAnswer, now: Now) -> Result<(), Error> {
+        if !matches!(request.question, Question::Fetch { .. } | Question::Snapshot { .. }) {
             let mut effects = Vec::new();
-            let answer = self.quorum.on_question(&asked, now, &mut effects);
+            let response = self.quorum.on_question(&request, now, &mut effects);
             // The vote and epoch must be persisted before the response is sent.
             self.apply(effects, now)?;
-            on_answer(answer);
+            on_response(response);
             return Ok(());
         }
-        let deadline = now.mono.plus_ms(i64::from(asked.max_wait_ms));
-        let fetch = DelayedFetch { asked, deadline, on_answer };
+        let deadline = now.mono.plus_ms(i64::from(request.max_wait_ms));
+        let fetch = DelayedFetch { request, deadline, on_response };
         self.complete_or_delay(fetch, now)
     }
 
@@ -76,31 +77,31 @@ impl MetadataReplica {
     }
 
     fn complete_or_delay(&mut self, fetch: DelayedFetch, now: Now) -> Result<(), Error> {
-        let answer = self.build_response(&fetch.asked, now)?;
-        let is_ready = match (&answer.content, &fetch.asked.question) {
+        let response = self.build_response(&fetch.request, now)?;
+        let is_ready = match (&response.content, &fetch.request.question) {
             (Payload::Batches { bytes, high_watermark }, Question::Fetch { high_watermark: known, .. }) => {
                 !bytes.is_empty() || high_watermark > known
             }
             _ => true,
         };
         if is_ready || fetch.deadline <= now.mono {
-            (fetch.on_answer)(answer);
+            (fetch.on_response)(response);
         } else {
             self.delayed_fetches.push(fetch);
         }
         Ok(())
     }
 
-    fn build_response(&mut self, asked: &Asked, now: Now) -> Result<Answer, Error> {
-        let (code, content) = match asked.question {
+    fn build_response(&mut self, request: &Asked, now: Now) -> Result<Answer, Error> {
+        let (code, content) = match request.question {
             Question::Fetch { epoch, offset, last_epoch, .. } => match self.quorum.check_epoch(epoch) {
-                ErrorCode::NONE => (ErrorCode::NONE, self.read_log(asked, offset, last_epoch, now)?),
+                ErrorCode::NONE => (ErrorCode::NONE, self.read_log(request, offset, last_epoch, now)?),
                 code => (code, Payload::Nothing),
             },
             Question::Snapshot { epoch, id, position } => match self.quorum.check_epoch(epoch) {
                 ErrorCode::NONE => {
-                    self.record_fetch(asked, None, now)?;
-                    match self.files.read_chunk(id, position, asked.max_bytes)? {
+                    self.record_fetch(request, None, now)?;
+                    match self.files.read_chunk(id, position, request.max_bytes)? {
                         Ok((size, bytes)) => (ErrorCode::NONE, Payload::Part { id, size, position, bytes }),
                         Err(code) => (code, Payload::Nothing),
                     }
@@ -113,15 +114,15 @@ impl MetadataReplica {
     }
 
     /// Reports a replica's fetch to the Raft state machine.
-    fn record_fetch(&mut self, asked: &Asked, end: Option<Offset>, now: Now) -> Result<(), Error> {
+    fn record_fetch(&mut self, request: &Asked, end: Option<Offset>, now: Now) -> Result<(), Error> {
         let mut effects = Vec::new();
-        self.quorum.asked_by(asked.key, end, now, &mut effects);
+        self.quorum.asked_by(request.key, end, now, &mut effects);
         self.apply(effects, now)
     }
 
     fn read_log(
         &mut self,
-        asked: &Asked,
+        request: &Asked,
         offset: Offset,
         last_epoch: LeaderEpoch,
         now: Now,
@@ -136,10 +137,10 @@ impl MetadataReplica {
         let reader = self.log.reader();
         if let Some(redirect) = holdings.part(offset, last_epoch, |epoch| reader.end_offset_for_epoch(epoch))
         {
-            self.record_fetch(asked, None, now)?;
+            self.record_fetch(request, None, now)?;
             return Ok(redirect);
         }
-        let max_bytes = asked.max_bytes.min(usize::try_from(self.settings.fetch_max_bytes).unwrap_or(0));
+        let max_bytes = request.max_bytes.min(usize::try_from(self.settings.fetch_max_bytes).unwrap_or(0));
         let read = self.log.reader().read(offset, ends.log_end, max_bytes, true);
         let bytes = match read {
             Ok(read) => read.records.as_ref().map_or_else(|| Ok(Default::default()), Piece::to_bytes),
@@ -151,7 +152,7 @@ impl MetadataReplica {
             Err(storage::read::ReadError::Storage(error)) => return Err(Error::Storage(error)),
         };
         let bytes = bytes.map_err(|error| super::io_error("read", &self.log.dir(), error))?;
-        self.record_fetch(asked, Some(offset), now)?;
+        self.record_fetch(request, Some(offset), now)?;
         Ok(Payload::Batches { bytes, high_watermark: self.quorum.high_watermark() })
     }
 }

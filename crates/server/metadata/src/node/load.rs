@@ -75,8 +75,8 @@ pub(super) fn load(
     let (start, covered) = (log.ends().log_start, loaded.committed_end);
     if start > covered {
         return Err(Error::Refused(format!(
-            "{}: the metadata log starts at offset {start}, but no snapshot covers the records below it: restore the missing \
-             *.checkpoint file or the whole directory",
+            "{}: the metadata log starts at offset {start}, but no snapshot covers the records below it: \
+             restore the missing *.checkpoint file or the whole directory",
             log.dir().display()
         )));
     }

@@ -41,7 +41,7 @@ fn resident_kib() -> Option<i64> {
 }
 
 #[test]
-fn what_a_lost_broker_led_is_led_again_also_after_a_snapshot() {
+fn a_fenced_brokers_partitions_get_new_leaders_that_survive_a_snapshot() {
     let partitions = std::env::var("PARTITIONS").ok().and_then(|text| text.parse().ok()).unwrap_or(1_000);
     let mut harness = Harness::serving();
     for broker in 2..=BROKERS {

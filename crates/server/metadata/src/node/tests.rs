@@ -150,7 +150,7 @@ fn acknowledged_changes_survive_every_crash() {
 }
 
 #[test]
-fn the_logs_own_name_is_durable_before_anything_in_it() {
+fn the_log_directory_entry_is_fsynced_before_its_content() {
     let mut harness = Harness::new();
     let dir = Path::new("/apart");
     harness.disk.create_dir_all(dir).unwrap();
@@ -234,8 +234,8 @@ fn a_rejected_batch_fails_only_its_own_request() {
     };
     let request = CreateTopicsRequest { topics: names.iter().map(topic).collect(), ..Default::default() };
     let id = harness.submit(ControllerRequest::internal(ControllerVerb::CreateTopics(request)));
-    let (answered, reply) = harness.replies.pop().expect("a reply");
-    assert_eq!((answered, reply), (id, Err(base::error_code::ErrorCode::UNKNOWN_SERVER_ERROR)));
+    let (replied, reply) = harness.replies.pop().expect("a reply");
+    assert_eq!((replied, reply), (id, Err(base::error_code::ErrorCode::UNKNOWN_SERVER_ERROR)));
     assert_eq!(harness.image().topic_count(), 0);
     harness.submit(create("a", 1));
     assert_eq!(harness.image().topic_count(), 1);

@@ -241,7 +241,7 @@ impl World {
                 }
             }
             Event::Request { to, asked, from, incarnation, number } => {
-                let answer = self.answer(to, &asked);
+                let answer = self.respond(to, &asked);
                 if self.is_delivered() {
                     self.schedule(self.delay_ms, Event::Response { to: from, incarnation, number, answer });
                 } else {
@@ -260,7 +260,7 @@ impl World {
                     Ok(answer) => {
                         quorum.on_answer(number, answer, now, &mut effects).expect("no fatal error")
                     }
-                    Err(silence) => quorum.on_silence(number, silence, now, &mut effects),
+                    Err(failure) => quorum.on_silence(number, failure, now, &mut effects),
                 }
                 self.apply(to, effects);
             }
@@ -358,21 +358,21 @@ impl World {
         self.schedule(self.sync_ms, Event::Synced { node: index, incarnation, entries, end });
     }
 
-    fn answer(&mut self, index: usize, asked: &Asked) -> Result<Answer, Silence> {
+    fn respond(&mut self, index: usize, request: &Asked) -> Result<Answer, Silence> {
         let now = self.now;
         let machine = &mut self.machines[index];
         let Some(quorum) = &mut machine.quorum else { return Err(Silence::Gone) };
         let mut effects = Vec::new();
         let success = Answer::refusal(ErrorCode::NONE);
-        match asked.question {
+        match request.question {
             Question::UpdateVoter { .. } => return Ok(success),
             Question::Versions => return Ok(Answer { content: Payload::Versions((0, 1)), ..success }),
             _ => {}
         }
-        let Question::Fetch { epoch, offset, last_epoch, .. } = asked.question else {
-            let answer = quorum.on_question(asked, now, &mut effects);
+        let Question::Fetch { epoch, offset, last_epoch, .. } = request.question else {
+            let response = quorum.on_question(request, now, &mut effects);
             self.apply(index, effects);
-            return Ok(answer);
+            return Ok(response);
         };
         let leadership = quorum.leadership(quorum.check_epoch(epoch));
         if leadership.code != ErrorCode::NONE {
@@ -380,7 +380,7 @@ impl World {
         }
         let holdings = Holdings { log_start: Offset::ZERO, log_end: log_end(&machine.log), snapshots: None };
         let divergence = holdings.part(offset, last_epoch, |epoch| end_of(&machine.log, epoch));
-        quorum.asked_by(asked.key, divergence.is_none().then_some(offset), now, &mut effects);
+        quorum.asked_by(request.key, divergence.is_none().then_some(offset), now, &mut effects);
         let high_watermark = quorum.high_watermark();
         let batches = machine.log.iter().filter(|entry| entry.base >= offset).take(5);
         let bytes = Bytes::from(batches.flat_map(|entry| entry.bytes.to_vec()).collect::<Vec<u8>>());
@@ -393,12 +393,12 @@ impl World {
         let mut effects = Vec::new();
         self.machines[index].quorum.as_mut().expect("the node is up").tick(now, &mut effects);
         self.apply(index, effects);
-        while let Some(asking) =
+        while let Some(outbound) =
             self.machines[index].quorum.as_mut().expect("the node is up").next_question(now)
         {
             let (key, incarnation) = (voter(index).key, self.machines[index].incarnation);
-            let asked = Asked { question: asking.question, key, max_wait_ms: 0, max_bytes: 0 };
-            let (to, number) = (usize::from(asking.whom.port), asking.number);
+            let asked = Asked { question: outbound.question, key, max_wait_ms: 0, max_bytes: 0 };
+            let (to, number) = (usize::from(outbound.whom.port), outbound.number);
             if self.is_delivered() {
                 self.schedule(self.delay_ms, Event::Request { to, asked, from: index, incarnation, number });
             } else {

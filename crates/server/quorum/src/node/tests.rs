@@ -140,14 +140,14 @@ fn static_voters_leave_no_trace_in_the_log() {
 
 #[test]
 fn describe_reports_directory_ids_only_for_dynamic_voters() {
-    let asked = PartitionData::default();
-    let topic = TopicData { topic_name: crate::fetch_messages::TOPIC.to_owned(), partitions: vec![asked] };
+    let inbound = PartitionData::default();
+    let topic = TopicData { topic_name: crate::fetch_messages::TOPIC.to_owned(), partitions: vec![inbound] };
     let request = DescribeQuorumRequest { topics: vec![topic] };
     let directory = |history| {
         let mut quorum = open(history, None, 0, 0);
         start(&mut quorum);
-        let answer = quorum.describe(&request, NOW);
-        DirectoryId(answer.topics[0].partitions[0].current_voters[0].replica_directory_id)
+        let response = quorum.describe(&request, NOW);
+        DirectoryId(response.topics[0].partitions[0].current_voters[0].replica_directory_id)
     };
     let voter = voter(1, 9093);
     assert_eq!(directory(VoterHistory::new([voter.clone()].into_iter().collect())), DirectoryId::MIGRATING);
@@ -180,13 +180,13 @@ fn one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected() {
     let mut grants = |candidate, epoch| {
         let (epoch, log_end, last_epoch) = (LeaderEpoch(epoch), Offset(0), LeaderEpoch(0));
         let question = Question::Vote(Ballot { epoch, voter: None, log_end, last_epoch, is_pre_vote: false });
-        let asked = Asked { question, key: voter(candidate, 9093).key, max_wait_ms: 0, max_bytes: 0 };
+        let request = Asked { question, key: voter(candidate, 9093).key, max_wait_ms: 0, max_bytes: 0 };
         let mut effects = Vec::new();
-        let answer = open(formatted(&voters), Some(written), 0, 0).on_question(&asked, NOW, &mut effects);
+        let response = open(formatted(&voters), Some(written), 0, 0).on_question(&request, NOW, &mut effects);
         if let Some(Effect::WriteState(text)) = effects.last() {
             written = StateFile::from_json(text.as_bytes()).expect("whole");
         }
-        answer.content == Payload::Vote(true)
+        response.content == Payload::Vote(true)
     };
     assert_eq!([grants(3, 4), grants(2, 5), grants(3, 5), grants(2, 5)], [false, true, false, true]);
 }

@@ -123,7 +123,7 @@ impl Quorum {
         );
         self.fetch_state.in_flight = Some(self.last_request);
         let epoch = self.epoch();
-        let question = match &self.fetch_state.snapshot {
+        let request = match &self.fetch_state.snapshot {
             Some((id, bytes)) => Question::Snapshot { epoch, id: *id, position: bytes.len() as u64 },
             None => Question::Fetch {
                 epoch,
@@ -132,7 +132,7 @@ impl Quorum {
                 high_watermark: self.high_watermark,
             },
         };
-        Some((server, question))
+        Some((server, request))
     }
 
     /// Returns when the next fetch is due. Returns `None` in a role that does not fetch, while a fetch is in
@@ -164,26 +164,26 @@ impl Quorum {
     /// Handles the response to the Fetch or FetchSnapshot request in flight.
     pub(crate) fn on_fetch_response(
         &mut self,
-        answer: Answer,
+        response: Answer,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Error> {
-        if answer.leadership.code == ErrorCode::INCONSISTENT_CLUSTER_ID {
+        if response.leadership.code == ErrorCode::INCONSISTENT_CLUSTER_ID {
             return Err(Error::Voters(
                 "the controllers belong to another cluster: its id is not the one in this node's meta.properties"
                     .to_owned(),
             ));
         }
         let sent_to_leader = self.fetch_state.failures.is_multiple_of(2);
-        if self.update_leader_and_epoch(&answer.leadership, now, effects) {
+        if self.update_leader_and_epoch(&response.leadership, now, effects) {
             return Ok(());
         }
-        if answer.leadership.code != ErrorCode::NONE {
+        if response.leadership.code != ErrorCode::NONE {
             // The snapshot may have been replaced by a newer one. The next Fetch response gives its id.
             self.fetch_state.snapshot = None;
             self.fetch_state.fail(now);
-            let resigned = answer.leadership.code == ErrorCode::NOT_LEADER_OR_FOLLOWER
-                && answer.leadership.epoch == self.epoch();
+            let resigned = response.leadership.code == ErrorCode::NOT_LEADER_OR_FOLLOWER
+                && response.leadership.epoch == self.epoch();
             if resigned && sent_to_leader {
                 self.on_leader_down(now);
             }
@@ -194,7 +194,7 @@ impl Quorum {
             follower.has_live_leader = true;
             follower.fetch_deadline = now.mono.plus_ms(self.timing.fetch_ms);
         }
-        match answer.content {
+        match response.content {
             Payload::Nothing | Payload::Vote(_) | Payload::Versions(_) => {}
             Payload::Batches { bytes, high_watermark } => {
                 if !bytes.is_empty() {

@@ -90,7 +90,7 @@ fn partitions_are_added_and_forgotten() {
 }
 
 #[test]
-fn of_a_replicas_session_only_what_changed_is_read() {
+fn a_followers_session_reads_only_changed_partitions() {
     let id = |index| (TopicId::ZERO, PartitionIndex(index));
     let by_id = |indexes: &[i32]| {
         indexes.iter().map(|index| FetchPartition { key: id(*index).into(), ..partition(*index) }).collect()
@@ -103,15 +103,15 @@ fn of_a_replicas_session_only_what_changed_is_read() {
         ..request(0, 0, &[])
     };
     let full = sessions.open(full, AT, || 1).unwrap();
-    let news = full.news.unwrap();
-    news.add(id(2).0, id(2).1, true);
+    let changes = full.news.unwrap();
+    changes.add(id(2).0, id(2).1, true);
     let next =
         SessionRequest { by_id: true, privileged: true, partitions: by_id(&[3]), ..request(1, 1, &[]) };
     let mut next = sessions.open(next, AT, || 0).unwrap();
     assert_eq!(order(&next), [2, 3], "one changed, one was named");
-    news.add(id(0).0, id(0).1, true);
-    news.add(id(3).0, id(3).1, true);
-    news.add(id(9).0, id(9).1, true);
+    changes.add(id(0).0, id(0).1, true);
+    changes.add(id(3).0, id(3).1, true);
+    changes.add(id(9).0, id(9).1, true);
     sessions.look_again(&mut next);
     assert_eq!(order(&next), [2, 3, 0], "each once, and none that is not in the session");
     let registered = SessionRequest { by_id: true, replica_epoch: BrokerEpoch(7), ..request(1, 2, &[]) };
@@ -123,7 +123,7 @@ fn of_a_replicas_session_only_what_changed_is_read() {
 }
 
 #[test]
-fn wrong_sessions_are_refused() {
+fn invalid_session_ids_and_epochs_are_rejected() {
     let mut sessions = FetchSessions::new(10);
     sessions.open(request(0, 0, &[0]), AT, || 9).unwrap();
     let mut check = |request, expect| {

@@ -30,6 +30,7 @@ const THROTTLE_CHECK_BYTES: usize = 64 * 1024;
 const BUFFER_MIN: usize = 4 * 1024;
 
 /// Throttles and cancels a compaction.
+#[doc(alias = "Throttler")]
 pub trait Pace {
     /// Reports the bytes read and written since the last call, and may block. Returns false to abort.
     fn go_on(&mut self, bytes: usize) -> bool;

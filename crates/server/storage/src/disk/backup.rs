@@ -25,6 +25,7 @@ const CHUNK: usize = 1024 * 1024;
 
 /// A disk that backs up data before modifying it.
 #[derive(Clone)]
+#[doc(alias = "BackupDisk")]
 pub struct KeepingDisk {
     inner: Arc<dyn Disk>,
     /// A backup keeps its file's path relative to this directory.

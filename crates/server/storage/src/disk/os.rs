@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_is_held_once_and_given_back() {
+    fn a_lock_is_exclusive_until_released() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(".lock");
         let first = OsDisk.lock(&path).unwrap();

@@ -6,7 +6,7 @@ use wire::batch::{Batch, TimestampType};
 use super::*;
 
 #[test]
-fn offsets_follow_one_another() {
+fn offsets_are_consecutive() {
     let mut log = Log::create(spec(disk().shared(), small_config()), now(0)).unwrap();
     for n in 0..50i64 {
         let appended = append(&mut log, now(n), batch(&[(n, "a"), (n, "b"), (n, "c")])).unwrap();
@@ -83,7 +83,7 @@ fn a_batch_is_refused_and_nothing_changes() {
 }
 
 #[test]
-fn duplicates_are_answered_with_their_first_offsets() {
+fn duplicates_get_their_original_offsets() {
     let mut log = Log::create(spec(disk().shared(), LogConfig::default()), now(0)).unwrap();
     for n in 0..7 {
         append(&mut log, now(0), idempotent(1, 0, 2 * n, &[(n.into(), "a"), (n.into(), "b")])).unwrap();
@@ -111,7 +111,7 @@ fn duplicates_are_answered_with_their_first_offsets() {
 }
 
 #[test]
-fn segments_are_closed_by_size_age_and_index() {
+fn segments_roll_by_size_age_and_index() {
     let day = 24 * 60 * 60 * 1000;
     let check = |config: LogConfig, times: &[(i64, i64)], expect: &[i64]| {
         let mut log = Log::create(spec(disk().shared(), config), now(0)).unwrap();
@@ -134,7 +134,7 @@ fn segments_are_closed_by_size_age_and_index() {
 }
 
 #[test]
-fn a_follower_takes_offsets_as_they_are() {
+fn a_follower_keeps_the_leaders_offsets() {
     let mut log = Log::create(spec(disk().shared(), LogConfig::default()), now(0)).unwrap();
     let from_leader = |base: i64, epoch: i32| {
         let builder = BatchBuilder::new(Compression::None);

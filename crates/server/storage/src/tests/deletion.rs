@@ -169,7 +169,7 @@ fn every_crash_state_of_a_deletion_keeps_the_rest() {
 }
 
 #[test]
-fn no_single_fault_of_a_deletion_leaves_what_cannot_be_opened() {
+fn the_log_opens_after_any_single_fault_in_a_deletion() {
     let whole = MemoryDisk::new();
     run(whole.shared(), &mut |_| {}).unwrap();
     for at in 0..whole.operations() {

@@ -73,7 +73,7 @@ fn every_io_error_names_its_file() {
 }
 
 #[test]
-fn no_single_fault_leaves_what_cannot_be_opened() {
+fn the_log_opens_after_any_single_fault() {
     let mut failed = 0;
     for mode in [Mode::Durable, Mode::Default] {
         let whole = MemoryDisk::new();

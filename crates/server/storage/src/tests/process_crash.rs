@@ -47,9 +47,13 @@ fn buffered_index_entries_are_rebuilt() {
         assert_eq!(log.ends().durable_end, Offset(0), "nothing was synced");
         assert_eq!(indexes(&log), expect, "{batches}");
         assert_eq!(log.producers(), &producers);
-        for asked in (0..batches).step_by(100) {
-            let found = log.reader().offset_for_timestamp(asked).unwrap().map(|found| found.offset.0);
-            assert_eq!(found, (asked..batches).find(|n| timestamp(*n) >= asked), "{batches}: {asked}");
+        for requested in (0..batches).step_by(100) {
+            let found = log.reader().offset_for_timestamp(requested).unwrap().map(|found| found.offset.0);
+            assert_eq!(
+                found,
+                (requested..batches).find(|n| timestamp(*n) >= requested),
+                "{batches}: {requested}"
+            );
         }
         append(&mut log, now(0), idempotent(1, 0, batches as i32, &[(0, "x")])).unwrap();
         assert_eq!(read_all(&log.reader(), 1 << 20).len() as i64, batches + 1);

@@ -26,7 +26,7 @@ fn bases(log: &Log) -> Vec<i64> {
 }
 
 #[test]
-fn a_clean_stop_needs_no_scan_and_forgets_nothing() {
+fn a_clean_shutdown_needs_no_scan_and_preserves_all_state() {
     let disk = disk();
     let log = log(&disk, 60);
     let (segments, producers) = (bases(&log), log.producers().clone());
@@ -53,7 +53,7 @@ fn a_clean_stop_needs_no_scan_and_forgets_nothing() {
 }
 
 #[test]
-fn a_clean_stop_leaves_a_whole_snapshot() {
+fn a_clean_shutdown_writes_a_complete_producer_snapshot() {
     let disk = disk();
     let log = log(&disk, 3);
     let expect = log.producers().to_snapshot();

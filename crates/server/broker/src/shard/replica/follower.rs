@@ -30,6 +30,7 @@ pub enum Follow {
         log_start: Offset,
     },
     /// Truncate to where the log diverges from the leader's, given the response's diverging epoch (KIP-595).
+    #[doc(alias = "Truncate")]
     Cut {
         /// The last epoch that the two logs may have in common.
         epoch: LeaderEpoch,
@@ -37,6 +38,7 @@ pub enum Follow {
         end: Offset,
     },
     /// Truncate to this offset, regardless of epochs.
+    #[doc(alias = "TruncateTo")]
     CutAt(Offset),
     /// Delete the whole log and restart it at this offset.
     BeginAt(Offset),

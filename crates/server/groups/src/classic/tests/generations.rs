@@ -3,7 +3,7 @@
 use super::script::{ScriptRunner, check};
 
 #[test]
-fn a_member_alone_joins_works_and_leaves() {
+fn a_single_member_joins_syncs_and_leaves() {
     check(
         "one joins
            + generation 0
@@ -121,7 +121,7 @@ fn a_leaving_member_completes_the_join_phase() {
 }
 
 #[test]
-fn a_retried_request_is_answered_once() {
+fn a_retried_request_gets_one_response() {
     check(
         "one joins v3
            + generation 0

@@ -3,7 +3,7 @@
 use super::script::{ScriptRunner, check};
 
 #[test]
-fn a_group_of_offsets_stays_when_they_are_gone() {
+fn a_simple_group_outlives_its_offsets() {
     check(
         "one commits
            + t 5

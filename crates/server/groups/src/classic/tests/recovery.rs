@@ -91,7 +91,7 @@ fn a_group_that_is_larger_than_allowed_rebalances() {
 }
 
 #[test]
-fn answers_wait_until_the_generation_is_committed() {
+fn responses_wait_until_the_generation_is_committed() {
     check(&format!(
         "{BEGIN}
          writes wait
@@ -170,7 +170,7 @@ fn a_lost_assignment_triggers_a_rebalance() {
 }
 
 #[test]
-fn a_rebalance_goes_on_when_the_assignment_before_it_is_lost() {
+fn a_rebalance_continues_when_the_previous_assignment_is_rolled_back() {
     let begin = format!(
         "{BEGIN}
          writes wait

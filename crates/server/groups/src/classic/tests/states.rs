@@ -21,8 +21,8 @@ fn check(before: &[&str], step: &str, expect: &str) {
     }
     let client = step.split(' ').next().unwrap_or_default();
     let outcome = runner.step(step);
-    let answer = outcome.iter().find_map(|line| line.strip_prefix(&format!("> {client}: ")));
-    assert_eq!(answer.unwrap_or("waits"), expect, "{step} after {before:?}");
+    let response = outcome.iter().find_map(|line| line.strip_prefix(&format!("> {client}: ")));
+    assert_eq!(response.unwrap_or("waits"), expect, "{step} after {before:?}");
 }
 
 /// The expected responses. The last cell of a short row also applies to the remaining states.

@@ -127,7 +127,7 @@ fn a_static_member_survives_the_join_timeout_but_not_the_sync_timeout() {
 }
 
 #[test]
-fn a_group_whose_static_members_are_all_away_waits_for_them() {
+fn a_rebalance_waits_if_no_static_member_has_rejoined() {
     check(
         "one joins instance=i rebalance=1500
            + generation 0

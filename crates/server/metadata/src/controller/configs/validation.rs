@@ -74,7 +74,7 @@ fn dead_letter_topic(image: &Image, overrides: &Properties, layers: &Layers) -> 
     };
     if !name.trim().is_empty() {
         crate::controller::topic_names::validate(name.trim())
-            .map_err(|why| ConfigError::invalid("errors.deadletterqueue.topic.name", name, why))?;
+            .map_err(|reason| ConfigError::invalid("errors.deadletterqueue.topic.name", name, reason))?;
     }
     group::check_dead_letter_topic(name.trim(), &prefix)
 }

@@ -221,11 +221,11 @@ impl CreateTopics<'_> {
                 "Number of partitions was set to an invalid non-positive value.",
             ));
         }
-        let or_default = |asked: i32, default: i32| if asked == -1 { default } else { asked };
+        let or_default = |requested: i32, default: i32| if requested == -1 { default } else { requested };
         let count = or_default(topic.num_partitions, self.settings.num_partitions);
         let factor = match topic.replication_factor {
             -1 => self.settings.default_replication_factor,
-            asked => asked,
+            requested => requested,
         };
         let cannot = |reason: String| {
             let message = format!("Unable to replicate the partition {factor} time(s): {reason}");

@@ -67,10 +67,10 @@ impl Follower {
         loop {
             leader.run();
             self.publish(leader.now);
-            let answer = match self.waiting.take() {
+            let reply = match self.waiting.take() {
                 Some(waiting) => waiting,
                 None => match self.ask(leader) {
-                    Some(answer) => answer,
+                    Some(reply) => reply,
                     // It is backing off after a failed fetch.
                     None => {
                         leader.advance(1000);
@@ -78,15 +78,15 @@ impl Follower {
                     }
                 },
             };
-            let Ok(answered) = answer.try_recv() else {
-                self.waiting = Some(answer);
+            let Ok(replied) = reply.try_recv() else {
+                self.waiting = Some(reply);
                 return;
             };
-            let response = match answered.content {
+            let response = match replied.content {
                 quorum::fetch_messages::Payload::Part { .. } => {
-                    Response::FetchSnapshot(answered.to_snapshot())
+                    Response::FetchSnapshot(replied.to_snapshot())
                 }
-                _ => Response::Fetch(answered.to_fetch()),
+                _ => Response::Fetch(replied.to_fetch()),
             };
             self.node.on_answer(self.asked, Ok(response), leader.now).expect("it can go on");
         }
@@ -97,19 +97,19 @@ impl Follower {
         assert_eq!(to.port, 9093);
         self.asked = number;
         let cluster_id = leader.settings.cluster_id.clone();
-        let asked = match &request {
+        let inbound = match &request {
             Request::Fetch(request) => Asked::from_fetch(request, &cluster_id),
             Request::FetchSnapshot(request) => Asked::from_snapshot(request, &cluster_id),
             other => panic!("{other:?}"),
         };
-        let (told, answer) = channel();
-        let on_answer = Box::new(move |answer| drop(told.send(answer)));
+        let (told, response) = channel();
+        let on_answer = Box::new(move |response| drop(told.send(response)));
         let now = leader.now;
         leader
             .node()
-            .answer(asked.expect("a question that can be answered"), on_answer, now)
+            .answer(inbound.expect("a question that can be answered"), on_answer, now)
             .expect("a disk");
-        Some(answer)
+        Some(response)
     }
 
     fn publish(&mut self, now: Now) {
@@ -235,7 +235,7 @@ fn the_first_image_after_a_restart_has_all_committed_records() {
 }
 
 #[test]
-fn a_broker_that_comes_late_begins_with_a_snapshot() {
+fn a_broker_below_the_log_start_offset_fetches_a_snapshot() {
     let mut leader = Harness::new();
     leader.settings.snapshot_bytes = 1;
     leader.settings.retention_bytes = 1000;
@@ -282,7 +282,7 @@ fn a_broker_that_comes_late_begins_with_a_snapshot() {
 }
 
 #[test]
-fn a_controller_of_another_cluster_ends_the_node() {
+fn a_cluster_id_mismatch_is_fatal() {
     let mut leader = Harness::serving();
     let mut follower = Follower::new(leader.now);
     let Message { number, request, .. } =
@@ -291,8 +291,8 @@ fn a_controller_of_another_cluster_ends_the_node() {
     let code = Asked::from_fetch(&request, "another").expect_err("of another cluster");
     let response =
         protocol::messages::fetch_response::FetchResponse { error_code: code, ..Default::default() };
-    let answered = follower.node.on_answer(number, Ok(Response::Fetch(response)), leader.now);
-    assert!(answered.is_err_and(|error| error.to_string().contains("another cluster")));
+    let replied = follower.node.on_answer(number, Ok(Response::Fetch(response)), leader.now);
+    assert!(replied.is_err_and(|error| error.to_string().contains("another cluster")));
     let Question::Fetch { epoch, .. } =
         Asked::from_fetch(&request, &leader.settings.cluster_id).expect("of this one").question
     else {

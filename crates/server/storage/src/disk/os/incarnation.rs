@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn mounts_inside_are_seen() {
+    fn submounts_are_detected() {
         let check = |dir: &str, expect: bool| {
             let mounts = "21 1 8:1 / / rw - ext4 /dev/a rw\n\
                           22 21 8:2 / /data/t-0 rw - ext4 /dev/b rw\n\

@@ -148,7 +148,7 @@ fn a_reader_from_before_the_swap_reads_to_its_end() {
 }
 
 #[test]
-fn results_are_of_a_segments_size_and_indexed() {
+fn cleaned_segments_are_bounded_and_indexed() {
     let disk = disk();
     let mut log = Log::create(spec(disk.shared(), small()), now(0)).unwrap();
     for n in 0..200i64 {

@@ -111,7 +111,7 @@ fn check(input: &str, expect: &[&str]) {
 }
 
 #[test]
-fn of_each_key_the_newest_record_stays() {
+fn the_latest_record_of_each_key_is_retained() {
     check("a=1; b=1; a=2; roll; clean 10", &["0: 1-1(1:b=1) 2-2(2:a=2)"]);
     check("a=1 b=1 c=1; a=2 c=2; roll; clean 10", &["0: 0-2(1:b=1) 3-4(3:a=2 4:c=2)"]);
     check("zstd a=1 b=1; zstd a=2; roll; clean 10", &["0: 0-1(1:b=1) 2-2(2:a=2)"]);
@@ -134,7 +134,7 @@ fn the_last_batch_of_what_is_compacted_keeps_its_offset() {
 }
 
 #[test]
-fn tombstones_stay_until_their_horizon() {
+fn tombstones_are_retained_until_their_delete_horizon() {
     check("a=1; a; roll; clean 10", &["0: h10101-1(1:a)"]);
     check("a=1; b=1 a; roll; clean 10", &["0: h10101-2(1:b=1 2:a)"]);
     let both = "a=1; b=1 a; roll; clean 10; c=1; roll;";
