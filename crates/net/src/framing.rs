@@ -5,8 +5,9 @@
 //! ```
 //! Invariant: no memory is allocated for a frame before its size is validated (test
 //! `impossible_sizes_are_refused_before_memory_is_taken`). The caller takes a large frame's memory permit
-//! before it calls `read`. A large frame is read into a buffer with room for all of it and the next size
-//! prefix, so it is never reallocated.
+//! before it calls `read`. `read` gives a large frame a buffer with room for all of it and the next size
+//! prefix, so that it is not reallocated. Before a login, `read_incrementally` grows the buffer only as bytes
+//! arrive.
 
 use std::cell::Cell;
 

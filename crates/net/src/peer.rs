@@ -315,7 +315,7 @@ impl PeerSession {
             match self.frame(&request, version) {
                 Ok(output) => self.send(output, key, version, Some((deadline, on_answer))),
                 Err(reason) => {
-                    tracing::debug!(%key, reason, "the request cannot be encoded in a version that the peer supports");
+                    tracing::debug!(%key, reason, "cannot encode the request in the peer's version");
                     on_answer(Err(PeerError::Unsupported(key)));
                 }
             }

@@ -5,7 +5,7 @@
 //!  a follower catches up or lags ─► pending ─► in flight ─► new metadata, or a rejection ─► shard
 //! ```
 //! Invariant: a change is retried if its response is lost or comes from a controller with stale metadata,
-//! because the active controller may have committed it. Checked by the test
+//! because the active controller may have committed it. The stale controller case is checked by the test
 //! `only_a_stale_controller_causes_a_retry`.
 
 use std::collections::{BTreeMap, BTreeSet};

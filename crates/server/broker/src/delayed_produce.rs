@@ -1,7 +1,8 @@
 //! Collects the results of a Produce request's partitions, which shards complete on their own threads.
 //!
 //! Invariant: each partition is completed exactly once, by a validation error, its shard or the timeout. The
-//! response is sent when the last one is. Asserted in `PendingProduce::finish_if_complete`.
+//! response is sent when the last one is. `PendingProduce::finish_if_complete` asserts that none is pending
+//! then.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;

@@ -148,7 +148,8 @@ impl Lifecycle {
         for feature in &unbuilt {
             let (name, level) = (feature.name, feature.max);
             tracing::warn!(
-                "the cluster has {name} at level {level}, which is not implemented: its data is kept, and its requests are rejected"
+                "the cluster has {name} at level {level}, which is not implemented: its data is kept, \
+                 and its requests are rejected"
             );
         }
         self.registration.features = features::registered(&unbuilt);
@@ -215,7 +216,7 @@ impl Lifecycle {
                 self.on_heartbeat(&response, now);
             }
             other => {
-                tracing::warn!(reply = ?other, "a registration or heartbeat request to the controller failed");
+                tracing::warn!(reply = ?other, "a registration or heartbeat request failed");
                 // Without a controller, leaderships cannot be moved, so there is nothing to wait for.
                 self.may_stop |= self.wants_shutdown;
                 let heartbeat_ms = self.heartbeat_ms();

@@ -280,7 +280,7 @@ impl LogDirs {
                 false => Err(format!("{} is offline", path.display())),
             };
             if let Err(error) = &marked {
-                tracing::error!(dir = %path.display(), error, "the clean shutdown marker was not written: the next startup runs log recovery");
+                tracing::error!(dir = %path.display(), error, "no clean shutdown marker: the next startup recovers");
             }
             result = result.and(marked);
         }

@@ -2,7 +2,8 @@
 //! ListOffsets and for tiered storage.
 //!
 //! Invariants: the latest offset and the result of a search respect the request's isolation level, and the
-//! latest offset that a consumer sees never decreases across leader changes (KIP-207). Checked by the test
+//! latest offset that a consumer sees never decreases across leader changes (KIP-207). The high watermark
+//! bound and the leader change are checked by the test
 //! `new_leader_returns_offset_not_available_until_its_high_watermark_catches_up`.
 
 use base::error_code::ErrorCode;

@@ -1,6 +1,6 @@
 //! Replication throttling during partition reassignments (KIP-73).
 //!
-//! Invariant: an ISR member is never throttled. Checked by the `ottla` test
+//! Invariant: an ISR member is never throttled. The follower side is checked by the `ottla` test
 //! `an_in_sync_follower_is_not_throttled`.
 
 use std::sync::{Mutex, PoisonError};

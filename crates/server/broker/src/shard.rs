@@ -7,7 +7,8 @@
 //! ```
 //! It has no thread or clock: the caller supplies the operations and the time, and executes the [`Effects`].
 //! Wake-ups are among them, so a connection sees all replies of a run at once. Invariant: a partition has at
-//! most one fsync in flight. `HostedReplica::settle` starts one only while its `syncing` flag is clear.
+//! most one fsync in flight. `HostedReplica::settle` starts one only while its `syncing` flag is clear, and
+//! the log asserts it when it creates the job.
 
 mod appender;
 mod queue;

@@ -2,7 +2,8 @@
 //!
 //! Invariant: replay is deterministic. It depends on the records alone, not on the node or the feature level.
 //! The simulator's test `groups_keep_their_promises_through_crashes_and_failed_appends` compares each
-//! coordinator's state with an independent replay.
+//! coordinator's state with a second run of this replay over the log. That finds divergence between them, but
+//! not a mistake in the replay itself.
 
 use std::convert::Infallible;
 use std::sync::Arc;

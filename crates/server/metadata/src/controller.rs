@@ -54,7 +54,7 @@ use crate::image::Image;
 use crate::state::State;
 use broker_lifecycle::Brokers;
 use broker_sessions::Sessions;
-use partition_leader_election::Defaults;
+use partition_leader_election::{Defaults, UNCLEAN_LEADER_ELECTION};
 
 #[cfg(test)]
 mod tests;
@@ -259,7 +259,7 @@ impl Controller {
 
     /// Writes config changes. One that concerns unclean elections applies to leaderless partitions at once.
     fn write_configs(records: Vec<MetadataRecord>, reply: ControllerReply, now: Now) -> Decision<Self> {
-        let is_unclean = |record: &MetadataRecord| matches!(record, MetadataRecord::Config(config) if config.name == partition_leader_election::UNCLEAN_LEADER_ELECTION);
+        let is_unclean = |record: &MetadataRecord| matches!(record, MetadataRecord::Config(config) if config.name == UNCLEAN_LEADER_ELECTION);
         let timer =
             records.iter().any(is_unclean).then_some(TimerChange::Arm(ControllerTimer::Balance, now.mono));
         Decision { timers: timer.into_iter().collect(), ..Decision::write(records, reply) }

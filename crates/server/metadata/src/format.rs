@@ -80,8 +80,8 @@ struct Target<'a> {
 }
 
 impl Format {
-    /// Formats the unformatted directories, and passes the lines to print to `report`. An unreadable directory
-    /// is skipped.
+    /// Formats the unformatted directories, and passes the lines to print to `report`. An unreadable
+    /// directory is skipped.
     ///
     /// # Errors
     /// An I/O error, or a message for the user, in Kafka's wording where Kafka has one.

@@ -8,8 +8,9 @@
 //!                                   shard
 //! ```
 //! Invariant: a partition has at most one fetcher. When the number of fetchers changes, all of them release
-//! their partitions and wait for their pending shard operations before any gets a new assignment. Asserted in
-//! `FetcherManager::assign`.
+//! their partitions and wait for their pending shard operations before any gets a new assignment.
+//! `FetcherManager::run` waits for all releases. Each fetcher asserts on a new assignment that its own
+//! release is complete.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

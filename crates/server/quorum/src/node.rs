@@ -17,7 +17,8 @@
 //! - The high watermark never decreases, and counts each log only up to its fsynced offset. Apache Kafka
 //!   counts the leader's log end offset before the fsync, so a single-voter quorum can lose acknowledged
 //!   records. Tested by `nothing_is_committed_before_it_is_durable`.
-//! - An epoch has at most one leader, and committed records are never lost. Tested by `node::simulation_tests`.
+//! - An epoch has at most one leader, and committed records are never lost. Tested by
+//!   `node::simulation_tests`.
 //!
 //! Usage: call [`Quorum::start`] once. Then call [`Quorum::tick`] at [`Quorum::next_timeout`], call
 //! [`Quorum::next_question`] until it returns `None`, and pass each response to [`Quorum::on_answer`] and

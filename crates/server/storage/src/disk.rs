@@ -1,8 +1,9 @@
 //! The file system abstraction: two small synchronous traits, [`Disk`] and [`File`].
 //!
 //! [`os`] is the real file system. [`memory`] is deterministic, injects faults and simulates crashes. Three
-//! wrappers add behaviour: [`resource_exhaustion`] survives descriptor and space exhaustion, [`crash_recorder`] records
-//! operations to enumerate crash states, and [`backup`] backs up whatever is modified.
+//! wrappers add behaviour: [`resource_exhaustion`] survives descriptor and space exhaustion,
+//! [`crash_recorder`] records operations to enumerate crash states, and [`backup`] backs up whatever is
+//! modified.
 //!
 //! The crash model: a file's data and length survive up to its last [`File::sync_data`], and a directory's
 //! entries up to its last [`Disk::sync_dir`]. Of later changes, any part may survive.

@@ -1,12 +1,15 @@
 //! Flushing: fsyncs a log on another thread than its owner's.
 //!
 //! The owner creates a [`SyncJob`], another thread runs it, and [`Log::synced`] applies the result. At most
-//! one job is in flight. Later appends wait for the next job, so a busy log gets group commit and an idle one
-//! no delay.
+//! one such job is in flight, which `Log::job` asserts. The closing job is exempt: it runs on the owner's
+//! thread, possibly beside that one. Later appends wait for the next job, so a busy log gets group commit and
+//! an idle one no delay.
 //!
-//! Invariant: `durable_end` covers only bytes that were written before their job was created, in files whose
-//! directory entries are durable. Checked by `crashes_leave_a_prefix_and_all_that_was_durable` and
-//! `a_new_segments_directory_entry_is_synced`.
+//! Invariant: a job advances `durable_end` only over bytes that were written before the job was created, in
+//! files whose directory entries are durable. Checked by `crashes_leave_a_prefix_and_all_that_was_durable`
+//! and `a_new_segments_directory_entry_is_synced`. Without a job, recovery takes `durable_end` from the clean
+//! shutdown marker or the recovery point, a truncation lowers it, and a full truncation sets it to the empty
+//! log's end.
 
 use std::io;
 use std::path::PathBuf;

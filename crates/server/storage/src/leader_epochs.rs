@@ -4,7 +4,8 @@
 //! epoch      3            5                 6
 //! offset     0 ........   17 ............   42 ... log end
 //! ```
-//! Invariant: both epochs and offsets strictly increase.
+//! Invariant: both epochs and offsets strictly increase. Asserted in [`Epochs::assign`], which also drops the
+//! conflicting entries of a damaged file.
 
 use std::fmt::Write as _;
 use std::path::Path;

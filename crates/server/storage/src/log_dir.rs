@@ -8,9 +8,9 @@
 //! write_checkpoints  periodically
 //! stop               after closing every log: write the checkpoints ─► write the marker
 //! ```
-//! Invariant: the marker exists only while every log is closed and has its producer snapshot. `open_log`
-//! asserts that it was removed, and `every_crash_state_opens_with_all_that_was_durable` checks the shutdown
-//! order.
+//! Invariant: the marker is written only after every log is closed and has its producer snapshot, and is
+//! removed before a log is opened. `open_log` asserts that it was removed, and
+//! `every_crash_state_opens_with_all_that_was_durable` checks the shutdown order.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -8,8 +8,8 @@
 //! producer epoch.
 //!
 //! Invariant: the state reflects the batches below `end`, whether it was built by appends, from a snapshot or
-//! by replay. Checked by `buffered_index_entries_are_rebuilt` and
-//! `periodic_snapshots_bound_the_replay`.
+//! by replay, except that idle producers expire and a snapshot keeps only each producer's last batch. Checked
+//! by `buffered_index_entries_are_rebuilt` and `periodic_snapshots_bound_the_replay`.
 
 use std::collections::BTreeMap;
 

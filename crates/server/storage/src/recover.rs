@@ -12,7 +12,7 @@
 //!                     producer snapshot and replay the batches after it
 //! ```
 //! Invariants:
-//! - Recovered segments hold only complete batches with increasing offsets
+//! - The part of a segment that recovery scans holds only complete batches with increasing offsets
 //!   (`a_torn_tail_is_truncated_at_every_byte`, `a_damaged_segment_ends_the_log`).
 //! - Segments below the recovery point were fsynced before it was checkpointed, and are verified only if
 //!   their indexes fail the sanity check (`recovery_starts_at_the_recovery_point`).

@@ -3,8 +3,8 @@
 //! A segment is removed from the readers' view, then renamed with `.deleted`, and unlinked after
 //! `file.delete.delay.ms`, so that in-flight reads can finish.
 //!
-//! Invariants: only segments below the high watermark are deleted, oldest first, and the log always keeps an
-//! active segment.
+//! Invariant: only segments below the high watermark are deleted, which `delete_segments` asserts. It deletes
+//! the oldest first, and rolls before it deletes the active segment.
 
 use std::path::PathBuf;
 use std::sync::Arc;

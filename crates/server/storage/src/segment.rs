@@ -3,8 +3,10 @@
 //! The log's owner appends to the active segment, and readers share all segments. Reads of the active segment
 //! are bounded by the size in the view, never by the file's length.
 //!
-//! Invariant: `size` counts only completely written batches. The file stays longer only after a failed write,
-//! which takes the log offline (`a_failed_write_or_sync_is_final`).
+//! Invariant: an append raises `size` only after its batches are completely written
+//! (`staged_batches_are_written_and_become_visible_together` checks what readers see). A failed write or
+//! truncation may leave the file longer. A closed segment that recovery does not scan takes `size` from its
+//! file's length, unchecked, so readers must expect a corrupt or partial batch.
 
 use std::io;
 use std::path::PathBuf;

@@ -5,7 +5,8 @@
 //! ```
 //! Invariant: no other request is dispatched unless the connection has a login that has not expired. Checked
 //! by the `ottla` tests
-//! `no_api_discloses_or_changes_anything_without_a_login_or_rights` and `a_login_expires_unless_the_same_user_renews_it`.
+//! `no_api_discloses_or_changes_anything_without_a_login_or_rights` and
+//! `a_login_expires_unless_the_same_user_renews_it`.
 
 use std::sync::Arc;
 

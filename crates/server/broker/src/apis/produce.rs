@@ -1,5 +1,5 @@
-//! Produce: validates each partition's batch and submits it to the partition's shard. `crate::delayed_produce`
-//! collects the results into the response.
+//! Produce: validates each partition's batch and submits it to the partition's shard.
+//! `crate::delayed_produce` collects the results into the response.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,7 +1,8 @@
 //! An LRU cache of downloaded chunks and indexes.
 //!
-//! Invariant: the size exceeds the limit only by parts that are pinned for a waiting read, for at most
-//! [`PIN_MS`]. Checked by the test `the_least_recently_used_part_is_evicted_unless_a_read_waits_for_it`.
+//! Invariant: after each eviction pass, the size exceeds the limit only by parts that are pinned for a
+//! waiting read. A pin lasts at most [`PIN_MS`]. The pin and its expiry are checked by the test
+//! `the_least_recently_used_part_is_evicted_unless_a_read_waits_for_it`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

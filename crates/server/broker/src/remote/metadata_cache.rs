@@ -4,8 +4,9 @@
 //!  CopyStarted ─► CopyFinished ─► DeleteStarted ─► DeleteFinished
 //!       └─────────────────────────────▲
 //! ```
-//! Invariant: a segment's state only advances (see `Catalog::apply`), so duplicate and late updates change
-//! nothing.
+//! `Catalog::apply` ignores updates that do not advance a segment's state, such as duplicate and late ones. A
+//! segment is forgotten at DeleteFinished, so a later duplicate of its first record adds it again as
+//! CopyStarted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

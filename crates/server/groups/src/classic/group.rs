@@ -7,8 +7,9 @@
 //!    └────────┘   └─────────────────┴──────────────────┘
 //!  no member left    a member joins, leaves or changes its metadata
 //! ```
-//! Invariant: in Completing and Stable the group has members, and its leader is one of them. It is asserted
-//! when a generation starts.
+//! Invariant: a generation that starts here has members, and its leader is one of them. `next_generation`
+//! asserts it. A group that is loaded from a record with members is Stable with the record's leader, which is
+//! not checked.
 
 use std::collections::BTreeSet;
 

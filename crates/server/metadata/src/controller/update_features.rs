@@ -2,7 +2,7 @@
 //! KIP-778).
 //!
 //! Invariant: a level is finalized only if this controller and every registered broker and controller support
-//! it. Tested by `a_feature_level_is_finalized_only_if_every_broker_supports_it`.
+//! it. The case of a broker is tested by `a_feature_level_is_finalized_only_if_every_broker_supports_it`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

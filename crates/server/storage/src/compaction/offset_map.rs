@@ -6,7 +6,7 @@
 //! As in Kafka, only key digests are stored. A collision would let one key's record delete another's, so this
 //! uses SHA-256 where Kafka uses MD5. The table uses open addressing and never removes entries.
 //!
-//! Invariant: at least one slot is free, so that every probe terminates.
+//! Invariant: at least one slot is free, so that every probe terminates. Asserted in `put_all`.
 
 use std::hint::black_box;
 

@@ -1,8 +1,8 @@
 //! Keeps a replica's entry in the [`storage::inventory`] current.
 //!
-//! Invariant: the entry never claims more than the log holds, and covers every record before that record is
-//! acknowledged. A sole replica is exempt: its entry stays empty. Checked by the `ottla` test
-//! `a_leader_with_a_shortened_segment_is_not_elected`.
+//! Invariant: the entry claims more than the log holds only if files were lost, and covers every record
+//! before that record is acknowledged. A sole replica is exempt: its entry stays empty. Checked by the
+//! `ottla` test `a_leader_with_a_shortened_segment_is_not_elected`.
 
 use base::ids::Offset;
 use base::time::{MonoTime, Now};
