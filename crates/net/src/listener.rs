@@ -68,6 +68,7 @@ pub(crate) struct Activity {
 
 /// A connection's slot in the counts. Dropping it releases the slot.
 #[derive(Debug)]
+#[doc(alias = "ConnectionSlot")]
 pub struct Counted {
     connections: Connections,
     listener: String,
@@ -142,7 +143,10 @@ impl Connections {
                 Err(LimitReached::PerIp) => return None,
                 Err(LimitReached::MaxConnections) if !has_warned => {
                     has_warned = true;
-                    tracing::warn!(listener, "max.connections is reached: others wait until one closes");
+                    tracing::warn!(
+                        listener,
+                        "max.connections is reached: new connections wait until one closes"
+                    );
                 }
                 Err(LimitReached::MaxConnections | LimitReached::Descriptors) => {}
             }
@@ -296,7 +300,7 @@ pub async fn accept_paced(
                     }
                     serve(stream, peer, counted);
                 }
-                None => tracing::info!(%peer, "connection refused: its address has too many"),
+                None => tracing::info!(%peer, "connection rejected: max.connections.per.ip is reached"),
             },
             // Probably out of file descriptors or memory. Other connections may close in the meantime.
             Err(error) => {

@@ -25,7 +25,7 @@ use protocol::messages::broker_registration_response::BrokerRegistrationResponse
 use storage::incarnation::Incarnation;
 
 use crate::broker::Broker;
-use crate::controller::Answer;
+use crate::controller_channel::Answer;
 use crate::log_dirs::LogDirState;
 
 /// The backoff before a failed registration or a rejected heartbeat is retried.
@@ -148,7 +148,8 @@ impl Lifecycle {
         for feature in &unbuilt {
             let (name, level) = (feature.name, feature.max);
             tracing::warn!(
-                "the cluster has {name} at level {level}, which is not built: its data stays, its requests are refused"
+                "the cluster has {name} at level {level}, which is not implemented: its data is kept, \
+                 and its requests are rejected"
             );
         }
         self.registration.features = features::registered(&unbuilt);
@@ -204,9 +205,9 @@ impl Lifecycle {
     ///
     /// # Errors
     /// The controller has rejected the registration for good, so the broker must exit.
-    pub fn on_answer(&mut self, answer: Answer, now: Now) -> Result<(), String> {
+    pub fn on_answer(&mut self, reply: Answer, now: Now) -> Result<(), String> {
         self.is_in_flight = false;
-        match answer {
+        match reply {
             Ok(ControllerReply::RegisterBroker(response)) => self.on_registration(&response, now)?,
             Ok(ControllerReply::Heartbeat(response)) => {
                 if response.error_code == ErrorCode::NONE {
@@ -215,7 +216,7 @@ impl Lifecycle {
                 self.on_heartbeat(&response, now);
             }
             other => {
-                tracing::warn!(answer = ?other, "a registration or heartbeat request to the controller failed");
+                tracing::warn!(reply = ?other, "a registration or heartbeat request failed");
                 // Without a controller, leaderships cannot be moved, so there is nothing to wait for.
                 self.may_stop |= self.wants_shutdown;
                 let heartbeat_ms = self.heartbeat_ms();
@@ -446,12 +447,12 @@ mod tests {
         );
         lifecycle.on_answer(accepted(), at(102)).expect("accepted");
         assert_eq!((lifecycle.serving(), request_at(&mut lifecycle, 102)), (None, Some("heartbeat")));
-        lifecycle.on_answer(heartbeat_response(true), at(103)).expect("answered");
+        lifecycle.on_answer(heartbeat_response(true), at(103)).expect("a valid response");
         assert_eq!(
             (request_at(&mut lifecycle, 112), request_at(&mut lifecycle, 113)),
             (None, Some("heartbeat"))
         );
-        lifecycle.on_answer(heartbeat_response(false), at(114)).expect("answered");
+        lifecycle.on_answer(heartbeat_response(false), at(114)).expect("a valid response");
         assert_eq!(lifecycle.serving(), Some(BrokerEpoch(5)));
         assert_eq!(lifecycle.next_timeout(), Some(at(2114).mono));
         dir.fail("a test");
@@ -550,7 +551,7 @@ mod tests {
             };
             assert!(heartbeat.want_shut_down && !lifecycle.may_stop());
             let response = BrokerHeartbeatResponse { should_shut_down, ..Default::default() };
-            lifecycle.on_answer(Ok(ControllerReply::Heartbeat(response)), at(ms)).expect("answered");
+            lifecycle.on_answer(Ok(ControllerReply::Heartbeat(response)), at(ms)).expect("a valid response");
         }
         assert!(lifecycle.may_stop());
     }

@@ -14,20 +14,20 @@ use base::config::NodeConfig;
 use base::ids::{BrokerEpoch, DirectoryId};
 use base::time::Now;
 use storage::config::LogConfig;
-use storage::directory::{DirKind, METADATA_TOPIC, TopicPartition};
 use storage::disk::Disk;
 use storage::error::ErrorKind;
+use storage::file_names::{DirKind, METADATA_TOPIC, TopicPartition};
 use storage::incarnation::Incarnation;
 use storage::log::{Checkpoint, Log};
 use storage::log_dir::{LogDir, PartitionDir};
 
 use crate::broker::Broker;
 
-mod audit;
-mod space;
+mod disk_space;
+mod lost_files;
 mod state;
 
-pub(crate) use self::audit::Audit;
+pub(crate) use self::lost_files::Audit;
 pub use self::state::LogDirState;
 
 /// The number of logs that are created or closed concurrently. Each blocks on an fsync, and the disk can
@@ -211,7 +211,7 @@ impl LogDirs {
                 Err((_, error)) => state.fail(&error.to_string()),
             }
         }
-        check_rest(&self.states)?;
+        check_online_dirs(&self.states)?;
         Ok(found)
     }
 
@@ -280,7 +280,7 @@ impl LogDirs {
                 false => Err(format!("{} is offline", path.display())),
             };
             if let Err(error) = &marked {
-                tracing::error!(dir = %path.display(), error, "not marked as cleanly stopped: the next start recovers");
+                tracing::error!(dir = %path.display(), error, "no clean shutdown marker: the next startup recovers");
             }
             result = result.and(marked);
         }
@@ -288,12 +288,15 @@ impl LogDirs {
     }
 }
 
+// An earlier public name.
+pub use self::check_online_dirs as check_rest;
+
 /// Checks that the node can keep running on its online directories. As in Apache Kafka, it cannot if all have
 /// failed, or if the one with the metadata log has.
 ///
 /// # Errors
 /// A message that names the failed directories.
-pub fn check_rest(all: &[Arc<LogDirState>]) -> Result<(), String> {
+pub fn check_online_dirs(all: &[Arc<LogDirState>]) -> Result<(), String> {
     if all.iter().all(|dir| !dir.is_online()) {
         let paths: Vec<_> = all.iter().map(|dir| dir.path().display().to_string()).collect();
         return Err(format!("all log directories have failed ({}): the node shuts down", paths.join(", ")));
@@ -377,7 +380,7 @@ fn check(dir: &LogDir, config: &NodeConfig) -> Result<String, String> {
     };
     if meta.version == 0 {
         return Err(format!(
-            "{path} is from ZooKeeper's days and stays as it is: name an empty directory in log.dirs, and copy the topics \
+            "{path} belongs to a ZooKeeper-mode cluster and is left unchanged: name an empty directory in log.dirs, and copy the topics \
              over from the old cluster with Kafka's MirrorMaker"
         ));
     }

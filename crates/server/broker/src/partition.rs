@@ -13,15 +13,15 @@ use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::time::MonoTime;
 use metadata::image::Partition;
 use replication::acks::Durability;
-use replication::news::News;
-use storage::directory::{DirKind, TopicPartition};
+use replication::changed_partitions::News;
 use storage::error::ErrorKind;
+use storage::file_names::{DirKind, TopicPartition};
 use storage::inventory::Entry;
 use storage::log::Checkpoint;
 use storage::read::LogReader;
 
 use crate::log_dirs::LogDirState;
-use crate::repair::Repair;
+use crate::repair_state::Repair;
 use crate::shard::ShardQueue;
 
 /// A partition's position in its shard. The generation distinguishes successive partitions in the same
@@ -56,6 +56,7 @@ pub struct PartitionHandle {
 
 /// A replica's leader and ISR state: its role and the epochs in which it has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "LeaderAndIsr")]
 pub struct Standing {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
@@ -397,17 +398,17 @@ impl PartitionShared {
 
     /// Subscribes a follower's fetch session to this partition's changes. The caller must read the offsets
     /// again afterwards.
-    pub fn watch(&self, news: &Arc<News>) {
+    pub fn watch(&self, changes: &Arc<News>) {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(news)) {
-            sessions.push(Arc::downgrade(news));
+        if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(changes)) {
+            sessions.push(Arc::downgrade(changes));
         }
     }
 
     fn notify_sessions(&self, is_urgent: bool) {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         sessions.retain(|session| {
-            session.upgrade().map(|news| news.add(self.topic_id, self.index, is_urgent)).is_some()
+            session.upgrade().map(|changes| changes.add(self.topic_id, self.index, is_urgent)).is_some()
         });
     }
 

@@ -7,12 +7,13 @@
 //! ```
 //! It has no thread or clock: the caller supplies the operations and the time, and executes the [`Effects`].
 //! Wake-ups are among them, so a connection sees all replies of a run at once. Invariant: a partition has at
-//! most one fsync in flight. `HostedReplica::settle` starts one only while its `syncing` flag is clear.
+//! most one fsync in flight. `HostedReplica::settle` starts one only while its `syncing` flag is clear, and
+//! the log asserts it when it creates the job.
 
 mod appender;
 mod queue;
 mod replica;
-mod verifications;
+mod transaction_verification;
 
 use std::sync::Arc;
 
@@ -22,13 +23,13 @@ use base::time::{MonoTime, Now};
 use bytes::Bytes;
 use machine::Producer;
 use replication::acks::Acks;
-use replication::leader::Fetched;
+use replication::follower_progress::Fetched;
 use storage::config::LogConfig;
+use storage::flush::{SyncJob, Synced};
 use storage::log::Log;
-use storage::sync::{SyncJob, Synced};
 use storage::write_back::WriteBack;
 
-use crate::in_sync::InSync;
+use crate::alter_partition_sender::InSync;
 use crate::partition::{PartitionShared, Slot, Standing};
 
 pub(crate) use appender::origin_of;
@@ -36,8 +37,8 @@ pub use appender::{Appender, CoordinatorPart, MISPLACED, MarkerPart, OnWritten, 
 pub use queue::{ShardOps, ShardQueue};
 use replica::HostedReplica;
 pub use replica::{Follow, Followed, OnFollowed};
-use verifications::Verifications;
-pub use verifications::{Verdict, Verification};
+use transaction_verification::Verifications;
+pub use transaction_verification::{Verdict, Verification};
 
 /// An operation on one partition, or on all partitions of a shard.
 pub enum Op {
@@ -57,6 +58,7 @@ pub enum Op {
     /// Changes the log's config.
     Configure(Slot, Arc<LogConfig>),
     /// Applies a new leader, leader epoch or ISR.
+    #[doc(alias = "LeaderAndIsr")]
     Stand(Slot, Standing),
     /// An fsync has completed.
     Synced(Slot, Synced),
@@ -88,6 +90,7 @@ pub enum Op {
 pub type OnLogStart = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 
 /// The closure of an [`Op::Visit`].
+#[doc(alias = "LogOperation")]
 pub type Visit = Box<dyn FnOnce(&mut Log, Now) -> Result<(), storage::Error> + Send>;
 
 /// A batch to append.

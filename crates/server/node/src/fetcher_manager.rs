@@ -1,4 +1,4 @@
-//! The replica fetchers of a broker. There are `num.replica.fetchers` of them, each with its share of the
+//! The replica fetchers of a broker. There are `num.replica.fetchers` of them, each with its part of the
 //! follower partitions and its own connection to every leader.
 //!
 //! ```text
@@ -8,8 +8,9 @@
 //!                                   shard
 //! ```
 //! Invariant: a partition has at most one fetcher. When the number of fetchers changes, all of them release
-//! their partitions and wait for their pending shard operations before any gets a new share. Asserted in
-//! `FetcherManager::assign`.
+//! their partitions and wait for their pending shard operations before any gets a new assignment.
+//! `FetcherManager::run` waits for all releases. Each fetcher asserts on a new assignment that its own
+//! release is complete.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -25,7 +26,7 @@ use metadata::image::Image;
 use replication::throttle::Throttle;
 
 use crate::peers::Peers;
-use crate::replica_fetcher::{Completion, ReplicaFetcher, Share};
+use crate::replica_fetcher::{Assignment, Completion, ReplicaFetcher};
 
 /// More fetchers than this would only add connections.
 const FETCHERS_MAX: usize = 64;
@@ -47,12 +48,12 @@ pub struct FetcherEvent(pub(crate) Event);
 
 pub(crate) enum Event {
     Published(Arc<Image>, Arc<Delta>),
-    Assigned(Arc<Image>, Share),
+    Assigned(Arc<Image>, Assignment),
     Released(Arc<Release>),
     Completed(NodeId, Box<Completion>),
 }
 
-/// Counts the fetchers that still have partitions of their former share.
+/// Counts the fetchers that still have partitions of their previous assignment.
 pub(crate) struct Release {
     pending: AtomicUsize,
     waker: Waker,
@@ -75,13 +76,19 @@ impl Fetcher {
         for FetcherEvent(event) in events.drain(..) {
             match event {
                 Event::Published(image, delta) => self.replica_fetcher.published(&image, &delta),
-                Event::Assigned(image, share) => self.replica_fetcher.assign(&image, share),
+                Event::Assigned(image, assignment) => {
+                    assert!(
+                        self.release.is_none(),
+                        "the previous assignment's shard operations are complete"
+                    );
+                    self.replica_fetcher.assign(&image, assignment);
+                }
                 Event::Released(release) => {
                     self.replica_fetcher.release();
                     self.release = Some(release);
                 }
-                Event::Completed(leader, answer) => {
-                    self.replica_fetcher.on_answer(leader, *answer, &mut self.peers, now)
+                Event::Completed(leader, completion) => {
+                    self.replica_fetcher.on_completion(leader, *completion, &mut self.peers, now)
                 }
             }
         }
@@ -125,7 +132,7 @@ pub(crate) struct FetcherManager {
     threads: Option<Box<dyn FetcherThreads>>,
     /// Wakes the metadata thread.
     waker: Waker,
-    /// Only grows: fetchers from index `count` on have no share.
+    /// Only grows: fetchers from index `count` on have no assignment.
     queues: Vec<Arc<FetcherQueue>>,
     /// The fetchers without a thread, which the metadata thread runs.
     local: Vec<(Arc<FetcherQueue>, Fetcher)>,
@@ -179,17 +186,16 @@ impl FetcherManager {
     }
 
     fn assign(&mut self, count: usize) {
-        assert!(self.count == 0 && self.release.is_none(), "every fetcher has released its former share");
         while self.queues.len() < count {
             self.add_fetcher();
         }
         if count > 1 || self.queues.len() > 1 {
-            tracing::info!(count, "assigned the followed partitions to the replica fetchers");
+            tracing::info!(count, "assigned the follower partitions to the replica fetchers");
         }
         self.count = count;
         let image = self.template.broker.image();
         for (index, queue) in self.queues[..count].iter().enumerate() {
-            queue.submit_one(FetcherEvent(Event::Assigned(image.clone(), Share { index, count })));
+            queue.submit_one(FetcherEvent(Event::Assigned(image.clone(), Assignment { index, count })));
         }
     }
 

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use base::error_code::ErrorCode;
 use base::time::{MonoTime, Now};
-use broker::controller::{Answer, OnReply};
+use broker::controller_channel::{Answer, OnReply};
 use bytes::Bytes;
 use metadata::controller::{Client, ControllerReply, ControllerRequest};
 use net::peer::PeerError;
@@ -70,23 +70,23 @@ impl ForwardedRequest {
 
     /// Returns the result of an attempt, or `None` to retry: the peer was unreachable or not the active
     /// controller, and the deadline has not passed.
-    pub(crate) fn on_response(&mut self, answer: Result<Response, PeerError>, now: Now) -> Option<Answer> {
-        let answer = match answer {
+    pub(crate) fn on_response(&mut self, reply: Result<Response, PeerError>, now: Now) -> Option<Answer> {
+        let reply = match reply {
             Ok(response) => self.read(response),
             Err(error @ PeerError::Unsupported(_)) => {
-                tracing::warn!(%error, "the active controller cannot be asked");
+                tracing::warn!(%error, "cannot forward the request to the active controller");
                 Err(ErrorCode::UNSUPPORTED_VERSION)
             }
             Err(error) => {
-                tracing::debug!(%error, "the active controller did not answer");
+                tracing::debug!(%error, "no response from the active controller");
                 Err(ErrorCode::NOT_CONTROLLER)
             }
         };
-        if answer == Err(ErrorCode::NOT_CONTROLLER) && now.mono < self.deadline {
+        if reply == Err(ErrorCode::NOT_CONTROLLER) && now.mono < self.deadline {
             self.not_before = now.mono.plus_ms(RETRY_MS);
             return None;
         }
-        Some(answer)
+        Some(reply)
     }
 
     /// Fails the request because its deadline passed without reaching an active controller.
@@ -125,7 +125,7 @@ impl ForwardedRequest {
             direct => direct,
         };
         ControllerReply::from_response(response).map_err(|other| {
-            tracing::error!(api = %other.api_key(), "the active controller answered another question");
+            tracing::error!(api = %other.api_key(), "the active controller's response is for another API");
             ErrorCode::UNKNOWN_SERVER_ERROR
         })
     }

@@ -17,7 +17,8 @@
 //! - The high watermark never decreases, and counts each log only up to its fsynced offset. Apache Kafka
 //!   counts the leader's log end offset before the fsync, so a single-voter quorum can lose acknowledged
 //!   records. Tested by `nothing_is_committed_before_it_is_durable`.
-//! - An epoch has at most one leader, and committed records are never lost. Tested by `node::simulation`.
+//! - An epoch has at most one leader, and committed records are never lost. Tested by
+//!   `node::simulation_tests`.
 //!
 //! Usage: call [`Quorum::start`] once. Then call [`Quorum::tick`] at [`Quorum::next_timeout`], call
 //! [`Quorum::next_question`] until it returns `None`, and pass each response to [`Quorum::on_answer`] and
@@ -29,9 +30,9 @@ use base::refusal::Refusal;
 use base::time::{MonoTime, Now};
 use bytes::Bytes;
 
-use crate::control::ControlRecord;
+use crate::control_records::ControlRecord;
 use crate::error::Error;
-use crate::fetch::{Answer, Leadership, Payload, Question};
+use crate::fetch_messages::{Answer, Leadership, Payload, Question};
 use crate::rng::Rng;
 use crate::role::{Candidate, FetchState, Follower, Prospective, Role, Unattached};
 use crate::snapshot::SnapshotId;
@@ -40,7 +41,7 @@ use crate::vote::Ballot;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};
 
 #[cfg(test)]
-mod simulation;
+mod simulation_tests;
 #[cfg(test)]
 mod tests;
 
@@ -124,7 +125,8 @@ pub enum Effect {
     Replicate(Bytes),
     /// Pass the leader's high watermark to [`Quorum::follow_to`], after appending the preceding batches.
     Follow(Offset),
-    /// Truncate the log at the divergence point (see [`crate::logs::cut_at`]).
+    /// Truncate the log at the divergence point (see [`crate::log_divergence::cut_at`]).
+    #[doc(alias = "Truncate")]
     Cut {
         /// The diverging epoch: the last one that both logs may share.
         epoch: LeaderEpoch,
@@ -137,6 +139,7 @@ pub enum Effect {
 
 /// An outbound request to another replica.
 #[derive(Clone, Debug, PartialEq)]
+#[doc(alias = "OutboundRequest")]
 pub struct Asking {
     /// The request number, to pass back with the response or failure.
     pub number: u64,
@@ -148,6 +151,7 @@ pub struct Asking {
 
 /// The reason that a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "RequestFailure")]
 pub enum Silence {
     /// A timeout or another failure that may be transient.
     Unknown,
@@ -311,41 +315,41 @@ impl Quorum {
     pub fn on_answer(
         &mut self,
         number: u64,
-        answer: Answer,
+        response: Answer,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Error> {
         if self.fetch_state.take(number) {
-            return self.on_fetch_response(answer, now, effects);
+            return self.on_fetch_response(response, now, effects);
         }
-        self.update_leader_and_epoch(&answer.leadership, now, effects);
+        self.update_leader_and_epoch(&response.leadership, now, effects);
         let is_leader = self.is_leader();
         // For a leader the round is BeginQuorumEpoch, where any response counts as an acknowledgement.
-        let granted = answer.content == Payload::Vote(true) || is_leader;
+        let granted = response.content == Payload::Vote(true) || is_leader;
         if self.role.round().is_some_and(|round| round.on_response(number, granted)) {
             self.count_pre_votes(now, effects);
             self.count_votes(now, effects);
         } else if is_leader {
-            let levels = match answer.content {
+            let levels = match response.content {
                 Payload::Versions(levels) => Some(levels),
                 _ => None,
             };
             self.on_api_versions_response(number, levels, now, effects);
         } else {
-            self.on_membership_response(number, answer.leadership.code);
+            self.on_membership_response(number, response.leadership.code);
         }
         Ok(())
     }
 
     /// Handles the failure of request `number`.
-    pub fn on_silence(&mut self, number: u64, silence: Silence, now: Now, effects: &mut Vec<Effect>) {
+    pub fn on_silence(&mut self, number: u64, failure: Silence, now: Now, effects: &mut Vec<Effect>) {
         if self.fetch_state.take(number) {
-            return self.on_fetch_failure(silence == Silence::Gone, now);
+            return self.on_fetch_failure(failure == Silence::Gone, now);
         }
         let is_prospective = matches!(self.role, Role::Prospective(_));
         let is_resigned = matches!(self.role, Role::Resigned(_));
         if let Some(round) = self.role.round() {
-            match silence {
+            match failure {
                 // A voter does not support pre-vote: go straight to a real election (KIP-996).
                 Silence::Unsupported if is_prospective => {
                     if round.on_response(number, false) {
@@ -369,7 +373,7 @@ impl Quorum {
 
     /// Records that the local log is fsynced up to `durable_end`, which may advance the high watermark.
     pub fn durable(&mut self, durable_end: Offset, effects: &mut Vec<Effect>) {
-        debug_assert!(durable_end <= self.log_end, "what is durable was appended before");
+        debug_assert!(durable_end <= self.log_end, "the fsynced offset does not exceed the log end offset");
         self.durable_end = self.durable_end.max(durable_end);
         self.advance_high_watermark(effects);
     }
@@ -527,12 +531,12 @@ fn check_voters(
 ) -> Result<(), Error> {
     let reason = match voters.get(local.id) {
         Some(_) if !is_controller => format!(
-            "this node is a broker alone, but the metadata quorum has a voter {} too: give one of them another node.id",
+            "this node is broker-only, but the metadata quorum has a voter {} too: give one of them another node.id",
             local.id
         ),
         None if !is_controller && (has_servers || !voters.is_empty()) => return Ok(()),
         None if !is_controller => {
-            "nobody says where the controllers are: set controller.quorum.bootstrap.servers".to_owned()
+            "no controller address is configured: set controller.quorum.bootstrap.servers".to_owned()
         }
         // A controller outside the voter set is an observer, and may be added later.
         None if has_servers || voters.len() > 1 => return Ok(()),
@@ -540,7 +544,7 @@ fn check_voters(
             "the metadata quorum has no voter: the directory was formatted without one".to_owned()
         }
         None => format!(
-            "this node {} is no voter of the metadata quorum, which has the voters {voters}",
+            "this node {} is not a voter of the metadata quorum, which has the voters {voters}",
             local.id
         ),
         Some(voter) if !voter.key.is_same(local) && voters.len() == 1 => format!(

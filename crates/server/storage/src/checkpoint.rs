@@ -15,9 +15,9 @@ use std::path::Path;
 
 use base::ids::{Offset, PartitionIndex};
 
-use crate::directory::TopicPartition;
 use crate::disk::{Disk, read_file, replace_file};
 use crate::error::{Error, IoContext};
+use crate::file_names::TopicPartition;
 
 /// Recovery points: everything below is fsynced.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
@@ -110,7 +110,7 @@ pub(crate) fn read_lines(
         found += 1;
     }
     if found != count {
-        return Err(damaged(2, &format!("{count} entries promised, {found} found")));
+        return Err(damaged(2, &format!("expected {count} entries, found {found}")));
     }
     Ok(())
 }
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn content_round_trips() {
         let disk = MemoryDisk::new();
         disk.create_dir_all(Path::new("/data")).unwrap();
         assert_eq!(read_offsets(&disk, Path::new(PATH)).unwrap(), Offsets::new());

@@ -8,9 +8,9 @@
 //! write_checkpoints  periodically
 //! stop               after closing every log: write the checkpoints ─► write the marker
 //! ```
-//! Invariant: the marker exists only while every log is closed and has its producer snapshot. `open_log`
-//! asserts that it was removed, and `every_crash_state_opens_with_all_that_was_durable` checks the shutdown
-//! order.
+//! Invariant: the marker is written only after every log is closed and has its producer snapshot, and is
+//! removed before a log is opened. `open_log` asserts that it was removed, and
+//! `every_crash_state_opens_with_all_that_was_durable` checks the shutdown order.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,9 +22,9 @@ use base::time::Now;
 use crate::checkpoint::{self, Offsets};
 use crate::clean_shutdown::{self, CleanShutdown};
 use crate::config::LogConfig;
-use crate::directory::{DirKind, METADATA_TOPIC, TopicPartition};
 use crate::disk::{Disk, Lock, remove_dir_with_files};
 use crate::error::{Error, IoContext};
+use crate::file_names::{DirKind, METADATA_TOPIC, TopicPartition};
 use crate::incarnation::{self, Incarnation};
 use crate::log::{Checkpoint, Log, LogSpec, Recovery};
 use crate::meta_properties::{self, MetaProperties};
@@ -331,7 +331,7 @@ pub fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     match disk.metadata(&meta) {
         Ok(_) => return Ok(()),
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
-        Err(error) => return Err(error).context("look for", &meta),
+        Err(error) => return Err(error).context("stat", &meta),
     }
     disk.create_dir_all(path).context("create", path)?;
     for parent in path.ancestors().skip(1) {
@@ -355,7 +355,7 @@ fn is_unwritable(error: &io::Error) -> bool {
 fn read_or_reset(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
     match checkpoint::read_offsets(disk, path) {
         Err(Error::Corrupt { reason, .. }) => {
-            tracing::warn!(path = %path.display(), reason, "checkpoint is damaged and not used");
+            tracing::warn!(path = %path.display(), reason, "ignoring a corrupt checkpoint");
             Ok(Offsets::new())
         }
         other => other,

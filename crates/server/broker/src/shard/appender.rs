@@ -8,8 +8,8 @@ use machine::Marker;
 use storage::append::{AppendRefusal, Appended, Origin};
 
 use super::Effects;
-use crate::produce::ProducePart;
-use crate::replies::Replies;
+use crate::delayed_produce::ProducePart;
+use crate::response_queue::Replies;
 
 /// The source of a batch, which receives the result of its append.
 pub enum Appender {
@@ -58,6 +58,7 @@ pub enum Outcome {
 }
 
 /// The listener for the results of coordinators' appends.
+#[doc(alias = "AppendListener")]
 pub trait Told: Send + Sync {
     /// Enqueues a result without processing it. Returns true if the caller must then call [`Told::wake`].
     fn tell(&self, partition: PartitionIndex, epoch: LeaderEpoch, outcome: Outcome) -> bool;

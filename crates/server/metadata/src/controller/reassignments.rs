@@ -4,7 +4,7 @@
 //!  [1 2 3] → [1 2 4]:  replicas [1 2 4 3], adding 4, removing 3 ─► 4 is in the ISR ─► replicas [1 2 4]
 //! ```
 //! A reassignment is completed by a later change to the partition, usually the AlterPartition that expands
-//! the ISR: see [`super::election::Target`].
+//! the ISR: see [`super::partition_leader_election::Target`].
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ use protocol::messages::list_partition_reassignments_response::{
 };
 use protocol::metadata_record::MetadataRecord;
 
-use super::election::{Defaults, ElectionType, Target, change, may_elect_uncleanly};
+use super::partition_leader_election::{Defaults, ElectionType, Target, change, may_elect_uncleanly};
 use super::topics::{RECORDS_PER_REQUEST_MAX, check_assignment, too_many_records};
 use crate::image::{Image, Partition, Topic};
 
@@ -178,9 +178,9 @@ pub(crate) fn list(
             image.topics().filter_map(|topic| ongoing(topic, &mut topic.partitions.keys().copied())).collect()
         }
         Some(topics) => {
-            let named = topics.iter().filter_map(|asked| {
-                let indexes = asked.partition_indexes.iter().map(|index| PartitionIndex(*index));
-                ongoing(image.topic_by_name(&asked.name)?, &mut { indexes })
+            let named = topics.iter().filter_map(|requested| {
+                let indexes = requested.partition_indexes.iter().map(|index| PartitionIndex(*index));
+                ongoing(image.topic_by_name(&requested.name)?, &mut { indexes })
             });
             named.collect()
         }

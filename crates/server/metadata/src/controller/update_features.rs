@@ -2,7 +2,7 @@
 //! KIP-778).
 //!
 //! Invariant: a level is finalized only if this controller and every registered broker and controller support
-//! it. Tested by `a_feature_level_is_finalized_only_if_every_broker_supports_it`.
+//! it. The case of a broker is tested by `a_feature_level_is_finalized_only_if_every_broker_supports_it`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use protocol::messages::update_features_response::{UpdatableFeatureResult, Updat
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::config_record::ConfigRecord;
 
-use super::election::{Defaults, MIN_INSYNC_REPLICAS};
+use super::partition_leader_election::{Defaults, MIN_INSYNC_REPLICAS};
 use crate::features::{ELIGIBLE_LEADER_REPLICAS, FeatureDefinition, metadata_version_name};
 use crate::image::{
     Image, KRAFT_VERSION, METADATA_VERSION, Resource, ResourceType, SupportedVersions, feature_level,
 };
-use crate::version::level;
+use crate::record_versions::level;
 
 /// The values of `upgrade_type`.
 const UPGRADE: i8 = 1;
@@ -66,9 +66,10 @@ impl UpdateFeatures<'_> {
             records.clear();
         }
         let all = |refusal: Refusal| {
-            let why = refusal.message.unwrap_or_default();
-            let message =
-                format!("The update failed for all features since the following feature had an error: {why}");
+            let reason = refusal.message.unwrap_or_default();
+            let message = format!(
+                "The update failed for all features since the following feature had an error: {reason}"
+            );
             Refusal::new(refusal.code, message)
         };
         let (error_code, error_message) = told(outcome.map_err(all));

@@ -19,7 +19,7 @@ use super::files::{Files, SnapshotFile};
 use super::inbound_requests::is_fetchable;
 use crate::error::Error;
 use crate::image::{Image, METADATA_VERSION};
-use crate::version::record_version;
+use crate::record_versions::record_version;
 
 /// Replaying less log than this does not slow startup noticeably.
 const REPLAY_BYTES_MIN: u64 = 1 << 20;
@@ -161,8 +161,10 @@ fn snapshot(
     image.for_each_record(|record| {
         let mut value = wire::output::Output::new();
         let version = record_version(&record, metadata_version);
-        record.encode(version, &mut value).expect("what was replayed can be written at the same level");
-        writer.append(&value.to_bytes().expect("all of it is in memory"));
+        record
+            .encode(version, &mut value)
+            .expect("replayed records can be encoded at the same metadata.version");
+        writer.append(&value.to_bytes().expect("the output has no file ranges"));
     });
     writer.finish()
 }

@@ -16,10 +16,10 @@ use protocol::records::kraft_version_record::KRaftVersionRecord;
 use protocol::records::leader_change_message::{self, LeaderChangeMessage};
 
 use super::Role;
-use crate::control::{ControlRecord, control_batch};
-use crate::membership::PendingChange;
+use crate::control_records::{ControlRecord, control_batch};
 use crate::node::{Effect, Quorum};
-use crate::round::RequestRound;
+use crate::request_round::RequestRound;
+use crate::voter_changes::PendingChange;
 use crate::voters::{ReplicaKey, Voter, VoterSet};
 
 /// The progress of a replica that has not fetched for this long is dropped, in ms. It is Kafka's observer
@@ -196,7 +196,7 @@ impl Quorum {
         let last_fetch = leader.last_majority_fetch(voters, self.local.key.id);
         if last_fetch.is_some_and(|last_fetch| last_fetch.plus_ms(self.timing.fetch_ms * 3 / 2) <= now.mono) {
             tracing::warn!(
-                "a majority of the metadata quorum is silent: this node does not lead it any more"
+                "no fetch from a majority of the voters: resigning as the leader of the metadata quorum"
             );
             return self.resign(now, effects);
         }

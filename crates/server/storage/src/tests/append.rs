@@ -6,7 +6,7 @@ use wire::batch::{Batch, TimestampType};
 use super::*;
 
 #[test]
-fn offsets_follow_one_another() {
+fn offsets_are_consecutive() {
     let mut log = Log::create(spec(disk().shared(), small_config()), now(0)).unwrap();
     for n in 0..50i64 {
         let appended = append(&mut log, now(n), batch(&[(n, "a"), (n, "b"), (n, "c")])).unwrap();
@@ -33,7 +33,7 @@ fn staged_batches_are_written_and_become_visible_together() {
             log.stage(now(0), LeaderEpoch(7), batch(&[(n, "x")]), Origin::Client).unwrap();
             assert_eq!(log.reader().ends().log_end, Offset(20 * round));
         }
-        assert_eq!(disk.operations(), before, "staging asks the disk for nothing");
+        assert_eq!(disk.operations(), before, "staging does no I/O");
         log.write_staged(now(0)).unwrap();
         assert_eq!(log.reader().ends().log_end, Offset(20 * round + 20));
         // The first write also persists the leader epoch.
@@ -83,7 +83,7 @@ fn a_batch_is_refused_and_nothing_changes() {
 }
 
 #[test]
-fn duplicates_are_answered_with_their_first_offsets() {
+fn duplicates_get_their_original_offsets() {
     let mut log = Log::create(spec(disk().shared(), LogConfig::default()), now(0)).unwrap();
     for n in 0..7 {
         append(&mut log, now(0), idempotent(1, 0, 2 * n, &[(n.into(), "a"), (n.into(), "b")])).unwrap();
@@ -111,7 +111,7 @@ fn duplicates_are_answered_with_their_first_offsets() {
 }
 
 #[test]
-fn segments_are_closed_by_size_age_and_index() {
+fn segments_roll_by_size_age_and_index() {
     let day = 24 * 60 * 60 * 1000;
     let check = |config: LogConfig, times: &[(i64, i64)], expect: &[i64]| {
         let mut log = Log::create(spec(disk().shared(), config), now(0)).unwrap();
@@ -134,7 +134,7 @@ fn segments_are_closed_by_size_age_and_index() {
 }
 
 #[test]
-fn a_follower_takes_offsets_as_they_are() {
+fn a_follower_keeps_the_leaders_offsets() {
     let mut log = Log::create(spec(disk().shared(), LogConfig::default()), now(0)).unwrap();
     let from_leader = |base: i64, epoch: i32| {
         let builder = BatchBuilder::new(Compression::None);
@@ -301,7 +301,7 @@ fn a_log_has_one_owner_and_many_readers() {
     fn is_send<T: Send>() {}
     fn is_sync<T: Send + Sync>() {}
     is_send::<Log>();
-    is_send::<crate::sync::SyncJob>();
+    is_send::<crate::flush::SyncJob>();
     is_sync::<LogReader>();
 }
 

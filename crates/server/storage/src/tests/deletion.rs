@@ -7,9 +7,9 @@ use base::ids::{BrokerEpoch, TopicId};
 use base::uuid::Uuid;
 
 use super::*;
-use crate::directory::DirKind;
+use crate::disk::crash_recorder::RecorderDisk;
 use crate::disk::memory::{Crash, Fault};
-use crate::disk::recorder::RecorderDisk;
+use crate::file_names::DirKind;
 use crate::log_dir::LogDir;
 
 /// A marker is `STEP` times the number of completed steps, plus the durable end offset of the current `t-0`.
@@ -169,7 +169,7 @@ fn every_crash_state_of_a_deletion_keeps_the_rest() {
 }
 
 #[test]
-fn no_single_fault_of_a_deletion_leaves_what_cannot_be_opened() {
+fn the_log_opens_after_any_single_fault_in_a_deletion() {
     let whole = MemoryDisk::new();
     run(whole.shared(), &mut |_| {}).unwrap();
     for at in 0..whole.operations() {

@@ -4,9 +4,9 @@ use base::error_code::ErrorCode;
 
 use super::*;
 use crate::config::CleanupPolicy;
-use crate::directory::FileKind;
 use crate::disk::memory::Crash;
 use crate::disk::read_file;
+use crate::file_names::FileKind;
 
 fn log(disk: &MemoryDisk, batches: i32) -> Log {
     let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
@@ -26,7 +26,7 @@ fn bases(log: &Log) -> Vec<i64> {
 }
 
 #[test]
-fn a_clean_stop_needs_no_scan_and_forgets_nothing() {
+fn a_clean_shutdown_needs_no_scan_and_preserves_all_state() {
     let disk = disk();
     let log = log(&disk, 60);
     let (segments, producers) = (bases(&log), log.producers().clone());
@@ -53,7 +53,7 @@ fn a_clean_stop_needs_no_scan_and_forgets_nothing() {
 }
 
 #[test]
-fn a_clean_stop_leaves_a_whole_snapshot() {
+fn a_clean_shutdown_writes_a_complete_producer_snapshot() {
     let disk = disk();
     let log = log(&disk, 3);
     let expect = log.producers().to_snapshot();
@@ -285,7 +285,7 @@ fn leftovers_of_deletion_and_compaction() {
         let left = disk.files(&dir);
         assert!(
             left.iter().all(|path| FileKind::parse(path.file_name().unwrap().to_str().unwrap()).is_some()
-                || path.ends_with(crate::epochs::FILE_NAME)),
+                || path.ends_with(crate::leader_epochs::FILE_NAME)),
             "{left:?}"
         );
     };
@@ -449,7 +449,7 @@ fn epochs_whose_checkpoint_is_lost_or_damaged_are_found_in_the_batches() {
         log.stage(now(0), LeaderEpoch(4), batch(&[(0, "a")]), Origin::Client).unwrap();
         log.write_staged(now(0)).unwrap();
         drop(log);
-        let path = Path::new(DATA).join("t-0").join(crate::epochs::FILE_NAME);
+        let path = Path::new(DATA).join("t-0").join(crate::leader_epochs::FILE_NAME);
         match content {
             None => disk.remove_file(&path).unwrap(),
             Some(content) => disk.set_content(&path, content.as_bytes()),

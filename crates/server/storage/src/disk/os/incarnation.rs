@@ -62,17 +62,17 @@ mod tests {
     fn a_directorys_incarnation_is_stable() {
         let dir = tempfile::tempdir().unwrap();
         let Some(first) = of(dir.path()).unwrap() else {
-            testkit::unsupported("this kernel does not number its mounts once and for all");
+            testkit::unsupported("this kernel has no unique mount ids");
             return;
         };
         assert_eq!(of(dir.path()).unwrap().as_deref(), Some(first.as_str()));
         let other = tempfile::tempdir().unwrap();
         assert_ne!(of(other.path()).unwrap(), Some(first), "another directory is not the same");
-        assert_eq!(of(Path::new("/")).unwrap(), None, "there are mounts below, of which nothing is said");
+        assert_eq!(of(Path::new("/")).unwrap(), None, "a directory with submounts has no incarnation");
     }
 
     #[test]
-    fn mounts_inside_are_seen() {
+    fn submounts_are_detected() {
         let check = |dir: &str, expect: bool| {
             let mounts = "21 1 8:1 / / rw - ext4 /dev/a rw\n\
                           22 21 8:2 / /data/t-0 rw - ext4 /dev/b rw\n\

@@ -1,0 +1,115 @@
+//! The memory pool from which a large frame reserves its size before it is read.
+//!
+//! Invariant: reserved bytes never exceed the budget, except that a frame larger than the whole budget is
+//! admitted when nothing else is reserved (test `the_budget_holds_and_waiters_are_woken`). A release wakes
+//! all waiters in arrival order, and each tries again.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+
+/// Frames up to this many bytes need no permit, because they fit in the connection's shared read buffer.
+pub const FREE: usize = 16 * 1024;
+
+/// A pool of request memory. Clones share the same budget.
+#[derive(Clone, Debug)]
+pub struct Permits {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    budget: usize,
+    state: Mutex<PoolState>,
+}
+
+#[derive(Debug, Default)]
+struct PoolState {
+    taken: usize,
+    waiters: VecDeque<Waker>,
+}
+
+/// A reservation of bytes from the pool, released on drop.
+#[derive(Debug)]
+pub struct Permit {
+    shared: Arc<Shared>,
+    bytes: usize,
+}
+
+impl Permits {
+    /// Returns a pool of `budget` bytes.
+    pub fn new(budget: usize) -> Self {
+        Self { shared: Arc::new(Shared { budget, state: Mutex::default() }) }
+    }
+
+    /// Returns the number of bytes currently reserved.
+    pub fn taken(&self) -> usize {
+        self.shared.state().taken
+    }
+
+    /// Reserves `bytes`. If they are unavailable, returns `None` and registers `waker` for the next release.
+    pub fn take(&self, bytes: usize, waker: &Waker) -> Option<Permit> {
+        let mut state = self.shared.state();
+        if state.taken == 0 || state.taken + bytes <= self.shared.budget {
+            state.taken += bytes;
+            return Some(Permit { shared: self.shared.clone(), bytes });
+        }
+        if !state.waiters.iter().any(|waiter| waiter.will_wake(waker)) {
+            state.waiters.push_back(waker.clone());
+        }
+        None
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, PoolState> {
+        // No critical section can panic halfway through an update, so a poisoned lock still has consistent
+        // state.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let waiters = {
+            let mut state = self.shared.state();
+            state.taken -= self.bytes;
+            std::mem::take(&mut state.waiters)
+        };
+        for waiter in waiters {
+            waiter.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::Wake;
+
+    use super::*;
+
+    struct Count(AtomicUsize);
+
+    impl Wake for Count {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn the_budget_holds_and_waiters_are_woken() {
+        let count = Arc::new(Count(AtomicUsize::new(0)));
+        let waker = Waker::from(count.clone());
+        let permits = Permits::new(100);
+        let first = permits.take(60, &waker).expect("there is room");
+        assert!(permits.take(60, &waker).is_none());
+        assert!(permits.take(60, &waker).is_none(), "a repeated request registers one waker");
+        drop(first);
+        assert_eq!(count.0.load(Ordering::Relaxed), 1);
+        let whole = permits.take(500, &waker).expect("an oversized frame is admitted alone");
+        assert!(permits.take(1, &waker).is_none());
+        drop(whole);
+        assert_eq!(permits.taken(), 0);
+    }
+}

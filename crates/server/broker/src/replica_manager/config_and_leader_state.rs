@@ -1,0 +1,101 @@
+//! Derives a hosted partition's log config and its leader and ISR state from the configs and the metadata.
+//!
+//! This node is a follower of every partition until the metadata has the registration of its incarnation.
+//! Checked by the simulator test `clusters_keep_their_promises`.
+
+use std::sync::Arc;
+
+use base::config::{BrokerConfig, Layers, Properties};
+use metadata::delta::Delta;
+use metadata::image::{Image, Partition, Topic};
+use storage::remote::Tiering;
+
+use super::{Hosting, PartitionConfig};
+use crate::dynamic_configs::to_properties;
+use crate::partition::{PartitionShared, Role, Standing};
+use crate::shard::Op;
+use crate::topic_config::log_config;
+
+impl Hosting {
+    /// Applies dynamic broker configs, and reconfigures all topics if their defaults changed.
+    pub(super) fn apply_broker_configs(&self, image: &Image, delta: &Delta) {
+        let of_topics = |layers: Arc<Layers>, config: Arc<BrokerConfig>| {
+            (layers.topic_config(&Properties::new()), config.producer_id_expiration_ms)
+        };
+        let (layers, config) = (self.broker.layers(), self.broker.config());
+        if self.broker.follow_configs(image, delta)
+            && of_topics(layers, config) != of_topics(self.broker.layers(), self.broker.config())
+        {
+            image.topics().for_each(|topic| self.configure(image, topic));
+        }
+    }
+
+    pub(super) fn configure(&self, image: &Image, topic: &Topic) {
+        let config = self.partition_config(image, topic);
+        for (index, partition) in &topic.partitions {
+            if let Some(handle) = self.broker.hosted(topic.id, *index) {
+                let standing = self.publish_leader_state(&handle.shared, partition, config.min_in_sync);
+                match (handle.shared.reader().set_tiering(config.tiering), config.tiering) {
+                    (None, Some(_)) => self.begin_tiering(topic),
+                    (Some(_), None) => handle
+                        .shard
+                        .submit_one(Op::Visit(handle.slot, Box::new(|log, _| log.forget_remote()))),
+                    _ => {}
+                }
+                let configure = Op::Configure(handle.slot, config.log.clone());
+                handle.shard.submit(&mut vec![configure, Op::Stand(handle.slot, standing)]);
+            }
+        }
+    }
+
+    pub(super) fn begin_tiering(&self, topic: &Topic) {
+        match self.broker.tiered_storage() {
+            Some(tiers) => tiers.trigger_round(),
+            None => {
+                tracing::error!(topic = %topic.name, "the topic is tiered, but remote.log.storage.system.enable is false: its remote records cannot be read, and its local ones are kept")
+            }
+        }
+    }
+
+    /// Publishes a partition's new role and leader epoch to request handlers. Returns the state, which the
+    /// caller must submit to the shard.
+    pub(super) fn publish_leader_state(
+        &self,
+        shared: &PartitionShared,
+        partition: &Partition,
+        min_in_sync: i32,
+    ) -> Standing {
+        let standing = self.leader_state_of(partition, min_in_sync);
+        shared.set_standing(&standing);
+        standing
+    }
+
+    pub(super) fn leader_state_of(&self, partition: &Partition, min_in_sync: i32) -> Standing {
+        let standing = Standing::of(partition, self.broker.node(), min_in_sync);
+        let role = if self.is_registered { standing.role } else { Role::Follower };
+        Standing { role, ..standing }
+    }
+
+    pub(super) fn partition_config(&self, image: &Image, topic: &Topic) -> PartitionConfig {
+        let overrides = to_properties(&image.topic_config(&topic.name));
+        let config = self.broker.layers().topic_config(&overrides).or_else(|error| {
+            // The controller validates configs, but one of another version may accept values that this node
+            // does not.
+            tracing::error!(topic = %topic.name, %error, "the topic's configs are invalid; defaults apply");
+            // A log that falls back to untiered would lose track of its remote records.
+            let tiered = overrides
+                .iter()
+                .filter(|(name, _)| *name == "remote.storage.enable")
+                .map(|(name, value)| (name.clone(), value.clone()));
+            self.broker
+                .layers()
+                .topic_config(&tiered.collect())
+                .or_else(|_| self.broker.layers().topic_config(&Properties::new()))
+        });
+        let mut config = config.expect("the node's own configs were checked");
+        // The controller rejects compaction on a tiered topic, but the broker default can change afterwards.
+        config.cleanup_policy.compact &= !config.remote_storage_enable;
+        let log = Arc::new(log_config(&config, &self.broker.config()));
+        PartitionConfig { log, min_in_sync: config.min_insync_replicas, tiering: Tiering::of(&config) }
+    }
+}

@@ -1,0 +1,136 @@
+//! Holds transactional batches until the transaction coordinator confirms that their partition is in the
+//! transaction (KIP-890).
+//!
+//! ```text
+//!  batch ─► the producer has an open transaction here ───────────────────────────► staged
+//!      └──► it has none: verify ─► its later batches queue behind it ─► result: staged or rejected
+//! ```
+//! Invariant: a producer's batches are staged in arrival order, and none after the marker that ended its
+//! transaction. Checked by the simulator test `transactions_keep_their_promises`.
+
+use std::collections::{HashMap, VecDeque};
+
+use base::error_code::ErrorCode;
+use base::ids::{ProducerId, Sequence};
+use base::time::Now;
+use machine::{Marker, Producer};
+use storage::append::AppendRefusal;
+
+use super::{Append, Effects, Shard};
+use crate::partition::Slot;
+
+/// The result of a verification.
+#[doc(alias = "VerificationResult")]
+pub type Verdict = Result<(), AppendRefusal>;
+
+/// A pending check with the transaction coordinator, whose result comes back as [`super::Op::Verified`].
+pub struct Verification {
+    /// The batch's producer id and epoch.
+    pub producer: Producer,
+    /// The sequence number of the batch's first record.
+    pub base_sequence: Sequence,
+    /// Transaction version 2 is in use, so a producer without state in this partition must start at sequence
+    /// 0.
+    pub begins_at_zero: bool,
+    /// Sends the request to the coordinator.
+    pub ask: Box<dyn FnOnce() + Send>,
+}
+
+/// The batches that await verification, by partition and producer id.
+#[derive(Default)]
+pub(super) struct Verifications(HashMap<(Slot, ProducerId), PendingVerification>);
+
+struct PendingVerification {
+    /// The producer epoch that is being verified.
+    verifying: Producer,
+    /// A marker arrived after the request was sent, so its result may describe a transaction that has ended.
+    has_ended: bool,
+    batches: VecDeque<(Append, Verification)>,
+}
+
+impl Verifications {
+    /// Records that a marker is about to be staged.
+    pub(super) fn on_marker(&mut self, slot: Slot, marker: &Marker) {
+        let waiting = self.0.get_mut(&(slot, marker.producer.id));
+        if let Some(waiting) = waiting.filter(|waiting| waiting.verifying == marker.producer) {
+            // A marker with a bumped epoch ends the previous transaction, not the one that is being verified.
+            waiting.has_ended |= !marker.is_epoch_new;
+        }
+    }
+}
+
+impl Shard {
+    /// Stages a transactional batch, or queues it until it is verified.
+    pub(super) fn append_in_transaction(
+        &mut self,
+        append: Append,
+        verification: Verification,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let (slot, producer) = (append.slot, verification.producer);
+        if let Some(waiting) = self.verifications.0.get_mut(&(slot, producer.id)) {
+            return waiting.batches.push_back((append, verification));
+        }
+        match self.get(slot) {
+            None => append.appender.reject_not_leader(effects),
+            Some(replica) if replica.is_in_transaction(producer) => self.stage(append, now, effects),
+            Some(_) => self.start_verification(append, verification, effects),
+        }
+    }
+
+    fn start_verification(&mut self, append: Append, mut verification: Verification, effects: &mut Effects) {
+        let (slot, verifying) = (append.slot, verification.producer);
+        let ask = std::mem::replace(&mut verification.ask, Box::new(|| {}));
+        effects.wakes.push(super::Woken::Then(ask));
+        let waiting = PendingVerification {
+            verifying,
+            has_ended: false,
+            batches: VecDeque::from([(append, verification)]),
+        };
+        let previous = self.verifications.0.insert((slot, verifying.id), waiting);
+        assert!(previous.is_none(), "a producer has at most one verification in flight per partition");
+    }
+
+    /// Handles the coordinator's result: stages or rejects the queued batches in order.
+    pub(super) fn on_verified(
+        &mut self,
+        slot: Slot,
+        producer: Producer,
+        verdict: Verdict,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let Some(mut waiting) = self.verifications.0.remove(&(slot, producer.id)) else { return };
+        let verdict = match waiting.has_ended {
+            true => Err(AppendRefusal::of(ErrorCode::INVALID_TXN_STATE)),
+            false => verdict,
+        };
+        while let Some((append, verification)) =
+            waiting.batches.pop_front_if(|(_, verification)| verification.producer == producer)
+        {
+            match &verdict {
+                Ok(()) if self.has_sequence_gap(slot, &verification) => {
+                    let refusal = AppendRefusal::of(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+                    let log_start =
+                        self.get(slot).map_or(base::ids::Offset::NONE, |replica| replica.log_start());
+                    let refusal = AppendRefusal { tells_log_start_offset: true, ..refusal };
+                    append.appender.refuse_at(log_start, refusal, effects);
+                }
+                Ok(()) => self.stage(append, now, effects),
+                Err(refusal) => append.appender.refuse(refusal.clone(), effects),
+            }
+        }
+        // Batches of another producer epoch need their own verification.
+        for (append, verification) in waiting.batches {
+            self.append_in_transaction(append, verification, now, effects);
+        }
+    }
+
+    /// Returns whether the batch should start at sequence 0 but does not, so that earlier batches are
+    /// missing.
+    fn has_sequence_gap(&mut self, slot: Slot, verification: &Verification) -> bool {
+        let is_known = self.get(slot).is_some_and(|replica| replica.has_producer(verification.producer.id));
+        verification.begins_at_zero && verification.base_sequence != Sequence(0) && !is_known
+    }
+}

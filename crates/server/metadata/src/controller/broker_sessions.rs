@@ -1,0 +1,121 @@
+//! Broker sessions, and the fencing of a broker whose session expired, like Kafka's `BrokerHeartbeatManager`.
+//!
+//! Sessions and the brokers' metadata offsets are kept in memory only, and are lost on controller failover.
+
+use std::collections::BTreeMap;
+
+use base::ids::{BrokerEpoch, NodeId, Offset};
+use base::time::{MonoTime, Now};
+use machine::{Decision, TimerChange, View};
+
+use super::{Controller, ControllerTimer};
+use crate::state::State;
+
+/// The sessions of all brokers.
+#[derive(Debug)]
+pub(crate) struct Sessions {
+    timeout_ms: i64,
+    now: MonoTime,
+    /// When the session of each broker id and epoch expires.
+    valid: BTreeMap<(NodeId, BrokerEpoch), MonoTime>,
+    brokers: BTreeMap<NodeId, HeartbeatState>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct HeartbeatState {
+    /// Neither fenced nor shutting down.
+    active: bool,
+    /// The metadata offset in its last heartbeat; negative before the first.
+    metadata_offset: Offset,
+    /// The metadata offset that all active brokers must reach before this one may shut down.
+    controlled_shutdown_offset: Offset,
+}
+
+const NO_HEARTBEAT: HeartbeatState =
+    HeartbeatState { active: false, metadata_offset: Offset::NONE, controlled_shutdown_offset: Offset::NONE };
+
+impl Controller {
+    /// Renews the broker's session, and returns the change to its expiry timer.
+    pub(super) fn renew_session(&mut self, id: NodeId, epoch: BrokerEpoch) -> TimerChange<ControllerTimer> {
+        TimerChange::Arm(ControllerTimer::Session(id), self.sessions.renew(id, epoch))
+    }
+
+    /// Fences the broker unless it is fenced already or has renewed its session.
+    pub(super) fn fence_if_session_expired(
+        &mut self,
+        view: View<'_, State>,
+        now: Now,
+        id: NodeId,
+    ) -> Decision<Self> {
+        self.sessions.set_now(now);
+        match view.hard.image().broker(id) {
+            Some(broker) if !broker.fenced && !self.sessions.is_valid(id, broker.epoch) => {
+                self.sessions.touch(id, true, false, Offset::NONE);
+                let records = self.brokers(&view).fence(broker);
+                Decision { records, ..Decision::nothing() }
+            }
+            _ => Decision::nothing(),
+        }
+    }
+}
+
+impl Sessions {
+    pub(crate) fn new(timeout_ms: i64) -> Self {
+        Self { timeout_ms, now: MonoTime(0), valid: BTreeMap::new(), brokers: BTreeMap::new() }
+    }
+
+    /// Sets the current time for the calls that follow.
+    pub(crate) fn set_now(&mut self, now: Now) {
+        self.now = now.mono;
+    }
+
+    /// Starts or renews a broker's session. Returns when it expires.
+    pub(crate) fn renew(&mut self, id: NodeId, epoch: BrokerEpoch) -> MonoTime {
+        let until = self.now.plus_ms(self.timeout_ms);
+        self.valid.retain(|(other, other_epoch), _| *other != id || *other_epoch == epoch);
+        self.valid.insert((id, epoch), until);
+        until
+    }
+
+    /// Ends a broker's session, so that its next incarnation may register at once.
+    pub(crate) fn end(&mut self, id: NodeId) {
+        self.valid.retain(|(other, _), _| *other != id);
+    }
+
+    /// Returns whether the broker has an unexpired session with this epoch.
+    pub(crate) fn is_valid(&self, id: NodeId, epoch: BrokerEpoch) -> bool {
+        self.valid.get(&(id, epoch)).is_some_and(|until| *until > self.now)
+    }
+
+    /// Records a broker's state and metadata offset after a heartbeat.
+    pub(crate) fn touch(&mut self, id: NodeId, fenced: bool, shutting_down: bool, metadata_offset: Offset) {
+        let state = self.brokers.entry(id).or_insert(NO_HEARTBEAT);
+        state.active = !fenced && !shutting_down;
+        state.metadata_offset = metadata_offset;
+        if !shutting_down {
+            state.controlled_shutdown_offset = Offset::NONE;
+        }
+    }
+
+    /// Sets the metadata offset that all active brokers must reach before this broker may shut down.
+    pub(crate) fn set_controlled_shutdown_offset(&mut self, id: NodeId, offset: Offset) {
+        let state = self.brokers.entry(id).or_insert(NO_HEARTBEAT);
+        state.controlled_shutdown_offset = state.controlled_shutdown_offset.max(offset);
+    }
+
+    /// Returns whether all active brokers have reached this broker's controlled shutdown offset.
+    pub(crate) fn others_have_seen_shutdown(&self, id: NodeId) -> bool {
+        let Some(stopping) = self.brokers.get(&id) else { return true };
+        let active = self.brokers.values().filter(|state| state.active);
+        active
+            .map(|state| state.metadata_offset)
+            .min()
+            .is_none_or(|low| stopping.controlled_shutdown_offset <= low)
+    }
+
+    /// Clears all sessions.
+    pub(crate) fn clear(&mut self) {
+        self.valid.clear();
+        self.brokers.clear();
+    }
+}

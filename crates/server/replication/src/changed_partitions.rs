@@ -1,0 +1,86 @@
+//! The set of changed partitions of a follower's fetch session, with the waker of its delayed fetch.
+//!
+//! ```text
+//!  append to a log ─► add ─► wakes the delayed fetch ─► take ─► only these partitions are read
+//! ```
+//! A fetch therefore costs time in proportion to the changes, not to the size of the session.
+//!
+//! Invariant: a change made after one `take` is returned by the next. Tested by
+//! `changes_are_returned_once_and_urgent_ones_wake`.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+
+use base::ids::{PartitionIndex, TopicId};
+
+/// The changed partitions of one fetch session.
+#[derive(Debug, Default)]
+#[doc(alias = "ChangedPartitions")]
+pub struct News {
+    state: Mutex<ChangedPartitions>,
+}
+
+#[derive(Debug, Default)]
+struct ChangedPartitions {
+    changed: BTreeSet<(TopicId, PartitionIndex)>,
+    waker: Option<Waker>,
+}
+
+impl News {
+    /// Marks a partition as changed. An urgent change wakes the delayed fetch; others go with the next
+    /// response.
+    pub fn add(&self, topic: TopicId, index: PartitionIndex, is_urgent: bool) {
+        let waker = {
+            let mut state = self.state();
+            state.changed.insert((topic, index));
+            state.waker.take_if(|_| is_urgent)
+        };
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    /// Returns the partitions that changed since the last call.
+    pub fn take(&self) -> BTreeSet<(TopicId, PartitionIndex)> {
+        std::mem::take(&mut self.state().changed)
+    }
+
+    /// Registers `waker`, to be woken by the next urgent change.
+    pub fn wait(&self, waker: Waker) {
+        self.state().waker = Some(waker);
+    }
+
+    /// Returns whether a waker is registered and has not been woken.
+    pub fn is_awaited(&self) -> bool {
+        self.state().waker.is_some()
+    }
+
+    /// Removes the waker.
+    pub fn stop_waiting(&self) {
+        self.state().waker = None;
+    }
+
+    fn state(&self) -> MutexGuard<'_, ChangedPartitions> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_are_returned_once_and_urgent_ones_wake() {
+        let changes = News::default();
+        let id = |index| (TopicId::ZERO, PartitionIndex(index));
+        changes.wait(Waker::noop().clone());
+        changes.add(TopicId::ZERO, PartitionIndex(2), false);
+        assert!(changes.is_awaited());
+        changes.add(TopicId::ZERO, PartitionIndex(1), true);
+        changes.add(TopicId::ZERO, PartitionIndex(1), true);
+        assert!(!changes.is_awaited());
+        assert_eq!(changes.take(), BTreeSet::from([id(1), id(2)]));
+        assert!(changes.take().is_empty());
+    }
+}

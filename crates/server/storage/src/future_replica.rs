@@ -1,0 +1,195 @@
+//! Future replicas: moving a live log to another log directory of its broker (`AlterReplicaLogDirs`).
+//!
+//! ```text
+//! /a/orders-3                   keeps serving appends and reads
+//! /b/orders-3.<32 hex>-future   create_future ─► copy_from … copy_from, until nearly caught up
+//! replace_by, on the owner:     copy the rest ─► fsync ─► rename /b/…-future to /b/orders-3
+//!                               ─► rename /a/orders-3 to /a/…-delete
+//! ```
+//! Invariants:
+//! - Offsets, the high watermark, the producer state and existing readers carry over
+//!   (`a_move_preserves_offsets_producers_and_readers`).
+//! - A directory without a suffix holds all durable records. A crash leaves the old one, the new one, or both
+//!   (`every_crash_state_has_the_replica_with_all_that_was_durable`).
+
+use std::path::Path;
+
+use base::ids::{LeaderEpoch, Offset};
+use base::time::Now;
+use bytes::Bytes;
+use wire::batch::Batches;
+
+use crate::error::Error;
+use crate::log::{Log, LogSpec};
+use crate::read::{LogReader, ReadError};
+
+/// Disables the leader epoch check: the source log has already accepted these batches.
+const ANY_EPOCH: LeaderEpoch = LeaderEpoch(i32::MAX);
+/// The bytes per step in the final catch-up, which runs on the log's owner.
+const CATCH_UP_BYTES: usize = 1 << 20;
+
+/// Why a log could not be moved. It stays in its current directory.
+#[derive(Debug, thiserror::Error)]
+pub enum MoveError {
+    /// The source log cannot be read.
+    #[error("the source replica: {0}")]
+    Source(Error),
+    /// The destination directory failed.
+    #[error("the target log directory: {0}")]
+    Target(Error),
+}
+
+impl Log {
+    /// Creates the future replica of `source`. `spec.dir` ends in `-future`.
+    ///
+    /// # Errors
+    /// An I/O operation failed, or the directory already exists.
+    pub fn create_future(spec: LogSpec, source: &LogReader, now: Now) -> Result<Self, Error> {
+        let mut future = Self::create(spec, now)?;
+        // Records that the source compacts after this point may be copied uncompacted, so they stay dirty
+        // here.
+        future.first_dirty = source.first_dirty();
+        Ok(future)
+    }
+
+    /// Copies the next batches from `source`: at most `max_bytes`, but at least one batch unless `max_bytes`
+    /// is 0. Returns the number of bytes read.
+    ///
+    /// # Errors
+    /// One of the two disks failed, or what was read cannot be appended.
+    pub fn copy_from(&mut self, source: &LogReader, max_bytes: usize, now: Now) -> Result<usize, MoveError> {
+        self.truncate_to_source(source, now)?;
+        let ends = source.ends();
+        if self.ends.log_end < ends.local_log_start
+            && let Some(start) = source.local_start(now).map_err(MoveError::Source)?
+        {
+            self.start_after_remote(&start, true, now).map_err(MoveError::Target)?;
+        }
+        let bytes = self.read_next(source, max_bytes)?;
+        if let Some(bytes) = &bytes {
+            let base = first_offset(bytes).unwrap_or(self.ends.log_end);
+            if self.size_bytes() == 0 && base != self.ends.log_end {
+                self.truncate_fully_and_start_at(base, now).map_err(MoveError::Target)?;
+            }
+            self.append_copy(bytes.clone(), source, now)?;
+        }
+        self.set_high_watermark(ends.high_watermark);
+        let log_start = ends.log_start.min(self.ends.high_watermark);
+        self.advance_log_start(log_start).map_err(MoveError::Target)?;
+        Ok(bytes.map_or(0, |bytes| bytes.len()))
+    }
+
+    /// Replaces this log with `future`: copies the remaining batches, fsyncs them, and renames both
+    /// directories, this log's to `set_aside`. Existing [`LogReader`]s stay valid.
+    ///
+    /// # Errors
+    /// The outer error means that the log was not replaced. The inner error means that it was, but that
+    /// renaming the old directory failed.
+    pub fn replace_by(
+        &mut self,
+        mut future: Self,
+        set_aside: &Path,
+        now: Now,
+    ) -> Result<Result<(), Error>, MoveError> {
+        self.check_online().map_err(MoveError::Source)?;
+        self.write_staged(now).map_err(MoveError::Source)?;
+        let source = self.reader.clone();
+        while future.ends.log_end < self.ends.log_end {
+            if future.copy_from(&source, CATCH_UP_BYTES, now)? == 0 && future.ends.log_end < self.ends.log_end
+            {
+                let reason = format!("no batch at offset {}, below the log end offset", future.ends.log_end);
+                return Err(MoveError::Source(Error::corrupt(&self.location.dir(), 0, reason)));
+            }
+        }
+        future.copy_from(&source, 0, now)?;
+        // A corrupt base offset, which the CRC does not cover, can make the copy end elsewhere.
+        let (copied_end, log_end) = (future.ends.log_end, self.ends.log_end);
+        if copied_end != log_end {
+            let reason = format!("its copy ends at offset {copied_end} instead of {log_end}");
+            return Err(MoveError::Source(Error::corrupt(&self.location.dir(), 0, reason)));
+        }
+        future.copy_state_from(self, now).map_err(MoveError::Target)?;
+        let dir = future.location.dir().with_file_name(self.topic_partition.dir_name());
+        future.location.rename(&dir).map_err(MoveError::Target)?;
+        // The new directory is now the current replica, also after a crash.
+        let old = self.replace_with(future);
+        Ok(old.location.rename(set_aside))
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.segments().iter().map(|segment| segment.size()).sum()
+    }
+
+    /// Truncates this replica to where it diverges from the source, which may have been truncated since the
+    /// last copy.
+    fn truncate_to_source(&mut self, source: &LogReader, now: Now) -> Result<(), MoveError> {
+        let common = self.reader.latest_epoch().and_then(|epoch| source.end_offset_for_epoch(epoch));
+        let end = common.map_or(self.ends.log_end, |(_, end)| end).min(source.ends().log_end);
+        if end < self.ends.log_end {
+            self.truncate_to(end, now).map_err(MoveError::Target)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the source's next batches; `None` if there are none.
+    fn read_next(&self, source: &LogReader, max_bytes: usize) -> Result<Option<Bytes>, MoveError> {
+        let (from, ends) = (self.ends.log_end.max(source.ends().log_start), source.ends());
+        if from >= ends.log_end || max_bytes == 0 {
+            return Ok(None);
+        }
+        let read = match source.read(from, ends.log_end, max_bytes, true) {
+            Ok(read) => read,
+            // Retention has just passed the offset; the next step starts after it.
+            Err(ReadError::OffsetOutOfRange { ends, .. }) if from < ends.local_log_start => return Ok(None),
+            Err(ReadError::Storage(error)) => return Err(MoveError::Source(error)),
+            Err(other) => return Err(MoveError::Source(Error::corrupt(&source.dir(), 0, other.to_string()))),
+        };
+        let Some(records) = read.records else { return Ok(None) };
+        let failed = |error| Error::Io { action: "read", path: source.dir().to_path_buf(), source: error };
+        records.to_bytes().map(Some).map_err(|error| MoveError::Source(failed(error)))
+    }
+
+    fn append_copy(&mut self, bytes: Bytes, source: &LogReader, now: Now) -> Result<(), MoveError> {
+        if let Err(refusal) = self.stage_replicated(now, ANY_EPOCH, bytes) {
+            return Err(match self.check_online() {
+                Err(error) => MoveError::Target(error),
+                Ok(()) => MoveError::Source(Error::corrupt(&source.dir(), 0, refusal.reason)),
+            });
+        }
+        self.write_staged(now).map_err(MoveError::Target)
+    }
+
+    /// Copies the state that the batches do not carry, and makes this log durable.
+    fn copy_state_from(&mut self, source: &Self, now: Now) -> Result<(), Error> {
+        debug_assert_eq!(self.ends.log_end, source.ends.log_end);
+        self.config = source.config.clone();
+        self.latest_epoch = source.latest_epoch;
+        self.store_log_start(source.stored_log_start)?;
+        self.ends.log_start = source.ends.log_start;
+        self.ends.local_log_start = source.ends.log_start.max(self.segments()[0].base());
+        self.ends.high_watermark = source.ends.high_watermark;
+        *self.reader.epochs() = source.reader.epochs().clone();
+        self.epochs_changed = true;
+        self.write_epochs()?;
+        if let Some(job) = self.closing_sync_job()? {
+            self.synced(job.run(), now)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces this log with `future`, keeping the reader and the producer state. Returns the old log.
+    fn replace_with(&mut self, future: Self) -> Self {
+        let segments = future.segments().to_vec();
+        let reader = self.reader.clone();
+        let mut old = std::mem::replace(self, future);
+        std::mem::swap(&mut self.producers, &mut old.producers);
+        reader.set_location(self.location.clone());
+        self.reader = reader;
+        self.publish_segments(segments);
+        old
+    }
+}
+
+pub(crate) fn first_offset(bytes: &[u8]) -> Option<Offset> {
+    Batches::new(bytes).next()?.ok().map(|batch| batch.base_offset())
+}
