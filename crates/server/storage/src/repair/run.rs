@@ -121,7 +121,7 @@ impl Repair<'_> {
     }
 
     fn set_aside(&mut self, path: &Path) -> Result<(), Error> {
-        if self.disk.metadata(path).context("look at", path)?.is_dir {
+        if self.disk.metadata(path).context("stat", path)?.is_dir {
             self.disk.set_aside(path).context("set aside", path)?;
             self.moved_away.extend(partition_of(path));
             self.lost.push(format!("{} was moved to the backup directory", path.display()));
@@ -184,7 +184,7 @@ impl Repair<'_> {
         self.disk.sync_dir(path).context("sync", path)?;
         let file = FileKind::Log.path(path, base);
         let open = self.disk.open(&file, OpenMode::Write).context("open", &file)?;
-        open.set_len(position).context("cut", &file)?;
+        open.set_len(position).context("truncate", &file)?;
         open.sync_data().context("sync", &file)?;
         self.lost.push(format!(
             "{}: all records from offset {end}, truncated at byte {position} of {}; {} later segments",

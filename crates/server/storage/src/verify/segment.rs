@@ -43,7 +43,7 @@ pub(super) fn verify(
 ) -> Result<Option<Offset>, Error> {
     let path = FileKind::Log.path(dir, bounds.base);
     let file = disk.open(&path, OpenMode::Read).context("open", &path)?;
-    let length = file.len().context("measure", &path)?;
+    let length = file.len().context("stat", &path)?;
     report.segments += 1;
     report.bytes += length;
     for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
@@ -112,7 +112,7 @@ pub(super) fn snapshot(
     report: &mut Report,
 ) -> Result<(), Error> {
     let file = disk.open(path, OpenMode::Read).context("open", path)?;
-    let length = file.len().context("measure", path)?;
+    let length = file.len().context("stat", path)?;
     let mut scan = Scan::new(file, 0, length);
     let (mut end, mut has_footer) = (Offset(0), false);
     loop {
