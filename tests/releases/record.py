@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Records the data directory of a release, for the test `services::releases`.
 
-    unshare -rn sh -c 'ip link set lo up; tests/releases/record.py BINARY COMMIT'
+    unshare -rn sh -c 'ip link set lo up; tests/releases/record.py BINARY COMMIT [PRODUCER]'
 
 BINARY is `ottla` built at COMMIT. It uses its default ports, hence the network namespace. The result is COMMIT.tar.gz, beside this script.
+PRODUCER is a later `ottla` that sends the transactions, which the tools of 98a1f34 could not.
 Each release stores what the one before did, and the state of the features that it added. The last process is killed with `kill -9`.
 """
 import json
@@ -19,6 +20,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 OTTLA, COMMIT = str(Path(sys.argv[1]).resolve()), sys.argv[2]
+PRODUCER = str(Path(sys.argv[3]).resolve()) if sys.argv[3:] else OTTLA
 ARCHIVE = Path(__file__).resolve().with_name(f"{COMMIT}.tar.gz")
 SERVER = "--bootstrap-server 127.0.0.1:9092"
 STRINGS = {"value.converter": "org.apache.kafka.connect.storage.StringConverter"}
@@ -92,9 +94,10 @@ def transactions() -> None:
     """Commits three records, and leaves a second transaction open."""
     run(f"kafka-topics {SERVER} --create --topic tx --partitions 1")
     produce = "kafka-producer-perf-test --topic tx --record-size 4 --producer-props bootstrap.servers=127.0.0.1:9092 --transactional-id"
-    run(f"{produce} committed --num-records 3 --throughput -1 --transaction-duration-ms 50000")
+    quick = f"{produce} committed --num-records 3 --throughput -1 --transaction-duration-ms 50000"
+    subprocess.run([PRODUCER, *quick.split()], stdout=subprocess.DEVNULL, timeout=180, check=True)
     slow = f"{produce} open --num-records 1000 --throughput 2 --transaction-duration-ms 50000"
-    producer = subprocess.Popen([OTTLA, *slow.split()], stdout=subprocess.DEVNULL)
+    producer = subprocess.Popen([PRODUCER, *slow.split()], stdout=subprocess.DEVNULL)
     until("an uncommitted record", lambda: int(run(f"kafka-get-offsets {SERVER} --topic tx").split(":")[-1]) > 4)
     producer.kill()
     producer.wait()
