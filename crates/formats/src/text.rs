@@ -6,8 +6,9 @@ use prost_reflect::prost::Message as _;
 use schema::Schema;
 use serde_json::Value as Json;
 
+use crate::codec::json_validation::Validator;
 use crate::codec::prepared::prefix;
-use crate::codec::{avro, avro_json, json, json_validation, protobuf, protobuf_json};
+use crate::codec::{avro, avro_json, json, protobuf, protobuf_json};
 use crate::{RegisteredSchema, Result};
 
 /// Returns a whole record.
@@ -29,7 +30,8 @@ pub fn encode(schema: &RegisteredSchema, text: &str) -> Result<Bytes> {
             );
         }
         Schema::Json(root, named) => {
-            json_validation::validate(&parsed, text.len(), root, named, &codec.patterns)?;
+            let validator = codec.validator.get_or_init(|| Validator::new(root, named));
+            validator.as_ref().map_err(String::clone)?.validate(&parsed)?;
             out.extend(text.trim().bytes());
         }
     }

@@ -5,12 +5,14 @@
 //! ```
 
 use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes};
 use schema::Schema;
 
 use super::adapt::{adapt, expressible, spelled_as};
+use super::json_validation::Validator;
 use super::{avro, json, json_schema, protobuf};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
@@ -44,7 +46,8 @@ pub fn infer(schema: &Arc<Schema>, name: Option<&str>) -> Result<SqlType, String
 pub struct Prepared {
     pub schema: Arc<Schema>,
     pub(crate) names: avro::Names,
-    pub(crate) patterns: super::json_validation::Patterns,
+    /// Compiled on first use. The validator has no state that a panic could leave inconsistent.
+    pub(crate) validator: AssertUnwindSafe<std::sync::OnceLock<Result<Validator, String>>>,
     with_units: std::sync::OnceLock<Result<SqlType, String>>,
     /// By Protobuf message name; Avro has one entry.
     kinds: Mutex<HashMap<String, Result<SqlType, String>>>,
@@ -61,7 +64,7 @@ impl Prepared {
         Self {
             schema,
             names,
-            patterns: Default::default(),
+            validator: Default::default(),
             with_units: Default::default(),
             kinds: Mutex::default(),
         }
