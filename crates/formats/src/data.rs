@@ -1,5 +1,6 @@
 //! Positional values and their types, which the codecs read and write.
 
+pub mod calendar;
 pub mod cast;
 pub mod decimal;
 pub mod time;

@@ -1,0 +1,214 @@
+//! Parses as `SimpleDateFormat` does: a value beyond its range carries into the next larger field, and of
+//! conflicting fields the last one wins, by the rules of `java.util.Calendar`.
+
+use super::DAY;
+use super::local::{GREGORIAN_START, LocalTime, MONTHS, WEEKDAYS, julian_month_start, weekday};
+use super::syntax::{Dialect, FieldReader, strip_ignoring_case, strip_name};
+use super::write::UTC_LONG_NAME;
+use crate::data::calendar::Date;
+use crate::data::zone::Zone;
+
+/// Letters that set the same field, so that the later one replaces the earlier.
+const SYNONYMS: [&str; 5] = ["yY", "ML", "Eu", "Hk", "hK"];
+
+/// The fields of a text.
+#[derive(Clone)]
+pub(super) struct LenientFields {
+    /// Pattern letters with values as in [`LocalTime::field`], in the order of the text.
+    values: Vec<(char, i64)>,
+    /// The UTC offset in seconds.
+    offset: i64,
+    /// Whether the year had two digits and so lacks its century.
+    is_short_year: bool,
+}
+
+impl FieldReader for LenientFields {
+    const DIALECT: Dialect = Dialect::Simple;
+
+    fn read_field<'a>(&mut self, text: &'a str, letter: char, count: usize, fixed: bool) -> Option<&'a str> {
+        // Blanks are skipped before numbers and zones, but not before names.
+        let trimmed = text.trim_start_matches([' ', '\t']);
+        let name = |names: &[&str], first: i64| {
+            let abbreviated = || strip_name(text, names, names[0].len() < 3);
+            strip_name(text, names, true)
+                .or_else(abbreviated)
+                .map(|(index, rest)| (first + i64::from(index), rest))
+        };
+        let (value, rest) = match letter {
+            'G' => name(&["BC", "AD"], 0)?,
+            'M' | 'L' if count >= 3 => name(&MONTHS, 1)?,
+            'E' => name(&WEEKDAYS, 0)?,
+            'a' => name(&["AM", "PM"], 0)?,
+            'X' | 'Z' | 'z' => {
+                let (offset, rest) = read_zone(trimmed, letter, count)?;
+                self.offset = offset;
+                return Some(rest);
+            }
+            _ => {
+                let blanks = text.len() - trimmed.len();
+                let window = if fixed { text.as_bytes().get(blanks..count)? } else { trimmed.as_bytes() };
+                let sign = usize::from(window.starts_with(b"-"));
+                let digits = window[sign..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+                let (number, rest) = trimmed.split_at(sign + digits);
+                if matches!(letter, 'y' | 'Y') {
+                    self.is_short_year = count <= 2 && sign == 0 && digits == 2;
+                }
+                (number.parse::<i32>().ok()?.into(), rest)
+            }
+        };
+        let group = SYNONYMS.into_iter().find(|group| group.contains(letter)).unwrap_or_default();
+        self.values.retain(|(earlier, _)| *earlier != letter && !group.contains(*earlier));
+        self.values.push((letter, value));
+        Some(rest)
+    }
+}
+
+/// Returns the UTC offset in seconds, and the rest.
+fn read_zone(text: &str, letter: char, count: usize) -> Option<(i64, &str)> {
+    if letter == 'X' {
+        let minutes = [None, Some(""), Some(":")][count - 1];
+        return text.strip_prefix('Z').map(|rest| (0, rest)).or_else(|| read_offset(text, 2, minutes));
+    }
+    if let Some(rest) = strip_ignoring_case(text, "GMT") {
+        return if rest.starts_with(['+', '-']) { read_offset(rest, 1, Some(":")) } else { Some((0, rest)) };
+    }
+    let named = |length| {
+        let (name, rest) = text.split_at_checked(length)?;
+        let seconds = match name.to_ascii_uppercase().as_str() {
+            "WET" => 0,
+            "CET" => 3600,
+            "EET" => 7200,
+            name if name.bytes().all(|byte| byte.is_ascii_alphabetic()) => match Zone::parse_in_text(name)? {
+                Zone::Fixed(seconds) => seconds,
+                Zone::Place(_) => return None,
+            },
+            _ => return None,
+        };
+        Some((seconds.into(), rest))
+    };
+    let long_name = || Some((0, strip_ignoring_case(text, UTC_LONG_NAME)?));
+    read_offset(text, 2, Some("")).or_else(long_name).or_else(|| named(3)).or_else(|| named(4))
+}
+
+/// Reads a sign, at least `hour_digits` digits of hours and, if there is a separator, minutes.
+fn read_offset<'a>(text: &'a str, hour_digits: usize, separator: Option<&str>) -> Option<(i64, &'a str)> {
+    let number = |text: &'a str, least: usize, limit: i64| {
+        let digits = text.bytes().take(2).take_while(u8::is_ascii_digit).count();
+        let value = text[..digits].parse::<i64>().ok()?;
+        (digits >= least && value < limit).then_some((value, &text[digits..]))
+    };
+    let (hours, rest) = number(text.strip_prefix(['+', '-'])?, hour_digits, 24)?;
+    let (minutes, rest) = match separator {
+        Some(separator) => number(rest.strip_prefix(separator)?, 2, 60)?,
+        None => (0, rest),
+    };
+    Some(((hours * 60 + minutes) * if text.starts_with('-') { -60 } else { 60 }, rest))
+}
+
+impl LenientFields {
+    pub(super) fn new() -> Self {
+        Self { values: Vec::with_capacity(8), offset: 0, is_short_year: false }
+    }
+
+    /// Returns the timestamp, or `None` if it is out of range. A two-digit year falls into the 100 years from
+    /// the timestamp `century_start`. If `strict`, every field must agree with the result.
+    pub(super) fn resolve(mut self, century_start: impl FnOnce() -> i64, strict: bool) -> Option<i64> {
+        if self.is_short_year {
+            let (start, index) = (century_start(), self.position("yY") - 1);
+            let first_year = Date::from_millis(start)?.year();
+            let year = first_year + (self.values[index].1 - first_year).rem_euclid(100);
+            self.values[index].1 = year;
+            if year == first_year && self.local()? - self.offset * 1000 < start {
+                self.values[index].1 += 100;
+            }
+        }
+        let local = self.local()?;
+        let time = LocalTime::new(local, Dialect::Simple)?;
+        let agrees = || self.values.iter().all(|(letter, value)| time.field(*letter) == *value);
+        (!strict || agrees()).then_some(local - self.offset * 1000)
+    }
+
+    /// Returns the position, from 1, of the last field with one of the letters, or 0 if there is none.
+    fn position(&self, letters: &str) -> usize {
+        self.values.iter().rposition(|(letter, _)| letters.contains(*letter)).map_or(0, |index| index + 1)
+    }
+
+    /// Returns the position of the later of two fields, or 0 unless both are present.
+    fn pair_position(&self, first: &str, second: &str) -> usize {
+        let (first, second) = (self.position(first), self.position(second));
+        if first.min(second) == 0 { 0 } else { first.max(second) }
+    }
+
+    /// Returns the value of the last field with one of the letters. Hours and weekdays count from 0.
+    fn get(&self, letters: &str) -> Option<i64> {
+        Some(match self.values[self.position(letters).checked_sub(1)?] {
+            ('k', 24) | ('h', 12) => 0,
+            ('u', day) if (1..=7).contains(&day) || self.has_week_year() => day.rem_euclid(7),
+            // Java takes any other number as a `Calendar` weekday, where 1 is Sunday.
+            ('u', day) => (day - 1).rem_euclid(7),
+            (_, value) => value,
+        })
+    }
+
+    /// Returns the local time in milliseconds since the epoch.
+    fn local(&self) -> Option<i64> {
+        let get = |letters| self.get(letters).unwrap_or(0);
+        let is_24_hour = self.position("Hk") > self.pair_position("hK", "a");
+        let hour = if is_24_hour { get("Hk") } else { get("hK") + 12 * get("a") };
+        let time = ((hour * 60 + get("m")) * 60 + get("s")) * 1000 + get("S");
+        let year = self.get("yY").unwrap_or(1970);
+        // A week year is already signed.
+        let year = if self.get("G") == Some(0) && !self.has_week_year() { 1 - year } else { year };
+        let gregorian = self.days(year, |year, month| Some(Date::new(year, month, 1)?.days()))?;
+        let is_gregorian = year >= 1582 && gregorian + time.div_euclid(DAY) >= GREGORIAN_START;
+        let days = if is_gregorian { gregorian } else { self.days(year, julian_month_start)? };
+        Some(days * DAY + time)
+    }
+
+    fn has_week_year(&self) -> bool {
+        self.position("Y") > 0
+    }
+
+    /// Returns the days since the epoch, in the calendar whose months begin at `month_start(year, month)`.
+    fn days(&self, year: i64, month_start: fn(i64, i64) -> Option<i64>) -> Option<i64> {
+        let start =
+            |month: i64| month_start(year + (month - 1).div_euclid(12), (month - 1).rem_euclid(12) + 1);
+        let (month, day_of_week) = (self.get("ML").unwrap_or(1), self.get("Eu").unwrap_or(0));
+        let in_week = |first: i64, week: i64| first - weekday(first) + 7 * (week - 1) + day_of_week;
+        Some(match self.deciding_field() {
+            'd' => start(month)? + self.get("d").unwrap_or(1) - 1,
+            'D' => start(1)? + self.get("D")? - 1,
+            'w' => {
+                let day_number =
+                    self.values.iter().find(|(letter, _)| *letter == 'u' && self.has_week_year());
+                let carry = day_number.map_or(0, |(_, day)| (day - 1).div_euclid(7));
+                in_week(start(1)?, self.get("w").unwrap_or(1) + carry)
+            }
+            'W' => in_week(start(month)?, self.get("W")?),
+            _ => {
+                // A negative occurrence of the weekday counts from the end of the month.
+                let first = match self.get("F").unwrap_or(1) {
+                    occurrence @ 0.. => start(month)? + 7 * (occurrence - 1),
+                    occurrence => start(month + 1)? + 7 * occurrence,
+                };
+                first + (day_of_week - weekday(first)).rem_euclid(7)
+            }
+        })
+    }
+
+    /// Returns the letter of the field that selects the day: `d`, `D`, `w`, `W` or `F`.
+    fn deciding_field(&self) -> char {
+        if self.has_week_year() {
+            return 'w';
+        }
+        // A week field ranks with the weekday if that comes later. Its own position breaks the tie.
+        let week = |letter| (self.pair_position(letter, "Eu"), self.position(letter));
+        let alone = |letter| (self.position(letter), 0);
+        let latest = |ranks: &[((usize, usize), char)]| {
+            ranks.iter().max().filter(|((position, _), _)| *position > 0).map(|(_, letter)| *letter)
+        };
+        latest(&[(alone("d"), 'd'), (alone("D"), 'D'), (week("w"), 'w'), (week("W"), 'W'), (week("F"), 'F')])
+            .or_else(|| latest(&[(alone("w"), 'w'), (alone("W"), 'W'), (alone("FEu"), 'F')]))
+            .unwrap_or('d')
+    }
+}
