@@ -4,6 +4,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
+use formats::data::calendar;
 use indexmap::{Equivalent, IndexMap};
 
 use super::{Decimal, Kind, Logical, Schema, Struct};
@@ -268,18 +269,23 @@ impl fmt::Display for Value {
             }
             Self::Struct(value) => value.fmt(f),
             Self::Decimal(value) => value.fmt(f),
-            Self::Date(days) => moment(f, i64::from(*days) * DAY_MS, "%Y-%m-%d"),
-            Self::Time(ms) => moment(f, i64::from(*ms), "%H:%M:%S%.3f"),
-            Self::Timestamp(ms) => moment(f, *ms, "%Y-%m-%dT%H:%M:%S%.3fZ"),
+            Self::Date(days) => moment(f, i64::from(*days) * DAY_MS, |f, date| write!(f, "{date}")),
+            Self::Time(ms) => write!(f, "{}", calendar::clock(i64::from(*ms), 3)),
+            Self::Timestamp(ms) => moment(f, *ms, |f, date| write!(f, "{date}T{}Z", calendar::clock(*ms, 3))),
         }
     }
 }
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
-fn moment(f: &mut fmt::Formatter<'_>, ms: i64, format: &str) -> fmt::Result {
-    match chrono::DateTime::from_timestamp_millis(ms) {
-        Some(moment) => write!(f, "{}", moment.format(format)),
+/// Writes a timestamp with `write`, or as its number if it is out of the calendar's range.
+fn moment(
+    f: &mut fmt::Formatter<'_>,
+    ms: i64,
+    write: impl FnOnce(&mut fmt::Formatter<'_>, calendar::Date) -> fmt::Result,
+) -> fmt::Result {
+    match calendar::Date::from_millis(ms) {
+        Some(date) => write(f, date),
         None => write!(f, "{ms}"),
     }
 }

@@ -46,7 +46,7 @@ enum Source {
 
 impl Source {
     fn value(&self, topic: &str, data: &SchemaAndValue) -> Result<Value> {
-        let now = || chrono::Utc::now().timestamp_millis();
+        let now = || jiff::Timestamp::now().as_millisecond();
         Ok(match self {
             // Without a schema, a timestamp is a number.
             Self::Now if data.schema.is_none() => Value::Int64(now()),

@@ -102,9 +102,9 @@ fn millis(data: &SchemaAndValue, name: &str) -> Result<Option<i64>> {
         (Value::Int64(micros), Some("MicroTimestamp")) => micros / 1000,
         (Value::Int64(nanos), Some("NanoTimestamp")) => nanos / 1_000_000,
         (Value::String(text), Some("ZonedTimestamp"))
-            if let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) =>
+            if let Some(ms) = formats::data::calendar::parse_with_offset(text) =>
         {
-            time.timestamp_millis()
+            ms
         }
         _ => return Err(Error::data(format!("the column {name} is not a timestamp"))),
     }))

@@ -31,7 +31,7 @@ impl Transform for SetTimestamp {
     fn apply(&mut self, mut record: ConnectRecord, _offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let value = &self.part.of(&mut record).value;
         let timestamp = match &self.field {
-            None => chrono::Utc::now().timestamp_millis(),
+            None => jiff::Timestamp::now().as_millisecond(),
             Some(_) if value.is_null() => return Ok(Some(record)),
             Some(name) => match value.field(name).unwrap_or(&Value::Null) {
                 Value::Timestamp(millis @ 0..) | Value::Int64(millis @ 0..) => *millis,

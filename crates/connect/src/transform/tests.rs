@@ -143,7 +143,7 @@ fn common_transforms_add_fields_and_change_case() {
         assert_eq!(payload("ExtractNestedField$Value", nested("zip_code"))["zip"], "z");
         assert!(run("ExtractNestedField$Value", nested("absent"), value).is_err());
         assert_eq!(payload("TopicNameToField$Value", json!({"field": "from"}))["from"], "ORDER_LINES");
-        let before = chrono::Utc::now().timestamp_millis();
+        let before = jiff::Timestamp::now().as_millisecond();
         let stamped = payload("TimestampNowField$Value", json!({"fields": "order_id,at"}));
         assert!(
             stamped["at"].as_i64().unwrap() >= before && stamped["order_id"] == stamped["at"],

@@ -1,18 +1,18 @@
 //! Times as users write them.
 
-use chrono::{DateTime, NaiveDate, NaiveDateTime, SecondsFormat, Utc};
+use formats::data::calendar::{self, Date};
+use jiff::civil;
 
 use crate::{Error, Result};
 
 /// Milliseconds since the epoch.
 pub fn now_ms() -> i64 {
-    Utc::now().timestamp_millis()
+    jiff::Timestamp::now().as_millisecond()
 }
 
 /// Formats a timestamp in UTC, or as its number if it is beyond the calendar.
 pub fn format(ms: i64) -> String {
-    DateTime::from_timestamp_millis(ms)
-        .map_or_else(|| ms.to_string(), |time| time.to_rfc3339_opts(SecondsFormat::Millis, true))
+    Date::from_millis(ms).map_or_else(|| ms.to_string(), |date| format!("{date}T{}Z", calendar::clock(ms, 3)))
 }
 
 /// Parses milliseconds since the epoch, an ISO 8601 date or time (UTC unless it has an offset), or an age such as `15m`.
@@ -27,11 +27,11 @@ pub fn parse(text: &str) -> Result<i64> {
     let local = || {
         let time = ["%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%dT%H:%M"]
             .into_iter()
-            .find_map(|form| NaiveDateTime::parse_from_str(&text, form).ok());
-        Some(time.or_else(|| Some(text.parse::<NaiveDate>().ok()?.into()))?.and_utc().timestamp_millis())
+            .find_map(|form| civil::DateTime::strptime(form, &text).ok());
+        time.or_else(|| Some(civil::Date::strptime("%Y-%m-%d", &text).ok()?.into())).map(calendar::to_millis)
     };
     age.or_else(|| text.parse().ok())
-        .or_else(|| Some(DateTime::parse_from_rfc3339(&text).ok()?.timestamp_millis()))
+        .or_else(|| calendar::parse_with_offset(&text))
         .or_else(local)
         // Negative timestamps have special meanings in ListOffsets.
         .map(|ms| ms.max(0))

@@ -1,6 +1,6 @@
 //! Functions of dates and times.
 
-use chrono::{Datelike, Months, NaiveDate};
+use formats::data::calendar::Date;
 
 use super::{Call, Function, f};
 use crate::data::time::{DAY, Pattern};
@@ -129,13 +129,9 @@ fn moved(millis: i64, call: &Call<'_>, sign: i64) -> Result<i64, String> {
             .and_then(|by| millis.checked_add(by))
             .ok_or_else(|| "the time is out of range".to_owned());
     }
-    let (days, rest) = (millis.div_euclid(DAY), millis.rem_euclid(DAY));
-    let date =
-        NaiveDate::from_num_days_from_ce_opt((days + 719_163) as i32).ok_or("the date is out of range")?;
-    let months = Months::new(by.unsigned_abs() as u32 * if unit == Unit::Years { 12 } else { 1 });
-    let moved = if by < 0 { date.checked_sub_months(months) } else { date.checked_add_months(months) };
-    let moved = moved.ok_or("the date is out of range")?;
-    Ok((i64::from(moved.num_days_from_ce()) - 719_163) * DAY + rest)
+    let months = by.saturating_mul(if unit == Unit::Years { 12 } else { 1 });
+    let moved = Date::from_millis(millis).and_then(|date| date.add_months(months));
+    Ok(moved.ok_or("the date is out of range")?.days() * DAY + millis.rem_euclid(DAY))
 }
 
 fn date_moved(call: &Call<'_>, sign: i64) -> Result<Value, String> {

@@ -2,8 +2,10 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use chrono::{DateTime, Datelike, NaiveDate};
+use jiff::{SignedDuration, civil};
 use regex_lite::Regex;
+
+const EPOCH: civil::Date = civil::date(1970, 1, 1);
 
 /// Milliseconds since the epoch.
 pub fn now_ms() -> i64 {
@@ -13,8 +15,14 @@ pub fn now_ms() -> i64 {
 
 /// A time by a pattern of Java's `SimpleDateFormat`, as far as numbers go: `y M d H m s S`. Other letters stay as they are.
 pub fn format(ms: i64, pattern: &str) -> String {
-    let Some(date) = DateTime::from_timestamp_millis(ms) else { return ms.to_string() };
-    let (year, month, day) = (i64::from(date.year()), i64::from(date.month()), i64::from(date.day()));
+    // jiff ends with the year 9999, and the calendar repeats every 400 years.
+    const CYCLE_MS: i64 = 146_097 * 86_400_000;
+    let date = EPOCH.saturating_add(SignedDuration::from_millis(ms.rem_euclid(CYCLE_MS)));
+    let year = i64::from(date.year()) + 400 * ms.div_euclid(CYCLE_MS);
+    if !(-262_143..=262_142).contains(&year) {
+        return ms.to_string();
+    }
+    let (month, day) = (i64::from(date.month()), i64::from(date.day()));
     let in_day = ms.rem_euclid(86_400_000);
     let mut text = String::new();
     let mut letters = pattern.chars().peekable();
@@ -62,10 +70,11 @@ pub fn parse_datetime(text: &str) -> Result<i64, String> {
         let (hour, minute, second, ms) = (number(4)?, number(5)?, number(6)?, number(7)?);
         let sign = if parts.get(8).is_some_and(|sign| sign.as_str() == "-") { -1 } else { 1 };
         let zone = sign * (number(9)? * 60 + number(10)?);
-        let small = |number: i64| u32::try_from(number).ok();
-        let date = NaiveDate::from_ymd_opt(year.try_into().ok()?, small(month)?, small(day)?)?;
-        let local = date.and_hms_opt(small(hour)?, small(minute)?, small(second)?)?.and_utc();
-        (ms < 1000).then(|| local.timestamp_millis() + ms - zone * 60_000)
+        let small = |number: i64| i8::try_from(number).ok();
+        let date = civil::Date::new(year.try_into().ok()?, small(month)?, small(day)?).ok()?;
+        let time = civil::Time::new(small(hour)?, small(minute)?, small(second)?, 0).ok()?;
+        let local = date.to_datetime(time).duration_since(EPOCH.into());
+        (ms < 1000).then(|| local.as_secs() * 1000 + ms - zone * 60_000)
     });
     ms.ok_or_else(|| format!("Unparseable date: \"{text}\""))
 }
@@ -101,6 +110,7 @@ mod tests {
         check(1_795_280_948_495, "yyyy-MM-dd HH:mm:ss:SSS", "2026-11-21 17:09:08:495");
         check(1_795_280_948_495, "dd.M.yy", "21.11.26");
         check(-1, "yyyy", "1969");
+        check(253_402_300_800_000, "yyyy-MM-dd", "10000-01-01");
     }
     #[test]
     fn dates_are_read_as_java_reads_them() {

@@ -1,8 +1,8 @@
 //! Partition specs, and the partition of a row.
 
-use chrono::{DateTime, Datelike};
 use connect::data::{Kind, Logical};
 use connect::{Error, Result, Schema, Value};
+use formats::data::calendar::Date;
 use serde_json::{Value as Json, json};
 
 use crate::common::parquet_file::{FIELD_ID, ICEBERG_TYPE};
@@ -177,10 +177,7 @@ impl Transform {
             Value::Date(days) => (Some(i64::from(*days)), Some(i64::from(*days))),
             other => (other.as_i64(), other.as_i64().map(|micros| micros.div_euclid(24 * HOUR_MICROS))),
         };
-        let months = || {
-            DateTime::from_timestamp(days? * 86_400, 0)
-                .map(|date| i64::from(date.year() - 1970) * 12 + i64::from(date.month0()))
-        };
+        let months = || Date::from_days(days?).map(|date| (date.year() - 1970) * 12 + date.month() - 1);
         Some(match (self, value) {
             (Self::Void, _) | (_, Value::Null) => return None,
             (Self::Identity, _) => number.map_or_else(|| value.clone(), Value::Int64),

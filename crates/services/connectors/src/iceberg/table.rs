@@ -498,7 +498,7 @@ impl Table {
             }
         }
         let time =
-            chrono::Utc::now().timestamp_millis().max(metadata["last-updated-ms"].as_i64().unwrap_or(0));
+            jiff::Timestamp::now().as_millisecond().max(metadata["last-updated-ms"].as_i64().unwrap_or(0));
         let mut snapshot = json!({"snapshot-id": id, "sequence-number": sequence, "timestamp-ms": time, "manifest-list": list, "summary": summary, "schema-id": metadata["current-schema-id"]});
         if let Some(parent) = parent {
             snapshot["parent-snapshot-id"] = parent["snapshot-id"].clone();

@@ -91,7 +91,7 @@ impl SourceTask for HeartbeatTask {
             return Ok(Vec::new());
         }
         self.last = Some(Instant::now());
-        let now = chrono::Utc::now().timestamp_millis();
+        let now = jiff::Timestamp::now().as_millisecond();
         // The value is the format's version, 0, and the time.
         let value = SchemaAndValue::new(Schema::bytes(), [&[0, 0][..], &now.to_be_bytes()].concat());
         let key = SchemaAndValue::new(Schema::bytes(), self.key.clone());

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
-use chrono::{Datelike, NaiveDate};
 use connect::data::Decimal;
 use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
+use formats::data::calendar::Date;
 
 use super::cursor::Cursor;
 use crate::common::cdc::types::{Decimals, POINT};
@@ -89,11 +89,8 @@ pub(super) enum Cell<'a> {
 
 /// Microseconds since the epoch, or [`Cell::InvalidDate`].
 pub(super) fn date_time(year: u64, month: u64, day: u64, micros: i64) -> Cell<'static> {
-    const EPOCH_DAY: i64 = 719_163;
-    let date = NaiveDate::from_ymd_opt(year as i32, month as u32, day as u32);
-    date.map_or(Cell::InvalidDate, |date| {
-        Cell::Micros((i64::from(date.num_days_from_ce()) - EPOCH_DAY) * DAY_MICROS + micros)
-    })
+    let date = Date::new(year as i64, month as i64, day as i64);
+    date.map_or(Cell::InvalidDate, |date| Cell::Micros(date.days() * DAY_MICROS + micros))
 }
 
 static GEOMETRY: LazyLock<SchemaRef> = LazyLock::new(|| {

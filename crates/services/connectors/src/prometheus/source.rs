@@ -169,7 +169,7 @@ impl ScrapeTask {
         let (response, due) = (crate::common::http::fetch_redirected(request, RESPONSE_MAX), *due);
         self.scrapes.spawn(async move {
             tokio::time::sleep_until(due).await;
-            let time = chrono::Utc::now().timestamp_millis();
+            let time = jiff::Timestamp::now().as_millisecond();
             let samples = response.await.and_then(|(status, body)| {
                 if !status.is_success() {
                     return Err(Error::retriable(format!("the endpoint responds {status}")));

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
-use chrono::Datelike;
 use connect::data::Map;
 use connect::{ConnectRecord, Result, Schema, SchemaRef, Struct, Value};
+use formats::data::calendar::Date;
 
 use crate::common::moment::{self, Zone};
 
@@ -155,7 +155,7 @@ fn rfc3164(text: &str, now: i64, zone: Zone) -> Message<'_> {
             text.get(3..6)?.trim(),
             text.get(7..15)?,
         );
-        let year = chrono::DateTime::from_timestamp_millis(now)?.year();
+        let year = Date::from_millis(now)?.year();
         // The year is the one that brings the time nearest to now.
         let times = (year - 1..=year + 1).filter_map(|year| {
             moment::read_timestamp(&format!("{year}-{month}-{day} {clock}"), zone).map(moment::to_ms)

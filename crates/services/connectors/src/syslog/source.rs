@@ -196,7 +196,7 @@ impl SourceTask for SyslogTask {
         {
             return Err(Error::fatal("the syslog listener has failed"));
         }
-        let (now, partition) = (chrono::Utc::now().timestamp_millis(), Arc::new(OffsetMap::new()));
+        let (now, partition) = (jiff::Timestamp::now().as_millisecond(), Arc::new(OffsetMap::new()));
         let mut records = Vec::new();
         for (bytes, peer) in messages {
             let text = String::from_utf8_lossy(&bytes);

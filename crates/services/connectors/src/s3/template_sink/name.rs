@@ -105,7 +105,7 @@ impl Template {
         let time = if self.uses_record_time {
             record.record.timestamp
         } else {
-            Some(chrono::Utc::now().timestamp_millis())
+            Some(jiff::Timestamp::now().as_millisecond())
         };
         Ok(moment::local_ms(time.ok_or_else(|| Error::data("the record has no timestamp"))?, self.zone))
     }
