@@ -19,9 +19,9 @@ const REFERENCES_MAX: usize = 500;
 /// A schema from the registry, parsed.
 #[non_exhaustive]
 pub struct RegisteredSchema {
-    /// Its id.
+    /// The schema id.
     pub id: i32,
-    /// Its text.
+    /// The schema's definition.
     pub definition: Definition,
     /// The names and texts of all schemas that it references, dependencies first.
     pub references: Vec<(String, String)>,
@@ -29,17 +29,17 @@ pub struct RegisteredSchema {
     pub codec: Prepared,
 }
 
-/// Which schema a serializer writes with.
+/// Selects the schema that a serializer writes with.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum SchemaChoice {
-    /// This one, registered if necessary (`auto.register.schemas=true`).
+    /// This schema, registered if necessary (`auto.register.schemas=true`).
     Register(Definition),
-    /// This one, which the subject must already have.
+    /// This schema, which the subject must already have.
     Lookup(Definition),
     /// The subject's latest version (`use.latest.version`).
     Latest,
-    /// The one with this id (`use.schema.id`).
+    /// The schema with this id (`use.schema.id`).
     Id(i32),
 }
 
@@ -68,7 +68,7 @@ impl RegistryClient {
         "normalize.schemas",
     ];
 
-    /// A client of these comma-separated URLs, which are tried in turn.
+    /// Creates a client for these comma-separated URLs, which are tried in turn.
     ///
     /// # Errors
     /// An invalid URL.

@@ -1,4 +1,4 @@
-//! Avro, Protobuf and JSON Schema: their schemas as types, and their data as values.
+//! Maps Avro, Protobuf and JSON Schema to SQL types, and their data to values.
 
 pub mod adapt;
 pub mod avro;
@@ -11,14 +11,14 @@ pub mod prepared;
 pub mod protobuf;
 pub(crate) mod protobuf_json;
 
-/// What Protobuf has in place of a null.
+/// How Protobuf represents a null.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Nulls {
-    /// Zero, false or an empty text.
+    /// Zero, false or an empty string.
     #[default]
     Empty,
     /// An `optional` field that is absent.
     Optional,
-    /// An absent message around the value.
+    /// An absent wrapper message.
     Wrapped,
 }

@@ -1,4 +1,4 @@
-//! Why a record cannot be serialized or deserialized.
+//! Errors of serialization, deserialization and registry requests.
 
 /// The result of a serde or of a registry request.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

@@ -1,4 +1,4 @@
-//! Converts between the type of a schema and the type that a reader or writer has.
+//! Converts values between a schema's type and the type of a reader or writer.
 
 use crate::data::cast::cast;
 use crate::data::types::{Field, SqlType};
@@ -61,7 +61,7 @@ pub fn fits(ours: &SqlType, theirs: &SqlType) -> bool {
     }
 }
 
-/// What a column's value is in the type of the schema, or the other way round. Fields meet by name, whatever its case.
+/// Converts a value between a column's type and a schema's type. Fields match by name, case-insensitively.
 pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, String> {
     if from == to || value.is_null() {
         return Ok(value.clone());

@@ -1,4 +1,4 @@
-//! Avro: its schemas as SQL types, and its binary data.
+//! Maps Avro schemas to SQL types, and encodes and decodes Avro's binary format.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use crate::data::decimal::Decimal;
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 
-/// The types that a schema names once and refers to later.
+/// The named types of a schema, by full name.
 pub type Names = HashMap<Name, Schema>;
 
 pub fn names(schema: &Schema) -> Names {
@@ -42,7 +42,7 @@ pub(super) fn target<'a>(schema: &'a Schema, names: &'a Names) -> Result<&'a Sch
     }
 }
 
-/// Maps whose keys are no text are arrays of records with a key and a value.
+/// A map with non-string keys is an array of key-value records.
 fn entry<'a>(schema: &'a Schema, names: &'a Names) -> Option<(&'a Schema, &'a Schema)> {
     let Schema::Record(record) = target(schema, names).ok()? else { return None };
     let is_entry = record.name.name().ends_with("MapEntry");
@@ -54,7 +54,7 @@ fn entry<'a>(schema: &'a Schema, names: &'a Names) -> Option<(&'a Schema, &'a Sc
     }
 }
 
-/// The branches that are not null. Several of them make a struct with a field for each.
+/// Returns a union's non-null branches. Several branches map to a struct with one field each.
 pub(super) fn branches(union: &apache_avro::schema::UnionSchema) -> impl Iterator<Item = &Schema> {
     union.variants().iter().filter(|one| !matches!(one, Schema::Null))
 }
@@ -203,7 +203,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-/// The blocks of an array or map.
+/// Decodes the blocks of an array or map.
 fn take_blocks<T>(
     bytes: &mut Bytes,
     one: impl Fn(&mut Bytes) -> Result<T, String>,
@@ -321,7 +321,7 @@ fn read_nested(
     })
 }
 
-/// Writes a value of just the type that [`infer`] gives.
+/// Encodes a value, which must have exactly the type that [`infer`] returns.
 pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -> Result<(), String> {
     match (target(schema, names)?, value) {
         (Schema::Null, Value::Null) => {}
@@ -399,7 +399,7 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
             let mut pairs = record.fields.iter().zip(values.iter());
             pairs.try_for_each(|(field, value)| {
                 let is_union = matches!(target(&field.schema, names)?, Schema::Union(_) | Schema::Null);
-                // A null where none is allowed is the field's default.
+                // A null in a non-nullable field takes the field's default.
                 let default = field.default.as_ref().filter(|_| value.is_null() && !is_union);
                 let default = default
                     .map(|json| read_value(&json.to_string(), &infer(&field.schema, names)?))
@@ -415,7 +415,7 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
     Ok(())
 }
 
-/// The schema of a type, as ksqlDB names its parts.
+/// Returns the Avro schema of a SQL type, with ksqlDB's record names.
 pub fn define(kind: &SqlType, name: Option<&str>) -> Result<String, String> {
     let full = name.unwrap_or("io.confluent.ksql.avro_schemas.KsqlDataSourceSchema");
     let (namespace, name) = full.rsplit_once('.').unwrap_or(("", full));

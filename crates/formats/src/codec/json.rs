@@ -1,6 +1,6 @@
 //! Typed values as JSON text.
 //!
-//! Numbers that must be exact go by their digits and never through a floating-point number.
+//! Exact numbers are parsed from their digits, never through floating point.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -16,10 +16,10 @@ use crate::data::decimal::Decimal;
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 
-/// The fields of an object, each as its text.
+/// The members of an object, each with its raw JSON text.
 struct Object<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
 
-/// It is copied only when it has escapes.
+/// A JSON string, which is borrowed unless it has escapes.
 #[derive(serde::Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
@@ -53,7 +53,7 @@ pub fn members(text: &str) -> Result<Vec<(Cow<'_, str>, &RawValue)>, String> {
     object(text).map(|Object(members)| members)
 }
 
-/// Names are compared exactly first, then whatever their case.
+/// Matches names exactly first, then case-insensitively.
 pub fn read_fields(text: &str, columns: &[Field]) -> Result<Vec<Value>, String> {
     let Object(fields) = object(text)?;
     let mut values = vec![Value::Null; columns.len()];
@@ -74,7 +74,7 @@ fn has_escapes(text: &str) -> bool {
     text.bytes().any(|byte| byte < b' ' || byte == b'"' || byte == b'\\')
 }
 
-/// A value without its quotes, if it has some.
+/// Returns a JSON string's content, or any other value's text.
 fn plain(raw: &str) -> Result<Cow<'_, str>, String> {
     let Some(rest) = raw.strip_prefix('"') else { return Ok(raw.into()) };
     if let Some(text) = rest.strip_suffix('"').filter(|text| !has_escapes(text)) {
@@ -83,7 +83,7 @@ fn plain(raw: &str) -> Result<Cow<'_, str>, String> {
     serde_json::from_str(raw).map(|Text(text)| text).map_err(|error| error.to_string())
 }
 
-/// A value of this type from its text.
+/// Parses JSON text as a value of this type.
 pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
     let raw = raw.trim();
     if raw == "null" {
@@ -95,7 +95,7 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
             if raw.starts_with('"') {
                 return plain(raw).map(Value::text);
             }
-            // What is no text is shown as it would be written without blanks.
+            // A non-string value becomes its compact JSON text.
             let value: serde_json::Value = serde_json::from_str(raw).map_err(|error| error.to_string())?;
             Ok(Value::text(if value.is_number() { raw.to_owned() } else { value.to_string() }))
         }
@@ -155,7 +155,7 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
     }
 }
 
-/// What stands behind the point is cut off.
+/// Parses an integer, truncating any fraction.
 fn whole(text: &str) -> Option<i64> {
     if let Ok(number) = text.parse() {
         return Some(number);
@@ -243,7 +243,7 @@ pub fn write_value(out: &mut String, value: &Value, kind: &SqlType, readable: bo
     written.expect("a string takes everything");
 }
 
-/// A value as JSON.
+/// Formats a value as JSON.
 pub fn to_json(value: &Value, kind: &SqlType) -> serde_json::Value {
     let mut text = String::new();
     write_value(&mut text, value, kind, false);

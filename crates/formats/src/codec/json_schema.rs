@@ -1,4 +1,4 @@
-//! JSON Schema, with the hints that Connect's converters leave in it.
+//! Maps JSON Schema to SQL types and back, with the annotations of Connect's converters.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const DATE: &str = "org.apache.kafka.connect.data.Date";
 const TIME: &str = "org.apache.kafka.connect.data.Time";
 const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
 
-/// The type of what a schema allows. `root` is the document that references point into.
+/// Returns the SQL type of a schema.
 pub fn infer(root: &Json, named: &BTreeMap<String, Json>) -> Result<SqlType, String> {
     expand(root, root, named, &mut Expansion::default())
 }
@@ -103,7 +103,7 @@ fn sql_type(
     })
 }
 
-/// The schema of a type.
+/// Returns the JSON Schema of a SQL type.
 pub fn define(kind: &SqlType) -> String {
     plain(kind).to_string()
 }

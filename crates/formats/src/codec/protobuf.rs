@@ -1,6 +1,6 @@
-//! Protocol Buffers: messages as SQL types, and their data.
+//! Maps Protobuf messages to SQL types, and encodes and decodes them.
 //!
-//! A field of proto3 has no null: an absent number is zero, an absent text is empty. Messages and `optional` fields can be null.
+//! An absent proto3 scalar is zero or empty, not null. Messages and `optional` fields can be null.
 
 use std::collections::HashMap;
 
@@ -18,7 +18,7 @@ use crate::data::decimal::Decimal;
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 
-/// The message of this name, or the first one.
+/// Returns the message with this name, by default the first one.
 pub fn message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescriptor, String> {
     let fits = |message: &MessageDescriptor| {
         name.is_none_or(|name| message.name() == name || message.full_name() == name)
@@ -26,7 +26,7 @@ pub fn message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescr
     file.messages().find(fits).ok_or_else(|| format!("there is no message {}", name.unwrap_or("at all")))
 }
 
-/// Numbers with their sign in the lowest bit.
+/// Writes a zigzag varint.
 fn put_varint(out: &mut Vec<u8>, number: usize) {
     let mut rest = (number as u64) << 1;
     while rest >= 0x80 {
@@ -36,7 +36,7 @@ fn put_varint(out: &mut Vec<u8>, number: usize) {
     out.push(rest as u8);
 }
 
-/// The place of the message in its file; the first one is a single zero.
+/// Writes the message indexes of Confluent's wire format. The first message is a single zero.
 pub fn put_indexes(out: &mut Vec<u8>, file: &FileDescriptor, message: &MessageDescriptor) {
     match file.messages().position(|one| one.full_name() == message.full_name()) {
         None | Some(0) => out.push(0),
@@ -73,7 +73,7 @@ pub fn take_indexes(bytes: &mut Bytes, file: &FileDescriptor) -> Result<MessageD
     Ok(found)
 }
 
-/// Messages that stand for a single value.
+/// Returns the SQL type of a well-known message that represents a single value.
 pub(super) fn known(message: &MessageDescriptor) -> Option<SqlType> {
     Some(match message.full_name() {
         "google.protobuf.Timestamp" => SqlType::Timestamp,
@@ -220,7 +220,7 @@ pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, String> {
         }
         let value = message.get_field(&field);
         match (&*value, entry(&field)) {
-            // Absent bytes are none.
+            // Empty bytes in a field without presence are null.
             (Proto::Bytes(bytes), _) if bytes.is_empty() && !field.supports_presence() => Ok(Value::Null),
             (Proto::Map(entries), Some((key, inner))) => {
                 let entry =
@@ -272,7 +272,7 @@ pub(super) fn from_proto(value: &Proto, kind: &Kind) -> Result<Value, String> {
     })
 }
 
-/// Writes a value of just the type that [`infer`] gives.
+/// Encodes a value, which must have exactly the type that [`infer`] returns.
 pub fn write(out: &mut Vec<u8>, value: &Value, message: &MessageDescriptor) -> Result<(), String> {
     to_message(value, message)?.encode(out).map_err(|error| error.to_string())
 }
@@ -378,7 +378,7 @@ fn to_proto(value: &Value, kind: &Kind) -> Result<Proto, String> {
     })
 }
 
-/// A file with a message for a type, as ksqlDB names it.
+/// Returns the `.proto` text of a SQL type, with ksqlDB's message names.
 pub fn define(kind: &SqlType, name: Option<&str>, nulls: Nulls) -> Result<String, String> {
     define_with(kind, name, nulls, false)
 }
@@ -406,7 +406,7 @@ pub fn define_with(
     Ok(format!("syntax = \"proto3\";\n{package}\n{imports}{body}"))
 }
 
-/// The message around a single value.
+/// Returns the well-known wrapper message of a scalar type.
 fn wrapper(kind: &SqlType) -> Option<&'static str> {
     Some(match kind {
         SqlType::Boolean => "google.protobuf.BoolValue",

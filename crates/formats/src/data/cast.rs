@@ -1,4 +1,4 @@
-//! From one type to another: CAST, and what literals and wider columns do by themselves.
+//! Type conversions: explicit CAST, and the implicit coercion of literals and narrower types.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use super::time::{self, DAY};
 use super::types::SqlType;
 use super::value::Value;
 
-/// Turns values of one type into those of another. Nulls stay nulls.
+/// Converts values of one type to another. Nulls stay null.
 pub type Cast = Arc<dyn Fn(&Value) -> Result<Value, String> + Send + Sync>;
 
-/// How a CAST goes; nothing when there is none between these types.
+/// Returns the conversion for a CAST, or `None` if the types have none.
 pub fn cast(from: &SqlType, to: &SqlType) -> Option<Cast> {
     if from == to {
         return Some(Arc::new(|value| Ok(value.clone())));
@@ -67,7 +67,7 @@ pub fn cast(from: &SqlType, to: &SqlType) -> Option<Cast> {
     Some(Arc::new(move |value| if value.is_null() { Ok(Value::Null) } else { change(value) }))
 }
 
-/// How values of one type become those of a wider one without being asked.
+/// Returns the implicit conversion to a wider type, if there is one.
 pub fn widen(from: &SqlType, to: &SqlType) -> Option<Cast> {
     let fits = match (from, to) {
         (from, to) if from == to => true,
@@ -96,7 +96,7 @@ fn is_allowed(from: &SqlType, to: &SqlType) -> bool {
     }
 }
 
-/// A value as one of a simple type.
+/// Converts a value to a scalar type.
 pub fn convert(value: &Value, to: &SqlType) -> Result<Value, String> {
     let wrong = || format!("{} is no {to}", display(value));
     if let Value::String(text) = value {
@@ -128,7 +128,7 @@ pub fn fitted(number: &Decimal, precision: u32, scale: u32) -> Result<Value, Str
     number.fitted(precision, scale).map(Value::decimal).ok_or_else(overflow)
 }
 
-/// Text as a value of a simple type.
+/// Parses a string as a value of a scalar type.
 pub fn parse(text: &str, to: &SqlType) -> Result<Value, String> {
     let trimmed = text.trim();
     let wrong = || format!("invalid input syntax for type {}: \"{text}\"", to.base());
@@ -148,7 +148,7 @@ pub fn parse(text: &str, to: &SqlType) -> Result<Value, String> {
     })
 }
 
-/// Any beginning of true, yes, false and no.
+/// Parses any non-empty prefix of true, yes, false or no.
 fn boolean(text: &str) -> Option<bool> {
     let text = text.to_lowercase();
     let begins = |word: &str| !text.is_empty() && word.starts_with(&text);
@@ -161,7 +161,7 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Java's words for what is no number, too.
+/// Parses a double, including Java's `NaN` and `Infinity`.
 pub fn double(text: &str) -> Option<f64> {
     match text {
         "NaN" => Some(f64::NAN),
@@ -172,7 +172,7 @@ pub fn double(text: &str) -> Option<f64> {
     }
 }
 
-/// A floating-point number as Java writes it: `1.0`, `1.0E10`.
+/// Formats a double as Java does: `1.0`, `1.0E10`.
 pub fn show_double(number: f64) -> String {
     let size = number.abs();
     if number.is_nan() {
@@ -194,7 +194,7 @@ pub fn show_double(number: f64) -> String {
     }
 }
 
-/// A value as CAST writes it; those inside of others, too.
+/// Formats a value, nested ones included, as CAST to STRING does.
 pub fn text(value: &Value, kind: &SqlType) -> String {
     match (value, kind) {
         (Value::Array(items), SqlType::Array(item)) => {
@@ -215,7 +215,7 @@ pub fn text(value: &Value, kind: &SqlType) -> String {
     }
 }
 
-/// A value without the names of its fields.
+/// Formats a value without its type, so structs have no field names.
 pub fn display(value: &Value) -> String {
     match value {
         Value::Null => "null".to_owned(),
@@ -239,7 +239,7 @@ pub fn display(value: &Value) -> String {
     }
 }
 
-/// Rounds to a whole number as Java does: up at the middle.
+/// Rounds to an integer like Java's `Math.round`: ties round towards positive infinity.
 pub fn round_half_up(number: &Decimal) -> i64 {
     number.rescaled(0, Rounding::HalfCeiling).to_i64()
 }

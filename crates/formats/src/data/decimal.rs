@@ -1,4 +1,4 @@
-//! Exact numbers of any length, with the rounding that SQL wants.
+//! Arbitrary-precision decimals with SQL's rounding modes.
 //!
 //! Invariant: the scale is never negative.
 
@@ -9,21 +9,21 @@ use std::str::FromStr;
 use bigdecimal::{BigDecimal, RoundingMode};
 use num_bigint::{BigInt, Sign};
 
-/// `unscaled` · 10^-`scale`. Numbers are equal whatever their scale.
+/// `unscaled` · 10^-`scale`. Equality ignores the scale.
 #[derive(Clone, Debug)]
 pub struct Decimal {
     pub unscaled: BigInt,
     pub scale: u32,
 }
 
-/// More digits than any type has. Without a limit `1e999999999` would fill the memory.
+/// Exceeds the precision of any type. Without a limit, `1e999999999` would exhaust memory.
 const DIGITS_MAX: u32 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rounding {
-    /// Away from zero at the middle.
+    /// To the nearest; ties round away from zero.
     HalfUp,
-    /// Towards positive infinity at the middle.
+    /// To the nearest; ties round towards positive infinity.
     HalfCeiling,
     /// Towards zero.
     Down,
@@ -86,7 +86,7 @@ impl Decimal {
         self.to_big().with_scale_round(scale, mode)
     }
 
-    /// The same number, or the nearest one, with another scale.
+    /// Returns the number with another scale, rounded if necessary.
     pub fn rescaled(&self, scale: u32, rounding: Rounding) -> Self {
         if scale == self.scale {
             return self.clone();
@@ -100,7 +100,7 @@ impl Decimal {
         Self::from_big(self.round_at(places, rounding), self.scale)
     }
 
-    /// How many digits it has.
+    /// Returns the number of digits.
     pub fn precision(&self) -> u32 {
         match self.small() {
             Some(small) => small.unsigned_abs().checked_ilog10().unwrap_or(0) + 1,
@@ -108,7 +108,7 @@ impl Decimal {
         }
     }
 
-    /// As a value of the type; nothing when it has too many digits.
+    /// Rounds to `scale`. Returns `None` if the result exceeds `precision`.
     pub fn fitted(&self, precision: u32, scale: u32) -> Option<Self> {
         let fitted = self.rescaled(scale, Rounding::HalfUp);
         (fitted.precision() <= precision).then_some(fitted)
@@ -156,19 +156,19 @@ impl Decimal {
         self.unscaled.sign() == Sign::Minus
     }
 
-    /// The nearest floating-point number.
+    /// Returns the nearest floating-point number.
     pub fn to_f64(&self) -> f64 {
         format!("{}e-{}", self.unscaled, self.scale).parse().unwrap_or(f64::NAN)
     }
 
-    /// The whole part; it wraps around as Java's does.
+    /// Returns the integer part, which wraps on overflow like Java's `longValue`.
     pub fn to_i64(&self) -> i64 {
         let whole = self.rescaled(0, Rounding::Down).unscaled;
         let digits = whole.iter_u64_digits().next().unwrap_or(0) as i64;
         if whole.sign() == Sign::Minus { digits.wrapping_neg() } else { digits }
     }
 
-    /// The shortest decimal number that is this one when it is read; nothing for what is no number.
+    /// Returns the shortest decimal that parses back to `number`, or `None` for NaN and infinities.
     pub fn from_f64(number: f64) -> Option<Self> {
         number.is_finite().then(|| format!("{number}").parse().ok()).flatten()
     }

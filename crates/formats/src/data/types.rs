@@ -1,4 +1,4 @@
-//! The types of SQL.
+//! SQL data types.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,62 +6,62 @@ use std::sync::Arc;
 /// A field of a struct.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Field {
-    /// Its name.
+    /// The field's name.
     pub name: String,
-    /// Its type.
+    /// The field's type.
     pub kind: SqlType,
 }
 
-/// A type.
+/// A SQL data type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SqlType {
     /// True or false.
     Boolean,
-    /// 32 bits.
+    /// A 32-bit signed integer.
     Integer,
-    /// 64 bits.
+    /// A 64-bit signed integer.
     Bigint,
-    /// A floating-point number of 64 bits.
+    /// A 64-bit floating-point number.
     Double,
-    /// An exact number.
+    /// An exact decimal number.
     Decimal {
-        /// How many digits it has at most.
+        /// The maximum number of digits.
         precision: u32,
-        /// How many of them stand behind the point.
+        /// The number of fractional digits.
         scale: u32,
     },
-    /// Text.
+    /// A UTF-8 string.
     String,
-    /// Bytes.
+    /// A byte string.
     Bytes,
-    /// A day.
+    /// A calendar date.
     Date,
-    /// A time of the day, in milliseconds.
+    /// A time of day, in milliseconds.
     Time,
-    /// A moment, in milliseconds.
+    /// A timestamp, in milliseconds since the epoch.
     Timestamp,
-    /// Values of one type.
+    /// An array with this element type.
     Array(Arc<SqlType>),
-    /// Keys of one type with values of another.
+    /// A map with these key and value types.
     Map(Arc<SqlType>, Arc<SqlType>),
-    /// Named values.
+    /// A struct with these fields.
     Struct(Arc<[Field]>),
-    /// A type that the user named; it is gone once a statement is understood.
+    /// A reference to a user-defined type, which is resolved when a statement is analyzed.
     Named(String),
 }
 
 impl SqlType {
-    /// An array of these.
+    /// Returns an array type.
     pub fn array(item: SqlType) -> Self {
         Self::Array(Arc::new(item))
     }
 
-    /// A map between these.
+    /// Returns a map type.
     pub fn map(key: SqlType, value: SqlType) -> Self {
         Self::Map(Arc::new(key), Arc::new(value))
     }
 
-    /// A struct of these.
+    /// Returns a struct type.
     pub fn structure(fields: impl IntoIterator<Item = (impl Into<String>, SqlType)>) -> Self {
         Self::Struct(fields.into_iter().map(|(name, kind)| Field { name: name.into(), kind }).collect())
     }
@@ -71,7 +71,7 @@ impl SqlType {
         Self::Decimal { precision, scale }
     }
 
-    /// A type that is one word.
+    /// Returns the type that a single keyword names.
     #[doc(hidden)]
     pub fn simple(word: &str) -> Option<Self> {
         Some(match word {
@@ -98,7 +98,7 @@ impl SqlType {
         matches!(self, Self::Date | Self::Time | Self::Timestamp)
     }
 
-    /// Whole numbers as exact ones.
+    /// Returns the precision and scale of a decimal or integer type.
     #[doc(hidden)]
     pub fn as_decimal(&self) -> Option<(u32, u32)> {
         match self {
@@ -109,7 +109,7 @@ impl SqlType {
         }
     }
 
-    /// The type that holds the numbers of both.
+    /// Returns the common supertype of two numeric types.
     #[doc(hidden)]
     pub fn wider_number(&self, other: &Self) -> Option<Self> {
         if !self.is_number() || !other.is_number() {
@@ -127,7 +127,7 @@ impl SqlType {
         })
     }
 
-    /// Whether it is or holds a map.
+    /// Returns whether the type is or contains a map.
     #[doc(hidden)]
     pub fn has_map(&self) -> bool {
         match self {
@@ -138,7 +138,7 @@ impl SqlType {
         }
     }
 
-    /// The first word of its name: what the REST API calls the base type.
+    /// Returns the type's name without parameters, which the REST API calls the base type.
     pub fn base(&self) -> &'static str {
         match self {
             Self::Boolean => "BOOLEAN",
@@ -174,7 +174,7 @@ impl fmt::Display for SqlType {
     }
 }
 
-/// The type that an expression has; a bare NULL has none.
+/// The type of an expression. A bare NULL has none.
 pub fn shown(kind: Option<&SqlType>) -> String {
     kind.map_or_else(|| "null".to_owned(), SqlType::to_string)
 }

@@ -1,4 +1,4 @@
-//! Values, and rows of them.
+//! SQL values and rows.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::decimal::Decimal;
 
-/// A value. What its bits mean is said by its type alone: a struct does not know the names of its fields.
+/// A SQL value. A struct is positional: its field names are only in its type.
 #[derive(Clone, Debug, Default)]
 pub enum Value {
     #[default]
@@ -21,12 +21,12 @@ pub enum Value {
     Bytes(Bytes),
     /// Days since the epoch.
     Date(i32),
-    /// Milliseconds of the day.
+    /// Milliseconds since midnight.
     Time(i32),
     /// Milliseconds since the epoch.
     Timestamp(i64),
     Array(Arc<[Value]>),
-    /// No key stands twice; the order is that of insertion and means nothing.
+    /// Keys are unique. Entries are in insertion order, which comparisons ignore.
     Map(Arc<[(Value, Value)]>),
     /// In the order of the type's fields.
     Struct(Arc<[Value]>),
@@ -52,7 +52,7 @@ impl Value {
         }
     }
 
-    /// Any number but a fraction, and days and milliseconds.
+    /// Returns a number truncated to an integer, or the days or milliseconds of a date or time.
     pub fn as_i64(&self) -> Option<i64> {
         Some(match self {
             Self::Integer(number) | Self::Date(number) | Self::Time(number) => i64::from(*number),
@@ -97,7 +97,7 @@ impl Value {
         }
     }
 
-    /// The value of a key of the map.
+    /// Returns a map's value for a key.
     pub fn entry(&self, key: &Value) -> Option<&Value> {
         self.as_map()?.iter().find(|(other, _)| other == key).map(|(_, value)| value)
     }
@@ -119,14 +119,14 @@ impl Value {
     }
 }
 
-/// A map without order is compared by its sorted entries.
+/// Sorts a map's entries by key, for comparisons.
 fn sorted(entries: &[(Value, Value)]) -> Vec<&(Value, Value)> {
     let mut sorted: Vec<_> = entries.iter().collect();
     sorted.sort_by(|a, b| a.0.cmp(&b.0));
     sorted
 }
 
-/// Numbers compare by what they are worth, whatever their types; nulls come first, NaN last.
+/// Numbers compare by value across types. Nulls sort first and NaN last.
 impl Ord for Value {
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {

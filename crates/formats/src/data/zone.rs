@@ -1,11 +1,11 @@
-//! Time zones: a distance from Greenwich, or a place with its laws.
+//! Time zones: a fixed UTC offset, or an IANA zone.
 
 use jiff::Timestamp;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Zone {
-    /// Seconds east of Greenwich.
+    /// The UTC offset in seconds.
     Fixed(i32),
     Place(TimeZone),
 }
@@ -13,7 +13,7 @@ pub enum Zone {
 pub const UTC: Zone = Zone::Fixed(0);
 
 impl Zone {
-    /// `Europe/Paris`, `+0200`, `+02:00`, `GMT+2`, `Z`.
+    /// Parses `Europe/Paris`, `+0200`, `+02:00`, `GMT+2` or `Z`.
     pub fn parse(text: &str) -> Result<Self, String> {
         if let Some(seconds) = fixed(text) {
             return Ok(Self::Fixed(seconds));
@@ -33,7 +33,7 @@ impl Zone {
         place.map(Self::Place).ok_or_else(|| format!("Unknown or invalid time zone: {text}"))
     }
 
-    /// A zone in parsed text, where a common abbreviation stands for its offset.
+    /// Like [`Self::parse`], but also accepts common abbreviations as fixed offsets.
     pub fn parse_in_text(text: &str) -> Option<Self> {
         let hours = match text {
             "HST" => -10,
@@ -54,7 +54,7 @@ impl Zone {
         Some(Self::Fixed(hours * 3600))
     }
 
-    /// Seconds east of Greenwich at a moment, and the short name of that.
+    /// Returns the UTC offset in seconds at a timestamp, and its abbreviation.
     pub fn offset_at(&self, millis: i64) -> (i32, String) {
         match self {
             Self::Fixed(0) => (0, "UTC".to_owned()),
@@ -68,12 +68,13 @@ impl Zone {
         }
     }
 
-    /// What the clock on the wall shows at a moment, as if it were in Greenwich.
+    /// Converts a timestamp to local time, in milliseconds since the local epoch.
     pub fn to_local(&self, millis: i64) -> i64 {
         millis.saturating_add(i64::from(self.offset_at(millis).0) * 1000)
     }
 
-    /// The moment at which the clock on the wall shows this. Of two the earlier one; what no clock shows is moved on.
+    /// Converts a local time to a timestamp. An ambiguous time takes its first occurrence, and a time in a
+    /// daylight saving gap moves forward.
     pub fn at_local(&self, local: i64) -> i64 {
         let seconds = match self {
             Self::Fixed(seconds) => *seconds,
@@ -92,14 +93,14 @@ impl Zone {
     }
 }
 
-/// `+02:00` with the given separator.
+/// Formats a UTC offset as `+02:00`, with the given separator.
 pub fn shown(seconds: i32, separator: &str) -> String {
     let sign = if seconds < 0 { '-' } else { '+' };
     let minutes = seconds.unsigned_abs() / 60;
     format!("{sign}{:02}{separator}{:02}", minutes / 60, minutes % 60)
 }
 
-/// `Z`, `+2`, `+02`, `+0200`, `+02:00`
+/// Parses a UTC offset to seconds: `Z`, `+2`, `+02`, `+0200` or `+02:00`.
 pub fn fixed(text: &str) -> Option<i32> {
     if text.eq_ignore_ascii_case("z") {
         return Some(0);
@@ -136,7 +137,7 @@ mod tests {
         check("America/Los_Angeles", 4_118_000_000_000, -25_200_000, "PDT");
         check("Asia/Dubai", 0, 14_400_000, "+04:00");
         check("Z", 5, 0, "UTC");
-        // In Berlin no clock showed 2:30 on 31 March 2024, and all did twice on 27 October.
+        // In Berlin, 2:30 was skipped on 31 March 2024 and repeated on 27 October.
         let berlin = Zone::parse("Europe/Berlin").unwrap();
         assert_eq!(
             [1_711_852_200_000, 1_729_996_200_000].map(|local| local - berlin.at_local(local)),
