@@ -3,8 +3,8 @@
 //! A `$ref` resolves only within the schema and its references in the schema registry: no file or URL is
 //! read. `format`, `contentEncoding` and `contentMediaType` are annotations in every draft.
 
+mod cost;
 mod documents;
-mod nesting;
 #[cfg(test)]
 mod tests;
 
@@ -16,14 +16,10 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::regex::Regex;
 
-/// Validation recurses once per applied subschema. This limit keeps it within a thread's stack.
-const DEPTH_MAX: usize = 1000;
-
 /// A compiled schema.
 pub(crate) struct Validator {
     compiled: jsonschema::Validator,
-    /// The most subschemas that are applied, one within another, to a single value.
-    nesting: usize,
+    graph: cost::SchemaGraph,
 }
 
 impl Validator {
@@ -38,7 +34,7 @@ impl Validator {
             jsonschema::meta::validate(document).map_err(|error| describe(&error))?;
         }
         let registry = Registry::new().extend(documents)?.prepare()?;
-        let nesting = nesting::of_schema(&registry, documents::ROOT)?;
+        let graph = cost::SchemaGraph::new(&registry, documents::ROOT)?;
         let compiled = jsonschema::options()
             .offline()
             .with_registry(&registry)
@@ -46,13 +42,19 @@ impl Validator {
             .with_keyword("pattern", JavaPattern::compile)
             .build(&json!({"$ref": documents::ROOT}))
             .map_err(|error| error.to_string())?;
-        Ok(Self { compiled, nesting })
+        Ok(Self { compiled, graph })
     }
 
     /// Returns the first violation, prefixed with the JSON pointer of the failing value.
     pub(crate) fn validate(&self, value: &Json) -> Result<(), String> {
-        if self.nesting.saturating_mul(nesting::of_value(value)) > DEPTH_MAX {
-            return Err(format!("the schema cannot be checked: {}", nesting::TOO_DEEP));
+        if !self.graph.fits_stack(value) {
+            return Err(format!("the schema cannot be checked: {}", cost::TOO_DEEP));
+        }
+        if self.compiled.is_valid(value) {
+            return Ok(());
+        }
+        if !self.graph.can_explain(value) {
+            return Err(format!("#: {:.60} does not match the schema", value.to_string()));
         }
         self.compiled.validate(value).map_err(|error| describe(&error))
     }

@@ -119,3 +119,12 @@ fn recursion_is_limited_by_the_depth_of_the_value() {
     assert_eq!(check(&schema, &nested(100)), Ok(()));
     assert!(check(&schema, &nested(101)).unwrap_err().contains("nested too deeply"));
 }
+
+#[test]
+fn exponentially_many_failing_branches_are_not_listed() {
+    let branch = |name| json!({"properties": {"operator": {"const": name}, "operand": {"$ref": "#"}}});
+    let schema = json!({"type": "object", "anyOf": [branch("-"), branch("!")]});
+    let nested = |leaf| (0..60).fold(leaf, |inner, _| json!({"operand": inner}));
+    assert_eq!(check(&schema, &nested(json!({}))), Ok(()));
+    assert!(check(&schema, &nested(json!(1))).unwrap_err().ends_with("does not match the schema"));
+}
