@@ -10,6 +10,7 @@
 
 mod accumulator;
 mod batch;
+mod buffer_memory;
 mod delivery;
 mod options;
 mod partitioner;
@@ -21,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 pub(crate) use batch::ProducerIdAndEpoch;
 pub use delivery::Delivery;
@@ -194,38 +195,6 @@ impl Producer {
             )),
             error => error,
         })
-    }
-
-    /// Reserves buffer memory for a record. The memory is released when its batch completes.
-    async fn reserve(&self, size: usize, now: Instant) -> Result<()> {
-        let permits = u32::try_from(self.permits(size)).expect("records are smaller than 2 GiB");
-        let shared = &self.inner.shared;
-        if let Ok(permit) = shared.memory.try_acquire_many(permits) {
-            permit.forget();
-            return Ok(());
-        }
-        shared.memory_waiters.fetch_add(1, Ordering::Relaxed);
-        let memory_waiters = WaitGuard(shared);
-        shared.sender_wakeup.notify_one();
-        let time = self.inner.options.max_block;
-        let permit = Box::pin(timeout_at(now + time, shared.memory.acquire_many(permits))).await;
-        drop(memory_waiters);
-        match permit {
-            Ok(Ok(permit)) => {
-                permit.forget();
-                Ok(())
-            }
-            Ok(Err(_)) => Err(Error::Closed),
-            Err(_) => Err(Error::TimedOut(format!(
-                "Failed to allocate {size} bytes within the configured max blocking time {} ms.",
-                time.as_millis()
-            ))),
-        }
-    }
-
-    /// Returns the permits for `size` bytes. A record larger than `buffer_memory` takes all of them.
-    fn permits(&self, size: usize) -> usize {
-        size.min(self.inner.options.buffer_memory)
     }
 
     /// Installs the producer ID and epoch for the next transaction, and clears the last delivery error.

@@ -41,12 +41,12 @@ mod options;
 mod session;
 mod state;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -234,38 +234,6 @@ impl ShareConsumer {
         }
     }
 
-    /// Sets the outcome of a record of the last poll. The next poll, commit or close sends it.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] in implicit mode, or for a record that this consumer does not hold.
-    pub fn acknowledge(&mut self, record: &ShareRecord, outcome: AcknowledgeType) -> Result<()> {
-        if self.options.acknowledgement_mode == AcknowledgementMode::Implicit {
-            return Err(Error::Invalid("Implicit acknowledgement of delivery is being used.".to_owned()));
-        }
-        match self.delivery.as_mut().is_some_and(|delivery| delivery.acknowledge(record, outcome)) {
-            true => Ok(()),
-            false => Err(Error::Invalid("The record cannot be acknowledged.".to_owned())),
-        }
-    }
-
-    /// Sends the acknowledgements for the last poll and returns the result for each partition that had any.
-    pub async fn commit(&mut self) -> BTreeMap<TopicPartition, Result<()>> {
-        let mut results = BTreeMap::new();
-        for (partition, result) in self.send_acknowledgements() {
-            let result = result.await.unwrap_or(Err(Error::Closed));
-            if let (Err(_), Some(delivery)) = (&result, &mut self.delivery) {
-                delivery.forget_renewed(&partition);
-            }
-            results.insert(partition, result);
-        }
-        results
-    }
-
-    /// Like [`ShareConsumer::commit`], without waiting. See [`ShareConsumer::acknowledgement_results`].
-    pub fn commit_async(&mut self) {
-        self.send_acknowledgements();
-    }
-
     /// Sends explicit acknowledgements, releases all other records and leaves the group. In implicit mode,
     /// commit first to accept the records of the last poll.
     ///
@@ -291,21 +259,5 @@ impl ShareConsumer {
         sent.into_iter()
             .flatten()
             .try_for_each(|(_, mut result)| result.try_recv().unwrap_or(Err(Error::Closed)))
-    }
-
-    fn accept_implicitly(&mut self) {
-        if let (AcknowledgementMode::Implicit, Some(delivery)) =
-            (self.options.acknowledgement_mode, &mut self.delivery)
-        {
-            delivery.accept_all();
-        }
-    }
-
-    fn send_acknowledgements(&mut self) -> Vec<(TopicPartition, oneshot::Receiver<Result<()>>)> {
-        self.accept_implicitly();
-        let Some(delivery) = &mut self.delivery else { return Vec::new() };
-        let sent = self.shared.state().queue(delivery, Instant::now());
-        self.shared.work.notify_one();
-        sent
     }
 }

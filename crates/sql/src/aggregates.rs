@@ -1,11 +1,10 @@
-//! Aggregate functions and table functions.
+//! Aggregate functions.
 //!
 //! Invariant: an aggregate's state is a [`Value`], so a state store holds it like any row.
 
 mod collect;
 mod numbers;
 mod offsets;
-mod table_functions;
 mod top;
 
 use std::collections::BTreeMap;
@@ -16,8 +15,6 @@ use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::functions::signature::{Signature, parse, resolve};
 #[cfg(test)]
-pub(crate) use table_functions::TableFunction;
-pub(crate) use table_functions::{is_table_function, table_function, table_functions};
 
 /// An instantiated aggregate function. `arguments` are the column values, without the trailing literals.
 pub(crate) trait Aggregate: Send + Sync {

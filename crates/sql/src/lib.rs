@@ -35,6 +35,7 @@ pub mod script;
 mod server;
 mod settings;
 mod sorted;
+mod table_functions;
 mod table_store;
 mod text;
 

@@ -7,6 +7,8 @@
 //! Invariant: a record's output and changelog records are in the outbox before the next record is processed,
 //! unless an operator buffers them.
 
+mod punctuation;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
@@ -323,33 +325,6 @@ impl Task {
         self.queues[place].consumed = Some(input.offset + 1);
         self.punctuate(PunctuationType::StreamTime, self.state.stream_time)?;
         Ok(true)
-    }
-
-    /// Runs the wall-clock punctuations that are due.
-    pub(crate) fn advance_clock(&mut self, now: i64) -> Result<()> {
-        self.state.now = now;
-        self.punctuate(PunctuationType::WallClockTime, now)
-    }
-
-    /// Runs each due punctuation once, earliest first. Missed intervals are skipped.
-    fn punctuate(&mut self, kind: PunctuationType, time: i64) -> Result<()> {
-        loop {
-            let of_kind = |schedule: &&mut Schedule| schedule.kind == kind && schedule.at <= time;
-            let due = self.state.schedules.iter_mut().filter(of_kind).min_by_key(|schedule| schedule.at);
-            let Some(due) = due else { return Ok(()) };
-            let (node, id) = (due.node, due.id);
-            let late = (time.abs_diff(due.at) % due.interval.unsigned_abs()) as i64;
-            match time.checked_add(due.interval - late) {
-                Some(next) => due.at = next,
-                // Beyond the largest timestamp: never due again.
-                None => self.state.schedules.retain(|schedule| schedule.id != id),
-            }
-            self.state.record = Current { timestamp: time, ..Current::none() };
-            let flow = nothing(time);
-            let done =
-                self.context(node).enter(node, &flow, |node, context| node.punctuate(context, id, time));
-            done.map_err(|error| self.fatal(error))?;
-        }
     }
 
     /// Returns the next offset and partition time of each input partition that has an offset to commit.

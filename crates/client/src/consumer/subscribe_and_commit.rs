@@ -1,5 +1,7 @@
 //! The group operations of [`Consumer`]: subscribing, committing, and running rebalance events inside `poll`.
 
+mod auto_commit;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -353,30 +355,6 @@ impl Consumer {
         group.with_member(|member| member.failure()).map_or(Ok(true), Err)
     }
 
-    /// Before a revocation, auto-commits if enabled and waits for all pending commits. Returns false if
-    /// `deadline` passes first. If the commit fails, the next owner consumes the records again.
-    async fn commit_before_revocation(&mut self, deadline: Instant) -> bool {
-        let consumed = if self.options.group.enable_auto_commit { self.consumed() } else { Offsets::new() };
-        let retry_deadline = Instant::now() + self.options.group.max_poll_interval;
-        let Some(group_runtime) = &mut self.group_runtime else { return true };
-        let mut last = group_runtime
-            .last_commit
-            .take()
-            .unwrap_or_else(|| group_runtime.commit(consumed, Some(retry_deadline), true));
-        match timeout_at(deadline, &mut last).await {
-            Err(_) => {
-                group_runtime.last_commit = Some(last);
-                false
-            }
-            Ok(result) => {
-                if let Ok(Err(error)) = result {
-                    tracing::warn!(group = group_runtime.group.group_id, %error, "what was read last is not committed");
-                }
-                true
-            }
-        }
-    }
-
     fn change_partitions(&self, change: impl FnOnce(&mut Vec<TopicPartition>)) {
         let mut state = self.shared.state();
         let mut all = state.partitions.keys().cloned().collect();
@@ -398,23 +376,6 @@ impl Consumer {
             RebalanceEvent::Lose(partitions) => listener.lost(self, &list(partitions)).await,
             RebalanceEvent::Assign(partitions) => listener.assigned(self, &list(partitions)).await,
         }
-    }
-
-    /// Queues an auto-commit if one is due, and returns the time of the next.
-    pub(super) fn maybe_auto_commit(&mut self) -> Option<Instant> {
-        let options = &self.options.group;
-        self.group_runtime.as_ref().filter(|_| options.enable_auto_commit)?;
-        let (now, interval) = (Instant::now(), options.auto_commit_interval);
-        if self.group_runtime.as_ref()?.auto_commit_at <= now {
-            let consumed = self.consumed();
-            let group_runtime = self.group_runtime.as_mut()?;
-            group_runtime.auto_commit_at = now + interval;
-            if !consumed.is_empty() {
-                // Retried until the next auto-commit is due.
-                group_runtime.queue(consumed, Some(now + interval), true, Box::new(drop));
-            }
-        }
-        Some(self.group_runtime.as_ref()?.auto_commit_at)
     }
 }
 

@@ -1,10 +1,13 @@
-//! Pending share group acknowledgements, and their results.
+//! Implicit and explicit acknowledgement of a share consumer's records, and the results of committing them.
+
+use std::collections::BTreeMap;
 
 use base::ids::{Offset, TopicId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::error::Result;
+use super::{AcknowledgementMode, ShareConsumer, ShareRecord};
+use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
 /// The outcome of one delivery.
@@ -86,4 +89,54 @@ pub(super) fn coalesce(ranges: &mut Vec<AcknowledgementRange>) {
         }
         is_continuation
     });
+}
+
+impl ShareConsumer {
+    /// Sets the outcome of a record of the last poll. The next poll, commit or close sends it.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] in implicit mode, or for a record that this consumer does not hold.
+    pub fn acknowledge(&mut self, record: &ShareRecord, outcome: AcknowledgeType) -> Result<()> {
+        if self.options.acknowledgement_mode == AcknowledgementMode::Implicit {
+            return Err(Error::Invalid("Implicit acknowledgement of delivery is being used.".to_owned()));
+        }
+        match self.delivery.as_mut().is_some_and(|delivery| delivery.acknowledge(record, outcome)) {
+            true => Ok(()),
+            false => Err(Error::Invalid("The record cannot be acknowledged.".to_owned())),
+        }
+    }
+
+    /// Sends the acknowledgements for the last poll and returns the result for each partition that had any.
+    pub async fn commit(&mut self) -> BTreeMap<TopicPartition, Result<()>> {
+        let mut results = BTreeMap::new();
+        for (partition, result) in self.send_acknowledgements() {
+            let result = result.await.unwrap_or(Err(Error::Closed));
+            if let (Err(_), Some(delivery)) = (&result, &mut self.delivery) {
+                delivery.forget_renewed(&partition);
+            }
+            results.insert(partition, result);
+        }
+        results
+    }
+
+    /// Like [`ShareConsumer::commit`], without waiting. See [`ShareConsumer::acknowledgement_results`].
+    pub fn commit_async(&mut self) {
+        self.send_acknowledgements();
+    }
+
+    pub(super) fn accept_implicitly(&mut self) {
+        if let (AcknowledgementMode::Implicit, Some(delivery)) =
+            (self.options.acknowledgement_mode, &mut self.delivery)
+        {
+            delivery.accept_all();
+        }
+    }
+
+    fn send_acknowledgements(&mut self) -> Vec<(TopicPartition, oneshot::Receiver<Result<()>>)> {
+        self.accept_implicitly();
+        let Some(delivery) = &mut self.delivery else { return Vec::new() };
+        let sent = self.shared.state().queue(delivery, Instant::now());
+        self.shared.work.notify_one();
+        sent
+    }
 }

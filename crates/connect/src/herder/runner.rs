@@ -1,5 +1,6 @@
-//! The reconciliation loop: starts and stops this worker's connectors and tasks, and restarts failed ones
-//! with exponential backoff.
+//! The reconciliation loop: starts and stops this worker's connectors and tasks, and writes their statuses.
+
+mod restart_backoff;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -10,9 +11,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::{Asked, Assignment, Forward, Herder, Share};
-use crate::config::{Config, Properties};
-use crate::connector_keys;
-use crate::error::{Error, ErrorKind, Result};
+use crate::config::Properties;
+use crate::error::{Error, Result};
 use crate::plugin::{Plugin, find_plugin};
 use crate::status::{State, Status, TaskId};
 use crate::store::{RestartRequest, Snapshot, Target};
@@ -480,49 +480,6 @@ impl Runner {
             tracing::warn!(%error, "statuses cannot be written");
         }
     }
-}
-
-impl<T, C> Entry<T, C> {
-    fn is_down(&self) -> bool {
-        matches!(self.phase, Phase::Down(_))
-    }
-
-    fn again(&self) -> Option<Instant> {
-        if let Phase::Down(again) = self.phase { again } else { None }
-    }
-
-    /// Returns whether a scheduled restart is due.
-    fn is_due(&self) -> bool {
-        self.again().is_some_and(|again| again <= Instant::now())
-    }
-
-    /// Records that it has stopped. After a failure, schedules the restart and returns the trace for its
-    /// status.
-    fn failed(&mut self, result: Result<()>, connector: &Properties) -> Option<String> {
-        let Err(error) = result else {
-            self.phase = Phase::Down(None);
-            return None;
-        };
-        let values = Config::parse(&[connector_keys::OTTLA], connector).unwrap_or_else(|_| {
-            Config::parse(&[connector_keys::OTTLA], &Properties::new()).expect("the defaults are valid")
-        });
-        let (delay, longest) =
-            (values.millis("task.restart.delay.ms"), values.millis("task.restart.delay.max.ms"));
-        if self.since.elapsed() > longest {
-            self.failures = 0;
-        }
-        let wait = delay.saturating_mul(1 << self.failures.min(20)).min(longest);
-        self.failures += 1;
-        // A configuration error persists until the configuration changes.
-        let again = !delay.is_zero() && error.kind() != ErrorKind::Config;
-        self.phase = Phase::Down(again.then(|| Instant::now() + wait));
-        Some(trace(&error))
-    }
-}
-
-/// Formats a trace as tools expect it: the exception class, then the message.
-fn trace(error: &Error) -> String {
-    format!("{}: {error}\n", error.class())
 }
 
 fn plugin_of(plugins: &[Plugin], config: &Properties) -> Result<Plugin> {

@@ -4,7 +4,9 @@
 //! take effect only through [`Registry::apply`].
 
 mod config;
+mod delete;
 mod json_types;
+mod references;
 mod register;
 
 use std::collections::BTreeMap;
@@ -13,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use crate::compatibility::Level;
 use crate::error::{Error, Result, no_schema, no_subject, no_version};
 use crate::record::{Change, ConfigValue, Contract, DeleteValue, Key, LAST_ID, Mode, ModeValue, SchemaValue};
-use crate::subject::{qualified, split};
+use crate::subject::split;
 pub(crate) use register::Request;
 use schema::{Definition, Schema};
 
@@ -206,41 +208,6 @@ impl Registry {
         found.map(|((_, context), stored)| (context.as_str(), stored)).ok_or_else(no_schema)
     }
 
-    /// Collects the texts that a definition references, dependencies first.
-    fn named(
-        &self,
-        context: &str,
-        definition: &Definition,
-        depth: usize,
-        named: &mut Vec<(String, String)>,
-    ) -> Result<()> {
-        if depth > 32 {
-            return Err(Error::invalid_schema("its references are cyclic or more than 32 levels deep"));
-        }
-        for reference in &definition.references {
-            let found = self.referenced(context, reference)?;
-            let entry = (reference.name.clone(), found.definition.schema.clone());
-            if !named.contains(&entry) {
-                self.named(split(&found.subject).0, &found.definition, depth + 1, named)?;
-                named.push(entry);
-            }
-        }
-        Ok(())
-    }
-
-    fn referenced(&self, context: &str, reference: &crate::Reference) -> Result<&Registered> {
-        let crate::Reference { subject, version, .. } = reference;
-        let find = |context| match version {
-            -1 => self.version(&qualified(context, subject), Version::Latest, false),
-            _ => self.version(&qualified(context, subject), Version::Number(*version), true),
-        };
-        find(context).or_else(|_| find("")).map_err(|_| {
-            Error::invalid_schema(format!(
-                "no schema reference found for subject \"{subject}\" and version {version}"
-            ))
-        })
-    }
-
     /// Parses a definition with its references.
     ///
     /// # Errors
@@ -261,102 +228,6 @@ impl Registry {
     /// If it is not registered there.
     pub fn id_of(&self, subject: &str, definition: &Definition) -> Result<i32> {
         self.find(subject, &definition.into(), false).map(|one| one.id)
-    }
-
-    fn keep_last_id(&self) -> Change {
-        Change::new(Key::Noop { subject: Some(LAST_ID.to_owned()), magic: 0 }, &self.last_id)
-    }
-
-    fn check_deletable(&self, one: &Registered) -> Result<()> {
-        self.check_writable(Some(&one.subject))?;
-        let users = self.referenced_by(&one.subject, one.version);
-        if users.is_empty() {
-            return Ok(());
-        }
-        Err(Error::new(
-            42206,
-            format!(
-                "One or more references exist to the schema {{magic=1,keytype=SCHEMA,subject={},version={}}}.",
-                one.subject, one.version
-            ),
-        ))
-    }
-
-    /// Returns the ids of the schemas that reference a version.
-    pub(crate) fn referenced_by(&self, subject: &str, version: i32) -> Vec<i32> {
-        let refers = |one: &&Registered| {
-            !one.deleted
-                && one.definition.references.iter().any(|other| {
-                    other.version == version
-                        && self
-                            .referenced(split(&one.subject).0, other)
-                            .is_ok_and(|found| found.subject == subject)
-                })
-        };
-        let mut ids: Vec<i32> =
-            self.subjects.values().flat_map(BTreeMap::values).filter(refers).map(|one| one.id).collect();
-        ids.sort_unstable();
-        ids.dedup();
-        ids
-    }
-
-    /// Soft-deletes a version, or permanently deletes a soft-deleted one.
-    pub(crate) fn delete_version(
-        &self,
-        subject: &str,
-        version: Version,
-        permanent: bool,
-    ) -> Result<(i32, Vec<Change>)> {
-        if let Version::Number(number) = version
-            && !permanent
-            && self.version(subject, version, true)?.deleted
-        {
-            return Err(Error::new(
-                40406,
-                format!(
-                    "Subject '{subject}' Version {number} was soft deleted.Set permanent=true to delete permanently"
-                ),
-            ));
-        }
-        let one = self.version(subject, version, permanent)?;
-        let key = Key::Schema { subject: subject.to_owned(), version: one.version, magic: 1 };
-        self.check_deletable(one)?;
-        match (permanent, one.deleted) {
-            (true, false) => Err(Error::new(
-                40407,
-                format!(
-                    "Subject '{subject}' Version {} was not deleted first before being permanently deleted",
-                    one.version
-                ),
-            )),
-            (true, true) => Ok((one.version, vec![self.keep_last_id(), Change::delete(key)])),
-            (false, _) => {
-                Ok((one.version, vec![Change::new(key, &SchemaValue { deleted: true, ..one.value() })]))
-            }
-        }
-    }
-
-    /// Soft-deletes a subject, or permanently deletes a soft-deleted one.
-    pub(crate) fn delete_subject(&self, subject: &str, permanent: bool) -> Result<(Vec<i32>, Vec<Change>)> {
-        let all = self.all(subject, permanent)?;
-        all.iter().try_for_each(|one| self.check_deletable(one))?;
-        let numbers: Vec<i32> = all.iter().map(|one| one.version).collect();
-        if !permanent {
-            let last = numbers.last().copied().unwrap_or(0);
-            let value = DeleteValue { subject: subject.to_owned(), version: last };
-            let key = Key::DeleteSubject { subject: subject.to_owned(), magic: 0 };
-            return Ok((numbers, vec![Change::new(key, &value)]));
-        }
-        if all.iter().any(|one| !one.deleted) {
-            return Err(Error::new(
-                40405,
-                format!("Subject '{subject}' was not deleted first before being permanently deleted"),
-            ));
-        }
-        let key = |version: &i32| Key::Schema { subject: subject.to_owned(), version: *version, magic: 1 };
-        let changes =
-            numbers.iter().map(|version| Change::delete(key(version))).chain([self.keep_last_id()]).collect();
-        Ok((numbers, changes))
     }
 
     /// Sets the compatibility level of a subject or of the registry, in memory only.

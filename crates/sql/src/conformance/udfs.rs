@@ -2,11 +2,12 @@
 //!
 //! The cases use them to check overload resolution, lazy evaluation and functions that fail. Their behaviour is inferred from the cases.
 
-use crate::aggregates::{Aggregate, Definition, Made, TableFunction};
+use crate::aggregates::{Aggregate, Definition, Made};
 use crate::data::cast;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::functions::{Call, Evaluate, Function, Nulls};
+use crate::table_functions::TableFunction;
 
 const fn scalar(name: &'static str, signatures: &'static str, evaluate: Evaluate) -> Function {
     Function { name, signatures, about: "", nulls: Nulls::Seen, evaluate }

@@ -69,7 +69,7 @@ impl Compiler<'_> {
         if aggregates::is_aggregate(name) {
             return Err(Error::statement(format!("the aggregate function {name} is not allowed here")));
         }
-        if aggregates::is_table_function(name) {
+        if crate::table_functions::is_table_function(name) {
             return Err(Error::statement(format!("the table function {name} is allowed only in SELECT")));
         }
         let arguments = if arguments == [Expression::Star] { &[] } else { arguments };

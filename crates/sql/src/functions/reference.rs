@@ -30,7 +30,7 @@ pub(crate) fn all(catalog: &Catalog) -> Vec<Entry> {
     let aggregates = aggregates::names()
         .filter_map(aggregates::find)
         .map(|one| entry("AGGREGATE", "AGGREGATE", (one.name, one.signatures, one.about)));
-    let tables = aggregates::table_functions().map(|function| entry("TABLE", "TABLE", function));
+    let tables = crate::table_functions::table_functions().map(|function| entry("TABLE", "TABLE", function));
     let users = catalog.functions.values().map(|function| {
         entry(
             "SCALAR",

@@ -80,7 +80,7 @@ fn is_of(value: &Value, kind: &SqlType) -> bool {
 pub(crate) fn check_name(name: &str) -> Result<()> {
     if super::names().any(|known| known == name)
         || crate::aggregates::is_aggregate(name)
-        || crate::aggregates::is_table_function(name)
+        || crate::table_functions::is_table_function(name)
     {
         return Err(Error::statement(format!("{name} is a built-in function.")));
     }

@@ -14,7 +14,7 @@ use super::{Flow, Relation, key_serde};
 use crate::catalog::{Catalog, Source};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::{Key, Row};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::formats::Format;
 use crate::formats::registered::subject;
 use crate::problems::Problems;
@@ -130,6 +130,22 @@ impl Processor<Key, Row, Key, Row> for Forward {
     ) -> Result<(), BoxError> {
         context.forward(record)
     }
+}
+
+/// Rejects a join whose sides have the same key format but different partition counts.
+pub(super) fn check_partition_counts(left: &Relation, right: &Relation) -> Result<()> {
+    let count =
+        |side: &Relation| side.placement.as_ref().map_or(side.partitions, |placement| placement.partitions);
+    if let (Some(a), Some(b)) = (count(left), count(right))
+        && a != b
+        && (left.placement.as_ref().zip(right.placement.as_ref()).is_some_and(|(a, b)| a.format == b.format))
+    {
+        let (shown_left, shown_right) = (left.scope.sources().join(", "), right.scope.sources().join(", "));
+        return Err(Error::statement(format!(
+            "Can't join `{shown_left}` with `{shown_right}` since the number of partitions don't match. `{shown_left}` partitions = {a}; `{shown_right}` partitions = {b}."
+        )));
+    }
+    Ok(())
 }
 
 /// A side of a join, with its new key if it needs one.

@@ -1,12 +1,12 @@
 //! Table functions. Each input row produces as many rows as the longest function result.
 
 use super::{Flow, Part, Relation, Scope, Slot};
-use crate::aggregates::{is_table_function, table_function};
 use crate::catalog::Catalog;
 use crate::data::value::{Row, Value};
 use crate::error::{Error, Result};
 use crate::expression::{compile, problem};
 use crate::functions::Call;
+use crate::table_functions::{is_table_function, table_function};
 use crate::text::expression::{At, Expression};
 use crate::text::statement::SelectItem;
 

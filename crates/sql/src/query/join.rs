@@ -207,19 +207,8 @@ pub(super) fn join(
         return Err(Error::statement(format!("Invalid join condition: {why}. Got {}.", join.on)));
     }
     let moves = (!left.is_table() && !is_left_key, !right.is_table() && !is_right_key);
-    let count =
-        |side: &Relation| side.placement.as_ref().map_or(side.partitions, |placement| placement.partitions);
-    if let (Some(a), Some(b)) = (count(&left), count(&right))
-        && a != b
-        && !is_foreign
-        && !moves.0
-        && !moves.1
-        && !is_legacy
-        && (left.placement.as_ref().zip(right.placement.as_ref()).is_some_and(|(a, b)| a.format == b.format))
-    {
-        return Err(Error::statement(format!(
-            "Can't join `{shown_left}` with `{shown_right}` since the number of partitions don't match. `{shown_left}` partitions = {a}; `{shown_right}` partitions = {b}."
-        )));
+    if !is_foreign && !moves.0 && !moves.1 && !is_legacy {
+        super::copartition::check_partition_counts(&left, &right)?;
     }
     if left.windowing.is_some() && moves.0 || right.windowing.is_some() && moves.1 {
         return Err(Error::statement("Implicit repartitioning of windowed sources is not supported."));

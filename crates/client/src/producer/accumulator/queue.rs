@@ -1,4 +1,6 @@
-//! One partition's queued and in-flight batches, and the rules for when the next batch is ready.
+//! One partition's queued and in-flight batches.
+
+mod linger;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -69,30 +71,6 @@ impl PartitionQueue {
     /// Returns whether a sequence gap requires an epoch bump.
     pub(super) fn needs_epoch_bump(&self) -> bool {
         self.sequences.epoch_bump_pending()
-    }
-
-    /// Returns when the first batch is ready, or `None` if the queue is empty or must wait for a response.
-    pub(super) fn ready_at(
-        &self,
-        now: Instant,
-        skip_linger: bool,
-        settings: &AccumulatorSettings,
-    ) -> Option<Instant> {
-        let front = self.queued.front()?;
-        let sent_before = front.attempts > 0;
-        let blocked = if self.sequences.epoch_bump_pending() {
-            !self.in_flight.is_empty()
-        } else if sent_before {
-            self.in_flight.iter().any(|id| *id < front.id)
-        } else {
-            !self.sequences.can_send_new_batch()
-        };
-        if blocked {
-            return None;
-        }
-        let full = self.queued.len() > 1 || front.size() >= settings.batch_size;
-        let ready_at = if sent_before || full || skip_linger { now } else { front.created + settings.linger };
-        Some(self.not_before.map_or(ready_at, |at| ready_at.max(at)))
     }
 
     /// Moves the batches that have exceeded the delivery timeout to `expired`.

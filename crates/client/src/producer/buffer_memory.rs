@@ -1,0 +1,42 @@
+//! Limits buffered records to `buffer.memory`: a send waits for free memory for up to `max.block.ms`.
+
+use std::sync::atomic::Ordering;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::{Producer, WaitGuard};
+use crate::error::{Error, Result};
+
+impl Producer {
+    /// Reserves buffer memory for a record. The memory is released when its batch completes.
+    pub(super) async fn reserve(&self, size: usize, now: Instant) -> Result<()> {
+        let permits = u32::try_from(self.permits(size)).expect("records are smaller than 2 GiB");
+        let shared = &self.inner.shared;
+        if let Ok(permit) = shared.memory.try_acquire_many(permits) {
+            permit.forget();
+            return Ok(());
+        }
+        shared.memory_waiters.fetch_add(1, Ordering::Relaxed);
+        let memory_waiters = WaitGuard(shared);
+        shared.sender_wakeup.notify_one();
+        let time = self.inner.options.max_block;
+        let permit = Box::pin(timeout_at(now + time, shared.memory.acquire_many(permits))).await;
+        drop(memory_waiters);
+        match permit {
+            Ok(Ok(permit)) => {
+                permit.forget();
+                Ok(())
+            }
+            Ok(Err(_)) => Err(Error::Closed),
+            Err(_) => Err(Error::TimedOut(format!(
+                "Failed to allocate {size} bytes within the configured max blocking time {} ms.",
+                time.as_millis()
+            ))),
+        }
+    }
+
+    /// Returns the permits for `size` bytes. A record larger than `buffer_memory` takes all of them.
+    pub(super) fn permits(&self, size: usize) -> usize {
+        size.min(self.inner.options.buffer_memory)
+    }
+}

@@ -1,0 +1,85 @@
+//! Soft and permanent deletion of versions and subjects. A referenced version cannot be deleted.
+
+use super::{Registered, Registry, Version};
+use crate::error::{Error, Result};
+use crate::record::{Change, DeleteValue, Key, LAST_ID, SchemaValue};
+
+impl Registry {
+    fn keep_last_id(&self) -> Change {
+        Change::new(Key::Noop { subject: Some(LAST_ID.to_owned()), magic: 0 }, &self.last_id)
+    }
+
+    fn check_deletable(&self, one: &Registered) -> Result<()> {
+        self.check_writable(Some(&one.subject))?;
+        let users = self.referenced_by(&one.subject, one.version);
+        if users.is_empty() {
+            return Ok(());
+        }
+        Err(Error::new(
+            42206,
+            format!(
+                "One or more references exist to the schema {{magic=1,keytype=SCHEMA,subject={},version={}}}.",
+                one.subject, one.version
+            ),
+        ))
+    }
+
+    /// Soft-deletes a version, or permanently deletes a soft-deleted one.
+    pub(crate) fn delete_version(
+        &self,
+        subject: &str,
+        version: Version,
+        permanent: bool,
+    ) -> Result<(i32, Vec<Change>)> {
+        if let Version::Number(number) = version
+            && !permanent
+            && self.version(subject, version, true)?.deleted
+        {
+            return Err(Error::new(
+                40406,
+                format!(
+                    "Subject '{subject}' Version {number} was soft deleted.Set permanent=true to delete permanently"
+                ),
+            ));
+        }
+        let one = self.version(subject, version, permanent)?;
+        let key = Key::Schema { subject: subject.to_owned(), version: one.version, magic: 1 };
+        self.check_deletable(one)?;
+        match (permanent, one.deleted) {
+            (true, false) => Err(Error::new(
+                40407,
+                format!(
+                    "Subject '{subject}' Version {} was not deleted first before being permanently deleted",
+                    one.version
+                ),
+            )),
+            (true, true) => Ok((one.version, vec![self.keep_last_id(), Change::delete(key)])),
+            (false, _) => {
+                Ok((one.version, vec![Change::new(key, &SchemaValue { deleted: true, ..one.value() })]))
+            }
+        }
+    }
+
+    /// Soft-deletes a subject, or permanently deletes a soft-deleted one.
+    pub(crate) fn delete_subject(&self, subject: &str, permanent: bool) -> Result<(Vec<i32>, Vec<Change>)> {
+        let all = self.all(subject, permanent)?;
+        all.iter().try_for_each(|one| self.check_deletable(one))?;
+        let numbers: Vec<i32> = all.iter().map(|one| one.version).collect();
+        if !permanent {
+            let last = numbers.last().copied().unwrap_or(0);
+            let value = DeleteValue { subject: subject.to_owned(), version: last };
+            let key = Key::DeleteSubject { subject: subject.to_owned(), magic: 0 };
+            return Ok((numbers, vec![Change::new(key, &value)]));
+        }
+        if all.iter().any(|one| !one.deleted) {
+            return Err(Error::new(
+                40405,
+                format!("Subject '{subject}' was not deleted first before being permanently deleted"),
+            ));
+        }
+        let key = |version: &i32| Key::Schema { subject: subject.to_owned(), version: *version, magic: 1 };
+        let changes =
+            numbers.iter().map(|version| Change::delete(key(version))).chain([self.keep_last_id()]).collect();
+        Ok((numbers, changes))
+    }
+}

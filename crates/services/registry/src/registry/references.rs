@@ -1,0 +1,64 @@
+//! Resolves the references between schemas, in both directions.
+
+use std::collections::BTreeMap;
+
+use schema::Definition;
+
+use super::{Registered, Registry, Version};
+use crate::error::{Error, Result};
+use crate::subject::{qualified, split};
+
+impl Registry {
+    /// Collects the texts that a definition references, dependencies first.
+    pub(super) fn named(
+        &self,
+        context: &str,
+        definition: &Definition,
+        depth: usize,
+        named: &mut Vec<(String, String)>,
+    ) -> Result<()> {
+        if depth > 32 {
+            return Err(Error::invalid_schema("its references are cyclic or more than 32 levels deep"));
+        }
+        for reference in &definition.references {
+            let found = self.referenced(context, reference)?;
+            let entry = (reference.name.clone(), found.definition.schema.clone());
+            if !named.contains(&entry) {
+                self.named(split(&found.subject).0, &found.definition, depth + 1, named)?;
+                named.push(entry);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn referenced(&self, context: &str, reference: &crate::Reference) -> Result<&Registered> {
+        let crate::Reference { subject, version, .. } = reference;
+        let find = |context| match version {
+            -1 => self.version(&qualified(context, subject), Version::Latest, false),
+            _ => self.version(&qualified(context, subject), Version::Number(*version), true),
+        };
+        find(context).or_else(|_| find("")).map_err(|_| {
+            Error::invalid_schema(format!(
+                "no schema reference found for subject \"{subject}\" and version {version}"
+            ))
+        })
+    }
+
+    /// Returns the ids of the schemas that reference a version.
+    pub(crate) fn referenced_by(&self, subject: &str, version: i32) -> Vec<i32> {
+        let refers = |one: &&Registered| {
+            !one.deleted
+                && one.definition.references.iter().any(|other| {
+                    other.version == version
+                        && self
+                            .referenced(split(&one.subject).0, other)
+                            .is_ok_and(|found| found.subject == subject)
+                })
+        };
+        let mut ids: Vec<i32> =
+            self.subjects.values().flat_map(BTreeMap::values).filter(refers).map(|one| one.id).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+}

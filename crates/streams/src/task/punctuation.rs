@@ -1,0 +1,33 @@
+//! Runs the punctuations that processors have scheduled, by stream time or wall-clock time.
+
+use super::{Current, PunctuationType, Schedule, Task, nothing};
+use crate::error::Result;
+
+impl Task {
+    /// Runs the wall-clock punctuations that are due.
+    pub(crate) fn advance_clock(&mut self, now: i64) -> Result<()> {
+        self.state.now = now;
+        self.punctuate(PunctuationType::WallClockTime, now)
+    }
+
+    /// Runs each due punctuation once, earliest first. Missed intervals are skipped.
+    pub(super) fn punctuate(&mut self, kind: PunctuationType, time: i64) -> Result<()> {
+        loop {
+            let of_kind = |schedule: &&mut Schedule| schedule.kind == kind && schedule.at <= time;
+            let due = self.state.schedules.iter_mut().filter(of_kind).min_by_key(|schedule| schedule.at);
+            let Some(due) = due else { return Ok(()) };
+            let (node, id) = (due.node, due.id);
+            let late = (time.abs_diff(due.at) % due.interval.unsigned_abs()) as i64;
+            match time.checked_add(due.interval - late) {
+                Some(next) => due.at = next,
+                // Beyond the largest timestamp: never due again.
+                None => self.state.schedules.retain(|schedule| schedule.id != id),
+            }
+            self.state.record = Current { timestamp: time, ..Current::none() };
+            let flow = nothing(time);
+            let done =
+                self.context(node).enter(node, &flow, |node, context| node.punctuate(context, id, time));
+            done.map_err(|error| self.fatal(error))?;
+        }
+    }
+}
