@@ -7,8 +7,8 @@
 mod acls;
 mod configs;
 mod coordinators;
-mod credentials;
-mod elections;
+mod delete_records;
+mod elections_and_reassignments;
 mod features;
 mod groups;
 mod health;
@@ -16,7 +16,7 @@ mod log_dirs;
 mod offsets;
 mod quorum;
 mod quotas;
-mod records;
+mod scram_and_tokens;
 mod topics;
 mod transactions;
 
@@ -27,8 +27,7 @@ use protocol::api::ApiKey;
 use protocol::messages::describe_cluster_response::DescribeClusterBroker;
 
 pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigSynonym, ResourceType};
-pub use credentials::DelegationToken;
-pub use elections::{ElectionType, Reassignment, is_not_needed};
+pub use elections_and_reassignments::{ElectionType, Reassignment, is_not_needed};
 pub use features::{FeatureDescription, UpgradeType};
 pub use groups::{
     CommittedOffset, ConsumerGroupDescription, GroupListing, GroupState, GroupType, MemberDescription,
@@ -40,15 +39,16 @@ pub use offsets::{ListedOffset, OffsetSpec};
 pub(crate) use offsets::{list_offsets, offsets_once};
 pub use quorum::{QuorumDescription, QuorumEndpoint, QuorumReplica};
 pub use quotas::QuotaEntity;
+pub use scram_and_tokens::DelegationToken;
 pub use security::sasl::scram::Hash as ScramMechanism;
 pub use security::{Principal, acl};
 pub use topics::{CreatedTopic, NewTopic, TopicDescription, TopicName, TopicPartitionDescription};
 pub use transactions::{ProducerState, TransactionDescription, TransactionListing};
 
+use crate::api_versions::{VersionRange, usable};
 use crate::cluster::{Broker, Cluster};
 use crate::error::{Error, Result};
 use crate::options::ClientOptions;
-use crate::versions::{VersionRange, usable};
 
 /// A Kafka admin client. Clones are cheap and share their connections.
 #[derive(Clone, Debug)]

@@ -4,8 +4,8 @@
 //! all other requests. Metadata refreshes are serialized by a lock, so concurrent callers share one response.
 
 mod backoff;
+mod connection_pool;
 mod metadata;
-mod pool;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -29,7 +29,7 @@ use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::options::ClientOptions;
 use crate::record::TopicPartition;
-use pool::{ConnectionKey, Pool};
+use connection_pool::{ConnectionKey, Pool};
 
 /// A handle to a Kafka cluster. Clones are cheap and share their metadata and connections.
 #[derive(Clone, Debug)]

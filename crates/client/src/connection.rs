@@ -9,7 +9,7 @@
 //! the head of the queue breaks the connection; this is broker input, so it is checked and not asserted. A
 //! broken connection fails all pending requests and is never used again.
 
-mod tasks;
+mod reader_writer;
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
@@ -35,10 +35,10 @@ use wire::reader::Reader;
 
 use base::error_code::ErrorCode;
 
+use crate::api_versions::{ServerVersions, VersionRange};
 use crate::call::Call;
 use crate::error::{Error, Result};
 use crate::options::ClientOptions;
-use crate::versions::{ServerVersions, VersionRange};
 
 /// A connection to one broker. Clones are cheap, and the socket closes when the last one is dropped.
 #[derive(Clone, Debug)]
@@ -142,7 +142,7 @@ impl Connection {
         let mut connection = Self::start(
             address,
             transport,
-            tasks::Reauthentication { connector: connector.clone(), at: renew_at },
+            reader_writer::Reauthentication { connector: connector.clone(), at: renew_at },
             options,
         );
         let versions = connection.negotiate(options.request_timeout).await?;
@@ -154,16 +154,22 @@ impl Connection {
     fn start(
         address: &str,
         transport: Transport,
-        reauthentication: tasks::Reauthentication,
+        reauthentication: reader_writer::Reauthentication,
         options: &ClientOptions,
     ) -> Self {
         let (read, write) = transport.split();
         let (outgoing, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared::default());
         let tasks = [
-            tokio::spawn(tasks::write(write, queue, reauthentication, shared.clone(), address.to_owned()))
-                .abort_handle(),
-            tokio::spawn(tasks::read(read, shared.clone(), address.to_owned())).abort_handle(),
+            tokio::spawn(reader_writer::write(
+                write,
+                queue,
+                reauthentication,
+                shared.clone(),
+                address.to_owned(),
+            ))
+            .abort_handle(),
+            tokio::spawn(reader_writer::read(read, shared.clone(), address.to_owned())).abort_handle(),
         ];
         Self {
             inner: Arc::new(Inner {

@@ -25,12 +25,12 @@
 //! ```
 
 pub(crate) mod completed_fetch;
+mod fetch_request;
 mod fetch_session;
 mod fetcher;
 mod group;
 mod offset_reset;
 mod options;
-mod request;
 mod subscribe_and_commit;
 mod subscription_state;
 

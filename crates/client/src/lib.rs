@@ -30,23 +30,24 @@
 //! `every_record_is_appended_once_and_in_order`).
 
 pub mod admin;
+mod api_versions;
 pub mod call;
 pub mod cluster;
 pub mod connection;
 pub mod consumer;
-mod coordinator;
+mod coordinator_lookup;
 pub mod error;
 pub mod membership;
 pub mod options;
 pub mod producer;
 mod random;
 pub mod record;
-mod secured;
+mod security;
 pub mod share;
 pub mod transaction;
-mod versions;
 
 pub use admin::{Admin, OffsetSpec};
+pub use api_versions::VersionRange;
 pub use base::ids::Offset;
 pub use call::Call;
 pub use cluster::Cluster;
@@ -58,7 +59,6 @@ pub use error::Error;
 pub use options::ClientOptions;
 pub use producer::{Acks, Delivery, Producer, ProducerOptions};
 pub use record::{ConsumerRecord, Record, RecordHeader, RecordHeaders, RecordMetadata, TopicPartition};
-pub use secured::{Secured, Security};
+pub use security::{Secured, Security};
 pub use share::{ShareConsumer, ShareConsumerOptions, ShareRecord};
 pub use transaction::{Transaction, TransactionError, TransactionalProducer};
-pub use versions::VersionRange;

@@ -21,7 +21,7 @@ use base::ids::NodeId;
 use crate::call::Call;
 use crate::cluster::Cluster;
 use crate::consumer::GroupMetadata;
-use crate::coordinator::{Coordinator, CoordinatorType, is_coordinator_lost};
+use crate::coordinator_lookup::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
 
 /// The group and timeouts of a [`GroupMember`].

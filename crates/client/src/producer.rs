@@ -11,10 +11,10 @@
 mod accumulator;
 mod batch;
 mod buffer_memory;
-mod delivery;
 mod options;
 mod partitioner;
-mod request;
+mod produce_request;
+mod send_future;
 mod sender;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,9 +25,9 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 pub(crate) use batch::ProducerIdAndEpoch;
-pub use delivery::Delivery;
 pub use options::{Acks, ProducerOptions};
 pub use partitioner::{murmur2, partition_of_key};
+pub use send_future::Delivery;
 
 use crate::cluster::{Cluster, Topic};
 use crate::error::{Error, Result};

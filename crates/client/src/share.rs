@@ -1,7 +1,7 @@
 //! The consumer of a share group (KIP-932): members share partitions and acknowledge records individually.
 //!
 //! ```text
-//! poll, commit ──► state (acquired records, queued acknowledgements) ◄── driver ──► leaders, one session each
+//! poll, commit ──► state (acquired records, queued acknowledgements) ◄── fetcher ──► leaders, one session each
 //!                    ▲ assignment
 //!                  membership task ──► the group's coordinator
 //! ```
@@ -34,12 +34,12 @@
 //! ```
 
 mod acknowledgement;
-mod delivery;
-mod driver;
+mod acquired_records;
+mod fetcher;
 mod membership;
 mod options;
+mod request_manager;
 mod session;
-mod state;
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -59,10 +59,10 @@ use crate::consumer::MAX_POLL_TIMEOUT;
 use crate::error::{Error, Result};
 use crate::random::Random;
 use crate::record::{ConsumerRecord, TopicPartition};
-use delivery::Delivery;
-use driver::ShareFetchDriver;
+use acquired_records::Delivery;
+use fetcher::ShareFetchDriver;
 use membership::ShareMember;
-use state::ShareConsumeState;
+use request_manager::ShareConsumeState;
 
 /// A record that a share consumer has acquired. Dereferences to the record.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -35,7 +35,7 @@ use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 
 use crate::consumer::{Consumer, GroupMetadata, OffsetAndMetadata};
-use crate::coordinator::{Coordinator, CoordinatorType, is_coordinator_lost};
+use crate::coordinator_lookup::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
 use crate::producer::{Delivery, Producer, ProducerIdAndEpoch, ProducerOptions};
 use crate::record::{ConsumerRecord, Record, RecordMetadata, TopicPartition};

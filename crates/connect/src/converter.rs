@@ -3,14 +3,14 @@
 //!
 //! [`CONVERTERS`] lists the built-in ones.
 
-mod binary;
-mod header;
+mod binary_data;
 pub(crate) mod json;
-mod plain;
-mod registered;
+mod primitives;
+mod schema_registry;
+mod simple_header;
 
-pub(crate) use header::parse as parse_literal;
-pub use registered::{AvroDecoder, AvroEncoder};
+pub use schema_registry::{AvroDecoder, AvroEncoder};
+pub(crate) use simple_header::parse as parse_literal;
 
 use bytes::Bytes;
 use client::{RecordHeader, RecordHeaders};
@@ -87,44 +87,44 @@ const TYPE: ConfigKey = ConfigKey::new(
 
 /// The built-in converters, in the order of `/connector-plugins`.
 pub const CONVERTERS: &[ConverterPlugin] = &[
-    of("org.apache.kafka.connect.converters.BooleanConverter", &[TYPE], plain::boolean),
-    of("org.apache.kafka.connect.converters.ByteArrayConverter", &[TYPE], plain::bytes),
-    of("org.apache.kafka.connect.converters.DoubleConverter", &[TYPE], plain::double),
-    of("org.apache.kafka.connect.converters.FloatConverter", &[TYPE], plain::float),
-    of("org.apache.kafka.connect.converters.IntegerConverter", &[TYPE], plain::integer),
-    of("org.apache.kafka.connect.converters.LongConverter", &[TYPE], plain::long),
-    of("org.apache.kafka.connect.converters.ShortConverter", &[TYPE], plain::short),
+    of("org.apache.kafka.connect.converters.BooleanConverter", &[TYPE], primitives::boolean),
+    of("org.apache.kafka.connect.converters.ByteArrayConverter", &[TYPE], primitives::bytes),
+    of("org.apache.kafka.connect.converters.DoubleConverter", &[TYPE], primitives::double),
+    of("org.apache.kafka.connect.converters.FloatConverter", &[TYPE], primitives::float),
+    of("org.apache.kafka.connect.converters.IntegerConverter", &[TYPE], primitives::integer),
+    of("org.apache.kafka.connect.converters.LongConverter", &[TYPE], primitives::long),
+    of("org.apache.kafka.connect.converters.ShortConverter", &[TYPE], primitives::short),
     of("org.apache.kafka.connect.json.JsonConverter", json::KEYS, json::make),
-    of("org.apache.kafka.connect.storage.StringConverter", plain::STRING_KEYS, plain::string),
+    of("org.apache.kafka.connect.storage.StringConverter", primitives::STRING_KEYS, primitives::string),
     ConverterPlugin {
         header: false,
-        ..of("io.confluent.connect.avro.AvroConverter", registered::KEYS, |config| {
-            registered::make(formats::Kind::Avro, config)
+        ..of("io.confluent.connect.avro.AvroConverter", schema_registry::KEYS, |config| {
+            schema_registry::make(formats::Kind::Avro, config)
         })
     },
     ConverterPlugin {
         header: false,
-        ..of("io.confluent.connect.json.JsonSchemaConverter", registered::KEYS, |config| {
-            registered::make(formats::Kind::Json, config)
+        ..of("io.confluent.connect.json.JsonSchemaConverter", schema_registry::KEYS, |config| {
+            schema_registry::make(formats::Kind::Json, config)
         })
     },
     ConverterPlugin {
         header: false,
-        ..of("io.confluent.connect.protobuf.ProtobufConverter", registered::KEYS, |config| {
-            registered::make(formats::Kind::Protobuf, config)
+        ..of("io.confluent.connect.protobuf.ProtobufConverter", schema_registry::KEYS, |config| {
+            schema_registry::make(formats::Kind::Protobuf, config)
         })
     },
     ConverterPlugin {
         header: false,
-        ..of("io.debezium.converters.BinaryDataConverter", binary::KEYS, binary::make)
+        ..of("io.debezium.converters.BinaryDataConverter", binary_data::KEYS, binary_data::make)
     },
     ConverterPlugin {
         header: false,
-        ..of("io.debezium.converters.ByteBufferConverter", binary::KEYS, binary::make)
+        ..of("io.debezium.converters.ByteBufferConverter", binary_data::KEYS, binary_data::make)
     },
     ConverterPlugin {
         value: false,
-        ..of("org.apache.kafka.connect.storage.SimpleHeaderConverter", &[], header::make)
+        ..of("org.apache.kafka.connect.storage.SimpleHeaderConverter", &[], simple_header::make)
     },
 ];
 

@@ -4,8 +4,8 @@
 //! workers can replace Apache Kafka's, and vice versa.
 
 mod assignor;
+mod failure_detector;
 mod member;
-mod peers;
 mod protocol;
 
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use client::membership::{GroupMember, MembershipOptions};
 use tokio::sync::watch;
 
 use crate::config::{Config, ConfigKey, Importance, Properties, Type, Validator};
+use crate::config_providers::Providers;
 use crate::error::Result;
 use crate::herder::{Assignment, Parts, Share};
-use crate::providers::Providers;
 use crate::standalone::{Endpoint, Surroundings, Worker, cluster_id, listen, run};
 use crate::store::{Configs, Log, Offsets, Replay, Statuses, TopicLog, TopicSettings};
 use crate::worker::{WorkerConfig, admin_options};
@@ -159,7 +159,7 @@ pub(crate) async fn start_on(
         heartbeat: own.millis("heartbeat.interval.ms").max(Duration::from_millis(1)),
         session: options.session_timeout,
         group: Arc::new(GroupMember::new(cluster.clone(), options.clone())),
-        peers: peers::Peers::default(),
+        peers: failure_detector::Peers::default(),
         url,
         member: GroupMember::new(cluster, options),
         herder: worker.herder.clone(),

@@ -8,17 +8,17 @@ mod converter;
 mod discovery;
 mod java;
 mod process;
+mod project_template;
+mod record_encoding;
 mod sink;
 mod source;
-mod template;
 mod transform;
-mod wire;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub(crate) use converter::start as start_converter;
 pub(crate) use discovery::OTHER_SETTINGS;
-pub use template::{generate, generate_rust};
+pub use project_template::{generate, generate_rust};
 pub(crate) use transform::start as start_transform;
 
 use self::process::Command;

@@ -1,18 +1,18 @@
 //! The herder: manages the lifecycle of connectors and tasks, and serves the REST operations.
 //!
 //! ```text
-//! REST ─ verbs.rs ─► configs ─┐
-//!                             ├─► runner.rs: compares desired with running state, starts and stops
+//! REST operations ─► configs ─┐
+//!                             ├─► reconciler.rs: compares desired with running state, starts and stops
 //! group ─► assignment ────────┘
 //! ```
 //! A standalone worker is assigned everything. Invariant: nothing is started directly. After any event, the
 //! runner reconciles the running connectors and tasks with the whole desired state.
 
-mod fencing;
 mod offsets;
-mod runner;
+mod reconciler;
+mod rest_operations;
 mod validate;
-mod verbs;
+mod zombie_fencing;
 
 pub(crate) use validate::check_unused;
 
@@ -22,17 +22,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, watch};
 
 use crate::config::Properties;
+use crate::config_providers::Providers;
 use crate::connector::Progress;
 use crate::error::Result;
 use crate::plugin::Plugin;
-use crate::providers::Providers;
 use crate::status::TaskId;
 use crate::store::{Change, Configs, Offsets, Snapshot, Statuses};
 use crate::worker::{RunningTask, TaskMetrics, WorkerConfig};
 
+pub use rest_operations::Refusal;
 pub(crate) use validate::definitions;
 pub use validate::{judge, to_json as validation_to_json};
-pub use verbs::Refusal;
 
 /// The connectors and tasks that are assigned to this worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,7 +111,7 @@ struct Shared {
     assignment: watch::Receiver<Assignment>,
     /// Serializes the operations that write to the config store.
     writing: tokio::sync::Mutex<()>,
-    orders: mpsc::UnboundedSender<runner::Order>,
+    orders: mpsc::UnboundedSender<reconciler::Order>,
     /// The last assignment that was fully applied.
     done: watch::Sender<Assignment>,
     /// The running tasks, for metrics and progress.
@@ -155,7 +155,7 @@ impl Herder {
         });
         let herder = Self { shared };
         let (end, ended) = watch::channel(false);
-        let task = tokio::spawn(runner::run(herder.clone(), forward, queue, ended));
+        let task = tokio::spawn(reconciler::run(herder.clone(), forward, queue, ended));
         (herder, Running { end, task })
     }
 

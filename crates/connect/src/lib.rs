@@ -16,8 +16,9 @@
 //! transforms, retries, offsets and the dead letter queue.
 
 pub mod config;
+mod config_providers;
 mod connector;
-mod connector_keys;
+mod connector_config;
 pub mod converter;
 pub mod data;
 pub mod distributed;
@@ -28,18 +29,18 @@ pub mod files;
 pub mod herder;
 mod plugin;
 pub mod preview;
-mod providers;
 mod record;
 pub mod rest;
 pub mod standalone;
 mod status;
 pub mod store;
 pub mod transform;
-mod unused;
+mod unused_settings;
 pub mod worker;
 
 pub use async_trait::async_trait;
 pub use config::{Config, ConfigKey, Importance, Properties, Type, Validation, Validator};
+pub use config_providers::Providers;
 pub use connector::{
     Connector, ConnectorContext, ErrantRecordReporter, OffsetChanges, Progress, SinkOffsets, SinkTask,
     SinkTaskContext, SourceReports, SourceTask, SourceTaskContext, StoredOffsets,
@@ -47,6 +48,5 @@ pub use connector::{
 pub use data::{Schema, SchemaAndValue, SchemaRef, Struct, Value};
 pub use error::{Error, ErrorKind, Result};
 pub use plugin::{Plugin, Tasks, find_plugin};
-pub use providers::Providers;
 pub use record::{ConnectRecord, OffsetMap, SinkRecord, SourceRecord};
 pub use status::{State, Status, TaskId};

@@ -8,13 +8,13 @@ use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
 use crate::config::{Config, Properties};
+use crate::config_providers::Providers;
 use crate::connector::{ConnectorContext, SourceTaskContext};
-use crate::connector_keys;
+use crate::connector_config;
 use crate::converter;
 use crate::data::SchemaAndValue;
 use crate::error::{Error, Result};
 use crate::plugin::{Plugin, Tasks, find_plugin};
-use crate::providers::Providers;
 use crate::record::ConnectRecord;
 use crate::transform::Chain;
 use crate::worker::WorkerConfig;
@@ -58,8 +58,8 @@ pub(crate) async fn preview_on(
     let plugin = find_plugin(plugins, class).ok_or_else(|| {
         Error::config(format!("there is no connector {class} here{}", crate::external::problems()))
     })?;
-    let side = if plugin.is_source() { connector_keys::SOURCE } else { connector_keys::SINK };
-    let config = Config::parse(&[connector_keys::CONNECTOR, side, plugin.keys], &properties)?;
+    let side = if plugin.is_source() { connector_config::SOURCE } else { connector_config::SINK };
+    let config = Config::parse(&[connector_config::CONNECTOR, side, plugin.keys], &properties)?;
     crate::herder::check_unused(plugin, &properties)?;
     let mut chain = Chain::parse(&properties)?;
     let records = match plugin.tasks {
@@ -92,8 +92,10 @@ async fn source(
     if let Some(task) = tasks.into_iter().next() {
         let mut properties = connector.clone();
         properties.extend(task);
-        let config =
-            Config::parse(&[connector_keys::CONNECTOR, connector_keys::SOURCE, plugin.keys], &properties)?;
+        let config = Config::parse(
+            &[connector_config::CONNECTOR, connector_config::SOURCE, plugin.keys],
+            &properties,
+        )?;
         let mut task = make();
         task.start(SourceTaskContext::for_preview(), &config).await?;
         let latest = Instant::now() + options.patience;

@@ -2,13 +2,13 @@
 //!
 //! The leader handles writes. Other workers forward them and relay the response.
 
-mod access;
-mod answers;
 mod connectors;
 mod forward;
 mod loggers;
 mod metrics;
 mod plugins;
+mod responses;
+mod security;
 
 use std::io;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use tokio::net::TcpListener;
 
 use crate::herder::Herder;
 
-pub use access::access_settings;
-pub(crate) use access::{is_access_setting, is_signed};
 pub use forward::forward;
 pub(crate) use forward::{address_of, forward_by};
 pub use loggers::Levels;
+pub use security::access_settings;
+pub(crate) use security::{is_access_setting, is_signed};
 
 /// The shared state of the REST handlers.
 #[derive(Clone)]
@@ -93,9 +93,9 @@ pub fn router(service: Service) -> Router {
         .route("/metrics", get(metrics::page));
     let routes = reads
         .merge(writes)
-        .fallback(answers::no_such_route)
-        .method_not_allowed_fallback(answers::no_such_method)
-        .layer(middleware::from_fn(access::authorize))
+        .fallback(responses::no_such_route)
+        .method_not_allowed_fallback(responses::no_such_method)
+        .layer(middleware::from_fn(security::authorize))
         .with_state(service);
     // The outer router lets the path be rewritten before it is matched.
     Router::new().fallback_service(routes).layer(middleware::map_request(trim_slash))

@@ -13,11 +13,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::config::Properties;
+use crate::config_providers::Providers;
 use crate::error::{Error, Result};
 use crate::files::ConnectorFile;
 use crate::herder::{Assignment, Herder, Parts, Refusal, Running, Share};
 use crate::plugin::Plugin;
-use crate::providers::Providers;
 use crate::rest::{self, Levels, Service, forward_by};
 use crate::store::{Configs, FileLog, Log, MemoryLog, Offsets, Statuses, Target};
 use crate::worker::{WorkerConfig, admin_options};

@@ -5,9 +5,9 @@
 //! both directions.
 
 mod configs;
-mod file;
 mod memory;
-mod offsets;
+mod offset_file;
+mod source_offsets;
 mod statuses;
 mod topic;
 
@@ -19,9 +19,9 @@ use bytes::Bytes;
 use crate::error::Result;
 
 pub use configs::{Change, Configs, RestartRequest, SessionKey, Snapshot, Target};
-pub use file::FileLog;
 pub use memory::MemoryLog;
-pub use offsets::Offsets;
+pub use offset_file::FileLog;
+pub use source_offsets::Offsets;
 pub use statuses::Statuses;
 pub use topic::{TopicLog, TopicSettings};
 

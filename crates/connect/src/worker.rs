@@ -7,27 +7,27 @@
 //! ```
 //! [`crate::herder`] decides what runs where.
 
-mod clients;
+mod client_configs;
 mod config;
 mod connector;
-mod errors;
-mod isolation;
+mod error_tolerance_and_dlq;
+mod isolation_and_deadline;
 mod metrics;
-mod offsets;
-mod outlet;
-mod sink;
-mod source;
-mod submitted;
+mod offset_store;
+mod sink_task;
+mod source_producer;
+mod source_task;
+mod submitted_records;
 mod task;
-mod topics;
+mod topic_creation;
 
 pub use config::WorkerConfig;
 pub use metrics::TaskMetrics;
-pub use offsets::{OffsetStore, SourceOffset};
+pub use offset_store::{OffsetStore, SourceOffset};
 
-pub(crate) use clients::{
+pub(crate) use client_configs::{
     admin as admin_options, consumer as consumer_options, group_of, producer as producer_options,
 };
 pub(crate) use connector::{RunningConnector, start_connector};
 pub(crate) use task::{Fence, Listener, RunningTask, TaskSetup, Wanted, converter, deadline, start_task};
-pub(crate) use topics::make as make_topic;
+pub(crate) use topic_creation::make as make_topic;

@@ -3,9 +3,9 @@
 //! Invariant: an aggregate's state is a [`Value`], so a state store holds it like any row.
 
 mod collect;
-mod numbers;
-mod offsets;
-mod top;
+mod earliest_latest;
+mod numeric;
+mod topk;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -64,14 +64,14 @@ pub(crate) struct Definition {
     pub(crate) make: fn(&Made<'_>) -> Box<dyn Aggregate>,
 }
 
-const TABLES: &[&[Definition]] = &[collect::ALL, numbers::ALL, offsets::ALL, top::ALL];
+const TABLES: &[&[Definition]] = &[collect::ALL, numeric::ALL, earliest_latest::ALL, topk::ALL];
 
 fn known() -> &'static BTreeMap<&'static str, (&'static Definition, Vec<Signature>)> {
     static KNOWN: OnceLock<BTreeMap<&'static str, (&'static Definition, Vec<Signature>)>> = OnceLock::new();
     KNOWN.get_or_init(|| {
         let all = TABLES.iter().flat_map(|table| *table);
         #[cfg(test)]
-        let all = all.chain(crate::conformance::udfs::AGGREGATES);
+        let all = all.chain(crate::conformance_tests::udfs::AGGREGATES);
         all.map(|definition| (definition.name, (definition, parse(definition.signatures)))).collect()
     })
 }
@@ -92,7 +92,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Definition> {
 pub(crate) fn resolved(name: &str, kinds: &[Option<SqlType>]) -> Result<(Vec<SqlType>, SqlType)> {
     let (_, signatures) = &known()[name];
     if name == "TOPK" && kinds.len() > 2 {
-        return top::with_columns(kinds);
+        return topk::with_columns(kinds);
     }
     let (parameters, result) = resolve(name, signatures, kinds)?;
     let untyped = || Error::statement(format!("Function '{name}' needs a type for its NULL; CAST it"));
@@ -110,7 +110,7 @@ mod tests {
 
     /// Adds the values one by one, retracts the last, and checks all intermediate results.
     fn check(name: &str, kind: &str, literals: &[Value], values: &[Value], expect: &str) {
-        let kind = crate::text::parser::kind(kind).unwrap();
+        let kind = crate::syntax::parser::kind(kind).unwrap();
         let mut kinds = vec![Some(kind)];
         kinds.extend(literals.iter().map(|literal| {
             Some(if matches!(literal, Value::Boolean(_)) { SqlType::Boolean } else { SqlType::Integer })

@@ -6,16 +6,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::data::function::UserFunction;
 use crate::data::types::{Field, SqlType};
+use crate::data::user_function::UserFunction;
 use crate::error::{Error, Result, did_you_mean};
-use crate::formats::registered::SchemasRef;
+use crate::formats::schema_registry::SchemasRef;
 use crate::formats::{Codec, Encoding, Format, check, codec};
-use crate::inference;
 use crate::schema::{Column, Role, Schema, is_pseudo};
+use crate::schema_inference;
 use crate::settings::{Properties, With};
-use crate::text::print::quoted;
-use crate::text::statement::{Constraint, Create, Element, Kind};
+use crate::syntax::print::quoted;
+use crate::syntax::statement::{Constraint, Create, Element, Kind};
 
 /// The window type of a source's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -219,7 +219,7 @@ impl Catalog {
         })?;
         let mut key = with.encoding(true, || default_format(properties, true).map(Encoding::new))?;
         let value = with.encoding(false, || default_format(properties, false).map(Encoding::new))?;
-        let schema = inference::completed(schema, *kind, (&mut key, &value), &topic, self)?;
+        let schema = schema_inference::completed(schema, *kind, (&mut key, &value), &topic, self)?;
         let value = wrapped_by_default(value, &schema.values(), properties);
         if schema.0.is_empty() {
             return Err(Error::statement(format!(

@@ -3,7 +3,7 @@
 //! Invariant: a statement is atomic. External actions (creating a topic, starting a topology, producing a
 //! record) are returned to the caller as an [`Effect`].
 
-mod guards;
+mod statement_checks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,15 +13,15 @@ use client::Record;
 use crate::catalog::{Catalog, Source};
 use crate::error::{Error, Result};
 use crate::formats::check;
-use crate::functions::user;
-use crate::insert;
-use crate::query::{Planned, Scope, Target, plan};
+use crate::functions::user_defined;
+use crate::insert_values;
 use crate::schema::{Column, Role};
 use crate::settings::Properties;
-use crate::text::expression::Expression;
-use crate::text::parser::{Parsed, statements};
-use crate::text::statement::{Constraint, Create, Kind, Query, Settings, Statement};
-use crate::text::variables::substitute;
+use crate::streaming_query::{Planned, Scope, Target, plan};
+use crate::syntax::expression::Expression;
+use crate::syntax::parser::{Parsed, statements};
+use crate::syntax::statement::{Constraint, Create, Kind, Query, Settings, Statement};
+use crate::syntax::variables::substitute;
 
 /// A persistent query, which writes a topic until it is terminated.
 #[derive(Clone)]
@@ -109,7 +109,7 @@ impl Engine {
                 if self.sql_function(&create.name)? && !create.or_replace {
                     return Err(Error::statement(format!("Function {} already exists.", create.name)));
                 }
-                let function = user::define(create, &self.catalog, sql)?;
+                let function = user_defined::define(create, &self.catalog, sql)?;
                 self.catalog.functions.insert(create.name.clone(), Arc::new(function));
                 Ok(Effect::Done("Function created".to_owned()))
             }
@@ -162,7 +162,7 @@ impl Engine {
                 self.insert_select(target, settings, query, sql)
             }
             Statement::InsertValues { target, columns, values } => {
-                let source = insert::target(&self.catalog, target)?;
+                let source = insert_values::target(&self.catalog, target)?;
                 let has_user_function = |value: &Expression| {
                     value.any(&|part| matches!(part, Expression::Call { name, .. } if self.catalog.functions.contains_key(name)))
                 };
@@ -171,7 +171,7 @@ impl Engine {
                     false => Ok(value.clone()),
                 };
                 let values = values.iter().map(resolve).collect::<Result<Vec<_>>>()?;
-                insert::record(source, columns, &values, now).map(Effect::Insert)
+                insert_values::record(source, columns, &values, now).map(Effect::Insert)
             }
             Statement::Terminate(id) => {
                 let ids = self.ids(id.as_deref())?;

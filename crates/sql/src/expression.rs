@@ -24,7 +24,7 @@ use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
 use crate::data::zone::Zone;
 use crate::error::{Error, Result, did_you_mean};
-use crate::text::expression::Expression;
+use crate::syntax::expression::Expression;
 
 /// The evaluation environment: the row, and the arguments of enclosing lambdas.
 #[derive(Clone, Copy)]
@@ -374,7 +374,7 @@ impl<'a> Compiler<'a> {
             let when = match operand {
                 None => self.condition(when)?,
                 Some(operand) => {
-                    self.comparison(crate::text::expression::Comparison::Equal, operand, when)?.run
+                    self.comparison(crate::syntax::expression::Comparison::Equal, operand, when)?.run
                 }
             };
             branches.push((when, self.compile_as(then, &kind)?.run));
@@ -419,7 +419,7 @@ mod tests {
     #[test]
     fn an_error_says_what_does_not_fit() {
         let check = |sql: &str, expect: &str| {
-            let error = compile_constant(&crate::text::parser::expression(sql).unwrap()).unwrap_err();
+            let error = compile_constant(&crate::syntax::parser::expression(sql).unwrap()).unwrap_err();
             assert_eq!(error.message, expect);
         };
         check(

@@ -6,7 +6,7 @@ pub(crate) mod delimited;
 pub(crate) mod json;
 mod json_scan;
 mod kafka;
-pub(crate) mod registered;
+pub(crate) mod schema_registry;
 
 #[cfg(test)]
 mod codec_tests;
@@ -14,8 +14,8 @@ mod codec_tests;
 use bytes::Bytes;
 pub(crate) use formats::codec::Nulls;
 use formats::codec::{avro, json_schema, protobuf};
-use registered::{Bare, Registered, SchemasRef};
 use registry::Kind;
+use schema_registry::{Bare, Registered, SchemasRef};
 
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
@@ -236,7 +236,7 @@ pub(crate) fn codec(
     check(encoding, columns, is_key)?;
     let wrapped = encoding.is_wrapped(columns.len(), is_key);
     if let (Some(kind), false) = (encoding.format.registers(), columns.is_empty()) {
-        let subject = registered::subject(topic, is_key);
+        let subject = schema_registry::subject(topic, is_key);
         return Ok(Box::new(Registered::new(kind, columns, wrapped, encoding, schemas, subject)));
     }
     Ok(match encoding.format {
@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     pub(super) fn columns(schema: &str) -> Vec<Field> {
-        let elements = crate::text::parser::elements(schema).unwrap();
+        let elements = crate::syntax::parser::elements(schema).unwrap();
         elements.into_iter().map(|one| Field { name: one.name, kind: one.kind }).collect()
     }
 

@@ -3,9 +3,9 @@
 //! Invariant: a function is deterministic, except for those that return the current time or random values.
 
 mod arrays;
+mod conditional;
 mod dates;
 mod json;
-mod logic;
 pub(crate) mod maps;
 mod math;
 pub(crate) mod reference;
@@ -13,7 +13,7 @@ mod regexps;
 pub(crate) mod signature;
 mod strings;
 mod urls;
-pub(crate) mod user;
+pub(crate) mod user_defined;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -107,7 +107,7 @@ const fn n(
 /// The categories with their functions.
 pub(crate) const CATEGORIES: &[(&str, &[Function])] = &[
     ("ARRAY", arrays::FUNCTIONS),
-    ("CONDITIONAL", logic::FUNCTIONS),
+    ("CONDITIONAL", conditional::FUNCTIONS),
     ("DATE / TIME", dates::FUNCTIONS),
     ("JSON", json::FUNCTIONS),
     ("MAP", maps::FUNCTIONS),
@@ -147,7 +147,7 @@ fn known() -> &'static BTreeMap<&'static str, Known> {
     KNOWN.get_or_init(|| {
         let all = CATEGORIES.iter().flat_map(|(_, functions)| *functions);
         #[cfg(test)]
-        let all = all.chain(crate::conformance::udfs::SCALARS);
+        let all = all.chain(crate::conformance_tests::udfs::SCALARS);
         let read = |function: &'static Function| {
             let signatures = signature::parse(function.signatures);
             (function.name, Known { function, signatures })
@@ -202,7 +202,7 @@ pub(crate) mod tests {
 
     /// Evaluates an expression without columns and shows the result.
     pub(crate) fn check(sql: &str, expect: &str) {
-        let expression = crate::text::parser::expression(sql).unwrap();
+        let expression = crate::syntax::parser::expression(sql).unwrap();
         let compiled =
             crate::expression::compile_constant(&expression).unwrap_or_else(|error| panic!("{sql}: {error}"));
         let value = compiled.evaluate(&[]);

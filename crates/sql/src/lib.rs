@@ -1,48 +1,50 @@
 //! SQL over streams: ksqlDB's language for Kafka's topics.
 //!
 //! ```text
-//! text ──► syntax trees ──► engine (catalog, running queries) ──► query ──► a topology of `streams`
-//!               └──► plan ──► batch (pull queries) ──► sorted        └──► expression, functions, aggregates ──► data
+//! text ──► syntax trees ──► engine (catalog, running queries) ──► streaming_query ──► a topology of `streams`
+//!               └──► pull_plan ──► pull_executor ──► sorted_runs     └──► expression, functions, aggregates ──► data
 //! ```
 //! Invariant: the engine has no clock, no thread and no broker. The same statements over the same records give the same results,
 //! on the test driver of `streams` as in a cluster.
 
 mod aggregates;
-mod batch;
 mod catalog;
-mod chance;
+mod clock_and_random;
 #[cfg(test)]
-mod conformance;
+mod conformance_tests;
 mod data;
+mod embedded_server;
 mod engine;
 mod error;
 mod expression;
 mod formats;
 mod functions;
 mod http;
-mod inference;
-mod insert;
-mod laptop;
-mod outline;
-mod plan;
-mod predicate;
-mod problems;
+mod insert_values;
+mod json_sampling;
+mod processing_errors;
 pub mod prompt;
-mod query;
-mod sampling;
+mod pull_executor;
+mod pull_plan;
 mod schema;
+mod schema_inference;
+mod schemaless_filter;
 pub mod script;
 mod server;
 mod settings;
-mod sorted;
+mod sorted_runs;
+mod stored_plan;
+mod streaming_query;
+mod syntax;
 mod table_functions;
 mod table_store;
-mod text;
+
+use self::{clock_and_random as chance, syntax as text};
 
 pub use ::formats::data::value::Value;
 pub use data::types::{Field, SqlType};
+pub use embedded_server::{Beside, STACK_BYTES, beside_node, beside_node_with, registry_on_demand};
 pub use error::{Error, ErrorKind, Result};
-pub use functions::user::Function;
-pub use laptop::{Beside, STACK_BYTES, beside_node, beside_node_with, registry_on_demand};
-pub use predicate::{Candidate, Predicate};
+pub use functions::user_defined::Function;
+pub use schemaless_filter::{Candidate, Predicate};
 pub use server::{Options, Server};

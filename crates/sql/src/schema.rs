@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::data::types::{Field, SqlType};
-use crate::text::print::quoted;
+use crate::syntax::print::quoted;
 
 /// The part of a record that a column comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! What an editor needs to know about SQL text without running it.
 
 use crate::error::Result;
-use crate::text::parser::{Parsed, statements};
-use crate::text::statement::Statement;
+use crate::syntax::parser::{Parsed, statements};
+use crate::syntax::statement::Statement;
 
 /// What a statement does.
 #[derive(Clone, Debug, PartialEq, Eq)]

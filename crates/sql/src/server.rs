@@ -1,37 +1,37 @@
 //! The server: ksqlDB's REST API over an engine that all servers of a service share.
 //!
 //! ```text
-//! rest, postgres ──► session ──► statements (the command topic) ──► state (the engine, replayed) ──► runner (persistent queries)
-//!                      ├──► pull ──► scan (topics), tables (shards on disk, here or on peers)
-//!                      └──► push
+//! rest, postgres ──► session ──► command_topic ──► command_replay (the engine) ──► persistent_queries
+//!                      ├──► pull_query ──► topic_scan, table_shards (on disk, here or on peers)
+//!                      └──► push_query
 //! ```
 //! Invariant: a server starts whatever the command topic contains. A statement that fails on replay is
 //! skipped and reported.
 
-mod clients;
+mod command_replay;
+mod command_topic;
 mod entities;
-mod facts;
 mod headless;
+mod internal_topics;
 mod listeners;
-mod ownership;
 mod permissions;
+mod persistent_queries;
 mod postgres;
 mod processing_log;
-mod pull;
-mod push;
-mod queries;
+mod pull_query;
+mod push_query;
+mod push_query_registry;
+mod query_dispatch;
 mod rest;
 mod results;
-mod runner;
-mod scan;
-mod schemas;
+mod schema_registry;
 mod session;
-mod state;
 mod state_dir;
-mod statements;
-mod tables;
+mod statement_inputs;
+mod table_shards;
+mod topic_scan;
 mod topics;
-mod undeclared;
+mod undeclared_topics;
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
@@ -41,14 +41,14 @@ use client::{Admin, ClientOptions, Producer, Secured, Security};
 use registry::{SchemaRegistry, Shared};
 
 use crate::error::{Error, Result};
-use crate::functions::user::{Function, check_name};
+use crate::functions::user_defined::{Function, check_name};
 use crate::settings::{Properties, limits};
-use clients::Clients;
+use command_replay::State;
+use command_topic::Statements;
+use persistent_queries::Queries;
 use processing_log::ProcessingLog;
-use runner::Queries;
-use state::State;
-use statements::Statements;
-use tables::Tables;
+use push_query_registry::Clients;
+use table_shards::Tables;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -116,7 +116,7 @@ impl Options {
         (!settings.is_empty())
             .then(|| formats::RegistryClient::from_properties(&settings))
             .transpose()
-            .map_err(schemas::failed)
+            .map_err(schema_registry::failed)
     }
 
     /// ksqlDB's defaults.
@@ -137,7 +137,7 @@ struct Inner {
     cluster_id: String,
     admin: Admin,
     producer: Producer,
-    registry: schemas::Registry,
+    registry: schema_registry::Registry,
     state: Shared<State>,
     statements: Statements,
     tables: Arc<Tables>,
@@ -162,7 +162,7 @@ impl Server {
     /// # Errors
     /// The cluster is unreachable.
     pub async fn open(options: Options, registry: SchemaRegistry) -> Result<Self> {
-        Self::start(options, schemas::Registry::Embedded(registry), Vec::new()).await
+        Self::start(options, schema_registry::Registry::Embedded(registry), Vec::new()).await
     }
 
     /// Like [`Self::open`], with the schema registry of the property `ksql.schema.registry.url`, if any.
@@ -179,17 +179,17 @@ impl Server {
     /// # Errors
     /// Those of [`Self::connect`], and a function with the name of a built-in one.
     pub async fn connect_with(options: Options, functions: Vec<Function>) -> Result<Self> {
-        Self::start(options, schemas::Registry::Absent, functions).await
+        Self::start(options, schema_registry::Registry::Absent, functions).await
     }
 
     async fn start(
         mut options: Options,
-        mut registry: schemas::Registry,
+        mut registry: schema_registry::Registry,
         functions: Vec<Function>,
     ) -> Result<Self> {
         functions.iter().try_for_each(|function| check_name(&function.0.name))?;
         if let Some(client) = options.take_registry_client()? {
-            registry = schemas::Registry::Remote(client);
+            registry = schema_registry::Registry::Remote(client);
         }
         options.check()?.iter().for_each(|warning| tracing::warn!("{warning}"));
         let mut properties = Properties::default();

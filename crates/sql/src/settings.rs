@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use crate::catalog::{TimestampColumn, Windowing};
 use crate::error::{Error, Result, did_you_mean};
 use crate::formats::{Encoding, Format, Nulls};
-use crate::text::expression::Unit;
-use crate::text::statement::Setting;
+use crate::syntax::expression::Unit;
+use crate::syntax::statement::Setting;
 
 /// Properties by their names, such as `auto.offset.reset`.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -16,7 +16,7 @@ const ALL: &[&[(&str, &str, TableFunction)]] = &[
         ("EXPLODE", "(ARRAY<T>) -> T", |call| Ok(call.items(0).to_vec())),
     ],
     #[cfg(test)]
-    crate::conformance::udfs::TABLE_FUNCTIONS,
+    crate::conformance_tests::udfs::TABLE_FUNCTIONS,
 ];
 
 fn find(name: &str) -> Option<&'static (&'static str, &'static str, TableFunction)> {

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tempfile::{NamedTempFile, TempPath};
 
-use crate::sorted::{Block, Cursor, Merge, Run, RunWriter, corrupt, put_entry};
+use crate::sorted_runs::{Block, Cursor, Merge, Run, RunWriter, corrupt, put_entry};
 
 /// A directory of another format is rebuilt from the topic.
 const FORMAT: u32 = 1;

@@ -22,47 +22,46 @@
 //! ```text
 //! dsl ──► topology (sub-topologies, stores, topics) ──► task (no clock, threads or network)
 //!                                                         ▲
-//!                                                       driver (tests), runtime (a cluster)
+//!                                                       test_driver, runtime (a cluster)
 //! ```
 //! Invariant: a task is deterministic. Its output depends only on its input records and the times passed to
 //! it.
 
-mod driver;
 mod dsl;
 mod error;
-mod errors;
+mod error_handler;
 mod murmur3;
-mod node;
+mod processor_node;
 mod record_cache;
 mod runtime;
 mod serdes;
+mod source_and_sink;
 mod store;
 mod task;
-mod topic;
+mod test_driver;
 mod topology;
-mod window;
+mod window_definitions;
 
 pub use client::RecordHeader;
 
-pub use self::driver::{TestData, TestDriver, TestRecord};
 pub use self::dsl::aggregate::KGroupedStream;
 pub use self::dsl::builder::{SourceTopics, StreamsBuilder, TopicPattern};
 pub use self::dsl::cogroup::{CogroupedKStream, TimeWindowedCogroupedKStream};
-pub use self::dsl::global::GlobalKTable;
-pub use self::dsl::options::{Consumed, Produced, TimestampExtractor, Untimed};
-pub use self::dsl::process::{
+pub use self::dsl::consumed_and_produced::{Consumed, Produced, TimestampExtractor, Untimed};
+pub use self::dsl::global_table::GlobalKTable;
+pub use self::dsl::processor_api::{
     KeyValueStore, Processor, ProcessorContext, Record, ScheduleId, StoreBuilder, WindowStore,
 };
 pub use self::dsl::repartition::Repartitioned;
-pub use self::dsl::session::SessionWindowedKStream;
-pub use self::dsl::sliding::SlidingWindowedKStream;
+pub use self::dsl::session_windows::SessionWindowedKStream;
+pub use self::dsl::sliding_windows::SlidingWindowedKStream;
 pub use self::dsl::stream::{KStream, Split};
 pub use self::dsl::suppress::{BufferConfig, Suppressed};
 pub use self::dsl::table::KTable;
 pub use self::dsl::table_aggregate::KGroupedTable;
-pub use self::dsl::windowed::{IntoWindowed, TimeWindowedKStream};
+pub use self::dsl::time_windows::{IntoWindowed, TimeWindowedKStream};
 pub use self::error::{BoxError, Error, RecordPlace, Result};
-pub use self::errors::{Failed, OnError, Stage};
+pub use self::error_handler::{Failed, OnError, Stage};
 pub use self::runtime::{
     DefaultStore, Metric, OutputOrder, ReadOnlyKeyValueStore, ReadOnlyWindowStore, Streams, StreamsOptions,
     StreamsState,
@@ -72,8 +71,9 @@ pub use self::serdes::{
 };
 pub use self::store::Materialized;
 pub use self::task::{PunctuationType, TaskId};
+pub use self::test_driver::{TestData, TestDriver, TestRecord};
 pub use self::topology::{OffsetReset, Topology};
-pub use self::window::{
+pub use self::window_definitions::{
     EmitStrategy, JoinWindows, SessionWindows, SlidingWindows, TimeWindows, Window, Windowed,
 };
 

@@ -1,32 +1,32 @@
 //! The runtime of an application: stream threads, group membership, and the [`Streams`] handle.
 //!
 //! ```text
-//! Streams ──► worker (one per thread) ──► group (task assignment) ──► restore (changelogs) ──► tasks
+//! Streams ──► stream_thread ──► membership (task assignment) ──► restore (changelogs) ──► tasks
 //!    │              └──► consumer, producer, commits
-//!    └──────► globals (one consumer for all global tables)
+//!    └──────► global_tables (one consumer for all of them)
 //! ```
 //! Invariant: input offsets are committed only after all resulting output and changelog records are
 //! acknowledged. After a crash, records may be reprocessed but none is lost; with exactly-once, each takes
 //! effect once.
 
 mod assignor;
-mod gate;
-mod globals;
-mod group;
-mod in_flight;
-mod layout;
-mod metrics;
-mod output;
-mod process;
-mod queries;
-mod restore;
-mod resume;
+mod commit_metadata;
+mod config;
+mod event_time_order;
+mod global_tables;
 #[cfg(feature = "http")]
-mod server;
-mod settings;
-mod stages;
-mod topics;
-mod worker;
+mod http_queries;
+mod interactive_queries;
+mod membership;
+mod metrics;
+mod process_id;
+mod producer;
+mod repartition_in_flight;
+mod restore;
+mod stream_thread;
+mod task_and_topic_layout;
+mod task_idling;
+mod topic_creation;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -39,15 +39,15 @@ use tokio::sync::watch;
 
 use crate::error::{Error, Result};
 use crate::topology::Topology;
-use globals::GlobalReader;
+use config::Guarantee;
+pub use config::{DefaultStore, OutputOrder, StreamsOptions};
+use global_tables::GlobalReader;
+use interactive_queries::Instance;
+pub use interactive_queries::{ReadOnlyKeyValueStore, ReadOnlyWindowStore};
 pub use metrics::Metric;
 use metrics::Metrics;
-use process::Process;
-use queries::Instance;
-pub use queries::{ReadOnlyKeyValueStore, ReadOnlyWindowStore};
-use settings::Guarantee;
-pub use settings::{DefaultStore, OutputOrder, StreamsOptions};
-use worker::Worker;
+use process_id::Process;
+use stream_thread::Worker;
 
 /// The lifecycle state of an application instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,11 +141,11 @@ impl Streams {
             ));
         }
         #[cfg(feature = "http")]
-        let listener = server::listen(&mut options).await?;
+        let listener = http_queries::listen(&mut options).await?;
         let cluster = options.connect().await?;
         let admin = Admin::of(cluster);
-        let layout = topics::ensure(&admin, &topology, &options).await?;
-        let globals = globals::stores(&topology, &options.application_id);
+        let layout = topic_creation::ensure(&admin, &topology, &options).await?;
+        let globals = global_tables::stores(&topology, &options.application_id);
         let (stop, _) = watch::channel(false);
         let groups = layout.subtopologies.iter().filter(|group| !group.is_global);
         let sources = groups.flat_map(|group| group.sources.iter().cloned());
@@ -189,7 +189,7 @@ impl Streams {
         }
         #[cfg(feature = "http")]
         if let Some(listener) = listener {
-            tokio::spawn(server::serve(listener, started.instance.clone()));
+            tokio::spawn(http_queries::serve(listener, started.instance.clone()));
         }
         Ok(started)
     }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::BoxError;
-use crate::window::{Window, Windowed};
+use crate::window_definitions::{Window, Windowed};
 
 /// Serializes and deserializes values of one type.
 pub trait Serde<T>: Send + Sync {
@@ -269,7 +269,7 @@ impl<K: DefaultSerde> DefaultSerde for Windowed<K> {
 
 /// Returns the serde for keys of tumbling, hopping and sliding windows of this size.
 pub fn time_windowed_serde<K: DefaultSerde>(size: std::time::Duration) -> SerdeRef<Windowed<K>> {
-    Arc::new(TimeWindowed { keys: K::default_serde(), size: crate::window::ms(size) })
+    Arc::new(TimeWindowed { keys: K::default_serde(), size: crate::window_definitions::ms(size) })
 }
 
 /// Returns the serde for keys of session windows.

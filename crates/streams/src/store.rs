@@ -7,14 +7,14 @@
 //! Invariant: every write to a logged store is also added to the outbox, and replaying the changelog
 //! reproduces the store.
 
-pub(crate) mod buffer;
-mod changes;
 pub(crate) mod disk;
 pub(crate) mod engine;
 pub(crate) mod key_value;
 pub(crate) mod session;
+pub(crate) mod time_ordered_buffer;
 pub(crate) mod versioned;
 pub(crate) mod window;
+mod write_buffer;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,11 +23,11 @@ use bytes::Bytes;
 use client::{Record, RecordHeader};
 
 use crate::error::{BoxError, Error, Result};
-use crate::window::ms;
-use buffer::{SuppressBuffer, WaitingBuffer};
+use crate::window_definitions::ms;
 use engine::Engine;
 use key_value::KeyValueStore;
 use session::SessionStore;
+use time_ordered_buffer::{SuppressBuffer, WaitingBuffer};
 use versioned::VersionedStore;
 use window::WindowStore;
 

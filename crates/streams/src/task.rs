@@ -17,10 +17,10 @@ use bytes::Bytes;
 use client::{Record, RecordHeader};
 use serde::{Deserialize, Serialize};
 
-use crate::dsl::stream_join::JoinTimes;
+use crate::dsl::stream_stream_join::JoinTimes;
 use crate::error::{BoxError, Error, Result};
-use crate::errors::Errors;
-use crate::node::{Context, Flow, Node};
+use crate::error_handler::Errors;
+use crate::processor_node::{Context, Flow, Node};
 use crate::store::StateStore;
 
 /// Identifies a task by its sub-topology and partition.

@@ -6,8 +6,8 @@
 //! Invariant: nodes are stored in insertion order, parents before children.
 
 mod describe;
-mod java_order;
-mod partitioning;
+mod java_hash_order;
+mod subtopologies;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -16,10 +16,10 @@ use std::sync::{Arc, RwLock};
 use regex_lite::Regex;
 
 use crate::error::{Error, Result};
-use crate::node::Node;
+use crate::processor_node::Node;
 use crate::store::{StateStore, StoreSpec};
 use crate::task::{Plan, Source, State, Task, TaskId};
-pub(crate) use partitioning::Subtopology;
+pub(crate) use subtopologies::Subtopology;
 
 /// Instantiates a node for a task.
 pub(crate) type Make = Arc<dyn Fn(&Setup<'_>) -> Result<Box<dyn Node>> + Send + Sync>;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Admin;
 use crate::cluster::Cluster;
-use crate::coordinator::{CoordinatorType, find_coordinators};
+use crate::coordinator_lookup::{CoordinatorType, find_coordinators};
 use crate::error::{Error, Result};
 
 /// The outcome of one attempt for one group.

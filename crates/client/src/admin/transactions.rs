@@ -11,7 +11,7 @@ use protocol::messages::write_txn_markers_request::{
 };
 
 use super::Admin;
-use crate::coordinator::{Coordinator, CoordinatorType};
+use crate::coordinator_lookup::{Coordinator, CoordinatorType};
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 use crate::transaction::call_coordinator;

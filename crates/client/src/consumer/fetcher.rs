@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Shared;
 use super::completed_fetch::{CompletedFetch, scan_batches};
+use super::fetch_request::{fetch_request, fetch_version};
 use super::fetch_session::{FetchSessionHandler, PartitionFetchData};
 use super::group::{Group, OffsetAndMetadata};
 use super::options::ConsumerOptions;
-use super::request::{fetch_request, fetch_version};
 use super::subscription_state::{Position, TopicPartitionState};
 use crate::admin::{OffsetSpec, offsets_once};
 use crate::cluster::{Backoff, Broker, Cluster};

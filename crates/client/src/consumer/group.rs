@@ -9,15 +9,15 @@
 
 mod assignor;
 mod classic;
-mod commits;
+mod commit_queue;
 mod consumer_protocol;
-mod driver;
 mod embedded_protocol;
-mod listener;
 mod member;
-mod offsets;
+mod membership_driver;
+mod offset_requests;
 mod options;
-mod rebalance_events;
+mod poll_timer_and_events;
+mod rebalance_listener;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -25,18 +25,18 @@ use protocol::api::ApiKey;
 use tokio::sync::Notify;
 
 pub use assignor::Assignor;
-pub(super) use commits::{CommitTask, PendingCommit};
-pub(super) use driver::MembershipDriver;
-pub use listener::{RebalanceListener, Told};
+pub(super) use commit_queue::{CommitTask, PendingCommit};
 pub use member::Membership;
 pub(super) use member::{MemberStatus, Subscription};
-pub use offsets::OffsetAndMetadata;
-pub(super) use offsets::Offsets;
+pub(super) use membership_driver::MembershipDriver;
+pub use offset_requests::OffsetAndMetadata;
+pub(super) use offset_requests::Offsets;
 pub use options::{GroupOptions, GroupProtocol};
-pub(super) use rebalance_events::RebalanceEvent;
+pub(super) use poll_timer_and_events::RebalanceEvent;
+pub use rebalance_listener::{RebalanceListener, Told};
 
 use crate::cluster::Cluster;
-use crate::coordinator::{Coordinator, CoordinatorType};
+use crate::coordinator_lookup::{Coordinator, CoordinatorType};
 use crate::error::Result;
 use crate::random::Random;
 use classic::ClassicMember;

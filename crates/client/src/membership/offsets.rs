@@ -8,7 +8,7 @@ use protocol::messages::offset_commit_request::{
 
 use super::GroupMember;
 use crate::consumer::OffsetAndMetadata;
-use crate::coordinator::is_coordinator_lost;
+use crate::coordinator_lookup::is_coordinator_lost;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 

@@ -11,8 +11,8 @@
 //!   (test `retries_keep_the_order`).
 //! - Sequence numbers are assigned in batch ID order (asserted in `SequenceTracker::assign_sequence`).
 
-mod queue;
-mod sequences;
+mod idempotence;
+mod partition_queue;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use tokio::time::Instant;
 use wire::compress::Compression;
 
 use super::batch::{BatchId, Callback, ProducerBatch, ProducerIdAndEpoch};
-use super::delivery::{BatchResult, Delivery};
 use super::partitioner::{Candidate, StickyPartitioner, partition_of_key};
+use super::send_future::{BatchResult, Delivery};
 use crate::cluster::{Metadata, Topic};
 use crate::error::{Error, Result};
 use crate::random::Random;
 use crate::record::{Record, TopicPartition};
-use queue::PartitionQueue;
+use partition_queue::PartitionQueue;
 
 /// The producer settings that govern batching, expiry and sequence numbers.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use wire::builder::BatchBuilder;
 use wire::compress::{Compression, Compressors, Decompressors};
 use wire::record::{RecordHeader, Records};
 
-use super::delivery::{BatchAck, BatchResult, Delivery, record_metadata};
+use super::send_future::{BatchAck, BatchResult, Delivery, record_metadata};
 use crate::error::{Error, Result};
 use crate::record::{Record, RecordMetadata, TopicPartition};
 

@@ -14,11 +14,11 @@ use tokio::time::timeout;
 
 use super::Shared;
 use super::acknowledgement::PartitionKey;
-use super::driver::millis;
+use super::fetcher::millis;
 use super::options::ShareConsumerOptions;
 use crate::cluster::{Backoff, Cluster};
 use crate::consumer::MAX_POLL_TIMEOUT;
-use crate::coordinator::{Coordinator, CoordinatorType, is_coordinator_lost};
+use crate::coordinator_lookup::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
 
 const JOINING_EPOCH: i32 = 0;

@@ -1,7 +1,7 @@
 //! Per-key validation results: the response of `PUT /connector-plugins/{plugin}/config/validate`.
 
 use super::{ConfigKey, ConfigValue, Properties, Validator, parsed::read};
-use crate::unused;
+use crate::unused_settings;
 
 /// The definition, value and validation errors of one key.
 #[derive(Clone, Debug)]
@@ -135,8 +135,8 @@ impl Validation {
             let patterns = self.configs.iter().map(|info| info.name.as_str());
             patterns
                 .chain(["topic.creation.*", "*.converter.logical.format"])
-                .any(|pattern| unused::matches(pattern, name))
-                || unused::is_client_key(&CLIENTS, name, &self.properties[name])
+                .any(|pattern| unused_settings::matches(pattern, name))
+                || unused_settings::is_client_key(&CLIENTS, name, &self.properties[name])
         };
         const WORKER: [&str; 6] = [
             "transforms.*",
@@ -147,7 +147,7 @@ impl Validation {
             "*.override.*",
         ];
         let is_judged = |name: &str| {
-            !self.has_undeclared_keys || WORKER.iter().any(|pattern| unused::matches(pattern, name))
+            !self.has_undeclared_keys || WORKER.iter().any(|pattern| unused_settings::matches(pattern, name))
         };
         let unknown = self.properties.keys().filter(|name| is_judged(name) && !known(name));
         let names = || self.configs.iter().map(|info| info.name.as_str());

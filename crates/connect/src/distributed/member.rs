@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::assignor::{decide, work_of};
-use super::peers::Peers;
+use super::failure_detector::Peers;
 use super::protocol::{Decision, Metadata, PROTOCOLS, Work};
 use crate::error::{Error, Result};
 use crate::herder::{Assignment, Herder, Share};

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use tokio::sync::Mutex;
 
 use super::process::{CALL_TIMEOUT, Process};
-use super::wire::{self, Position};
+use super::record_encoding::{self, Position};
 use crate::config::{Config, Properties, Validation};
 use crate::connector::{Connector, ConnectorContext, OffsetChanges};
 use crate::error::{Error, Result};
@@ -78,7 +78,7 @@ impl Connector for ExternalConnector {
 
     async fn start(&mut self, context: ConnectorContext, config: &Config) -> Result<()> {
         let (mut process, external) = Process::of(config.originals()).await?;
-        let request = json!({"class": external.plugin.class, "config": config.originals(), "offsets": wire::stored(&context.offsets)});
+        let request = json!({"class": external.plugin.class, "config": config.originals(), "offsets": record_encoding::stored(&context.offsets)});
         process.call::<Reply>("start_connector", request).await?;
         *self.0.lock().await = Some(process);
         tokio::spawn(watch(self.0.clone(), context));
@@ -99,9 +99,9 @@ impl Connector for ExternalConnector {
 
     async fn alter_offsets(&self, config: &Properties, changes: &OffsetChanges) -> Result<bool> {
         let offsets = match changes {
-            OffsetChanges::Source(pairs) => {
-                wire::source_offsets(pairs.iter().map(|(partition, offset)| (partition, offset.as_ref())))
-            }
+            OffsetChanges::Source(pairs) => record_encoding::source_offsets(
+                pairs.iter().map(|(partition, offset)| (partition, offset.as_ref())),
+            ),
             OffsetChanges::Sink(offsets) => {
                 Position::all(offsets.iter().map(|(partition, offset)| (partition, *offset)))
             }

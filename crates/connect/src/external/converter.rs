@@ -8,7 +8,7 @@ use bytes::Bytes;
 use client::{RecordHeader, RecordHeaders};
 
 use super::blocking::Blocking;
-use super::wire::{Reader, Writer};
+use super::record_encoding::{Reader, Writer};
 use crate::config::Config;
 use crate::converter::{CLASS, Converter};
 use crate::data::{Schema, SchemaAndValue, SchemaRef, Value};

@@ -13,7 +13,7 @@ use super::sink::ExternalSink;
 use super::source::ExternalSource;
 use super::{External, Settings, Stage, java};
 use crate::config::{ConfigKey, Importance, Type};
-use crate::connector_keys;
+use crate::connector_config;
 use crate::converter::ConverterPlugin;
 use crate::error::{Error, Result};
 use crate::plugin::{Plugin, Tasks};
@@ -179,12 +179,12 @@ async fn describe(command: Result<Command>) -> Result<(Arc<Command>, Description
 
 fn external(described: Described, command: &Arc<Command>) -> External {
     let (tasks, common) = match described.direction {
-        Direction::Source => (Tasks::Source(|| Box::<ExternalSource>::default()), connector_keys::SOURCE),
-        Direction::Sink => (Tasks::Sink(|| Box::<ExternalSink>::default()), connector_keys::SINK),
+        Direction::Source => (Tasks::Source(|| Box::<ExternalSource>::default()), connector_config::SOURCE),
+        Direction::Sink => (Tasks::Sink(|| Box::<ExternalSink>::default()), connector_config::SINK),
     };
     // The worker reads its own settings with its own types.
     let tables =
-        [connector_keys::CONNECTOR, connector_keys::OTTLA, connector_keys::SOURCE_DEAD_LETTERS, common];
+        [connector_config::CONNECTOR, connector_config::OTTLA, connector_config::SOURCE_DEAD_LETTERS, common];
     let is_own = |setting: &Setting| tables.iter().copied().flatten().all(|key| key.name != setting.name);
     let plugin = Plugin {
         class: described.class.leak(),

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::process::Process;
-use super::wire::{Position, Writer};
+use super::record_encoding::{Position, Writer};
 use crate::config::Config;
 use crate::connector::{SinkOffsets, SinkTask, SinkTaskContext};
 use crate::error::{Error, Result};

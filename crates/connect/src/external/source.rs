@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::process::{Command, Process};
-use super::wire::{self, Reader};
+use super::record_encoding::{self, Reader};
 use crate::config::Config;
 use crate::connector::{SourceTask, SourceTaskContext};
 use crate::error::{Error, Result};
@@ -42,7 +42,7 @@ impl SourceTask for ExternalSource {
         if context.is_preview() && matches!(*external.command, Command::Java(_)) {
             return Err(Error::config("a Java source has no preview, because it could change the source"));
         }
-        let request = json!({"class": external.plugin.class, "config": config.originals(), "offsets": wire::stored(context.offsets())});
+        let request = json!({"class": external.plugin.class, "config": config.originals(), "offsets": record_encoding::stored(context.offsets())});
         process.call::<Json>("start_task", request).await?;
         (self.process, self.context) = (Some(process), context);
         Ok(())
@@ -65,7 +65,8 @@ impl SourceTask for ExternalSource {
     async fn commit(&mut self, offsets: &[(Arc<OffsetMap>, OffsetMap)]) -> Result<()> {
         let offsets =
             offsets.iter().filter(|(partition, offset)| !(partition.is_empty() && offset.is_empty()));
-        let offsets = wire::source_offsets(offsets.map(|(partition, offset)| (&**partition, Some(offset))));
+        let offsets =
+            record_encoding::source_offsets(offsets.map(|(partition, offset)| (&**partition, Some(offset))));
         let request = json!({"offsets": offsets, "delivered": self.take_delivered()});
         running(&mut self.process)?.call::<Json>("commit", request).await.map(drop)
     }

@@ -1,7 +1,7 @@
 //! A transform of a plugin. It has a process of its own, and each record is one call.
 
 use super::blocking::Blocking;
-use super::wire::{Reader, Writer};
+use super::record_encoding::{Reader, Writer};
 use crate::config::Config;
 use crate::error::Result;
 use crate::record::ConnectRecord;

@@ -8,7 +8,7 @@ use client::{Admin, TopicPartition};
 use serde_json::{Value as Json, json};
 
 use super::Herder;
-use super::verbs::Refusal;
+use super::rest_operations::Refusal;
 use crate::connector::OffsetChanges;
 use crate::error::Error;
 use crate::plugin::Plugin;

@@ -6,17 +6,17 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 
 use super::Herder;
-use super::verbs::Refusal;
+use super::rest_operations::Refusal;
 use crate::config::{
     ConfigInfo, ConfigKey, ConfigValue, DefaultValue, Importance, Properties, Type, Validation, Width,
 };
-use crate::connector_keys;
+use crate::config_providers::Providers;
+use crate::connector_config;
 use crate::converter::ConverterPlugin;
 use crate::plugin::{Plugin, find_plugin};
 use crate::preview::{PreviewOptions, preview_on};
-use crate::providers::Providers;
 use crate::transform::check_chain;
-use crate::{external, unused};
+use crate::{external, unused_settings};
 
 impl Herder {
     /// Returns the connector plugin that a configuration names.
@@ -121,7 +121,7 @@ async fn judge_with(
     // A missing secret is left for the task to report, because it may exist by the time the task starts.
     let resolved = providers.resolve(given).unwrap_or_else(|_| given.clone());
     let mut validation = check_tables(&plugin, converters, &resolved);
-    for (name, message) in unused::refused(&validation) {
+    for (name, message) in unused_settings::refused(&validation) {
         // Typed as a password, because nothing is known about its value.
         const REFUSED: ConfigKey =
             ConfigKey::new("unsupported", Type::Password, Importance::High, "Not supported.").null();
@@ -139,7 +139,7 @@ async fn judge_with(
 /// A key that must not be ignored.
 pub(crate) fn check_unused(plugin: &Plugin, properties: &Properties) -> crate::Result<Vec<String>> {
     let validation = check_tables(plugin, |_| String::new(), properties);
-    match unused::refused(&validation).pop() {
+    match unused_settings::refused(&validation).pop() {
         Some((_, message)) => Err(crate::Error::config(message)),
         None => Ok(validation.warnings()),
     }
@@ -147,10 +147,10 @@ pub(crate) fn check_unused(plugin: &Plugin, properties: &Properties) -> crate::R
 
 fn check_tables(plugin: &Plugin, converters: impl Fn(&str) -> String, given: &Properties) -> Validation {
     let mut validation = Validation::new(given);
-    validation.check(connector_keys::CONNECTOR);
-    validation.check(if plugin.is_source() { connector_keys::SOURCE } else { connector_keys::SINK });
-    let letters = if plugin.is_source() { connector_keys::SOURCE_DEAD_LETTERS } else { &[] };
-    let own = connector_keys::OTTLA.iter().chain(letters);
+    validation.check(connector_config::CONNECTOR);
+    validation.check(if plugin.is_source() { connector_config::SOURCE } else { connector_config::SINK });
+    let letters = if plugin.is_source() { connector_config::SOURCE_DEAD_LETTERS } else { &[] };
+    let own = connector_config::OTTLA.iter().chain(letters);
     for key in own.filter(|key| given.contains_key(key.name)) {
         validation.check_as(key.name.to_owned(), key, key.group.map(str::to_owned), key.order);
     }

@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
-use super::answers::{Answer, body};
+use super::responses::{Answer, body};
 use super::{Service, forward};
 use crate::config::Properties;
 use crate::herder::Refusal;

@@ -20,7 +20,7 @@ pub(super) use service::http::encode_segment as escape;
 use service::http::{Access, Caller, Operation, describe, read_body};
 
 use super::Service;
-use super::answers::Answer;
+use super::responses::Answer;
 use crate::error::Error;
 use crate::herder::{Asked, Forward, Herder, Refusal};
 

@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use serde_json::{Value, json};
 
 use super::Service;
-use super::answers::{Answer, body};
+use super::responses::{Answer, body};
 use crate::herder::Refusal;
 
 /// The log levels of the process. The implementation decides which loggers exist.

@@ -9,9 +9,9 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::Service;
-use super::answers::{Answer, body};
+use super::responses::{Answer, body};
 use crate::config::{ConfigKey, Properties};
-use crate::connector_keys;
+use crate::connector_config;
 use crate::converter::ConverterPlugin;
 use crate::herder::{Refusal, Share, definitions, validation_to_json};
 use crate::plugin::find_plugin;
@@ -73,8 +73,8 @@ pub(super) async fn config(State(service): State<Service>, Path(name): Path<Stri
         .or_else(|| ConverterPlugin::find(&name).map(|plugin| plugin.keys));
     let own = own.ok_or_else(|| Refusal::new(404, format!("Unknown plugin {name}.")))?;
     let common: &[&'static [ConfigKey]] = match plugin {
-        Some(plugin) if plugin.is_source() => &[connector_keys::CONNECTOR, connector_keys::SOURCE],
-        Some(_) => &[connector_keys::CONNECTOR, connector_keys::SINK],
+        Some(plugin) if plugin.is_source() => &[connector_config::CONNECTOR, connector_config::SOURCE],
+        Some(_) => &[connector_config::CONNECTOR, connector_config::SINK],
         None => &[],
     };
     Ok(Json(definitions(&[&[own], common].concat())))

@@ -1,6 +1,6 @@
 //! `ExtractField`: replaces the key or value with one of its fields.
 
-use super::path::{FieldPath, SYNTAX};
+use super::field_path::{FieldPath, SYNTAX};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type};
 use crate::data::{SchemaAndValue, Value};

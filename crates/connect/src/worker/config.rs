@@ -173,7 +173,7 @@ impl WorkerConfig {
             }
         }
         crate::rest::access_settings(self.originals())?;
-        crate::unused::check_worker(&validation)
+        crate::unused_settings::check_worker(&validation)
     }
 
     /// The settings for the worker's own topics and group. As in Kafka, the logins under `producer.`, `consumer.` and `admin.` are

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::isolation::Isolated;
-use super::offsets::OffsetStore;
+use super::isolation_and_deadline::Isolated;
+use super::offset_store::OffsetStore;
 use super::task::deadline;
 use crate::config::{Config, Properties};
 use crate::connector::ConnectorContext;
-use crate::connector_keys;
+use crate::connector_config;
 use crate::error::{Error, Result};
 use crate::plugin::Plugin;
 
@@ -31,8 +31,8 @@ pub(crate) fn start_connector(
     let (end, mut ended) = watch::channel(());
     let connector = name.to_owned();
     let mut isolated = Isolated::start(name, deadline(&properties), move |heart| async move {
-        let side = if plugin.is_source() { connector_keys::SOURCE } else { connector_keys::SINK };
-        let config = Config::parse(&[connector_keys::CONNECTOR, side, plugin.keys], &properties)?;
+        let side = if plugin.is_source() { connector_config::SOURCE } else { connector_config::SINK };
+        let config = Config::parse(&[connector_config::CONNECTOR, side, plugin.keys], &properties)?;
         for warning in crate::herder::check_unused(&plugin, &properties)? {
             tracing::warn!(connector, "{warning}");
         }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::config::WorkerConfig;
-use super::errors::Errors;
-use super::isolation::{Heart, Isolated};
+use super::error_tolerance_and_dlq::Errors;
+use super::isolation_and_deadline::{Heart, Isolated};
 use super::metrics::TaskMetrics;
-use super::offsets::OffsetStore;
-use super::{sink, source};
+use super::offset_store::OffsetStore;
+use super::{sink_task, source_task};
 use crate::config::{Config, Properties};
 use crate::connector::{Progress, SourceTaskContext};
-use crate::connector_keys;
+use crate::connector_config;
 use crate::converter::{self, Converter};
 use crate::error::{Error, Result};
 use crate::plugin::{Plugin, Tasks};
@@ -108,8 +108,8 @@ pub(crate) fn start_task(
     let mut isolated = Isolated::start(&setup.id.to_string(), deadline, move |heart| async move {
         let task = Task::new(setup, want, heart, metrics).await?;
         match (task.setup.plugin.tasks, context) {
-            (Tasks::Source(make), Some(context)) => source::run(task, make(), context).await,
-            (Tasks::Sink(make), _) => sink::run(task, make()).await,
+            (Tasks::Source(make), Some(context)) => source_task::run(task, make(), context).await,
+            (Tasks::Sink(make), _) => sink_task::run(task, make()).await,
             (Tasks::Source(_), None) => unreachable!("every source has a context"),
         }
     });
@@ -118,7 +118,7 @@ pub(crate) fn start_task(
 
 /// Returns the deadline of one connector call (`task.deadline.ms`).
 pub(crate) fn deadline(connector: &Properties) -> Duration {
-    let config = Config::parse(&[connector_keys::OTTLA], connector);
+    let config = Config::parse(&[connector_config::OTTLA], connector);
     config.map_or(Duration::from_secs(300), |config| config.millis("task.deadline.ms"))
 }
 
@@ -131,12 +131,12 @@ impl Task {
     ) -> Result<Self> {
         crate::herder::check_unused(&setup.plugin, &setup.connector)?;
         let common = if setup.plugin.is_source() {
-            [connector_keys::SOURCE, connector_keys::SOURCE_DEAD_LETTERS]
+            [connector_config::SOURCE, connector_config::SOURCE_DEAD_LETTERS]
         } else {
-            [connector_keys::SINK, &[]]
+            [connector_config::SINK, &[]]
         };
         let tables =
-            [connector_keys::CONNECTOR, common[0], common[1], connector_keys::OTTLA, setup.plugin.keys];
+            [connector_config::CONNECTOR, common[0], common[1], connector_config::OTTLA, setup.plugin.keys];
         // The task's configuration overrides the connector's.
         let mut properties = setup.connector.clone();
         properties.extend(setup.task.clone());

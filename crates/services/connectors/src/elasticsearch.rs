@@ -4,7 +4,7 @@
 //! because every document has an id.
 
 mod document;
-mod server;
+mod http_client;
 mod sink;
 
 pub(crate) use sink::PLUGIN as SINK;

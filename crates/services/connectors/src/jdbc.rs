@@ -24,7 +24,7 @@ use std::time::Duration;
 use connect::config::{Config, ConfigKey, Importance, Type, Validator, Width};
 use connect::{Error, Result};
 
-use crate::common::address::{Address, Login};
+use crate::common::jdbc_url::{Address, Login};
 use crate::common::moment::Zone;
 use database::Database;
 

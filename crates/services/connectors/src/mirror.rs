@@ -13,9 +13,9 @@
 
 mod checkpoint;
 mod heartbeat;
+mod offset_translation;
 mod policy;
 mod source;
-mod translate;
 
 use std::time::Duration;
 

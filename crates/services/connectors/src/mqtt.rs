@@ -4,7 +4,7 @@
 //! keeps it for the session.
 
 mod config;
-mod session;
+mod protocol;
 mod sink;
 mod source;
 

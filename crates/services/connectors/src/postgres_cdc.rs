@@ -5,21 +5,21 @@
 //! snapshot.rs ── consistent snapshot ──┐
 //!                                      ├─► table.rs: schemas and values ─► change event ─► topic
 //! stream.rs ──── WAL from that LSN ────┘   columns.rs
-//!   log.rs, pgoutput.rs
+//!   replication_connection.rs, pgoutput.rs
 //! ```
 //! The envelope, table selection, heartbeats and signals are in `common/cdc`.
 //!
 //! Invariant: only the last record of a transaction carries an offset. After a crash, a partly delivered
 //! transaction is repeated whole, and none is skipped.
 
+mod catalog_and_publication;
 mod columns;
 mod config;
-mod log;
-mod origin;
 mod pgoutput;
-mod session;
+mod replication_connection;
 mod snapshot;
 mod source;
+mod source_info;
 mod stream;
 mod table;
 #[cfg(test)]

@@ -87,7 +87,7 @@ fn reads(reader: &Schema, writer: &Schema) -> Vec<String> {
 }
 
 #[cfg(test)]
-mod recorded;
+mod recorded_tests;
 
 #[cfg(test)]
 mod tests {

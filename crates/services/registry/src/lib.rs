@@ -1,7 +1,7 @@
 //! A schema registry. It stores schemas by id and subject for serializers, and rejects incompatible versions.
 //!
 //! ```text
-//! rest ──► registry (subjects, versions, ids in memory) ──► records ──► log (the topic `_schemas`)
+//! rest ──► registry (subjects, versions, ids in memory) ──► topic_records ──► schemas_topic (`_schemas`)
 //!              │                                             ▲ the state is replayed from the records
 //!              └──► schema (Avro, Protobuf, JSON Schema) ──► compatibility
 //! ```
@@ -13,16 +13,16 @@
 
 mod compatibility;
 mod error;
-mod log;
-mod record;
 mod registry;
 mod rest;
-mod subject;
+mod schemas_topic;
+mod subject_context;
+mod topic_records;
 
 pub use compatibility::Level;
 pub use error::{Error, Result};
-pub use log::{Options, SchemaRegistry};
 pub use registry::{Registered, Registry};
 pub use rest::router;
 pub use schema::{Definition, Kind, Reference, Schema};
+pub use schemas_topic::{Options, SchemaRegistry};
 pub use service::topic_log::{Entry, Journal, JournalOptions, Replay, Shared};

@@ -3,7 +3,7 @@
 //! Invariant: handling a request does not change the state. An accepted request returns [`Change`]s, which
 //! take effect only through [`Registry::apply`].
 
-mod config;
+mod config_and_mode;
 mod delete;
 mod json_types;
 mod references;
@@ -14,8 +14,10 @@ use std::sync::{Arc, OnceLock};
 
 use crate::compatibility::Level;
 use crate::error::{Error, Result, no_schema, no_subject, no_version};
-use crate::record::{Change, ConfigValue, Contract, DeleteValue, Key, LAST_ID, Mode, ModeValue, SchemaValue};
-use crate::subject::split;
+use crate::subject_context::split;
+use crate::topic_records::{
+    Change, ConfigValue, Contract, DeleteValue, Key, LAST_ID, Mode, ModeValue, SchemaValue,
+};
 pub(crate) use register::Request;
 use schema::{Definition, Schema};
 

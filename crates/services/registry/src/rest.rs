@@ -1,32 +1,33 @@
 //! The routes of Confluent's REST API. Responses follow its public documentation.
 
-mod answers;
-mod lookups;
+mod config_and_mode;
 mod permissions;
 mod request;
-mod settings;
+mod responses;
+mod schemas_by_id;
 mod subjects;
 
 use axum::Router;
 use axum::routing::{get, post};
 use service::http::{Caller, Denied, Operation};
 
-use crate::log::SchemaRegistry;
+use crate::schemas_topic::SchemaRegistry;
 
 /// All routes.
 pub fn router(registry: SchemaRegistry) -> Router {
-    let config = get(settings::config).put(settings::put_config).delete(settings::delete_config);
-    let mode = get(settings::mode).put(settings::put_mode).delete(settings::delete_mode);
+    let config =
+        get(config_and_mode::config).put(config_and_mode::put_config).delete(config_and_mode::delete_config);
+    let mode = get(config_and_mode::mode).put(config_and_mode::put_mode).delete(config_and_mode::delete_mode);
     let routes = Router::new()
-        .route("/", get(answers::nothing))
+        .route("/", get(responses::nothing))
         .route("/metrics", get(metrics))
-        .route("/contexts", get(lookups::contexts))
-        .route("/schemas", get(lookups::schemas))
-        .route("/schemas/types", get(lookups::types))
-        .route("/schemas/ids/{id}", get(lookups::by_id))
-        .route("/schemas/ids/{id}/schema", get(lookups::text_by_id))
-        .route("/schemas/ids/{id}/subjects", get(lookups::subjects_of))
-        .route("/schemas/ids/{id}/versions", get(lookups::versions_of))
+        .route("/contexts", get(schemas_by_id::contexts))
+        .route("/schemas", get(schemas_by_id::schemas))
+        .route("/schemas/types", get(schemas_by_id::types))
+        .route("/schemas/ids/{id}", get(schemas_by_id::by_id))
+        .route("/schemas/ids/{id}/schema", get(schemas_by_id::text_by_id))
+        .route("/schemas/ids/{id}/subjects", get(schemas_by_id::subjects_of))
+        .route("/schemas/ids/{id}/versions", get(schemas_by_id::versions_of))
         .route("/subjects", get(subjects::list))
         .route("/subjects/{subject}", post(subjects::find).delete(subjects::delete))
         .route("/subjects/{subject}/versions", get(subjects::versions).post(subjects::register))
@@ -43,8 +44,8 @@ pub fn router(registry: SchemaRegistry) -> Router {
         .route("/config/{subject}", config)
         .route("/mode", mode.clone())
         .route("/mode/{subject}", mode)
-        .fallback(answers::no_such_route)
-        .method_not_allowed_fallback(answers::no_such_method)
+        .fallback(responses::no_such_route)
+        .method_not_allowed_fallback(responses::no_such_method)
         .with_state(registry);
     // The outer router lets the path be rewritten before it is matched.
     Router::new().fallback_service(routes).layer(axum::middleware::map_request(request::rewrite))

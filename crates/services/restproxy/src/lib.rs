@@ -2,13 +2,13 @@
 //!
 //! Invariant: a record is reported as written only after the cluster has acknowledged it with `acks=all`.
 
-mod consumers;
-mod embedded;
+mod authentication;
+mod consumer_instances;
+mod embedded_formats;
 mod error;
 mod metadata;
-mod produce;
-mod users;
-mod v3;
+mod produce_v2;
+mod produce_v3;
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ use base::config::Properties;
 use operations::Target;
 use serde::de::DeserializeOwned;
 
+use crate::authentication::{User, Users};
 use crate::error::{Error, Result};
-use crate::users::{User, Users};
 
 const V2_JSON: &str = "application/vnd.kafka.v2+json";
 const REQUEST_MAX: usize = 64 << 20;
@@ -49,31 +49,36 @@ impl Options {
 /// Creates the routes, and spawns background tasks on the current runtime.
 pub fn router(options: Options) -> Router {
     let instance = Router::new()
-        .route("/", delete(consumers::delete))
+        .route("/", delete(consumer_instances::delete))
         .route(
             "/subscription",
-            post(consumers::subscribe).get(consumers::subscription).delete(consumers::unsubscribe),
+            post(consumer_instances::subscribe)
+                .get(consumer_instances::subscription)
+                .delete(consumer_instances::unsubscribe),
         )
-        .route("/assignments", post(consumers::assign).get(consumers::assignments))
-        .route("/records", get(consumers::records))
-        .route("/offsets", post(consumers::commit).get(consumers::committed))
-        .route("/positions", post(consumers::seek))
-        .route("/positions/beginning", post(consumers::seek_to_beginning))
-        .route("/positions/end", post(consumers::seek_to_end));
+        .route("/assignments", post(consumer_instances::assign).get(consumer_instances::assignments))
+        .route("/records", get(consumer_instances::records))
+        .route("/offsets", post(consumer_instances::commit).get(consumer_instances::committed))
+        .route("/positions", post(consumer_instances::seek))
+        .route("/positions/beginning", post(consumer_instances::seek_to_beginning))
+        .route("/positions/end", post(consumer_instances::seek_to_end));
     Router::new()
         .route("/", get(async |_: Caller| reply("{}")))
         .route("/brokers", get(metadata::brokers))
         .route("/topics", get(metadata::topics))
-        .route("/topics/{topic}", get(metadata::topic).post(produce::to_topic))
+        .route("/topics/{topic}", get(metadata::topic).post(produce_v2::to_topic))
         .route("/topics/{topic}/partitions", get(metadata::partitions))
-        .route("/topics/{topic}/partitions/{partition}", get(metadata::partition).post(produce::to_partition))
+        .route(
+            "/topics/{topic}/partitions/{partition}",
+            get(metadata::partition).post(produce_v2::to_partition),
+        )
         .route("/topics/{topic}/partitions/{partition}/offsets", get(metadata::offsets))
-        .route("/consumers/{group}", post(consumers::create))
+        .route("/consumers/{group}", post(consumer_instances::create))
         .nest("/consumers/{group}/instances/{instance}", instance)
-        .route("/v3/clusters", get(v3::clusters))
-        .route("/v3/clusters/{cluster}", get(v3::cluster))
-        .route("/v3/clusters/{cluster}/topics/{topic}/records", post(v3::records))
-        .route("/v3/clusters/{cluster}/topics/{topic}/records:batch", post(v3::batch))
+        .route("/v3/clusters", get(produce_v3::clusters))
+        .route("/v3/clusters/{cluster}", get(produce_v3::cluster))
+        .route("/v3/clusters/{cluster}/topics/{topic}/records", post(produce_v3::records))
+        .route("/v3/clusters/{cluster}/topics/{topic}/records:batch", post(produce_v3::batch))
         .fallback(async || Error::new(404, "HTTP 404 Not Found"))
         .layer(DefaultBodyLimit::max(REQUEST_MAX))
         .with_state(Users::start(options))

@@ -1,20 +1,20 @@
 //! The HTTP server and the HTTP client of all services.
 
-mod access;
-mod caller;
+mod authentication;
+mod authorization;
+mod cors_and_host_check;
 mod identity;
 mod kafka_users;
 mod listener;
-mod login;
-mod origins;
+mod listener_security;
 mod revocation;
 mod server;
 
-pub use access::Access;
-pub use caller::{Caller, Denied, Permissions};
+pub use authentication::{Credentials, Pending, Users};
+pub use authorization::{Caller, Denied, Permissions};
 pub use identity::Identity;
 pub use kafka_users::KafkaUsers;
-pub use login::{Credentials, Pending, Users};
+pub use listener_security::Access;
 pub use net::http::{
     client, client_for, client_with, describe, encode_segment, proxied_client_for, read_body, system_roots,
 };

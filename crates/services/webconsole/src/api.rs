@@ -16,7 +16,7 @@ use serde_json::{Value as Json, json};
 
 use crate::logins::{self, User};
 use crate::params::Params;
-use crate::{Console, streams, table};
+use crate::{Console, paging, streamed_responses};
 
 const PARAMS_MAX: usize = 32 << 20;
 /// The console may share its process with a broker, and a file's records are held in memory.
@@ -90,10 +90,10 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
     };
     match operation {
         _ if is_download && !options.export => Err(Error::new(ErrorKind::Denied, "Exports are turned off.")),
-        "records.export" => streams::export(&user.session, &params).await,
-        "records.raw" => streams::raw(&user.session, &params).await,
-        "records.scan" => streams::scan(&user.session, &params).await,
-        "sql.run" => streams::sql(&user.session, &params, options.read_only).await,
+        "records.export" => streamed_responses::export(&user.session, &params).await,
+        "records.raw" => streamed_responses::raw(&user.session, &params).await,
+        "records.scan" => streamed_responses::scan(&user.session, &params).await,
+        "sql.run" => streamed_responses::sql(&user.session, &params, options.read_only).await,
         _ => match read(&user, operation, &params).await? {
             Some(found) => Ok(reply(found)),
             None if options.read_only => Err(read_only()),
@@ -145,12 +145,12 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
         "topics.list" => {
             let mut rows = topics::list(session, params.flag("internal")).await?;
             rows.iter_mut().for_each(add_rate);
-            table::page(rows, params)?
+            paging::page(rows, params)?
         }
         "topics.describe" => topics::describe(session, name()?).await?,
         "topics.configs" => topics::configs(session, name()?).await?.into(),
-        "records.get" => streams::one(session, params).await?,
-        "groups.list" => table::page(groups::list(session).await?, params)?,
+        "records.get" => streamed_responses::one(session, params).await?,
+        "groups.list" => paging::page(groups::list(session).await?, params)?,
         "groups.describe" => groups::describe(session, name()?).await?,
         "groups.plan_reset" => {
             let scope: Vec<_> =
@@ -158,7 +158,7 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
             groups::plan_reset(session, name()?, &scope, params.text("position")?.parse()?).await?.into()
         }
         "transactions.list" => cluster::open_transactions(session).await?.into(),
-        "schemas.list" => table::page(schemas::list(session).await?, params)?,
+        "schemas.list" => paging::page(schemas::list(session).await?, params)?,
         "schemas.get" => schemas::get(session, name()?, params.number("version")?).await?,
         "schemas.check" => schemas::check(
             session,

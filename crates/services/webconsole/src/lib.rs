@@ -6,11 +6,11 @@
 
 mod api;
 mod assets;
-mod history;
+mod chart_history;
 mod logins;
+mod paging;
 mod params;
-mod streams;
-mod table;
+mod streamed_responses;
 
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ use operations::{ErrorKind, Session, Target};
 use tokio::task::AbortHandle;
 
 use crate::Options;
-use crate::history::History;
+use crate::chart_history::History;
 
 const COOKIE: &str = "ottla_console";
 const IDLE_MAX: Duration = Duration::from_secs(3600);

@@ -10,7 +10,7 @@ use crate::data::decimal::{Decimal, Rounding};
 use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
-use crate::text::expression::{Arithmetic, Expression};
+use crate::syntax::expression::{Arithmetic, Expression};
 
 type Binary = fn(&Value, &Value) -> Result<Value, String>;
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::{Compiled, Compiler, problem};
 use crate::aggregates;
 use crate::data::cast::{Cast, widen};
-use crate::data::function::UserFunction;
 use crate::data::types::SqlType;
+use crate::data::user_function::UserFunction;
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::functions::{self, Call, Nulls};
-use crate::text::expression::Expression;
+use crate::syntax::expression::Expression;
 
 impl Compiler<'_> {
     pub(super) fn user_call(

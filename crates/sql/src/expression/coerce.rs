@@ -6,7 +6,7 @@ use crate::data::types::{Field, SqlType, shown};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::functions;
-use crate::text::expression::Expression;
+use crate::syntax::expression::Expression;
 
 impl Compiler<'_> {
     /// Returns the common type of the expressions, or `None` if all are NULL.

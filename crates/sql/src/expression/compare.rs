@@ -6,7 +6,7 @@ use super::{Compiled, Compiler};
 use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
-use crate::text::expression::{Comparison, Expression};
+use crate::syntax::expression::{Comparison, Expression};
 
 impl Comparison {
     fn word(self) -> &'static str {

@@ -5,7 +5,7 @@ use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::functions;
-use crate::text::expression::Expression;
+use crate::syntax::expression::Expression;
 
 impl Compiler<'_> {
     pub(super) fn array(&mut self, items: &[Expression]) -> Result<Compiled> {

@@ -6,7 +6,7 @@ use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::functions;
-use crate::text::expression::Expression;
+use crate::syntax::expression::Expression;
 
 /// Calls the body of a lambda.
 fn apply(body: &Evaluate, env: &Env<'_>, arguments: &[&Value]) -> Result<Value, String> {

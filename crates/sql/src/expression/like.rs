@@ -4,7 +4,7 @@ use super::{Compiled, Compiler};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::error::Result;
-use crate::text::expression::Expression;
+use crate::syntax::expression::Expression;
 
 impl Compiler<'_> {
     pub(super) fn like(

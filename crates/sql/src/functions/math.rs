@@ -86,7 +86,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Double(call.f64(0).powf(call.f64(1))))
     }),
     f("RANDOM", "() -> DOUBLE", "A number between zero and one.", |_| {
-        Ok(Value::Double((crate::chance::bits() >> 11) as f64 / (1_u64 << 53) as f64))
+        Ok(Value::Double((crate::clock_and_random::bits() >> 11) as f64 / (1_u64 << 53) as f64))
     }),
     f("ROUND", ROUNDING, "Rounds to a number of decimal places.", ROUND),
     f("SIGN", "(DOUBLE) -> INT", "-1, 0 or 1.", |call| {

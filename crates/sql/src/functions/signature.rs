@@ -84,7 +84,7 @@ fn pattern(text: &str) -> Pattern {
         "WHOLE" => Pattern::Whole,
         "UNIT" => Pattern::Unit,
         text if text.len() == 1 => Pattern::Any(text.chars().next().expect("it has one letter")),
-        text => Pattern::Exactly(crate::text::parser::kind(text).expect("the table has types that exist")),
+        text => Pattern::Exactly(crate::syntax::parser::kind(text).expect("the table has types that exist")),
     }
 }
 
@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     fn check(signatures: &str, arguments: &str, expect: &str) {
-        let one = |text: &str| (text != "null").then(|| crate::text::parser::kind(text).unwrap());
+        let one = |text: &str| (text != "null").then(|| crate::syntax::parser::kind(text).unwrap());
         let arguments: Vec<_> =
             split(arguments).into_iter().filter(|text| !text.is_empty()).map(one).collect();
         let found = resolve("F", &parse(signatures), &arguments);

@@ -179,7 +179,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let bytes: [u8; 16] = if call.has(0) {
             call.bytes(0).try_into().map_err(|_| "a UUID has 16 bytes")?
         } else {
-            let random = u128::from(crate::chance::bits()) << 64 | u128::from(crate::chance::bits());
+            let random = u128::from(crate::clock_and_random::bits()) << 64
+                | u128::from(crate::clock_and_random::bits());
             (random & !(0xf000 << 64) & !(0xc << 60) | 0x4000 << 64 | 0x8 << 60).to_be_bytes()
         };
         let digits = hex(&bytes).to_lowercase();

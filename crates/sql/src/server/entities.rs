@@ -2,18 +2,18 @@
 
 mod connectors;
 mod describe;
-mod lists;
+mod show;
 
 use serde_json::{Value as Json, json};
 
 pub(super) use describe::{explained, fields};
 
 use super::Server;
+use super::command_replay::Outcome;
 use super::session::Session;
-use super::state::Outcome;
 use crate::data::types::SqlType;
 use crate::error::{Error, Result};
-use crate::text::statement::{Assert, Statement};
+use crate::syntax::statement::{Assert, Statement};
 
 /// Returns the command status entity of a statement that changed something.
 pub(super) fn status(statement: &Statement, text: &str, outcome: &Outcome) -> Json {
@@ -80,7 +80,7 @@ pub(super) async fn answer(
     session: &Session,
 ) -> Result<Json> {
     match statement {
-        Statement::Show(show) => lists::show(server, show, text, session).await,
+        Statement::Show(show) => show::show(server, show, text, session).await,
         Statement::Describe { name, extended } => {
             describe::source(server, name, *extended, text, &session.caller).await
         }

@@ -6,7 +6,7 @@ use super::Server;
 use super::session::Session;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
-use crate::text::statement::{Create, Emit, Statement};
+use crate::syntax::statement::{Create, Emit, Statement};
 
 pub(super) const PROPERTY: &str = "ksql.queries.file";
 
@@ -56,7 +56,7 @@ impl Server {
         let Some(file) = self.queries_file() else { return Ok(()) };
         let failed = |message: String| Error::statement(format!("{PROPERTY} {file}: {message}"));
         let text = base::text::decode(&std::fs::read(file).map_err(|error| failed(error.to_string()))?);
-        let pieces = crate::text::parser::split(&text).map_err(|error| failed(error.explain(&text)))?;
+        let pieces = crate::syntax::parser::split(&text).map_err(|error| failed(error.explain(&text)))?;
         let (mut session, mut listed) = (Session { is_startup: true, ..Session::default() }, Vec::new());
         let mut inserts = Vec::new();
         for piece in pieces {

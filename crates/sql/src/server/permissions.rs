@@ -12,7 +12,7 @@ use crate::catalog::Source;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::settings::check::bare;
-use crate::text::statement::{Assert, Query, Settings, Show, Statement};
+use crate::syntax::statement::{Assert, Query, Settings, Show, Statement};
 
 /// Why a statement does not run.
 pub(super) enum Rejection {

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! startup (TLS, password) ──► connection (simple and extended queries) ──► command ──► the server's queries
-//!                                                                            └──► catalog (what psql and JDBC ask)
+//!                                                                            └──► pg_catalog (for psql, JDBC)
 //! ```
 
-mod catalog;
 mod command;
 mod connection;
+mod pg_catalog;
 mod portal;
 mod settings;
 mod startup;

@@ -6,9 +6,9 @@ use serde_json::json;
 use super::session::Session;
 use super::{Server, unreachable};
 use crate::error::Result;
-use crate::problems::{Problem, Problems};
+use crate::processing_errors::{Problem, Problems};
 use crate::settings::Properties;
-use crate::text::print::quoted;
+use crate::syntax::print::quoted;
 
 const PREFIX: &str = "ksql.logging.processing.";
 

@@ -1,11 +1,11 @@
 //! ksqlDB's REST API, route by route, over HTTP/1 and HTTP/2.
 
-mod answers;
 mod info;
-mod inserts;
+mod inserts_stream;
 mod peers;
-mod printing;
+mod print_topic;
 mod queries;
+mod responses;
 mod statements;
 mod websocket;
 
@@ -14,7 +14,7 @@ use axum::routing::{get, post};
 use service::http::{Caller, Denied, Operation};
 
 use super::Server;
-use super::tables::peers::{PAGE_PATH, STATUS_PATH};
+use super::table_shards::peers::{PAGE_PATH, STATUS_PATH};
 
 pub(super) fn router(server: Server) -> Router {
     Router::new()
@@ -38,9 +38,9 @@ pub(super) fn router(server: Server) -> Router {
         .route(STATUS_PATH, get(peers::status))
         .route(PAGE_PATH, get(peers::page))
         .route("/close-query", post(queries::close))
-        .route("/inserts-stream", post(inserts::insert))
-        .fallback(answers::no_such_route)
-        .method_not_allowed_fallback(answers::no_such_method)
+        .route("/inserts-stream", post(inserts_stream::insert))
+        .fallback(responses::no_such_route)
+        .method_not_allowed_fallback(responses::no_such_method)
         .with_state(server)
 }
 

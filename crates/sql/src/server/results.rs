@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use super::Server;
 use crate::data::value::Value;
 use crate::error::Result;
-use crate::problems::Problems;
+use crate::processing_errors::Problems;
 use crate::schema::Schema;
 
 /// The number of rows buffered for a slow client before the query blocks.

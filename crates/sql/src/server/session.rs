@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use serde_json::Value as Json;
 use service::http::{Caller, Operation, ResourceType};
 
+use super::command_replay::{Entry, FORMAT, Outcome, State};
 use super::permissions::Rejection;
-use super::state::{Entry, FORMAT, Outcome, State};
-use super::{Server, entities, headless, ownership, runner, schemas, topics, unreachable};
+use super::{
+    Server, entities, headless, internal_topics, persistent_queries, schema_registry, topics, unreachable,
+};
 use crate::engine::{Effect, Engine};
 use crate::error::{Error, Result};
-use crate::functions::user::Function;
+use crate::functions::user_defined::Function;
 use crate::settings::check;
-use crate::text::statement::Statement;
+use crate::syntax::statement::Statement;
 
 /// A client's session state. Each request supplies its own.
 #[derive(Clone, Debug, Default)]
@@ -112,8 +114,12 @@ impl Server {
             Statement::Undefine(name) => drop(session.variables.remove(name)),
             Statement::InsertValues { target, .. } => {
                 let mut engine = self.engine(session);
-                schemas::register(&self.0.registry, crate::insert::target(&engine.catalog, target)?, true)
-                    .await?;
+                schema_registry::register(
+                    &self.0.registry,
+                    crate::insert_values::target(&engine.catalog, target)?,
+                    true,
+                )
+                .await?;
                 let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
                 let now = now.map_or(0, |now| now.as_millis() as i64);
                 if let Effect::Insert(record) = engine.execute(statement, text, now)? {
@@ -200,14 +206,14 @@ impl Server {
             let partitions = topics::ensure(&self.0.admin, source, names_partitions, retention).await?;
             entry.partitions.insert(source.topic.clone(), partitions);
             if session.caller.allows(Operation::Write, ResourceType::Topic, &source.topic) {
-                schemas::register(&self.0.registry, source, query.is_some()).await?;
+                schema_registry::register(&self.0.registry, source, query.is_some()).await?;
             }
             if let Some(query) = query
                 .filter(|query| !before.contains_key(&query.id) && !query.properties.starts_at_earliest())
             {
-                runner::skip_history(
+                persistent_queries::skip_history(
                     &self.0.options,
-                    &ownership::application(&self.0.options.service_id, &query.id),
+                    &internal_topics::application(&self.0.options.service_id, &query.id),
                     &query.planned,
                     false,
                 )
@@ -227,13 +233,18 @@ impl Server {
         }
         for query in terminated {
             let service_id = &self.0.options.service_id;
-            runner::delete_group(&self.0.admin, &ownership::application(service_id, &query.id)).await;
-            let topics = self.read(|state| ownership::obsolete_topics(service_id, query, &state.engine));
-            runner::delete_internal_topics(&self.0.admin, &topics).await;
+            persistent_queries::delete_group(
+                &self.0.admin,
+                &internal_topics::application(service_id, &query.id),
+            )
+            .await;
+            let topics =
+                self.read(|state| internal_topics::obsolete_topics(service_id, query, &state.engine));
+            persistent_queries::delete_internal_topics(&self.0.admin, &topics).await;
         }
         if let Some((source, true)) = dropped {
             topics::delete(&self.0.admin, std::slice::from_ref(&source.topic)).await?;
-            schemas::delete(&self.0.registry, source).await?;
+            schema_registry::delete(&self.0.registry, source).await?;
         }
         Ok(outcome)
     }

@@ -8,7 +8,7 @@ use client::admin::{NewTopic, ResourceType, TopicDescription, TopicName};
 use super::unreachable;
 use crate::catalog::{Source, Windowing};
 use crate::error::{Error, Result};
-use crate::text::statement::Kind;
+use crate::syntax::statement::Kind;
 
 const DEFAULT_RETENTION_MS: i64 = 7 * 86_400_000;
 

@@ -10,10 +10,10 @@
 use bytes::Bytes;
 use client::RecordHeader;
 
-use crate::batch::{Outcome, RawRecord};
 use crate::error::Error;
-use crate::query::Place;
-use crate::sorted::{put_varint, take_varint};
+use crate::pull_executor::{Outcome, RawRecord};
+use crate::sorted_runs::{put_varint, take_varint};
+use crate::streaming_query::Place;
 
 fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     put_varint(out, bytes.map_or(0, |bytes| bytes.len() as u64 + 1));

@@ -1,5 +1,5 @@
 use super::*;
-use crate::query::Place;
+use crate::streaming_query::Place;
 
 /// Key, value, partition and timestamp. Its offset is its position.
 type Record = (u8, Option<u8>, i32, i64);
@@ -20,7 +20,7 @@ fn contents(store: &TableStore, budget: usize) -> Vec<(u8, u8)> {
         let page = store.page(&start, None, budget).unwrap();
         let mut block = Block::new(page.rows.clone()).unwrap();
         while let Some((_, stored)) = block.entry() {
-            let mut keep = |record: crate::batch::RawRecord<'_>| {
+            let mut keep = |record: crate::pull_executor::RawRecord<'_>| {
                 found.push((record.key.unwrap()[0], record.value[0]));
                 Ok(())
             };

@@ -10,7 +10,7 @@ use super::stream::{KStream, rekey};
 use super::table::{KTable, TableNode, View};
 use super::table_source::{TableSource, view_of};
 use super::table_store::TableSpec;
-use crate::node::step;
+use crate::processor_node::step;
 use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::store::Materialized;
 use crate::store::versioned::Put;

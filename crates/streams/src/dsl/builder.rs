@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use regex_lite::Regex;
 
-use super::global::GlobalKTable;
+use super::consumed_and_produced::Consumed;
+use super::global_table::GlobalKTable;
 use super::graph::{GraphNode, Next, Place, Role, Shared};
-use super::options::Consumed;
-use super::process::StoreBuilder;
+use super::processor_api::StoreBuilder;
 use super::stream::KStream;
 use super::table::KTable;
 use super::table_source::TableSource;
 use crate::error::{Error, Result};
 use crate::serdes::DefaultSerde;
+use crate::source_and_sink::TopicSource;
 use crate::store::Materialized;
-use crate::topic::TopicSource;
 use crate::topology::{Topics, Topology};
 
 /// The topics of a stream: one name, several, or a [`TopicPattern`].

@@ -9,11 +9,11 @@ use super::graph::{Graph, GraphNode, Next, Place, Shared, no_stores, stores};
 use super::stream::pass_through;
 use super::table::{KTable, TableNode};
 use super::table_store::TableSpec;
-use super::windowed::{WindowTable, aggregate as in_windows};
+use super::time_windows::{WindowTable, aggregate as in_windows};
 use crate::serdes::{DefaultSerde, SerdeRef, TimeWindowed};
 use crate::store::Materialized;
 use crate::topology::Make;
-use crate::window::{EmitStrategy, TimeWindows, Windowed};
+use crate::window_definitions::{EmitStrategy, TimeWindows, Windowed};
 
 type Initial<A> = Arc<dyn Fn() -> A + Send + Sync>;
 

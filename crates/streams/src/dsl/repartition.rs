@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use super::consumed_and_produced::{Produced, TimestampExtractor};
 use super::graph::{Graph, GraphNode, Role};
-use super::options::{Produced, TimestampExtractor};
 use super::stream::KStream;
-use crate::node::step;
+use crate::processor_node::step;
 use crate::serdes::{DefaultSerde, SerdeRef};
-use crate::topic::{TopicSink, TopicSource};
+use crate::source_and_sink::{TopicSink, TopicSource};
 use crate::topology::{Make, Topics};
 
 const SUFFIX: &str = "-repartition";

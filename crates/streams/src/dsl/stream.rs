@@ -3,13 +3,13 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::consumed_and_produced::Produced;
 use super::graph::{GraphNode, Place, no_stores};
-use super::options::Produced;
 use crate::error::BoxError;
-use crate::node::step;
+use crate::processor_node::step;
 use crate::serdes::{DefaultSerde, SerdeRef};
+use crate::source_and_sink::{TopicName, TopicSink};
 use crate::store::Materialized;
-use crate::topic::{TopicName, TopicSink};
 use crate::topology::Make;
 
 /// A record stream. Each operator returns a new stream, and a stream can feed several operators.

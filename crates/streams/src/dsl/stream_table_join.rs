@@ -7,12 +7,12 @@ use super::graph::{GraphNode, stores};
 use super::stream::KStream;
 use super::table::{Getter, KTable};
 use crate::error::BoxError;
-use crate::node::{Context, Flow, step};
+use crate::processor_node::{Context, Flow, step};
 use crate::serdes::{DefaultSerde, SerdeRef};
-use crate::store::buffer::Cause;
+use crate::store::time_ordered_buffer::Cause;
 use crate::store::{Kind, Layout, StoreSpec};
 use crate::topology::Make;
-use crate::window::ms;
+use crate::window_definitions::ms;
 
 /// Joins a value with a table row. Returns `None` if there is no result.
 pub(crate) type JoinRow<V, R, J> = Arc<dyn Fn(&V, Option<&R>) -> Option<J> + Send + Sync>;
@@ -152,7 +152,7 @@ impl<K: 'static, V: 'static, R: 'static, J: 'static> RowJoiner<K, V, R, J> {
 
 fn direct<K: 'static, V: 'static, R: 'static, J: 'static>(
     mut joiner: RowJoiner<K, V, R, J>,
-) -> Box<dyn crate::node::Node> {
+) -> Box<dyn crate::processor_node::Node> {
     step(move |context, flow| if joiner.takes(context, flow) { joiner.join(context, flow) } else { Ok(()) })
 }
 
@@ -161,7 +161,7 @@ fn delayed<K: 'static, V: 'static, R: 'static, J: 'static>(
     (store, topic): (usize, Arc<str>),
     keys: SerdeRef<K>,
     values: SerdeRef<V>,
-) -> Box<dyn crate::node::Node> {
+) -> Box<dyn crate::processor_node::Node> {
     step(move |context, flow| {
         if !joiner.takes(context, flow) {
             return Ok(());

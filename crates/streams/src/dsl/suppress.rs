@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use super::graph::{GraphNode, Role, stores};
 use super::table::{Getter, KTable, TableNode, View};
-use crate::errors::because;
-use crate::node::{Flow, step};
+use crate::error_handler::because;
+use crate::processor_node::{Flow, step};
 use crate::serdes::{DefaultSerde, SerdeRef, from_bytes, to_bytes};
-use crate::store::buffer::{Cause, Waiting};
+use crate::store::time_ordered_buffer::{Cause, Waiting};
 use crate::store::{Kind, Layout, StoreSpec};
 use crate::topology::Make;
-use crate::window::{Windowed, ms};
+use crate::window_definitions::{Windowed, ms};
 
 /// What to do when the buffer exceeds its limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use super::table_source::view_of;
 use super::table_store::TableSpec;
 use super::to_stream::ToStream;
 use crate::error::{BoxError, Result};
-use crate::node::{Context, step};
+use crate::processor_node::{Context, step};
 use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::store::Materialized;
 use crate::store::versioned::Put;

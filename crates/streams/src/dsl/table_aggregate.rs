@@ -18,13 +18,13 @@ use super::graph::{Graph, GraphNode, Place, Role, stores};
 use super::table::KTable;
 use super::table_store::TableSpec;
 use crate::error::BoxError;
-use crate::errors::Stage;
-use crate::node::{Context, Flow, Node, erase, step};
+use crate::error_handler::Stage;
+use crate::processor_node::{Context, Flow, Node, erase, step};
 use crate::serdes::{DefaultSerde, SerdeRef, from_bytes, to_bytes};
+use crate::source_and_sink::outgoing;
 use crate::store::Materialized;
 use crate::store::versioned::Put;
 use crate::task::{Input, Source};
-use crate::topic::outgoing;
 use crate::topology::{Make, Topics};
 
 /// A table regrouped by a new key. Aggregating it produces another [`KTable`].

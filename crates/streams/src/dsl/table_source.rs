@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::graph::OwnStores;
 use super::table::{Getter, TableNode, View};
 use super::table_store::TableSpec;
-use crate::node::step;
+use crate::processor_node::step;
 use crate::serdes::SerdeRef;
 use crate::store::Materialized;
 use crate::store::versioned::Put;

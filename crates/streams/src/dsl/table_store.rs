@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 use bytes::Bytes;
 
 use crate::error::{BoxError, Error, Result};
-use crate::node::Context;
+use crate::processor_node::Context;
 use crate::serdes::{SerdeRef, from_bytes, to_bytes};
 use crate::store::versioned::Put;
 use crate::store::{Layout, Materialized, StateStore, StoreSpec};

@@ -3,7 +3,7 @@
 use client::Record;
 
 use crate::error::BoxError;
-use crate::node::{Context, Flow, Node, erase};
+use crate::processor_node::{Context, Flow, Node, erase};
 use crate::record_cache::RecordCache;
 use crate::serdes::{SerdeRef, from_bytes, to_bytes};
 

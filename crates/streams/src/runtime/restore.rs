@@ -13,8 +13,8 @@ use base::ids::Offset;
 use client::{AutoOffsetReset, Consumer, OffsetSpec, TopicPartition};
 
 use super::Shared;
-use super::layout::{Layout, TaskLayout};
-use super::settings::DefaultStore;
+use super::config::DefaultStore;
+use super::task_and_topic_layout::{Layout, TaskLayout};
 use crate::error::{Error, Result};
 use crate::store::disk::{Disk, is_open_elsewhere};
 use crate::store::engine::{Engine, Memory};

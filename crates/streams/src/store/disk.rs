@@ -9,8 +9,8 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 
-use super::changes::Changes;
 use super::engine::{Engine, Order, Visit, bounds, is_range};
+use super::write_buffer::Changes;
 use crate::error::BoxError;
 
 const ENTRIES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("entries");

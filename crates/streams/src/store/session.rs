@@ -14,7 +14,7 @@ use client::Record;
 use super::engine::{Engine, Order, note, noted};
 use super::{Log, number_from_end};
 use crate::error::BoxError;
-use crate::window::Window;
+use crate::window_definitions::Window;
 
 const SEGMENT_MIN: i64 = 60_000;
 const SUFFIX: usize = 16;

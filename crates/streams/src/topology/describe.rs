@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::java_order::hash_order;
+use super::java_hash_order::hash_order;
 use super::{Kind, NodeSpec, Topics, Topology};
 
 impl Topology {

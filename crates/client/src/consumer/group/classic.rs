@@ -30,7 +30,7 @@ use super::assignor::{Assignor, MemberSubscription, PartitionCounts};
 use super::embedded_protocol;
 use super::member::{Action, MemberStatus, Membership, Subscription};
 use super::options::GroupOptions;
-use super::rebalance_events::ApplicationState;
+use super::poll_timer_and_events::ApplicationState;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 

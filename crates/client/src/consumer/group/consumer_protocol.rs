@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use super::classic::ClassicMember;
 use super::member::{Action, ActionResult, MemberStatus, Membership, Subscription};
 use super::options::GroupOptions;
-use super::rebalance_events::ApplicationState;
+use super::poll_timer_and_events::ApplicationState;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use super::assignor::PartitionCounts;
 use super::classic::ClassicMember;
 use super::consumer_protocol::ConsumerMember;
-use super::rebalance_events::ApplicationState;
+use super::poll_timer_and_events::ApplicationState;
 use crate::error::{Error, Result};
 
 /// The topics that a member subscribes to.

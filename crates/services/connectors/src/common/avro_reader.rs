@@ -8,7 +8,7 @@ use connect::converter::AvroDecoder;
 use connect::{Error, Result, SchemaAndValue};
 
 use super::avro_file::Codec;
-use super::input::{WHOLE_MAX, read_failed};
+use super::file_decoding::{WHOLE_MAX, read_failed};
 
 pub(crate) struct AvroReader {
     input: Box<dyn BufRead + Send>,

@@ -10,7 +10,7 @@ use serde_json::de::IoRead;
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, StreamDeserializer};
 
-use super::input::{Text, WHOLE_MAX, read_failed};
+use super::file_decoding::{Text, WHOLE_MAX, read_failed};
 
 static JSON: LazyLock<Box<dyn Converter>> = LazyLock::new(|| {
     let settings = [("schemas.enable", "false"), ("decimal.format", "NUMERIC")];

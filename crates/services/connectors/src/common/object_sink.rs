@@ -2,14 +2,14 @@
 //! Parquet.
 //!
 //! ```text
-//! records ─ layout.rs ─► an open object per directory ─ flush.size, rotate… ─► upload the partition ─► commit
+//! records ─ partitioner.rs ─► an open object per directory ─ flush.size, rotate… ─► upload ─► commit
 //! ```
 //! Invariant: an object is named after its first offset, and the committed offset never passes the first
 //! record of an open object. After a crash the same records start the same objects, which overwrite any that
 //! were uploaded but not committed.
 
-mod companion;
-mod layout;
+mod keys_and_headers;
+mod partitioner;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -24,13 +24,13 @@ use connect::{
 use object_store::TagSet;
 
 use super::avro_file;
-use super::body::{self, Body, Format};
 use super::keys::{joined, key};
-use super::store::{self, Store};
-use companion::Companions;
-use layout::Layout;
+use super::object_formats::{self, Body, Format};
+use super::object_storage::{self, Store};
+use keys_and_headers::Companions;
+use partitioner::Layout;
 
-pub(crate) const KEYS: &[ConfigKey] = joined!(store::KEYS, S3, FILES);
+pub(crate) const KEYS: &[ConfigKey] = joined!(object_storage::KEYS, S3, FILES);
 
 const S3: &[ConfigKey] = &[
     key("s3.ssea.name", Type::String, "Server-side encryption: AES256 or aws:kms.")
@@ -54,14 +54,14 @@ const S3: &[ConfigKey] = &[
     .default("false"),
     key("keys.format.class", Type::String, "JsonFormat, or AvroFormat, which keeps types and bytes.")
         .default("JsonFormat")
-        .validator(Validator::Check(companion::check_format)),
+        .validator(Validator::Check(keys_and_headers::check_format)),
     key("headers.format.class", Type::String, "JsonFormat, or AvroFormat, which keeps types and bytes.")
         .default("JsonFormat")
-        .validator(Validator::Check(companion::check_format)),
+        .validator(Validator::Check(keys_and_headers::check_format)),
     key("format.class", Type::String, FORMATS)
         .default("io.confluent.connect.s3.format.json.JsonFormat")
         .validator(Validator::Check(|name| Format::parse(name).map(drop))),
-    body::SEPARATOR,
+    object_formats::SEPARATOR,
     key("s3.compression.type", Type::String, "none or gzip, for JSON and bytes.")
         .default("none")
         .validator(Validator::OneOfAnyCase(&["none", "gzip"])),
@@ -145,7 +145,7 @@ pub(crate) struct ObjectSinkTask {
     interval: Option<i64>,
     schedule: Option<Duration>,
     ignore_nulls: bool,
-    companions: companion::Formats,
+    companions: keys_and_headers::Formats,
     separator: Vec<u8>,
     /// The tags that all objects have, if tagging is enabled.
     tags: Option<TagSet>,
@@ -190,9 +190,9 @@ impl SinkTask for ObjectSinkTask {
             u64::try_from(config.int("rotate.schedule.interval.ms")).ok().filter(|interval| *interval > 0);
         self.schedule = schedule.map(Duration::from_millis);
         self.ignore_nulls = config.string("behavior.on.null.values").eq_ignore_ascii_case("ignore");
-        self.companions = companion::Formats::of(config);
+        self.companions = keys_and_headers::Formats::of(config);
         self.separator = if matches!(self.format, Format::Raw | Format::RawGzip) {
-            body::separator(config)
+            object_formats::separator(config)
         } else {
             b"\n".into()
         };
@@ -279,7 +279,7 @@ impl ObjectSinkTask {
             interval: None,
             schedule: None,
             ignore_nulls: false,
-            companions: companion::Formats::default(),
+            companions: keys_and_headers::Formats::default(),
             separator: Vec::new(),
             tags: None,
             partitions: BTreeMap::new(),

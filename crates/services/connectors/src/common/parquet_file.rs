@@ -417,7 +417,7 @@ fn of(value: &Value) -> Option<Schema> {
             map.iter().map(|(name, value)| (name.to_string(), of(value).unwrap_or_else(unknown))),
         ),
         Value::Array(values) => Schema::array(infer(values.iter())),
-        value => return crate::common::schemaless::schema_of(value).map(|schema| (*schema).clone()),
+        value => return crate::common::schema_inference::schema_of(value).map(|schema| (*schema).clone()),
     };
     Some(schema.optional())
 }

@@ -6,7 +6,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::address::{Address, Login};
+use super::jdbc_url::{Address, Login};
 use super::tls;
 
 pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {

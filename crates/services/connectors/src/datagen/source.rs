@@ -12,7 +12,7 @@ use connect::{
 };
 use tokio::time::Instant;
 
-use super::shape::{Dice, Shape};
+use super::value_generator::{Dice, Shape};
 
 const fn key(name: &'static str, kind: Type, doc: &'static str) -> ConfigKey {
     ConfigKey::new(name, kind, Importance::High, doc)

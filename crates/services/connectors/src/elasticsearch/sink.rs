@@ -13,8 +13,8 @@ use connect::{
 use serde_json::{Value as Json, json};
 use service::http::{Method, StatusCode, encode_segment};
 
-use super::server::Server;
-use super::{document, server};
+use super::http_client::Server;
+use super::{document, http_client};
 use crate::common::keys::key;
 
 const KEYS: &[ConfigKey] = &[
@@ -83,7 +83,7 @@ struct ElasticsearchSink;
 impl Connector for ElasticsearchSink {
     async fn validate(&self, validation: &mut Validation) {
         let Ok(config) = Config::parse(&[KEYS], validation.properties()) else { return };
-        if let Err(error) = server::urls(&config) {
+        if let Err(error) = http_client::urls(&config) {
             validation.error("connection.url", error.to_string());
         }
         if data_stream(&config).is_some() == config.string("data.stream.dataset").is_empty() {
@@ -367,7 +367,7 @@ impl IndexTask {
     /// Handles the result of one action. Returns whether the document already had this version or a later one.
     async fn settle(&self, record: &SinkRecord, item: &Json) -> Result<bool> {
         let (status, error) = (item["status"].as_u64().unwrap_or(500), &item["error"]);
-        let reason = format!("the server responds {status}: {}", server::describe(error));
+        let reason = format!("the server responds {status}: {}", http_client::describe(error));
         match status {
             200..300 | 404 if error.is_null() => Ok(false),
             404 if record.record.value.value.is_null() => Ok(false),

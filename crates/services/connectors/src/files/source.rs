@@ -1,16 +1,16 @@
 //! `FileSource`: reads text lines, CSV rows or JSON lines. It tails files as they grow, and follows rotation.
 //!
 //! ```text
-//! tail.rs: file and position ─► text.rs: records in any encoding ─► rows.rs: a line, a CSV row or a JSON value
+//! tail.rs: file and position ─► record_splitter.rs: any encoding ─► rows.rs: a line, a CSV row or a JSON value
 //! ```
 //! Invariant: a file is identified by its device and inode, not its name, so a renamed file is read to its
 //! end and never twice.
 
+mod record_splitter;
 mod rows;
 mod tail;
 #[cfg(test)]
 mod tests;
-mod text;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ const KEYS: &[ConfigKey] = &[
         "The encoding, such as windows-1252; by default UTF-8, or UTF-16 if the file starts with its byte order mark.",
     )
     .null()
-    .validator(Validator::Check(|name| text::encoding(name).map(drop))),
+    .validator(Validator::Check(|name| record_splitter::encoding(name).map(drop))),
     ConfigKey::new("batch.size", Type::Int, Importance::Low, "Maximum number of records per batch.")
         .default("2000")
         .validator(Validator::AtLeast(1)),

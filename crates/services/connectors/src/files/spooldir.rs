@@ -1,7 +1,7 @@
 //! The spooldir sources: each file that appears in a directory is read once, and then moved away.
 //!
 //! ```text
-//! directory.rs ─► common/input.rs ─► csv.rs, elf.rs, items.rs ─► rows.rs ─► topic
+//! directory.rs ─► common/file_decoding.rs ─► csv.rs, elf.rs, file_readers.rs ─► rows.rs ─► topic
 //! ```
 //! A file is read twice: first to check it, then to send it. So a bad row never leaves half a file in the topic.
 //!
@@ -11,7 +11,7 @@ mod config;
 mod csv;
 mod directory;
 mod elf;
-mod items;
+mod file_readers;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -28,7 +28,7 @@ use connect::{
 
 use config::{Kind, Settings};
 use directory::{Directory, SpoolFile};
-use items::Items;
+use file_readers::Items;
 use rows::Rows;
 
 /// A poll ends after about this many bytes, or after checking this many rows.
@@ -79,7 +79,7 @@ impl Connector for SpoolDir {
     }
 
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
-        Ok(crate::common::tasks::numbered_tasks(config, tasks_max))
+        Ok(crate::common::task_distribution::numbered_tasks(config, tasks_max))
     }
 
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {

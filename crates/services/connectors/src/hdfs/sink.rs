@@ -4,10 +4,10 @@ use connect::config::{Config, ConfigKey, Type, Validation, Validator};
 use connect::{Plugin, Result, Tasks};
 
 use super::webhdfs::{self, WebHdfs};
-use crate::common::body::Format;
 use crate::common::keys::{joined, key};
+use crate::common::object_formats::Format;
 use crate::common::object_sink::{Backend, FILES, FORMATS, ObjectSink, ObjectSinkTask};
-use crate::common::store::Store;
+use crate::common::object_storage::Store;
 
 const KEYS: &[ConfigKey] = joined!(HDFS_KEYS, FILES);
 

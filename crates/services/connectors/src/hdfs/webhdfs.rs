@@ -6,7 +6,7 @@ use connect::{Config, Error, Result, async_trait};
 use serde_json::Value as Json;
 use service::http::{self, Client, RequestBuilder, Url};
 
-use crate::common::store::WriteOnlyStore;
+use crate::common::object_storage::WriteOnlyStore;
 
 const API: &str = "/webhdfs/v1";
 const TIMEOUT: Duration = Duration::from_secs(120);

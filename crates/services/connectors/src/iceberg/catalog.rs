@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use service::http::{self, Client, Method, RequestBuilder, StatusCode, encode_segment};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::common::store::Store;
+use crate::common::object_storage::Store;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_MAX: usize = 256 << 20;

@@ -1,10 +1,10 @@
 //! MySQL and MariaDB. Rows are read and written with prepared statements, because the text protocol rounds FLOAT to six digits.
 
-mod encryption;
+mod tls;
 
 use std::sync::Arc;
 
-use self::encryption::Encryption;
+use self::tls::Encryption;
 use connect::{Error, Result, Schema, Value, async_trait};
 use mysql_async::consts::{ColumnFlags, ColumnType as Wire};
 use mysql_async::prelude::Queryable;
@@ -16,8 +16,8 @@ use super::database::{
 };
 use super::dialect::{Dialect, Writing};
 use super::types::{ColumnType, Reading};
-use crate::common::address::Address;
-use crate::common::address::Login;
+use crate::common::jdbc_url::Address;
+use crate::common::jdbc_url::Login;
 use crate::common::moment::{self, Zone};
 
 pub(crate) struct MySql {

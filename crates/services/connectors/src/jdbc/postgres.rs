@@ -14,8 +14,8 @@ use super::database::{
 };
 use super::dialect::{Dialect, Writing};
 use super::types::{ColumnType, Reading};
-use crate::common::address::Address;
-use crate::common::address::Login;
+use crate::common::jdbc_url::Address;
+use crate::common::jdbc_url::Login;
 use crate::common::moment::{self, Zone};
 use crate::common::postgres::{failed, numeric_limits, open};
 

@@ -2,16 +2,16 @@
 //! columns.
 //!
 //! ```text
-//! records ─ columns.rs: fields and keys ─► batch.rs: statements in record order ─► one transaction
-//!                         structure.rs: creates or alters the table
+//! records ─ fields_and_primary_key.rs ───► batch.rs: statements in record order ─► one transaction
+//!                         auto_create_evolve.rs: creates or alters the table
 //! ```
 //! Invariant: records take effect in their order, and each committed transaction is reported to the worker as written.
 
+mod auto_create_evolve;
 mod batch;
-mod columns;
-mod fit;
-mod meaning;
-mod structure;
+mod debezium_types;
+mod fields_and_primary_key;
+mod rounding_check;
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ use connect::{
 
 use super::Connecting;
 use super::database::Database;
+use auto_create_evolve::Structure;
 use batch::Batches;
-use columns::Columns;
-use structure::Structure;
+use fields_and_primary_key::Columns;
 
 const WRITES: &str = "Writes";
 const MAPPING: &str = "Data Mapping";

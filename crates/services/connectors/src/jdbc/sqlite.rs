@@ -14,7 +14,7 @@ use super::database::{
 };
 use super::dialect::{Dialect, Writing};
 use super::types::{ColumnType, Reading, moment_value};
-use crate::common::address::Address;
+use crate::common::jdbc_url::Address;
 use crate::common::moment::{self, Zone};
 
 pub(crate) struct Sqlite {

@@ -9,7 +9,7 @@ use connect::{Error, Result, Schema, Value};
 use crate::common::hex::read_hex;
 use crate::common::moment::{self, Zone};
 use crate::common::postgres::split_array;
-use crate::common::schemaless::SCALE_WITHOUT_LIMIT;
+use crate::common::schema_inference::SCALE_WITHOUT_LIMIT;
 
 /// The type of a column.
 #[derive(Clone, Debug, PartialEq)]

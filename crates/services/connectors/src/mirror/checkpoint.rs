@@ -17,8 +17,8 @@ use connect::{
 use formats::regex::Regex;
 use tokio::time::Instant;
 
+use super::offset_translation::unread_timestamps;
 use super::policy::{Policy, patterns};
-use super::translate::unread_timestamps;
 use super::{admin, create_compacted, interval, key, prefixed};
 use crate::common::client_options::apply;
 

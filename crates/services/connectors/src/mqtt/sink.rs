@@ -10,7 +10,7 @@ use connect::{
     async_trait,
 };
 
-use super::session::{self, PAYLOAD_MAX, Session};
+use super::protocol::{self, PAYLOAD_MAX, Session};
 use crate::common::keys::{joined, key};
 
 const PUBLISHING: &[ConfigKey] = &[
@@ -41,7 +41,7 @@ struct MqttSink;
 impl Connector for MqttSink {
     async fn validate(&self, validation: &mut Validation) {
         let Ok(config) = Config::parse(&[KEYS], validation.properties()) else { return };
-        if let Err(error) = session::servers(&config) {
+        if let Err(error) = protocol::servers(&config) {
             validation.error("mqtt.server.uri", error.to_string());
         }
     }

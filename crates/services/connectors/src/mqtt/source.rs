@@ -11,8 +11,8 @@ use connect::{
 };
 
 use super::config::CONNECTION;
-use super::session;
-use super::session::{Message, Session};
+use super::protocol;
+use super::protocol::{Message, Session};
 use crate::common::keys::{joined, key};
 
 const KEYS: &[ConfigKey] = joined!(SUBSCRIPTION, CONNECTION);
@@ -56,7 +56,7 @@ struct MqttSource;
 impl Connector for MqttSource {
     async fn validate(&self, validation: &mut Validation) {
         let Ok(config) = Config::parse(&[KEYS], validation.properties()) else { return };
-        if let Err(error) = session::servers(&config) {
+        if let Err(error) = protocol::servers(&config) {
             validation.error("mqtt.server.uri", error.to_string());
         }
         let is_valid = |filter: &String| {

@@ -10,8 +10,8 @@ use super::columns::Modes;
 use crate::common::cdc::config::{SnapshotMode, key, patterns};
 use crate::common::cdc::envelope;
 use crate::common::cdc::heartbeat::{self, Heartbeat};
+use crate::common::cdc::include_exclude::Selection;
 use crate::common::cdc::offsets::SERVER;
-use crate::common::cdc::selection::Selection;
 use crate::common::cdc::signal;
 use crate::common::cdc::types::Decimals;
 use crate::common::keys::joined;
@@ -53,9 +53,9 @@ const OWN_KEYS: &[ConfigKey] = &[
     patterns("table.blacklist", "The older name of table.exclude.list."),
     patterns("column.whitelist", "The older name of column.include.list."),
     patterns("column.blacklist", "The older name of column.exclude.list."),
-    crate::common::cdc::names::FIELDS,
-    crate::common::cdc::names::SANITIZE,
-    crate::common::cdc::names::SCHEMAS,
+    crate::common::cdc::name_adjustment::FIELDS,
+    crate::common::cdc::name_adjustment::SANITIZE,
+    crate::common::cdc::name_adjustment::SCHEMAS,
     key("message.key.columns", Type::String, "Key columns to use instead of the primary key: database.table:one,two;…").null(),
     key("snapshot.mode", Type::String, "When existing rows are read: on first start (initial), on first start with no streaming afterwards \
      (initial_only), also when the offset is no longer in the binlog (when_needed), on every start (always), or not at all (no_data or \

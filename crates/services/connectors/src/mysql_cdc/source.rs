@@ -19,8 +19,8 @@ use super::snapshot::Snapshot;
 use super::stream::Stream;
 use super::{config, position};
 use crate::common::cdc::config::SnapshotMode;
+use crate::common::cdc::include_exclude;
 use crate::common::cdc::offsets::{check_offsets, is_unfinished};
-use crate::common::cdc::selection;
 
 pub(crate) const MYSQL: Plugin = Plugin {
     class: "io.debezium.connector.mysql.MySqlConnector",
@@ -42,7 +42,7 @@ struct MySqlCapture;
 #[async_trait]
 impl Connector for MySqlCapture {
     async fn validate(&self, validation: &mut Validation) {
-        if let Err((key, why)) = selection::check(validation.properties(), config::KEYS) {
+        if let Err((key, why)) = include_exclude::check(validation.properties(), config::KEYS) {
             validation.error(key, why);
         }
     }

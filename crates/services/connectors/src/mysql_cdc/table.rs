@@ -8,7 +8,7 @@ use super::code_page::CodePage;
 use super::columns::{Cell, Column, Modes, Type};
 use super::config::Settings;
 use crate::common::cdc::envelope::now_micros;
-use crate::common::cdc::layout::{Field, Layout, Row, topic_name};
+use crate::common::cdc::record_layout::{Field, Layout, Row, topic_name};
 
 pub(super) struct Table {
     pub(super) layout: Layout,

@@ -6,12 +6,12 @@ use connect::Result;
 use connect::config::{Config, ConfigKey, Type, Validator, Width};
 
 use super::columns::{Durations, Forms, Times};
-use crate::common::address::{Address, Login};
 use crate::common::cdc::config::{SnapshotMode, key, patterns};
 use crate::common::cdc::heartbeat::{self, Heartbeat};
-use crate::common::cdc::selection::Selection;
+use crate::common::cdc::include_exclude::Selection;
 use crate::common::cdc::signal;
 use crate::common::cdc::types::Decimals;
+use crate::common::jdbc_url::{Address, Login};
 use crate::common::keys::joined;
 
 const POSTGRES: &str = "Postgres";
@@ -67,9 +67,9 @@ const OWN_KEYS: &[ConfigKey] = &[
     patterns("schema.blacklist", "The older name of schema.exclude.list."),
     patterns("table.whitelist", "The older name of table.include.list."),
     patterns("table.blacklist", "The older name of table.exclude.list."),
-    crate::common::cdc::names::FIELDS,
-    crate::common::cdc::names::SANITIZE,
-    crate::common::cdc::names::SCHEMAS,
+    crate::common::cdc::name_adjustment::FIELDS,
+    crate::common::cdc::name_adjustment::SANITIZE,
+    crate::common::cdc::name_adjustment::SCHEMAS,
     key("message.key.columns", Type::String, "Key columns to use instead of the primary key: schema.table:one,two;…").null(),
     key("snapshot.mode", Type::String, "When existing rows are snapshotted: on first start (initial), on first start with no streaming \
      afterwards (initial_only), on every start (always), or never (no_data).")

@@ -7,8 +7,8 @@ use connect::{OffsetMap, Progress, Result, SourceRecord};
 use futures_core::Stream as Answer;
 use tokio_postgres::SimpleQueryMessage;
 
-use super::origin::{self, Origin};
-use super::session::{Session, quote};
+use super::catalog_and_publication::{Session, quote};
+use super::source_info::{self, Origin};
 use super::stream::{Slot, offset};
 use super::table::{Cell, Table};
 use crate::common::cdc::envelope;
@@ -163,7 +163,7 @@ impl Snapshot {
                 "r",
                 None,
                 Some(row),
-                origin::source(&table.layout, &self.origin)?,
+                source_info::source(&table.layout, &self.origin)?,
             )?;
             self.origin.snapshot = envelope::after_first(self.origin.snapshot);
             self.done += 1;

@@ -8,14 +8,14 @@ use connect::{
     Tasks, async_trait,
 };
 
+use super::catalog_and_publication::Session;
 use super::config::Settings;
-use super::session::Session;
 use super::snapshot::Snapshot;
 use super::stream::Stream;
 use super::{config, stream};
 use crate::common::cdc::config::SnapshotMode;
+use crate::common::cdc::include_exclude;
 use crate::common::cdc::offsets::{SERVER, check_offsets, is_unfinished};
-use crate::common::cdc::selection;
 
 pub(crate) const PLUGIN: Plugin = Plugin {
     class: "io.debezium.connector.postgresql.PostgresConnector",
@@ -31,7 +31,7 @@ struct PostgresCapture;
 #[async_trait]
 impl Connector for PostgresCapture {
     async fn validate(&self, validation: &mut Validation) {
-        if let Err((key, why)) = selection::check(validation.properties(), config::KEYS) {
+        if let Err((key, why)) = include_exclude::check(validation.properties(), config::KEYS) {
             validation.error(key, why);
         }
     }

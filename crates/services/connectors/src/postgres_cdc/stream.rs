@@ -7,12 +7,12 @@ use std::time::Duration;
 use connect::{ConnectRecord, Error, OffsetMap, Result, SourceRecord};
 use tokio::time::Instant;
 
+use super::catalog_and_publication::Session;
 use super::config::Settings;
-use super::log::{Event, Log, Reader};
-use super::origin::{self, Origin};
 use super::pgoutput::{self, Change};
-use super::session::Session;
+use super::replication_connection::{Event, Log, Reader};
 use super::snapshot::Snapshot;
+use super::source_info::{self, Origin};
 use super::table::{Cell, Table};
 use crate::common::cdc::envelope;
 use crate::common::cdc::heartbeat::Heartbeat;
@@ -343,7 +343,7 @@ impl Stream {
                             "t",
                             None,
                             None,
-                            origin::source(&table.layout, &self.origin)?,
+                            source_info::source(&table.layout, &self.origin)?,
                         )
                     })
                     .collect();
@@ -383,7 +383,7 @@ impl Stream {
         if let Some(before) = before.as_mut().filter(|_| !table.identity_has_key) {
             before.key = None;
         }
-        let (source, mut records) = (origin::source(&table.layout, &self.origin)?, Vec::new());
+        let (source, mut records) = (source_info::source(&table.layout, &self.origin)?, Vec::new());
         envelope::change(
             &table.layout,
             (before, after),

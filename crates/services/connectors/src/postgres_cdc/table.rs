@@ -4,8 +4,8 @@ use connect::{ConnectRecord, Error, Result, Value};
 
 use super::columns::{Form, SqlType};
 use super::config::Settings;
-use super::origin;
-use crate::common::cdc::layout::{Field, Layout, Row};
+use super::source_info;
+use crate::common::cdc::record_layout::{Field, Layout, Row};
 
 /// A column as the catalog or the log describes it.
 #[derive(Clone, Debug)]
@@ -50,8 +50,13 @@ impl Table {
             default: column.default.as_deref().and_then(constant).and_then(|text| form.read(&text).ok()),
             key: column.key,
         });
-        let layout =
-            Layout::new(schema, name, &fields.collect::<Vec<_>>(), &settings.selection, &origin::SOURCE)?;
+        let layout = Layout::new(
+            schema,
+            name,
+            &fields.collect::<Vec<_>>(),
+            &settings.selection,
+            &source_info::SOURCE,
+        )?;
         Ok(Self { layout, columns: described.into_iter().zip(forms).collect(), identity_has_key: true })
     }
 

@@ -10,8 +10,8 @@ use connect::{Config, Properties, Result, SourceTask, SourceTaskContext, StoredO
 use testkit::servers::{self, PASSWORD};
 use tokio_postgres::Client;
 
-use crate::common::address::Login;
 use crate::common::cdc::testing::{SIGNAL_TABLES, SIGNALS, show};
+use crate::common::jdbc_url::Login;
 use crate::common::postgres::open as open_postgres;
 
 struct Database {

@@ -6,7 +6,7 @@ mod tests;
 use connect::{Config, Plugin, Result, Tasks};
 
 use crate::common::object_sink::{Backend, KEYS, ObjectSink, ObjectSinkTask};
-use crate::common::store::{self, Encryption, Store};
+use crate::common::object_storage::{self, Encryption, Store};
 
 pub(crate) const PLUGIN: Plugin = Plugin {
     class: "io.confluent.connect.s3.S3SinkConnector",
@@ -17,10 +17,10 @@ pub(crate) const PLUGIN: Plugin = Plugin {
     tasks: Tasks::Sink(|| Box::new(ObjectSinkTask::new(BACKEND))),
 };
 
-const BACKEND: Backend = Backend { keys: KEYS, validate: store::check_bucket, open };
+const BACKEND: Backend = Backend { keys: KEYS, validate: object_storage::check_bucket, open };
 
 fn open(config: &Config) -> Result<Store> {
     let encryption =
         Encryption { algorithm: config.string("s3.ssea.name"), key: config.string("s3.sse.kms.key.id") };
-    store::open(config, encryption)
+    object_storage::open(config, encryption)
 }

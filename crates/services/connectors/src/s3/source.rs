@@ -1,12 +1,12 @@
 //! The S3 source: restores topics from the objects of the S3 sink, or loads any objects whose names match a pattern.
 //!
 //! ```text
-//! store ─ list ─► routes.rs ─ download ─► reader.rs ─► topic
+//! store ─ list ─► object_selection.rs ─ download ─► reader.rs ─► topic
 //! ```
 //! Invariant: an offset counts the records of one version of one object. An object that is replaced is read again from its start.
 
+mod object_selection;
 mod reader;
-mod routes;
 #[cfg(test)]
 mod tests;
 
@@ -20,11 +20,11 @@ use connect::{
     SourceTaskContext, Tasks, async_trait,
 };
 
-use crate::common::body;
 use crate::common::keys::{joined, key};
-use crate::common::store::{self, Store};
+use crate::common::object_formats;
+use crate::common::object_storage::{self, Store};
+use object_selection::{Routed, Routes};
 use reader::{Format, Reader};
-use routes::{Routed, Routes};
 
 const OWN_KEYS: &[ConfigKey] = &[
     key("format.class", Type::String, "JsonFormat, AvroFormat, or ByteArrayFormat or StringFormat for one value a line. Names that end in .gz are decompressed.")
@@ -32,7 +32,7 @@ const OWN_KEYS: &[ConfigKey] = &[
     key("mode", Type::String, "Whether the objects were written by the S3 sink (RESTORE_BACKUP), or are any objects (GENERIC).")
         .default("RESTORE_BACKUP")
         .validator(Validator::OneOfAnyCase(&["RESTORE_BACKUP", "GENERIC"])),
-    body::SEPARATOR,
+    object_formats::SEPARATOR,
     key("topics.dir", Type::String, "The directory to read; empty for the whole bucket.").default("topics"),
     key("topic.regex.list", Type::List, "For GENERIC: pairs of a topic and a regular expression for whole object names, as topic:regex. The first match counts.").default(""),
     key("file.delim", Type::String, "For RESTORE_BACKUP: the delimiter between the parts of an object's name.").default("+").validator(Validator::NonEmpty),
@@ -46,7 +46,7 @@ const OWN_KEYS: &[ConfigKey] = &[
     crate::common::keys::TASK_COUNT,
 ];
 
-const KEYS: &[ConfigKey] = joined!(store::KEYS, OWN_KEYS);
+const KEYS: &[ConfigKey] = joined!(object_storage::KEYS, OWN_KEYS);
 
 pub(crate) const PLUGIN: Plugin = Plugin {
     class: "io.confluent.connect.s3.source.S3SourceConnector",
@@ -66,7 +66,7 @@ struct ObjectSource;
 #[async_trait]
 impl Connector for ObjectSource {
     async fn validate(&self, validation: &mut Validation) {
-        store::check_bucket(validation);
+        object_storage::check_bucket(validation);
         if let Some(error) =
             Config::parse(&[KEYS], validation.properties()).ok().and_then(|config| Routes::of(&config).err())
         {
@@ -75,7 +75,7 @@ impl Connector for ObjectSource {
     }
 
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
-        Ok(crate::common::tasks::numbered_tasks(config, tasks_max))
+        Ok(crate::common::task_distribution::numbered_tasks(config, tasks_max))
     }
 
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
@@ -218,10 +218,10 @@ impl SourceTask for ObjectSourceTask {
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
         self.0 = Some(Running {
             context,
-            store: store::open(config, store::Encryption::default())?,
+            store: object_storage::open(config, object_storage::Encryption::default())?,
             routes: Routes::of(config)?,
             format: Format::parse(config.string("format.class")).map_err(Error::config)?,
-            separator: body::separator(config),
+            separator: object_formats::separator(config),
             interval: config.millis("s3.poll.interval.ms"),
             batch: config.size("record.batch.max.size"),
             skips_errors: !config.string("behavior.on.error").eq_ignore_ascii_case("fail"),

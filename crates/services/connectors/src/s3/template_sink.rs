@@ -3,8 +3,8 @@
 //! Invariant: an offset is committed only after all objects with earlier records are stored.
 
 mod config;
-mod layout;
 mod name;
+mod output_format;
 #[cfg(test)]
 mod tests;
 
@@ -20,10 +20,10 @@ use connect::{
 };
 use indexmap::IndexMap;
 
-use crate::common::body::Body;
-use crate::common::store::Store;
-use layout::Layout;
+use crate::common::object_formats::Body;
+use crate::common::object_storage::Store;
 use name::Template;
+use output_format::Layout;
 
 pub(crate) const PLUGIN: Plugin = Plugin {
     class: "io.aiven.kafka.connect.s3.AivenKafkaConnectS3SinkConnector",

@@ -2,7 +2,7 @@
 
 use super::{Registered, Registry, Version};
 use crate::error::{Error, Result};
-use crate::record::{Change, DeleteValue, Key, LAST_ID, SchemaValue};
+use crate::topic_records::{Change, DeleteValue, Key, LAST_ID, SchemaValue};
 
 impl Registry {
     fn keep_last_id(&self) -> Change {

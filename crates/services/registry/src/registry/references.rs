@@ -6,7 +6,7 @@ use schema::Definition;
 
 use super::{Registered, Registry, Version};
 use crate::error::{Error, Result};
-use crate::subject::{qualified, split};
+use crate::subject_context::{qualified, split};
 
 impl Registry {
     /// Collects the texts that a definition references, dependencies first.

@@ -7,8 +7,8 @@ use super::json_types::check_json_types;
 use super::{Registered, Registry, Stored};
 use crate::compatibility::check;
 use crate::error::{Error, Result, no_schema, no_subject};
-use crate::record::{Change, Contract, Key, Mode, SchemaValue};
-use crate::subject::split;
+use crate::subject_context::split;
+use crate::topic_records::{Change, Contract, Key, Mode, SchemaValue};
 use schema::protobuf;
 use schema::{Definition, Kind, Schema};
 

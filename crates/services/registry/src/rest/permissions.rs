@@ -7,7 +7,7 @@ use service::http::Operation;
 use super::request::Call;
 use crate::error::{Error, Result};
 use crate::registry::Registry;
-use crate::subject::split;
+use crate::subject_context::split;
 
 fn topic_of(subject: &str) -> &str {
     let name = split(subject).1;

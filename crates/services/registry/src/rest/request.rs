@@ -9,9 +9,9 @@ use serde_json::{Map, Value as Json};
 use service::http::{Caller, Operation};
 
 use crate::error::{Error, Result};
-use crate::log::SchemaRegistry;
 use crate::registry::{Registered, Registry, Request, Version};
-use crate::subject::qualified;
+use crate::schemas_topic::SchemaRegistry;
+use crate::subject_context::qualified;
 
 const PARAMETERS: [&str; 15] = [
     "defaultToGlobal",
@@ -160,7 +160,7 @@ impl Call {
         }
         // An error about a schema may quote those that it references.
         for reference in fields.get("references").and_then(Json::as_array).into_iter().flatten() {
-            let context = crate::subject::split(&self.in_context("subject")).0.to_owned();
+            let context = crate::subject_context::split(&self.in_context("subject")).0.to_owned();
             let subject = qualified(&context, reference["subject"].as_str().unwrap_or_default());
             self.check(Operation::Describe, &subject)?;
             self.check(Operation::Describe, &self.registry.read(|registry| registry.resolve(&subject)))?;

@@ -4,12 +4,12 @@ use axum::body::Bytes;
 use serde_json::{Value, json};
 use service::http::Operation::{Delete, Describe, Write};
 
-use super::answers::{Answer, answer, registered};
 use super::request::Call;
+use super::responses::{Answer, answer, registered};
 use crate::error::{Result, no_schema, no_subject};
-use crate::record::Contract;
 use crate::registry::Version;
-use crate::subject::has_prefix;
+use crate::subject_context::has_prefix;
+use crate::topic_records::Contract;
 
 pub(super) async fn list(call: Call) -> Result<Answer> {
     let prefix = call.in_context("subjectPrefix");

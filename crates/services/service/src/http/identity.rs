@@ -11,8 +11,8 @@ use net::transport::{LoginBudget, Transport};
 use security::{Error, Result};
 use tokio::net::TcpStream;
 
+use super::authentication::has_password;
 use super::listener::{Peer, handshake};
-use super::login::has_password;
 use super::{Access, Caller, Credentials, error};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

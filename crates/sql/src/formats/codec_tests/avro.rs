@@ -7,7 +7,7 @@ use formats::codec::avro::*;
 #[test]
 fn values_come_back_from_their_bytes() {
     let text = "STRUCT<A INT, B ARRAY<STRUCT<C DECIMAL(6,2)>>, D MAP<INT, BOOLEAN>, E MAP<STRING, TIMESTAMP>, F DOUBLE>";
-    let kind = crate::text::parser::kind(text).unwrap();
+    let kind = crate::syntax::parser::kind(text).unwrap();
     let schema = Schema::parse_str(&define(&kind, None).unwrap()).unwrap();
     let names = names(&schema);
     assert_eq!(infer(&schema, &names).unwrap(), kind);

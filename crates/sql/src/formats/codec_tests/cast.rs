@@ -1,7 +1,7 @@
 use crate::SqlType;
 use crate::data::value::Value;
 
-use crate::text::parser::kind;
+use crate::syntax::parser::kind;
 use formats::data::cast::*;
 
 #[test]

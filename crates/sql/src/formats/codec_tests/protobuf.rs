@@ -6,7 +6,7 @@ use formats::codec::protobuf::*;
 #[test]
 fn values_come_back_from_their_bytes() {
     let text = "STRUCT<A INT, B ARRAY<STRUCT<C DOUBLE>>, D MAP<STRING, BOOLEAN>, E DATE, F TIME, G TIMESTAMP, H STRING>";
-    let kind = crate::text::parser::kind(text).unwrap();
+    let kind = crate::syntax::parser::kind(text).unwrap();
     let text = define(&kind, None, Nulls::Empty).unwrap();
     let schema = registry::Schema::parse(registry::Kind::Protobuf, &text, &[]).unwrap();
     let registry::Schema::Protobuf(file) = schema else { unreachable!() };

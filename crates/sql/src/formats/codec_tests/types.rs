@@ -1,4 +1,4 @@
-use crate::text::parser::kind;
+use crate::syntax::parser::kind;
 
 #[test]
 fn types_read_as_they_are_shown() {

@@ -11,7 +11,7 @@ use super::super::Server;
 use super::entity;
 use crate::error::{Error, Result};
 use crate::http::Address;
-use crate::text::statement::{Setting, Settings};
+use crate::syntax::statement::{Setting, Settings};
 
 /// The timeout of a request to a Connect worker.
 const PATIENCE: Duration = Duration::from_secs(90);

@@ -13,8 +13,8 @@ use crate::engine::{Effect, Persistent};
 use crate::error::{Error, Result};
 use crate::functions::reference::{self, Entry};
 use crate::schema::{Role, Schema};
-use crate::server::queries::Explained;
-use crate::text::statement::{Kind, Statement};
+use crate::server::query_dispatch::Explained;
+use crate::syntax::statement::{Kind, Statement};
 
 pub(crate) fn fields(columns: &Schema) -> Vec<Json> {
     let one = |column: &crate::schema::Column| {

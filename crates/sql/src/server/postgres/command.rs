@@ -1,10 +1,10 @@
 //! What a statement from a PostgreSQL client asks for. Pure.
 
-use super::{Failure, NOT_SUPPORTED, Result, catalog};
-use crate::text::expression::Expression;
-use crate::text::lexer::{Token, tokens};
-use crate::text::parser::statements_with;
-use crate::text::statement::{Query, Statement};
+use super::{Failure, NOT_SUPPORTED, Result, pg_catalog};
+use crate::syntax::expression::Expression;
+use crate::syntax::lexer::{Token, tokens};
+use crate::syntax::parser::statements_with;
+use crate::syntax::statement::{Query, Statement};
 
 pub(super) enum Command {
     Empty,
@@ -28,7 +28,7 @@ pub(super) enum Command {
 
 /// The number of parameters, and those that stand for a number of rows.
 pub(super) fn parameters(sql: &str) -> (usize, Vec<usize>) {
-    if catalog::is_catalog_query(sql) {
+    if pg_catalog::is_catalog_query(sql) {
         let numbers = sql.split('$').skip(1).filter_map(|rest| {
             rest.split(|letter: char| !letter.is_ascii_digit()).next()?.parse::<u8>().ok()
         });
@@ -69,7 +69,7 @@ fn property_setting(tokens: &[Token]) -> Option<Statement> {
 }
 
 pub(super) fn parse(sql: &str, parameters: Vec<Expression>) -> Result<Command> {
-    if catalog::is_catalog_query(sql) {
+    if pg_catalog::is_catalog_query(sql) {
         return Ok(Command::Catalog);
     }
     let all: Vec<Token> = tokens(sql)?

@@ -13,10 +13,10 @@ use tokio::sync::Notify;
 use super::portal::{Portal, Prepared};
 use super::settings::{FIXED, Settings};
 use super::startup::{Client, Outgoing};
-use super::{Failure, PROTOCOL_VIOLATION, QUERY_CANCELED, Result, SERVER_VERSION, catalog};
+use super::{Failure, PROTOCOL_VIOLATION, QUERY_CANCELED, Result, SERVER_VERSION, pg_catalog};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
-use crate::functions::user::Function;
+use crate::functions::user_defined::Function;
 use crate::server::Server;
 use crate::server::session::Session;
 
@@ -216,7 +216,7 @@ impl Connection {
     async fn simple_query(&mut self, sql: &str) -> Result<()> {
         sql.clone_into(&mut self.sql);
         let mut pieces =
-            if catalog::is_catalog_query(sql) { Vec::new() } else { crate::text::parser::split(sql)? };
+            if pg_catalog::is_catalog_query(sql) { Vec::new() } else { crate::syntax::parser::split(sql)? };
         if pieces.len() < 2 {
             pieces = std::iter::once(0..sql.len()).collect();
         }

@@ -8,16 +8,16 @@ use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, NoticeResp
 use service::http::Caller;
 use tokio::sync::mpsc;
 
-use super::catalog::{self, Listing};
 use super::command::{self, Command};
 use super::connection::Connection;
+use super::pg_catalog::{self, Listing};
 use super::values::{self, is_unspecified, kind_of, type_of};
 use super::{Failure, INSUFFICIENT_PRIVILEGE, NOT_SUPPORTED, PROTOCOL_VIOLATION, Result, fields};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::schema::{Column, Role, Schema};
 use crate::server::results::{Found, Results};
-use crate::text::expression::Expression;
+use crate::syntax::expression::Expression;
 
 const COLUMNS_MAX: usize = 1664;
 
@@ -137,7 +137,9 @@ impl Connection {
             self.authenticate().await?;
             let engine = self.server.engine_for(query, &self.session).await?;
             // If it cannot be planned like this, the parameters are text, and any error comes with the query.
-            if let Ok((plan, _)) = crate::plan::bind(query, &engine.catalog, &engine.properties, &|_| false) {
+            if let Ok((plan, _)) =
+                crate::pull_plan::bind(query, &engine.catalog, &engine.properties, &|_| false)
+            {
                 plan.infer_parameters(&mut kinds);
             }
         }
@@ -157,7 +159,7 @@ impl Connection {
         let schema = match &command {
             Command::Query(query) if query.emit.is_none() => {
                 let engine = self.server.engine_for(query, &self.session).await?;
-                Some(crate::plan::bind(query, &engine.catalog, &engine.properties, &|_| false)?.1)
+                Some(crate::pull_plan::bind(query, &engine.catalog, &engine.properties, &|_| false)?.1)
             }
             Command::Query(query) => Some(self.server.explain(query, &self.session).await?.schema),
             Command::Explain(_) => Some(text_schema(&[EXPLAIN_COLUMN.to_owned()])),
@@ -189,7 +191,7 @@ impl Connection {
                     .into_iter()
                     .filter(|source| self.session.caller.sees_topic(&source.topic))
                     .collect();
-                catalog::respond(sql, parameters, &visible)?
+                pg_catalog::respond(sql, parameters, &visible)?
             }
             _ => return Ok(None),
         }))

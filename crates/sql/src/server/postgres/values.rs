@@ -10,7 +10,7 @@ use crate::data::decimal::Decimal;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::formats::json::write_value;
-use crate::text::expression::Expression;
+use crate::syntax::expression::Expression;
 
 const BOOL: u32 = 16;
 const BYTEA: u32 = 17;

@@ -6,7 +6,7 @@ use serde_json::json;
 use service::http::{Caller, Operation};
 
 use super::super::Server;
-use super::answers::{Answer, Failure, json};
+use super::responses::{Answer, Failure, json};
 
 /// The ksqlDB version reported to clients.
 const VERSION: &str = "0.29.0";
@@ -28,7 +28,7 @@ pub(super) async fn info(State(server): State<Server>) -> Response {
 pub(super) async fn health(State(server): State<Server>, caller: Caller) -> Response {
     let reached = server.0.admin.describe_cluster().await.is_ok();
     let aside = server.read(|state| {
-        let one = |one: &super::super::state::SetAside| json!({"offset": one.offset, "statement": one.sql, "reason": one.why});
+        let one = |one: &super::super::command_replay::SetAside| json!({"offset": one.offset, "statement": one.sql, "reason": one.why});
         state.set_aside.iter().filter(|_| caller.allows_on_cluster(Operation::Describe)).map(one).collect::<Vec<_>>()
     });
     json(&json!({

@@ -15,12 +15,12 @@ use tokio::time::Instant;
 use super::super::Server;
 use super::super::results::{Found, Results};
 use super::super::session::Session;
-use super::answers::{Answer, Failure, JSON, json, read, streamed, texts};
+use super::responses::{Answer, Failure, JSON, json, read, streamed, texts};
 use super::statements::Request;
 use crate::error::Error;
 use crate::formats::json::write_value;
 use crate::schema::Schema;
-use crate::text::statement::Statement;
+use crate::syntax::statement::Statement;
 
 /// The values as an array. Numbers keep all their digits.
 pub(super) fn row(schema: &Schema, found: &Found) -> String {
@@ -117,7 +117,7 @@ pub(super) async fn query(State(server): State<Server>, caller: Caller, bytes: B
     let session = request.session(caller);
     let statement = only(&server, &sql, &session)?;
     if let Statement::Print { .. } = &statement {
-        return super::printing::print(&server, &statement, &sql, &session.caller).await;
+        return super::print_topic::print(&server, &statement, &sql, &session.caller).await;
     }
     let results = begin(&server, &statement, &sql, &session).await?;
     Ok(objects(results, JSON).await)
@@ -178,7 +178,7 @@ pub(super) async fn query_stream(
     let accepts = accepted(&headers);
     let is_array = accepts.contains(JSON);
     if let (Statement::Print { .. }, false) = (&statement, is_array) {
-        return super::printing::print(&server, &statement, &sql, &session.caller).await;
+        return super::print_topic::print(&server, &statement, &sql, &session.caller).await;
     }
     let results = begin(&server, &statement, &sql, &session).await?;
     if accepts.contains(OBJECTS) {

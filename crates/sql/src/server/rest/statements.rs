@@ -8,7 +8,7 @@ use service::http::{Caller, Operation};
 
 use super::super::Server;
 use super::super::session::{Refused, Session};
-use super::answers::{Answer, Failure, json, read, texts};
+use super::responses::{Answer, Failure, json, read, texts};
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -65,7 +65,7 @@ pub(super) async fn terminate(State(server): State<Server>, caller: Caller, byte
                 && !source.is_read_only
                 && server.read(|state| state.engine.sharing_topic(&source).is_empty());
             let word = source.kind.word().to_uppercase();
-            let name = crate::text::print::quoted(&source.name);
+            let name = crate::syntax::print::quoted(&source.name);
             let sql = format!("DROP {word} {name}{};", if deletes { " DELETE TOPIC" } else { "" });
             if let Err(error) =
                 server.execute(&sql, &mut Session { caller: caller.clone(), ..Session::default() }).await

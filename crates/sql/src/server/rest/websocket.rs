@@ -11,11 +11,11 @@ use service::http::{Caller, Identity};
 use super::super::Server;
 use super::super::entities::fields;
 use super::super::session::Session;
-use super::answers::{Answer, Failure, read};
 use super::queries::{WARN_EVERY, begin, only, row};
+use super::responses::{Answer, Failure, read};
 use super::statements::Request;
 use crate::error::Error;
-use crate::text::statement::Statement;
+use crate::syntax::statement::Statement;
 
 #[derive(Deserialize)]
 pub(super) struct Parameters {
@@ -71,7 +71,8 @@ async fn send(socket: &mut WebSocket, text: String) -> Result<(), Failure> {
 async fn run(server: &Server, sql: &str, session: &Session, socket: &mut WebSocket) -> Result<(), Failure> {
     let statement = only(server, sql, session)?;
     if let Statement::Print { .. } = statement {
-        let mut lines = super::printing::print(server, &statement, sql, &session.caller).await?.into_body();
+        let mut lines =
+            super::print_topic::print(server, &statement, sql, &session.caller).await?.into_body();
         while let Some(Some(Ok(frame))) = unless_closed(socket, lines.frame()).await {
             let line = frame.into_data().unwrap_or_default();
             send(socket, json!(String::from_utf8_lossy(&line).trim_end()).to_string()).await?;

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use connect::{ConnectRecord, Result, Schema, SchemaAndValue, SchemaRef, Struct, Value};
 
-use super::layout::{Layout, Row};
+use super::record_layout::{Layout, Row};
 
 /// The fields that the `source` of every connector begins with.
 pub(crate) fn common_source_fields() -> [(&'static str, Schema); 9] {

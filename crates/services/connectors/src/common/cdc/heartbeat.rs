@@ -8,7 +8,7 @@ use connect::{ConnectRecord, Result, Schema, Struct};
 
 use super::config::key;
 use super::envelope::now_micros;
-use super::layout::topic_name;
+use super::record_layout::topic_name;
 
 pub(crate) const KEYS: &[ConfigKey] = &[
     key(

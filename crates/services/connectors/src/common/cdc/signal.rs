@@ -13,8 +13,8 @@ use formats::regex::Regex;
 use serde_json::Value as Json;
 
 use super::config::key;
-use super::layout::Row;
-use super::selection::whole;
+use super::include_exclude::whole;
+use super::record_layout::Row;
 
 pub(crate) const KEYS: &[ConfigKey] = &[key(
     "signal.data.collection",

@@ -46,7 +46,7 @@ impl Format {
                 .then(|| config.size("csv.skip.lines")),
             encoding: config
                 .optional("charset")
-                .map(super::text::encoding)
+                .map(super::record_splitter::encoding)
                 .transpose()
                 .map_err(Error::config)?,
         })

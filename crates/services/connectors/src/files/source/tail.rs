@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use connect::{Error, OffsetMap, Result, SchemaAndValue, SourceTaskContext};
 use serde_json::{Value as Json, json};
 
+use super::record_splitter::{Cutter, mark};
 use super::rows::{self, Columns, Format, Kind};
-use super::text::{Cutter, mark};
 
 /// The fields of its offsets: `{"file": "logs/*.csv", "number": "65:1234"}` →
 /// `{"position": 120, "record": 7, "begin": "6e616d65", "crc": 1, "separator": ";", "columns": […]}`.

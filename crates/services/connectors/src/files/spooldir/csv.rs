@@ -2,7 +2,7 @@
 
 use connect::{Config, Error, Result};
 
-use crate::common::input::{ROW_MAX, Text};
+use crate::common::file_decoding::{ROW_MAX, Text};
 
 pub(super) type Cells = Vec<Option<String>>;
 

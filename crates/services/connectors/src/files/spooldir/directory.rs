@@ -191,7 +191,7 @@ impl Directory {
     fn takes(&self, file_name: &str, name: &str) -> bool {
         self.pattern.is_match(file_name)
             && !file_name.starts_with("~$")
-            && crate::common::tasks::is_task_of(name, self.share)
+            && crate::common::task_distribution::is_task_of(name, self.share)
     }
 
     pub(super) fn clean_up(&self, file: &SpoolFile) -> Result<()> {

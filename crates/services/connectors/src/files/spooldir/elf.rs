@@ -2,9 +2,9 @@
 
 use connect::{Error, Result, Schema, SchemaAndValue, SchemaRef, Struct, Value};
 
-use super::items::{Content, Item};
+use super::file_readers::{Content, Item};
 use super::rows::{DAY_MS, parse};
-use crate::common::input::Text;
+use crate::common::file_decoding::Text;
 use crate::common::moment::Zone;
 
 pub(super) struct Elf {

@@ -10,7 +10,7 @@ use formats::codec::json::members;
 use indexmap::IndexSet;
 
 use super::config::{Kind, Settings};
-use super::items::{Content, Item};
+use super::file_readers::{Content, Item};
 use crate::common::moment::{self, Zone};
 
 /// More fields than this mean that the keys of a file's objects are data.

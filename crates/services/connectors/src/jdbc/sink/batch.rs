@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use connect::{Result, SinkRecord, Value};
 
-use super::columns::{Columns, Form};
-use super::fit::Digits;
-use super::structure::Structure;
+use super::auto_create_evolve::Structure;
+use super::fields_and_primary_key::{Columns, Form};
+use super::rounding_check::Digits;
 use crate::jdbc::database::{Changes, Database, InsertMode, Target};
 use crate::jdbc::dialect::{Dialect, Writing};
 

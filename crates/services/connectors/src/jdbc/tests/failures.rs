@@ -10,7 +10,7 @@ use super::{Place, record};
 /// Each database server, with a proxy in front of it and the URL that goes through the proxy.
 async fn proxied() -> Vec<(Place, FaultProxy, String)> {
     let through_proxy = |place: Place| {
-        let port = place.url.parse::<crate::common::address::Address>().unwrap().hosts.first()?.1?;
+        let port = place.url.parse::<crate::common::jdbc_url::Address>().unwrap().hosts.first()?.1?;
         let proxy = FaultProxy::start(port);
         let url = place.url.replace(&format!(":{port}"), &format!(":{}", proxy.port()));
         Some((place, proxy, url))

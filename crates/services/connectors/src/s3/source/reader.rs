@@ -6,11 +6,11 @@ use std::path::Path;
 
 use connect::{ConnectRecord, Error, Result, Schema, SchemaAndValue, SchemaRef, Value};
 
-use super::routes::Routed;
+use super::object_selection::Routed;
 use crate::common::avro_reader::AvroReader;
-use crate::common::input::{Input, ROW_MAX, Text, read_failed};
+use crate::common::file_decoding::{Input, ROW_MAX, Text, read_failed};
 use crate::common::json::JsonValues;
-use crate::common::store::{Listed, Store};
+use crate::common::object_storage::{Listed, Store};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {

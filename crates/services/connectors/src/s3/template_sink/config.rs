@@ -4,7 +4,7 @@ use connect::config::{Config, ConfigKey, Properties, Type, Validator};
 use connect::{Error, Result};
 
 use crate::common::keys::{joined, key};
-use crate::common::store::{self, Encryption, Store};
+use crate::common::object_storage::{self, Encryption, Store};
 
 const CURRENT: &[ConfigKey] = &[
     key("aws.s3.bucket.name", Type::String, "The bucket.").default(""),
@@ -81,8 +81,8 @@ pub(super) fn store(config: &Config) -> Result<Store> {
         ("aws.secret.access.key", "aws.secret.access.key"),
     ];
     let properties = names.map(|(own, common)| (common.to_owned(), config.string(own).to_owned())).into();
-    store::open(
-        &Config::parse(&[store::KEYS], &properties)?,
+    object_storage::open(
+        &Config::parse(&[object_storage::KEYS], &properties)?,
         Encryption { algorithm: config.string("aws.s3.sse.algorithm"), key: "" },
     )
 }

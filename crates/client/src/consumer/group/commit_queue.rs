@@ -1,0 +1,86 @@
+//! The task that sends a consumer's offset commits, one at a time.
+//!
+//! Invariant: commits reach the coordinator in the order of the application's calls, so the last one wins
+//! (test `commits_are_ordered_and_keep_their_metadata`).
+
+use std::sync::Arc;
+
+use base::error_code::ErrorCode;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+
+use super::offset_requests::CommitFailure;
+use super::{Group, Offsets};
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+
+/// A queued offset commit and its completion callback.
+pub(in super::super) struct PendingCommit {
+    pub(in super::super) offsets: Offsets,
+    /// The assignment epoch in which the offsets were consumed. `None` for manually assigned partitions,
+    /// which are committed without a member ID.
+    pub(in super::super) assignment_epoch: Option<u64>,
+    /// Deadline for retries. `None` means a single attempt.
+    pub(in super::super) deadline: Option<Instant>,
+    /// Whether this is an auto-commit, which is not retried for a deleted topic.
+    pub(in super::super) automatic: bool,
+    pub(in super::super) then: Box<dyn FnOnce(Result<()>) + Send>,
+}
+
+pub(in super::super) struct CommitTask {
+    cluster: Cluster,
+    group: Arc<Group>,
+    queue: mpsc::UnboundedReceiver<PendingCommit>,
+}
+
+impl CommitTask {
+    pub(in super::super) fn new(
+        cluster: Cluster,
+        group: Arc<Group>,
+        queue: mpsc::UnboundedReceiver<PendingCommit>,
+    ) -> Self {
+        Self { cluster, group, queue }
+    }
+
+    /// Runs until the consumer is dropped.
+    pub(in super::super) async fn run(mut self) {
+        while let Some(commit) = self.queue.recv().await {
+            let PendingCommit { offsets, assignment_epoch, deadline, automatic, then } = commit;
+            let result = match offsets.is_empty() {
+                true => Ok(()),
+                false => self.commit(&offsets, assignment_epoch, deadline, automatic).await,
+            };
+            if let Err(error) = &result {
+                tracing::debug!(group = self.group.group_id, %error, ?offsets, "not committed");
+            }
+            then(result);
+        }
+    }
+
+    async fn commit(
+        &self,
+        offsets: &Offsets,
+        assignment_epoch: Option<u64>,
+        deadline: Option<Instant>,
+        automatic: bool,
+    ) -> Result<()> {
+        let mut backoff = self.cluster.backoff();
+        loop {
+            let tried = self.group.commit_once(&self.cluster, offsets, assignment_epoch).await;
+            let Err(CommitFailure { error, can_retry }) = tried else { return Ok(()) };
+            let unknown_topic = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::UNKNOWN_TOPIC_ID];
+            let topic_deleted = automatic && error.code().is_some_and(|code| unknown_topic.contains(&code));
+            let Some(deadline) = deadline.filter(|_| can_retry && !topic_deleted) else { return Err(error) };
+            let wake = Instant::now() + backoff.next();
+            if wake >= deadline && error.retriable() {
+                return Err(Error::TimedOut(format!("Timed out while committing offsets: {error}")));
+            } else if wake >= deadline {
+                return Err(error);
+            }
+            sleep_until(wake).await;
+            if error.needs_metadata() {
+                let _ = self.cluster.refresh().await;
+            }
+        }
+    }
+}

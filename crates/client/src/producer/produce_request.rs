@@ -1,0 +1,152 @@
+//! Builds Produce requests, and classifies the response for each batch.
+
+use std::collections::HashMap;
+
+use base::error_code::ErrorCode;
+use base::ids::{LeaderEpoch, NodeId, Offset};
+use bytes::Bytes;
+use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse};
+use wire::piece::Piece;
+
+use super::batch::ProducerBatch;
+use super::options::{Acks, ProducerOptions};
+use super::send_future::BatchAck;
+use crate::cluster::{Broker, Cluster};
+use crate::error::Error;
+
+/// What the sender does with a batch after a Produce response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum BatchOutcome {
+    /// The batch was appended to the log.
+    Delivered(BatchAck),
+    /// The error is retriable.
+    Retry(Error),
+    /// The broker reports a sequence gap. Retry, with an epoch bump if no earlier batch can fill the gap.
+    OutOfOrder(Error),
+    /// The batch exceeds the topic's size limit. Split it and retry.
+    TooLarge(Error),
+    /// The error is not retriable.
+    Failed(Error),
+}
+
+/// Builds a request for `batches`, at most one per partition. `records` holds their serialized bytes.
+pub(super) fn produce_request(
+    cluster: &Cluster,
+    batches: &[ProducerBatch],
+    records: Vec<Bytes>,
+    options: &ProducerOptions,
+) -> ProduceRequest {
+    let metadata = cluster.metadata();
+    let mut indexes: HashMap<&str, usize> = HashMap::new();
+    let mut topic_data: Vec<TopicProduceData> = Vec::new();
+    for (batch, records) in batches.iter().zip(records) {
+        let name = &batch.partition.topic;
+        let index = *indexes.entry(name).or_insert_with(|| {
+            let topic_id = metadata.topics.get(name).map(|topic| topic.id.0).unwrap_or_default();
+            topic_data.push(TopicProduceData {
+                name: name.to_string(),
+                topic_id,
+                partition_data: Vec::new(),
+            });
+            topic_data.len() - 1
+        });
+        topic_data[index].partition_data.push(PartitionProduceData {
+            index: batch.partition.partition.0,
+            records: Some(Piece::Memory(records)),
+        });
+    }
+    let timeout_ms = i32::try_from(options.request_timeout.as_millis()).unwrap_or(i32::MAX);
+    let acks = match options.acks {
+        Acks::None => 0,
+        Acks::Leader => 1,
+        Acks::All => -1,
+    };
+    ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data }
+}
+
+/// The first Produce version that identifies topics by ID. A topic whose ID is unknown needs an older one.
+pub(super) const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
+
+/// Returns the outcome of each batch, and applies the response's leader hints to the metadata (KIP-951).
+pub(super) fn batch_outcomes(
+    cluster: &Cluster,
+    batches: &[ProducerBatch],
+    response: ProduceResponse,
+) -> Vec<BatchOutcome> {
+    let metadata = cluster.metadata();
+    let mut rows: HashMap<(String, i32), PartitionProduceResponse> = HashMap::new();
+    for topic in response.responses {
+        let name = match topic.name.is_empty() {
+            true => metadata.name_of(base::ids::TopicId(topic.topic_id)).map(ToString::to_string),
+            false => Some(topic.name),
+        };
+        let Some(name) = name else { continue };
+        for row in topic.partition_responses {
+            rows.insert((name.clone(), row.index), row);
+        }
+    }
+    let endpoint = |leader: i32| {
+        let row = response.node_endpoints.iter().find(|row| row.node_id == leader)?;
+        let id = NodeId(row.node_id);
+        Some(Broker { id, host: row.host.clone(), port: row.port, rack: row.rack.clone() })
+    };
+    let outcome_of = |batch: &ProducerBatch| {
+        let key = (batch.partition.topic.to_string(), batch.partition.partition.0);
+        let Some(row) = rows.remove(&key) else {
+            return BatchOutcome::Failed(Error::Corrupt(
+                "the server's answer does not name the partition".to_owned(),
+            ));
+        };
+        let (leader, epoch) = (row.current_leader.leader_id, row.current_leader.leader_epoch);
+        cluster.learn_leader(&batch.partition, NodeId(leader), LeaderEpoch(epoch), endpoint(leader));
+        batch_outcome(row)
+    };
+    batches.iter().map(outcome_of).collect()
+}
+
+fn batch_outcome(row: PartitionProduceResponse) -> BatchOutcome {
+    let ack = |base_offset: i64| BatchAck {
+        base_offset: Offset(base_offset),
+        log_append_time: (row.log_append_time_ms >= 0).then_some(row.log_append_time_ms),
+    };
+    match row.error_code {
+        ErrorCode::NONE => BatchOutcome::Delivered(ack(row.base_offset)),
+        // An earlier attempt was appended, but the broker no longer knows its offset.
+        ErrorCode::DUPLICATE_SEQUENCE_NUMBER => BatchOutcome::Delivered(ack(-1)),
+        code @ (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID) => {
+            BatchOutcome::OutOfOrder(Error::refused(code, row.error_message))
+        }
+        code @ ErrorCode::MESSAGE_TOO_LARGE => {
+            BatchOutcome::TooLarge(Error::refused(code, row.error_message))
+        }
+        code if code.retriable() => BatchOutcome::Retry(Error::refused(code, row.error_message)),
+        code => BatchOutcome::Failed(Error::refused(code, row.error_message)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_code_has_its_consequence() {
+        let check = |code: ErrorCode, expect: fn(&BatchOutcome) -> bool| {
+            let row = PartitionProduceResponse { error_code: code, base_offset: 7, ..Default::default() };
+            let batch_outcome = batch_outcome(row);
+            assert!(expect(&batch_outcome), "{code}: {batch_outcome:?}");
+        };
+        check(ErrorCode::NONE, |v| matches!(v, BatchOutcome::Delivered(ack) if ack.base_offset == Offset(7)));
+        check(
+            ErrorCode::DUPLICATE_SEQUENCE_NUMBER,
+            |v| matches!(v, BatchOutcome::Delivered(ack) if ack.base_offset == Offset::NONE),
+        );
+        check(ErrorCode::NOT_LEADER_OR_FOLLOWER, |v| matches!(v, BatchOutcome::Retry(_)));
+        check(ErrorCode::NOT_ENOUGH_REPLICAS, |v| matches!(v, BatchOutcome::Retry(_)));
+        check(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, |v| matches!(v, BatchOutcome::OutOfOrder(_)));
+        check(ErrorCode::UNKNOWN_PRODUCER_ID, |v| matches!(v, BatchOutcome::OutOfOrder(_)));
+        check(ErrorCode::MESSAGE_TOO_LARGE, |v| matches!(v, BatchOutcome::TooLarge(_)));
+        check(ErrorCode::INVALID_RECORD, |v| matches!(v, BatchOutcome::Failed(_)));
+        check(ErrorCode::TOPIC_AUTHORIZATION_FAILED, |v| matches!(v, BatchOutcome::Failed(_)));
+    }
+}

@@ -1,0 +1,339 @@
+//! The herder's REST operations, one function each. Those that write must run on the leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::{Value as Json, json};
+use tokio::sync::oneshot;
+
+use super::reconciler::Order;
+use super::{Herder, Share};
+use crate::config::Properties;
+use crate::error::{Error, ErrorKind};
+use crate::status::{State, Status, TaskId};
+use crate::store::{Change, RestartRequest, Snapshot, Target};
+use crate::worker::OffsetStore;
+
+/// A REST error: an HTTP status and a message.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Refusal {
+    /// The HTTP status.
+    pub status: u16,
+    /// The error message.
+    pub message: String,
+}
+
+type Result<T> = std::result::Result<T, Refusal>;
+
+impl Refusal {
+    /// Creates an error with this HTTP status.
+    pub fn new(status: u16, message: impl Into<String>) -> Self {
+        Self { status, message: message.into() }
+    }
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Self {
+        Self::new(if error.kind() == ErrorKind::Config { 400 } else { 500 }, error.to_string())
+    }
+}
+
+fn not_found(name: &str) -> Refusal {
+    Refusal::new(404, format!("Connector {name} not found"))
+}
+
+impl Herder {
+    fn now(&self) -> Arc<Snapshot> {
+        self.shared.configs.now()
+    }
+
+    /// Returns the names of all connectors.
+    pub fn names(&self) -> Vec<String> {
+        self.now().connectors.keys().cloned().collect()
+    }
+
+    /// Returns a connector's configuration, with secret references unresolved.
+    ///
+    /// # Errors
+    /// 404 for an unknown connector.
+    pub fn config(&self, name: &str) -> Result<Properties> {
+        self.now().connectors.get(name).cloned().ok_or_else(|| not_found(name))
+    }
+
+    fn type_of(&self, name: &str) -> &'static str {
+        let config = self.now().connectors.get(name).cloned().unwrap_or_default();
+        match self.plugin_of(&config) {
+            Ok(plugin) if plugin.is_source() => "source",
+            Ok(_) => "sink",
+            Err(_) => "unknown",
+        }
+    }
+
+    /// Returns a connector's `{name, config, tasks, type}`.
+    ///
+    /// # Errors
+    /// 404 for an unknown connector.
+    pub fn info(&self, name: &str) -> Result<Json> {
+        let config = self.config(name)?;
+        let tasks = (0..self.now().tasks_of(name).len()).map(|task| json!({"connector": name, "task": task}));
+        Ok(
+            json!({"name": name, "config": config, "tasks": tasks.collect::<Vec<_>>(), "type": self.type_of(name)}),
+        )
+    }
+
+    /// Returns a connector's tasks with their configurations.
+    ///
+    /// # Errors
+    /// 404 for an unknown connector.
+    pub fn tasks(&self, name: &str) -> Result<Json> {
+        self.config(name)?;
+        let now = self.now();
+        let tasks = now.tasks_of(name).iter().enumerate();
+        Ok(tasks
+            .map(|(task, config)| json!({"id": {"connector": name, "task": task}, "config": config}))
+            .collect())
+    }
+
+    /// Returns the status of a connector and its tasks.
+    ///
+    /// # Errors
+    /// 404 if the connector has no status.
+    pub fn status_of(&self, name: &str) -> Result<Json> {
+        let connector = self.shared.statuses.connector(name);
+        let connector =
+            connector.ok_or_else(|| Refusal::new(404, format!("No status found for connector {name}")))?;
+        let tasks = self.shared.statuses.tasks(name);
+        let tasks = tasks.iter().filter(|(_, status)| status.state != State::Destroyed);
+        let tasks: Vec<_> = tasks.map(|(task, status)| with_id(*task, state_json(status))).collect();
+        Ok(
+            json!({"name": name, "connector": state_json(&connector), "tasks": tasks, "type": self.type_of(name)}),
+        )
+    }
+
+    /// Returns the status of a task.
+    ///
+    /// # Errors
+    /// 404 if the task has no status.
+    pub fn task_status(&self, id: &TaskId) -> Result<Json> {
+        let status = self.shared.statuses.task(id);
+        let status = status.ok_or_else(|| Refusal::new(404, format!("No status found for task {id}")))?;
+        Ok(with_id(id.task, state_json(&status)))
+    }
+
+    /// Creates a connector.
+    ///
+    /// # Errors
+    /// 400 for an invalid configuration; 409 if the name is in use.
+    pub async fn create(&self, name: &str, config: Properties, initial: Option<Target>) -> Result<Json> {
+        let config = self.checked(name, config).await?;
+        let _turn = self.shared.writing.lock().await;
+        if self.now().connectors.contains_key(name) {
+            return Err(Refusal::new(409, format!("Connector {name} already exists")));
+        }
+        let target = initial.map(|target| Change::Target(name.to_owned(), target));
+        let connector = Change::Connector(name.to_owned(), config);
+        self.shared.configs.write(target.into_iter().chain([connector])).await?;
+        self.info(name)
+    }
+
+    /// Creates or updates a connector. The flag is true if it was created.
+    ///
+    /// # Errors
+    /// 400 for an invalid configuration.
+    pub async fn put_config(&self, name: &str, config: Properties) -> Result<(bool, Json)> {
+        let config = self.checked(name, config).await?;
+        let _turn = self.shared.writing.lock().await;
+        let new = !self.now().connectors.contains_key(name);
+        self.shared.configs.write([Change::Connector(name.to_owned(), config)]).await?;
+        Ok((new, self.info(name)?))
+    }
+
+    /// Updates some keys of a connector's configuration. `None` removes a key.
+    ///
+    /// # Errors
+    /// 404 for an unknown connector; 400 if the resulting configuration is invalid.
+    pub async fn patch_config(&self, name: &str, patch: BTreeMap<String, Option<String>>) -> Result<Json> {
+        let mut config = self.config(name)?;
+        for (key, value) in patch {
+            match value {
+                Some(value) => config.insert(key, value),
+                None => config.remove(&key),
+            };
+        }
+        self.put_config(name, config).await.map(|(_, info)| info)
+    }
+
+    /// Validates a configuration, and returns it with `name` set.
+    async fn checked(&self, name: &str, mut config: Properties) -> Result<Properties> {
+        if config.get("name").is_some_and(|own| own != name) {
+            let own = &config["name"];
+            let text = format!(
+                "Connector name configuration ({own}) doesn't match connector name in the URL ({name})"
+            );
+            return Err(Refusal::new(400, text));
+        }
+        config.insert("name".to_owned(), name.to_owned());
+        let validation = self.validate(&config).await?;
+        let count: usize = validation.configs.iter().map(|info| info.errors.len()).sum();
+        if count == 0 {
+            return Ok(config);
+        }
+        let errors = validation.configs.iter().flat_map(|info| &info.errors);
+        let errors: String = errors.map(|error| format!("\n{error}")).collect();
+        Err(Refusal::new(
+            400,
+            format!(
+                "Connector configuration is invalid and contains the following {count} error(s):{errors}\nYou can also find \
+                 the above list of errors at the endpoint `/connector-plugins/{{connectorType}}/config/validate`"
+            ),
+        ))
+    }
+
+    /// Deletes a connector.
+    ///
+    /// # Errors
+    /// 404 for an unknown connector.
+    pub async fn delete(&self, name: &str) -> Result<()> {
+        let _turn = self.shared.writing.lock().await;
+        self.config(name)?;
+        Ok(self.shared.configs.write([Change::Deleted(name.to_owned())]).await?)
+    }
+
+    /// Sets a connector's target state: started, paused or stopped.
+    ///
+    /// # Errors
+    /// 404 for an unknown connector.
+    pub async fn set_target(&self, name: &str, target: Target) -> Result<()> {
+        let _turn = self.shared.writing.lock().await;
+        self.config(name).map_err(|_| Refusal::new(404, format!("Unknown connector {name}")))?;
+        // Stopping deletes the task configs. They are generated again on resume.
+        let tasks = (target == Target::Stopped).then(|| Change::Tasks(name.to_owned(), Vec::new()));
+        let changes = tasks.into_iter().chain([Change::Target(name.to_owned(), target)]);
+        Ok(self.shared.configs.write(changes).await?)
+    }
+
+    /// Writes the task configs that a connector generated. Runs on the leader. A connector that has been
+    /// stopped in the meantime gets no tasks.
+    ///
+    /// # Errors
+    /// 404 for an unknown connector.
+    pub async fn put_tasks(&self, name: &str, tasks: Vec<Properties>) -> Result<()> {
+        let _turn = self.shared.writing.lock().await;
+        self.config(name)?;
+        if self.now().target(name) == Target::Stopped {
+            return Ok(());
+        }
+        Ok(self.shared.configs.write([Change::Tasks(name.to_owned(), tasks)]).await?)
+    }
+
+    /// Restarts a connector, and optionally its tasks. With `include_tasks` or `only_failed`, returns the
+    /// resulting status (KIP-745).
+    ///
+    /// # Errors
+    /// 404 for an unknown connector.
+    pub async fn restart(&self, name: &str, include_tasks: bool, only_failed: bool) -> Result<Option<Json>> {
+        let _turn = self.shared.writing.lock().await;
+        if !self.now().connectors.contains_key(name) {
+            return Err(Refusal::new(404, format!("Unknown connector: {name}")));
+        }
+        let mut status = self.status_of(name)?;
+        let request = RestartRequest { number: 0, include_tasks, only_failed };
+        self.shared.configs.write([Change::Restart(name.to_owned(), request)]).await?;
+        if !include_tasks && !only_failed {
+            return Ok(None);
+        }
+        let restarting = |part: &mut Json| {
+            if !only_failed || part["state"] == "FAILED" {
+                part["state"] = "RESTARTING".into();
+                part.as_object_mut().map(|part| part.remove("trace"));
+            }
+        };
+        restarting(&mut status["connector"]);
+        if include_tasks {
+            status["tasks"].as_array_mut().into_iter().flatten().for_each(restarting);
+        }
+        Ok(Some(status))
+    }
+
+    /// Restarts a task if it runs on this worker. Otherwise returns the address of its worker.
+    ///
+    /// # Errors
+    /// 404 for an unknown connector or task.
+    pub fn restart_task(&self, id: &TaskId) -> Result<Option<String>> {
+        self.restart_task_then(id, oneshot::channel().0)
+    }
+
+    /// Like [`Self::restart_task`], and signals `done` when the task's previous instance has stopped.
+    pub(crate) fn restart_task_then(&self, id: &TaskId, done: oneshot::Sender<()>) -> Result<Option<String>> {
+        let now = self.now();
+        if !now.connectors.contains_key(&id.connector) {
+            return Err(Refusal::new(404, format!("Unknown connector: {}", id.connector)));
+        }
+        if id.task >= now.tasks_of(&id.connector).len() {
+            return Err(Refusal::new(404, format!("Unknown task: {id}")));
+        }
+        let mine = match &self.assignment().share {
+            Share::Nothing => false,
+            Share::Everything => true,
+            Share::Of { tasks, .. } => tasks.contains(id),
+        };
+        if mine {
+            let _ = self.shared.orders.send(Order::RestartTask(id.clone(), done));
+            return Ok(None);
+        }
+        let status = self.shared.statuses.task(id);
+        let owner =
+            status.ok_or_else(|| Refusal::new(409, format!("Task {id} is not assigned to a worker yet")))?;
+        Ok(Some(owner.worker_id))
+    }
+
+    /// Returns a connector's active topics (KIP-558).
+    ///
+    /// # Errors
+    /// 403 if topic tracking is disabled.
+    pub fn topics(&self, name: &str) -> Result<Json> {
+        self.tracking("topic.tracking.enable", "Topic tracking is disabled.")?;
+        Ok(json!({ name: {"topics": self.shared.statuses.topics(name)} }))
+    }
+
+    /// Resets a connector's active topics.
+    ///
+    /// # Errors
+    /// 403 if topic tracking or its reset is disabled.
+    pub async fn reset_topics(&self, name: &str) -> Result<()> {
+        self.tracking("topic.tracking.enable", "Topic tracking is disabled.")?;
+        self.tracking("topic.tracking.allow.reset", "Topic tracking reset is disabled.")?;
+        Ok(self.shared.statuses.reset_topics(name).await?)
+    }
+
+    fn tracking(&self, key: &str, refusal: &str) -> Result<()> {
+        self.worker().values().boolean(key).then_some(()).ok_or_else(|| Refusal::new(403, refusal))
+    }
+
+    /// Returns the stored offsets of a source.
+    pub(super) async fn source_offsets(&self, name: &str) -> Result<Vec<Json>> {
+        let stored = self.shared.offsets.read(name).await?;
+        let all = stored.all().into_iter();
+        Ok(all.map(|(partition, offset)| json!({"partition": partition, "offset": offset})).collect())
+    }
+}
+
+fn state_json(status: &Status) -> Json {
+    let mut json = json!({"state": status.state.to_string(), "worker_id": status.worker_id});
+    if let Some(trace) = &status.trace {
+        json["trace"] = trace.as_str().into();
+    }
+    if let Some(version) = &status.version {
+        json["version"] = version.as_str().into();
+    }
+    json
+}
+
+fn with_id(task: usize, state: Json) -> Json {
+    let mut json = json!({ "id": task });
+    if let (Json::Object(json), Json::Object(state)) = (&mut json, state) {
+        json.extend(state);
+    }
+    json
+}

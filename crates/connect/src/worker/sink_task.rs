@@ -1,0 +1,466 @@
+//! The loop of a sink task: consumer, converters, transforms, `put`, and offset commits.
+//!
+//! The rebalance listener is called during a poll, so it shares the sink with the loop ([`Core`]). Invariant:
+//! an offset is committed only after its records went through `put` and then `pre_commit`.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use base::ids::Offset;
+use client::{
+    Admin, Consumer, ConsumerRecord, OffsetAndMetadata, RebalanceListener, Record, Told, TopicPartition,
+};
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
+
+use super::client_configs;
+use super::error_tolerance_and_dlq::{Errors, Stage, as_text};
+use super::metrics::TaskMetrics;
+use super::task::{Task, Wanted};
+use crate::connector::{ErrantRecordReporter, SinkOffsets, SinkTask, SinkTaskContext};
+use crate::data::Headers;
+use crate::error::{Error, ErrorKind, Result};
+use crate::record::{ConnectRecord, SinkRecord};
+use crate::status::State;
+
+/// The state that the loop shares with the rebalance listener.
+struct Core {
+    task: Task,
+    sink: Box<dyn SinkTask>,
+    context: SinkTaskContext,
+    /// Records that `put` has not accepted yet.
+    batch: Vec<SinkRecord>,
+    /// The offsets after the consumed records, including the batch and dropped records.
+    read: SinkOffsets,
+    /// The offsets after the records that `put` accepted.
+    taken: SinkOffsets,
+    /// The part of `taken` that the sink has marked as durable. It is committed even after a failure.
+    written: SinkOffsets,
+    /// The last committed offsets, to which a rewind seeks.
+    committed: SinkOffsets,
+    /// The partitions that the sink has paused.
+    paused: BTreeSet<TopicPartition>,
+    used: HashSet<Arc<str>>,
+}
+
+/// The poll timeout. `put` is called even without records, so that a sink can act on elapsed time.
+const TURN: Duration = Duration::from_secs(1);
+
+/// The grace period of a `put` that is in progress when the task is stopped.
+const LAST_PUT: Duration = Duration::from_secs(1);
+
+/// Runs the task until it stops or fails.
+pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
+    let (name, client_id) = (&task.setup.id.connector, format!("connector-consumer-{}", task.setup.id));
+    let options = client_configs::consumer(&task.setup.worker, &task.setup.connector, name, &client_id)?;
+    let group = options.group.group_id.clone().filter(|_| options.client.client_id == client_id);
+    let mut consumer = options.build().await?;
+    if let Some(group) = group {
+        succeed(Admin::of(consumer.cluster().clone()), &group, &client_id).await;
+    }
+    let reporter = Reporter { errors: task.errors.clone(), metrics: task.metrics.clone() };
+    let context = SinkTaskContext::new(Arc::new(reporter));
+    task.retry("start", async || task.heart.call("start", sink.start(context.clone(), &task.config)).await)
+        .await?;
+    subscribe(&mut consumer, &task)?;
+    let heart = task.heart.clone();
+    let interval = task.setup.worker.values().millis("offset.flush.interval.ms");
+    let core = Core {
+        task,
+        sink,
+        context,
+        batch: Vec::new(),
+        read: SinkOffsets::new(),
+        taken: SinkOffsets::new(),
+        written: SinkOffsets::new(),
+        committed: SinkOffsets::new(),
+        paused: BTreeSet::new(),
+        used: HashSet::new(),
+    };
+    let core = Arc::new(Mutex::new(core));
+    consumer.on_rebalance(Listener(core.clone()))?;
+    let result = work(&mut consumer, &core, interval).await;
+    if heart.is_given_up() {
+        return result;
+    }
+    // A bad record leaves earlier batches intact. After any other error, what the sink buffers is in doubt.
+    if result.as_ref().is_err_and(|error| error.kind() != ErrorKind::Data) {
+        core.lock().await.discard_unconfirmed();
+    }
+    let closed = consumer.close().await;
+    heart.call("stop", core.lock().await.sink.stop()).await;
+    result.and(closed.map_err(Error::from))
+}
+
+/// Removes the task's earlier instances from its group. After a worker crash, they would hold their
+/// partitions until the session timeout.
+async fn succeed(admin: Admin, group: &str, client_id: &str) {
+    let Some(Ok(described)) = admin.describe_consumer_groups(&[group]).await.remove(group) else { return };
+    let members = described.members.into_iter();
+    let earlier: Vec<_> = members
+        .filter(|member| member.client_id == client_id && member.group_instance_id.is_none())
+        .collect();
+    if earlier.is_empty() {
+        return;
+    }
+    if let Err(error) = admin.remove_members(group, &earlier).await {
+        tracing::info!(group, %error, "an earlier instance of the task is still in its group");
+    }
+}
+
+fn subscribe(consumer: &mut Consumer, task: &Task) -> Result<()> {
+    let (topics, regex) = (task.config.list("topics"), task.config.string("topics.regex"));
+    match (topics.is_empty(), regex.is_empty()) {
+        (false, true) => consumer.subscribe(topics.iter().map(String::as_str))?,
+        (true, false) => consumer.subscribe_pattern(regex)?,
+        _ => return Err(Error::config("either topics or topics.regex must be set, and not both")),
+    }
+    Ok(())
+}
+
+/// Completes when the grace period after a stop request has elapsed. The rebalance must not wait for an
+/// unavailable external system.
+async fn too_late(wanted: &mut watch::Receiver<Wanted>) {
+    let _ = wanted.wait_for(|wanted| *wanted == Wanted::End).await;
+    tokio::time::sleep(LAST_PUT).await;
+}
+
+async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Duration) -> Result<()> {
+    let mut wanted = core.lock().await.task.wanted.clone();
+    let (mut commit_at, mut shown) = (Instant::now() + interval, None);
+    // After a failed `put`: the time of the retry, the time of the first failure, and the number of retries.
+    let mut retry: Option<(Instant, Instant, u32)> = None;
+    let mut held = false;
+    loop {
+        let now = core.lock().await.task.wanted();
+        let state = if now == Wanted::Pause { State::Paused } else { State::Running };
+        if now == Wanted::End {
+            return Ok(());
+        }
+        if shown != Some(state) {
+            core.lock().await.task.state(state);
+            shown = Some(state);
+        }
+        // Polling with paused partitions keeps the task in its group.
+        let hold = now == Wanted::Pause || retry.is_some();
+        if hold {
+            consumer.pause(&consumer.assignment())?;
+        } else if held {
+            let paused = core.lock().await.paused.clone();
+            let all = consumer.assignment().into_iter().filter(|partition| !paused.contains(partition));
+            consumer.resume(&all.collect::<Vec<_>>())?;
+        }
+        held = hold;
+        let until =
+            [Some(commit_at), retry.map(|(at, ..)| at)].into_iter().flatten().min().unwrap_or(commit_at);
+        let wait = until.saturating_duration_since(Instant::now()).min(TURN);
+        let records = tokio::select! {
+            records = consumer.poll(wait) => records?,
+            _ = wanted.changed() => continue,
+        };
+        let mut core = core.lock().await;
+        core.convert(records).await?;
+        if now == Wanted::Run && retry.is_none_or(|(at, ..)| Instant::now() >= at) {
+            retry = tokio::select! {
+                put = core.put(retry) => put?,
+                () = too_late(&mut wanted) => {
+                    core.discard_unconfirmed();
+                    return Ok(());
+                }
+            };
+        }
+        let asked = core.follow(consumer)?;
+        if asked || Instant::now() >= commit_at {
+            core.commit(consumer, None).await?;
+            commit_at = Instant::now() + interval;
+        }
+    }
+}
+
+impl Core {
+    /// Removes the records that the sink has marked as written from the batch.
+    fn note_written(&mut self) {
+        let (written, before) = (self.context.take_written(), self.batch.len());
+        self.batch.retain(|record| written.get(&record.origin).is_none_or(|next| record.offset >= *next));
+        TaskMetrics::add(&self.task.metrics.records_written, before - self.batch.len());
+        self.taken.extend(written.clone());
+        self.written.extend(written);
+    }
+
+    /// Limits the final commit to what the sink has marked as written.
+    fn discard_unconfirmed(&mut self) {
+        self.note_written();
+        self.taken = std::mem::take(&mut self.written);
+        self.taken.retain(|partition, next| {
+            self.committed.get(partition).is_none_or(|committed| *next > *committed)
+        });
+    }
+
+    /// Adds records to the batch.
+    async fn convert(&mut self, records: Vec<ConsumerRecord>) -> Result<()> {
+        TaskMetrics::add(&self.task.metrics.records_read, records.len());
+        self.batch.reserve(records.len());
+        let mut last: Option<(TopicPartition, i64)> = None;
+        for record in records {
+            let origin = TopicPartition { topic: record.topic.clone(), partition: record.partition };
+            // Records are grouped by partition, and only the last offset of each is needed.
+            match &mut last {
+                Some((partition, next)) if *partition == origin => *next = record.offset.0 + 1,
+                last => self.read.extend(last.replace((origin.clone(), record.offset.0 + 1))),
+            }
+            if !self.used.contains(&record.topic) {
+                self.used.insert(record.topic.clone());
+                self.task.setup.listener.topic(&self.task.setup.id, &record.topic);
+            }
+            let offset = record.offset.0;
+            match self.transform(&record) {
+                Ok(Some(converted)) => {
+                    let original = self.task.errors.tolerates().then(|| Arc::new(record));
+                    self.batch.push(SinkRecord { record: converted, origin, offset, original });
+                }
+                Ok(None) => {
+                    TaskMetrics::add(&self.task.metrics.records_filtered, 1);
+                }
+                Err((stage, error)) => {
+                    let (errors, metrics) = (&self.task.errors, &self.task.metrics);
+                    let error = error.within(format!("{origin}@{offset}"));
+                    errors.skip(stage, error, Some((&origin, offset)), || letter(&record), metrics).await?;
+                }
+            }
+        }
+        self.read.extend(last);
+        let batch: usize = self.batch.iter().map(|one| one.record.memory_bytes()).sum();
+        self.task.check_memory(batch + self.sink.kept_bytes())
+    }
+
+    fn transform(
+        &mut self,
+        record: &ConsumerRecord,
+    ) -> std::result::Result<Option<ConnectRecord>, (Stage, Error)> {
+        let (task, topic) = (&mut self.task, &record.topic);
+        let key = task
+            .key
+            .read_with_headers(topic, record.key.as_ref(), &record.headers)
+            .map_err(|error| (Stage::KeyConverter, error))?;
+        let value = task
+            .value
+            .read_with_headers(topic, record.value.as_ref(), &record.headers)
+            .map_err(|error| (Stage::ValueConverter, error))?;
+        let mut headers = Headers::default();
+        for header in record.headers.iter() {
+            let value = task.header.read(topic, header.value.as_ref());
+            headers.add(
+                String::from_utf8_lossy(&header.key),
+                value.map_err(|error| (Stage::HeaderConverter, error))?,
+            );
+        }
+        let converted = ConnectRecord {
+            topic: topic.clone(),
+            partition: Some(record.partition.0),
+            key,
+            value,
+            timestamp: (record.timestamp >= 0).then_some(record.timestamp),
+            headers,
+        };
+        task.chain.apply(converted, Some(record.offset.0)).map_err(|error| (Stage::Transformation, error))
+    }
+
+    /// Passes the batch to the sink. After a retriable error, returns the retry state.
+    async fn put(
+        &mut self,
+        retry: Option<(Instant, Instant, u32)>,
+    ) -> Result<Option<(Instant, Instant, u32)>> {
+        let result = self.task.heart.call("put", self.sink.put(&self.batch)).await;
+        self.note_written();
+        let error = match result {
+            Ok(()) => {
+                TaskMetrics::add(&self.task.metrics.records_written, self.batch.len());
+                self.taken.append(&mut self.read);
+                self.batch.clear();
+                if retry.is_some() {
+                    self.task.state(State::Running);
+                }
+                return Ok(None);
+            }
+            Err(error) => error,
+        };
+        if !error.is_retriable() {
+            return Err(error);
+        }
+        // Retry an unavailable sink regardless of errors.retry.timeout: the records remain in Kafka.
+        let (since, tries) = retry.map_or((Instant::now(), 0), |(_, since, tries)| (since, tries + 1));
+        let wished = self.context.take_timeout().map(|timeout| Instant::now() + timeout);
+        let at = wished.or_else(|| self.task.errors.retry_at(since, tries));
+        let at = at.unwrap_or_else(|| Instant::now() + TURN * 2);
+        tracing::warn!(task = %self.task.setup.id, %error, "put will be retried");
+        if tries == 0 {
+            let place = self.batch.first().map(|first| format!(" at {}@{}", first.origin, first.offset));
+            self.task.say(
+                State::Running,
+                Some(format!("the task is retrying{}: {error}", place.unwrap_or_default())),
+            );
+        }
+        TaskMetrics::add(&self.task.metrics.retries, 1);
+        Ok(Some((at, since, tries)))
+    }
+
+    /// Applies the requests that the sink made through its context. Returns whether it requested a commit.
+    fn follow(&mut self, consumer: &mut Consumer) -> Result<bool> {
+        let requests = self.context.take_requests();
+        let assigned: HashSet<_> = consumer.assignment().into_iter().collect();
+        for (partition, offset) in requests.offsets {
+            if assigned.contains(&partition) {
+                self.go_to(consumer, partition, offset)?;
+            }
+        }
+        let ours = |partitions: BTreeSet<TopicPartition>| -> Vec<TopicPartition> {
+            partitions.into_iter().filter(|partition| assigned.contains(partition)).collect()
+        };
+        let (pause, resume) = (ours(requests.pause), ours(requests.resume));
+        consumer.pause(&pause)?;
+        consumer.resume(&resume)?;
+        self.paused.retain(|partition| !resume.contains(partition));
+        self.paused.extend(pause);
+        Ok(requests.commit)
+    }
+
+    /// Commits the offsets that `pre_commit` returns, for all partitions or only these.
+    async fn commit(&mut self, consumer: &mut Consumer, only: Option<&[TopicPartition]>) -> Result<()> {
+        let mine = |partition: &TopicPartition| only.is_none_or(|only| only.contains(partition));
+        let taken: SinkOffsets = self
+            .taken
+            .iter()
+            .filter(|(partition, _)| mine(partition))
+            .map(|(a, b)| (a.clone(), *b))
+            .collect();
+        if taken.is_empty() || self.task.heart.is_given_up() {
+            return Ok(());
+        }
+        let safe = match self.task.heart.call("flush", self.sink.pre_commit(taken)).await {
+            Ok(safe) => safe,
+            Err(error) if error.kind() == ErrorKind::Fatal => return Err(error),
+            Err(error) => {
+                TaskMetrics::add(&self.task.metrics.commit_failures, 1);
+                tracing::warn!(task = %self.task.setup.id, %error, "the sink failed to flush; rewinding to the last committed offsets");
+                return self.rewind(consumer);
+            }
+        };
+        let news =
+            safe.into_iter().filter(|(partition, offset)| self.committed.get(partition) != Some(offset));
+        let news: BTreeMap<_, _> = news.collect();
+        if news.is_empty() {
+            return Ok(());
+        }
+        let offsets: HashMap<_, _> = news
+            .iter()
+            .map(|(partition, offset)| (partition.clone(), OffsetAndMetadata::new(Offset(*offset))))
+            .collect();
+        match consumer.commit_offsets(offsets).await {
+            Ok(()) => {
+                TaskMetrics::add(&self.task.metrics.commits, 1);
+                self.committed.extend(news);
+            }
+            Err(error) => {
+                // Continue without this commit. Records may be redelivered, as after a crash.
+                TaskMetrics::add(&self.task.metrics.commit_failures, 1);
+                tracing::warn!(task = %self.task.setup.id, %error, "the offset commit failed");
+            }
+        }
+        Ok(())
+    }
+
+    /// Seeks back to the last committed offsets.
+    fn rewind(&mut self, consumer: &mut Consumer) -> Result<()> {
+        for partition in consumer.assignment() {
+            if let Some(offset) = self.committed.get(&partition) {
+                self.go_to(consumer, partition, *offset)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn go_to(&mut self, consumer: &mut Consumer, partition: TopicPartition, offset: i64) -> Result<()> {
+        consumer.seek(&partition, Offset(offset))?;
+        self.batch.retain(|record| record.origin != partition);
+        self.read.remove(&partition);
+        self.written.remove(&partition);
+        self.taken.insert(partition, offset);
+        Ok(())
+    }
+
+    async fn open(&mut self, consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<()> {
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        for partition in partitions {
+            let position = consumer.position(partition).await?;
+            self.committed.insert(partition.clone(), position.0);
+        }
+        self.task.heart.call("open", self.sink.open(partitions)).await?;
+        self.follow(consumer).map(drop)
+    }
+
+    async fn close(
+        &mut self,
+        consumer: &mut Consumer,
+        partitions: &[TopicPartition],
+        lost: bool,
+    ) -> Result<()> {
+        self.batch.retain(|record| !partitions.contains(&record.origin));
+        let committed = if lost { Ok(()) } else { self.commit(consumer, Some(partitions)).await };
+        for partition in partitions {
+            self.read.remove(partition);
+            self.written.remove(partition);
+            self.paused.remove(partition);
+            self.taken.remove(partition);
+            self.committed.remove(partition);
+        }
+        committed.and(self.task.heart.call("close", self.sink.close(partitions)).await)
+    }
+}
+
+/// Copies a consumed record for the dead letter queue.
+fn letter(record: &ConsumerRecord) -> Record {
+    let mut letter = Record::new("");
+    (letter.key, letter.value) = (record.key.clone(), record.value.clone());
+    letter.timestamp = (record.timestamp >= 0).then_some(record.timestamp);
+    letter.headers = record.headers.iter().collect();
+    letter
+}
+
+/// The rebalance listener, which calls the sink's `open` and `close`.
+struct Listener(Arc<Mutex<Core>>);
+
+fn told(result: Result<()>) -> std::result::Result<(), client::Error> {
+    result.map_err(|error| client::Error::Invalid(error.to_string()))
+}
+
+impl RebalanceListener for Listener {
+    fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+        Box::pin(async move { told(self.0.lock().await.open(consumer, partitions).await) })
+    }
+
+    fn revoked<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+        Box::pin(async move { told(self.0.lock().await.close(consumer, partitions, false).await) })
+    }
+
+    fn lost<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+        Box::pin(async move { told(self.0.lock().await.close(consumer, partitions, true).await) })
+    }
+}
+
+struct Reporter {
+    errors: Arc<Errors>,
+    metrics: Arc<TaskMetrics>,
+}
+
+#[async_trait]
+impl ErrantRecordReporter for Reporter {
+    async fn report(&self, record: &SinkRecord, error: &Error) -> Result<()> {
+        let origin = Some((&record.origin, record.offset));
+        let bytes = || record.original.as_deref().map_or_else(|| as_text(&record.record), letter);
+        self.errors.skip(Stage::TaskPut, error.clone(), origin, bytes, &self.metrics).await
+    }
+}

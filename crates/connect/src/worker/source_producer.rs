@@ -1,0 +1,104 @@
+//! A source task's producer: plain, or transactional with the source offsets in the same transaction
+//! (KIP-618).
+//!
+//! Invariant: with transactions, `read_committed` consumers see records and their source offsets atomically.
+
+use client::{Cluster, Delivery, Producer, Record, RecordMetadata, TransactionError, TransactionalProducer};
+
+use super::client_configs;
+use super::task::Task;
+use crate::error::{Error, Result};
+
+#[expect(clippy::large_enum_variant, reason = "a transactional task has a transactional id")]
+pub(super) enum Outlet {
+    AtOnce(Producer),
+    InTransactions(TransactionalProducer),
+}
+
+impl Outlet {
+    /// Creates the task's producer. With transactions, all earlier instances of the task are fenced when it
+    /// returns.
+    pub(super) async fn open(task: &Task) -> Result<Self> {
+        let setup = &task.setup;
+        let client_id = format!("connector-producer-{}", setup.id);
+        let options = client_configs::producer(&setup.worker, &setup.connector, &client_id)?;
+        let Some(fence) = &setup.fence else { return Ok(Self::AtOnce(options.build().await?)) };
+        fence.raise().await?;
+        let producer = options.transactional(fence.transactional_id()).await.map_err(plain)?;
+        if !fence.is_current().await? {
+            return Err(Error::retriable("the task's configuration has been superseded"));
+        }
+        Ok(Self::InTransactions(producer))
+    }
+
+    pub(super) fn cluster(&self) -> &Cluster {
+        match self {
+            Self::AtOnce(producer) => producer.cluster(),
+            Self::InTransactions(producer) => producer.cluster(),
+        }
+    }
+
+    /// Whether offsets are committed with the records.
+    pub(super) fn is_transactional(&self) -> bool {
+        matches!(self, Self::InTransactions(_))
+    }
+
+    async fn begin(producer: &mut TransactionalProducer) -> Result<()> {
+        if producer.current().is_none() {
+            producer.begin().await.map_err(plain)?;
+        }
+        Ok(())
+    }
+
+    /// Sends a record, and returns the future of its delivery.
+    pub(super) async fn send(&mut self, record: Record) -> Result<Delivery> {
+        match self {
+            Self::AtOnce(producer) => Ok(producer.send(record).await?),
+            Self::InTransactions(producer) => {
+                Self::begin(producer).await?;
+                let mut transaction = producer.current().expect("a transaction is open");
+                transaction.send(record).await.map_err(plain)
+            }
+        }
+    }
+
+    /// Sends a record, and reports its delivery to a callback.
+    pub(super) async fn send_then(
+        &mut self,
+        record: Record,
+        delivered: impl FnOnce(client::error::Result<RecordMetadata>) + Send + 'static,
+    ) -> Result<()> {
+        match self {
+            Self::AtOnce(producer) => Ok(producer.send_then(record, delivered).await?),
+            Self::InTransactions(producer) => {
+                Self::begin(producer).await?;
+                let mut transaction = producer.current().expect("a transaction is open");
+                transaction.send_then(record, delivered).await.map_err(plain)
+            }
+        }
+    }
+
+    /// Waits until all sent records are acknowledged or have failed. A transaction flushes when it ends
+    /// instead.
+    pub(super) async fn flush(&self) {
+        if let Self::AtOnce(producer) = self {
+            producer.flush().await;
+        }
+    }
+
+    /// Commits or aborts the open transaction.
+    pub(super) async fn end(&mut self, commit: bool) -> Result<()> {
+        let Self::InTransactions(producer) = self else { return Ok(()) };
+        let Some(mut transaction) = producer.current() else { return Ok(()) };
+        let ended = if commit { transaction.commit().await } else { transaction.abort().await };
+        ended.map_err(plain)
+    }
+}
+
+/// Converts any transaction error alike, because the task restarts with a new producer epoch in every case.
+fn plain(error: TransactionError) -> Error {
+    let (TransactionError::Retriable(error)
+    | TransactionError::Abortable(error)
+    | TransactionError::Fatal(error)) = error;
+    Error::from(error).within("a transaction failed")
+}

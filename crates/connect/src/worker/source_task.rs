@@ -1,0 +1,364 @@
+//! The loop of a source task: `poll`, transforms, converters and the producer. Source offsets are committed
+//! after their records are acknowledged, or in the same transaction.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use client::{Admin, Record, RecordHeader};
+use tokio::time::Instant;
+
+use super::error_tolerance_and_dlq::{Stage, is_record_error};
+use super::metrics::TaskMetrics;
+use super::source_producer::Outlet;
+use super::submitted_records::{Pending, Submitted};
+use super::task::{Task, Wanted};
+use super::topic_creation::TopicCreation;
+use crate::connector::{SourceTask, SourceTaskContext};
+use crate::error::{Error, Result};
+use crate::record::{ConnectRecord, SourceRecord};
+use crate::status::State;
+
+struct Source {
+    task: Task,
+    source: Box<dyn SourceTask>,
+    outlet: Outlet,
+    topics: Option<TopicCreation>,
+    used: std::collections::HashSet<Arc<str>>,
+    submitted: Submitted,
+    lost: Arc<Lost>,
+    commit_at: Instant,
+    /// Whether the last record had no offset, so that the source cannot resume until a later one has.
+    is_between_offsets: bool,
+    /// When the open transaction must commit, even between offsets, to stay within its timeout.
+    transaction_deadline: Option<Instant>,
+    producer: client::ProducerOptions,
+    context: SourceTaskContext,
+}
+
+/// Send failures, reported by the producer's callbacks.
+#[derive(Debug, Default)]
+struct Lost {
+    any: AtomicBool,
+    error: Mutex<Option<client::Error>>,
+    /// Tolerated rejections. Each stays pending until its dead letter is written.
+    rejected: Mutex<Vec<(Record, client::Error, Pending)>>,
+}
+
+impl Lost {
+    fn tell(&self, error: client::Error) {
+        *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        self.any.store(true, Ordering::Release);
+    }
+
+    fn check(&self) -> Result<()> {
+        if !self.any.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let error = self.error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Err(Error::from(error.unwrap_or(client::Error::Closed)).within("failed to produce a record"))
+    }
+}
+
+/// Runs the task until it stops or fails.
+pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: SourceTaskContext) -> Result<()> {
+    // Fence first, so that no earlier instance of the task can change the offsets after they are read.
+    let outlet = Outlet::open(&task).await?;
+    let stored = task.setup.offsets.read(&task.setup.id.connector).await?;
+    let creation = task.setup.worker.values().boolean("topic.creation.enable");
+    let topics = if creation { TopicCreation::parse(&task.setup.connector)? } else { None };
+    let mut source = Source {
+        source,
+        outlet,
+        topics,
+        used: std::collections::HashSet::new(),
+        submitted: Submitted::default(),
+        lost: Arc::default(),
+        commit_at: Instant::now(),
+        is_between_offsets: false,
+        transaction_deadline: None,
+        producer: super::client_configs::producer(&task.setup.worker, &task.setup.connector, "")?.options,
+        context: context.with_offsets(stored).tolerating(task.errors.tolerates()),
+        task,
+    };
+    source.commit_at += source.commit_interval();
+    let result = source.work(source.context.clone()).await;
+    let heart = source.task.heart.clone();
+    if !heart.is_given_up() {
+        // Wait for in-flight records, so that a graceful stop causes no duplicates.
+        let graceful = source.task.setup.worker.values().millis("task.shutdown.graceful.timeout.ms");
+        let ending = async {
+            source.outlet.flush().await;
+            source.skip_rejected().await?;
+            if source.outlet.is_transactional() && (result.is_err() || source.is_between_offsets) {
+                source.outlet.end(false).await
+            } else {
+                source.commit().await
+            }
+        };
+        let ended = tokio::time::timeout(graceful, ending).await;
+        heart.call("stop", source.source.stop()).await;
+        return result.and(ended.unwrap_or(Ok(())));
+    }
+    result
+}
+
+impl Source {
+    fn commit_interval(&self) -> std::time::Duration {
+        let own = self.task.config.millis("transaction.boundary.interval.ms");
+        if self.outlet.is_transactional() && !own.is_zero() {
+            return own;
+        }
+        self.task.setup.worker.values().millis("offset.flush.interval.ms")
+    }
+
+    /// Returns whether offsets should be committed now. A transaction normally ends only at a record with an
+    /// offset.
+    fn is_commit_due(&self) -> bool {
+        let is_late = Instant::now() >= self.commit_at;
+        if !self.outlet.is_transactional() {
+            return is_late;
+        }
+        let each_poll = self.task.config.string("transaction.boundary").eq_ignore_ascii_case("poll");
+        !self.is_between_offsets && (each_poll || is_late)
+            || self.transaction_deadline.is_some_and(|deadline| Instant::now() >= deadline)
+    }
+
+    async fn work(&mut self, context: SourceTaskContext) -> Result<()> {
+        let (task, source) = (&self.task, &mut self.source);
+        task.retry("start", async || {
+            task.heart.call("start", source.start(context.clone(), &task.config)).await
+        })
+        .await?;
+        let mut shown = None;
+        loop {
+            let wanted = self.task.wanted();
+            let state = if wanted == Wanted::Pause { State::Paused } else { State::Running };
+            if wanted != Wanted::End && shown != Some(state) {
+                self.task.state(state);
+                shown = Some(state);
+            }
+            match wanted {
+                Wanted::End => return Ok(()),
+                Wanted::Pause => {
+                    self.outlet.flush().await;
+                    if !self.is_between_offsets {
+                        self.commit().await?;
+                    }
+                    let _ = self.task.wanted.wait_for(|wanted| *wanted != Wanted::Pause).await;
+                }
+                Wanted::Run => self.turn().await?,
+            }
+        }
+    }
+
+    /// Calls `poll` once, and sends its records.
+    async fn turn(&mut self) -> Result<()> {
+        if !self.outlet.is_transactional() {
+            self.context.add_delivered_polls(self.submitted.take_delivered());
+        }
+        let (task, source) = (&self.task, &mut self.source);
+        let mut wanted = task.wanted.clone();
+        // A retry resumes at the last offset, which would repeat the records of the open transaction. A restart aborts it.
+        let can_retry = !(self.outlet.is_transactional() && self.is_between_offsets);
+        let context = &self.context;
+        let mut once = async || {
+            task.heart.call("poll", source.poll()).await.inspect_err(|_| drop(context.take_reports()))
+        };
+        let poll = async { if can_retry { task.retry("poll", once).await } else { once().await } };
+        let records = tokio::select! {
+            records = poll => records?,
+            _ = wanted.wait_for(|wanted| *wanted == Wanted::End) => return Ok(()),
+        };
+        let reports = self.context.take_reports();
+        for (record, error) in reports.rejected {
+            self.task
+                .errors
+                .skip(Stage::TaskPoll, error, None, || letter(Some(&record)), &self.task.metrics)
+                .await?;
+        }
+        if !records.is_empty() {
+            self.transaction_deadline
+                .get_or_insert_with(|| Instant::now() + self.producer.transaction_timeout / 2);
+            self.task.check_memory(records.iter().map(|one| one.record.memory_bytes()).sum())?;
+            TaskMetrics::add(&self.task.metrics.records_read, records.len());
+            let pending = self.submitted.add(&records);
+            self.is_between_offsets = records.last().is_some_and(|record| record.source_offset.is_none());
+            let told = self.source.wants_commit_record();
+            for record in records {
+                if told {
+                    self.send_and_tell(record, &pending).await?
+                } else {
+                    self.send(record.record, &pending).await?
+                }
+            }
+        }
+        if !reports.offsets.is_empty() {
+            self.submitted.advance(reports.offsets);
+            (self.is_between_offsets, self.commit_at) = (false, Instant::now());
+        }
+        self.lost.check()?;
+        self.skip_rejected().await?;
+        if self.is_commit_due() {
+            self.commit().await?;
+        }
+        Ok(())
+    }
+
+    async fn skip_rejected(&mut self) -> Result<()> {
+        let rejected =
+            std::mem::take(&mut *self.lost.rejected.lock().unwrap_or_else(PoisonError::into_inner));
+        for (record, error, pending) in rejected {
+            self.skip(record, error.into()).await?;
+            pending.done();
+        }
+        Ok(())
+    }
+
+    async fn skip(&mut self, record: Record, error: Error) -> Result<()> {
+        let error = error.within("failed to produce a record");
+        self.task.errors.skip(Stage::KafkaProduce, error, None, || record, &self.task.metrics).await
+    }
+
+    /// Sends a record without waiting for its acknowledgement.
+    async fn send(&mut self, record: ConnectRecord, pending: &Pending) -> Result<()> {
+        let Some(record) = self.prepare(record).await? else {
+            pending.done();
+            return Ok(());
+        };
+        // A failed send dooms a transaction, so nothing can be skipped there.
+        let skippable =
+            (self.task.errors.tolerates() && !self.outlet.is_transactional()).then(|| record.clone());
+        let (copy, in_flight) = (skippable.clone(), pending.clone());
+        let (lost, metrics) = (self.lost.clone(), self.task.metrics.clone());
+        let sent = self.outlet.send_then(record, move |delivered| match (delivered, copy) {
+            (Ok(_), _) => {
+                TaskMetrics::add(&metrics.records_written, 1);
+                in_flight.done();
+            }
+            (Err(error), Some(record)) if is_record_error(&error) => {
+                lost.rejected.lock().unwrap_or_else(PoisonError::into_inner).push((record, error, in_flight));
+            }
+            (Err(error), _) => lost.tell(error),
+        });
+        let Err(error) = sent.await else { return Ok(()) };
+        let Some(record) = skippable.filter(|_| !error.is_retriable()) else {
+            return Err(error.within("failed to produce a record"));
+        };
+        self.skip(record, error).await?;
+        pending.done();
+        Ok(())
+    }
+
+    /// Sends a record and waits for its acknowledgement, for sources that want `commit_record`.
+    async fn send_and_tell(&mut self, record: SourceRecord, pending: &Pending) -> Result<()> {
+        let metadata = match self.prepare(record.record.clone()).await? {
+            Some(prepared) => Some(self.outlet.send(prepared).await?.await?),
+            None => None,
+        };
+        TaskMetrics::add(&self.task.metrics.records_written, usize::from(metadata.is_some()));
+        pending.done();
+        self.source.commit_record(&record, metadata.as_ref())
+    }
+
+    /// Transforms and serializes a record. Returns `None` if it is dropped or skipped.
+    async fn prepare(&mut self, record: ConnectRecord) -> Result<Option<Record>> {
+        let task = &mut self.task;
+        // Only the dead letter queue needs the record from before the transforms.
+        let original = (task.errors.tolerates() && !task.chain.is_empty()).then(|| record.clone());
+        let changed = match task.chain.apply(record, None) {
+            Ok(Some(changed)) => changed,
+            Ok(None) => {
+                TaskMetrics::add(&task.metrics.records_filtered, 1);
+                return Ok(None);
+            }
+            Err(error) => {
+                let letter = || letter(original.as_ref());
+                task.errors.skip(Stage::Transformation, error, None, letter, &task.metrics).await?;
+                return Ok(None);
+            }
+        };
+        let converted = match convert(task, &changed) {
+            Ok(converted) => converted,
+            Err((stage, error)) => {
+                let letter = || letter(Some(&changed));
+                task.errors.skip(stage, error, None, letter, &task.metrics).await?;
+                return Ok(None);
+            }
+        };
+        if let Err(error) = client::producer::checked_size(&converted, self.producer.max_request_size) {
+            return self.skip(converted, error.into()).await.map(|()| None);
+        }
+        if let Some(topics) = &mut self.topics {
+            topics.before(&Admin::of(self.outlet.cluster().clone()), &converted.topic).await?;
+        }
+        if !self.used.contains(&converted.topic) {
+            self.used.insert(converted.topic.clone());
+            task.setup.listener.topic(&task.setup.id, &converted.topic);
+        }
+        Ok(Some(converted))
+    }
+
+    /// Commits the offsets whose records are all acknowledged. A failure is logged, and the next commit
+    /// retries. In a transaction it fails the task, which restarts from the committed offsets.
+    async fn commit(&mut self) -> Result<()> {
+        self.commit_at = Instant::now() + self.commit_interval();
+        let is_transactional = self.outlet.is_transactional();
+        let offsets = if is_transactional { self.submitted.take_all() } else { self.submitted.take_done() };
+        self.transaction_deadline = None;
+        if self.task.heart.is_given_up() {
+            return Ok(());
+        }
+        if offsets.is_empty() {
+            return self.outlet.end(true).await;
+        }
+        let (id, store) = (&self.task.setup.id, &self.task.setup.offsets);
+        let changes =
+            offsets.iter().map(|(partition, offset)| (partition.clone(), Some(offset.clone()))).collect();
+        if is_transactional {
+            for record in store.records(&id.connector, changes) {
+                self.outlet.send(record).await?;
+            }
+            self.outlet.end(true).await?;
+        } else if let Err(error) = store.store(&id.connector, changes).await {
+            tracing::error!(task = %id, %error, "the source offset commit failed");
+            self.submitted.put_back(offsets);
+            TaskMetrics::add(&self.task.metrics.commit_failures, 1);
+            return Ok(());
+        }
+        TaskMetrics::add(&self.task.metrics.commits, 1);
+        self.context.add_delivered_polls(self.submitted.take_delivered());
+        if let Err(error) = self.task.heart.call("commit", self.source.commit(&offsets)).await {
+            tracing::error!(task = %id, %error, "the source's commit callback failed");
+        }
+        Ok(())
+    }
+}
+
+/// Serializes a record. The error names the converter that failed.
+fn convert(task: &Task, record: &ConnectRecord) -> std::result::Result<Record, (Stage, Error)> {
+    let topic = &record.topic;
+    let headers = record.headers.iter().map(|header| {
+        let value = task.header.write(topic, &header.value)?;
+        Ok(RecordHeader { key: header.key.clone().into(), value })
+    });
+    let mut headers = headers.collect::<Result<Vec<_>>>().map_err(|error| (Stage::HeaderConverter, error))?;
+    let key = task
+        .key
+        .write_with_headers(topic, &record.key, &mut headers)
+        .map_err(|error| (Stage::KeyConverter, error))?;
+    let value = task
+        .value
+        .write_with_headers(topic, &record.value, &mut headers)
+        .map_err(|error| (Stage::ValueConverter, error))?;
+    let mut converted = Record::new(topic.clone());
+    converted.partition = record.partition.map(base::ids::PartitionIndex);
+    converted.timestamp = record.timestamp;
+    (converted.key, converted.value) = (key, value);
+    converted.headers = headers;
+    Ok(converted)
+}
+
+/// Renders a record that could not be serialized as a dead letter.
+fn letter(record: Option<&ConnectRecord>) -> Record {
+    record.map_or_else(|| Record::new(""), super::error_tolerance_and_dlq::as_text)
+}

@@ -1,0 +1,157 @@
+//! The settings that all CDC connectors share: which tables, columns and operations are captured, and under which name.
+
+use connect::config::{Config, ConfigKey, Properties};
+use connect::{Error, Result};
+use formats::regex::Regex;
+
+use super::column_masking::Mask;
+use super::name_adjustment::Adjustment;
+
+/// Returns the key that is invalid in a way that its own validator cannot see, and the reason.
+pub(crate) fn check(
+    properties: &Properties,
+    keys: &[ConfigKey],
+) -> std::result::Result<(), (&'static str, String)> {
+    if !["topic.prefix", "database.server.name"]
+        .iter()
+        .any(|name| properties.get(*name).is_some_and(|value| !value.is_empty()))
+    {
+        return Err((
+            "topic.prefix",
+            "Missing required configuration \"topic.prefix\" which has no default value.".to_owned(),
+        ));
+    }
+    let given = |name: &str| properties.get(name).map_or("", |value| value.trim());
+    if !given("signal.data.collection").is_empty() && given("skipped.operations").contains(['c', 'C']) {
+        return Err(("skipped.operations", "signal.data.collection needs inserts (c)".to_owned()));
+    }
+    Mask::rules(properties).map_err(|error| ("column.mask.with.*.chars", error.to_string()))?;
+    for key in keys.iter().filter(|key| key.name.ends_with("list")) {
+        for pattern in properties.get(key.name).into_iter().flat_map(|list| list.split(',')) {
+            whole(pattern.trim()).map_err(|error| (key.name, error.to_string()))?;
+        }
+    }
+    Ok(())
+}
+
+/// An include list and an exclude list.
+#[derive(Debug, Default)]
+struct Choice {
+    include: Vec<Regex>,
+    exclude: Vec<Regex>,
+}
+
+impl Choice {
+    fn of(config: &Config, what: &str) -> Result<Self> {
+        let list = |kind: &str| -> Result<Vec<Regex>> {
+            config.list(&format!("{what}.{kind}")).iter().map(|pattern| whole(pattern)).collect()
+        };
+        let (mut include, mut exclude) = (list("include.list")?, list("exclude.list")?);
+        include.extend(list("whitelist")?);
+        exclude.extend(list("blacklist")?);
+        Ok(Self { include, exclude })
+    }
+
+    fn takes(&self, name: &str) -> bool {
+        let any = |list: &[Regex]| list.iter().any(|pattern| pattern.is_match(name));
+        (self.include.is_empty() || any(&self.include)) && !any(&self.exclude)
+    }
+}
+
+/// Compiles a pattern that must match a whole name, in any letter case.
+pub(crate) fn whole(pattern: &str) -> Result<Regex> {
+    Regex::new(&format!("(?i)^(?:{pattern})$")).map_err(|error| Error::config(error.to_string()))
+}
+
+/// A namespace is a schema in PostgreSQL and a database in MySQL.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    pub(crate) prefix: String,
+    pub(crate) tombstones: bool,
+    pub(crate) field_names: Adjustment,
+    pub(crate) schema_names: Adjustment,
+    /// `signal.data.collection`.
+    signals: String,
+    skipped: Vec<String>,
+    masks: Vec<(Regex, Mask)>,
+    namespaces: Choice,
+    tables: Choice,
+    columns: Choice,
+    keys: Vec<(Regex, Vec<String>)>,
+}
+
+impl Selection {
+    /// `namespace` is the first word of the settings that choose namespaces.
+    pub(crate) fn of(config: &Config, table: &[ConfigKey], namespace: &str) -> Result<Self> {
+        check(config.originals(), table).map_err(|(key, why)| Error::config(format!("{key}: {why}")))?;
+        let key = |pair: &str| -> Result<(Regex, Vec<String>)> {
+            let (table, columns) = pair.rsplit_once(':').ok_or_else(|| {
+                Error::config(format!("message.key.columns: {pair} is not {namespace}.table:column,…"))
+            })?;
+            Ok((whole(table.trim())?, columns.split(',').map(|column| column.trim().to_owned()).collect()))
+        };
+        let keys =
+            config.string("message.key.columns").split(';').map(str::trim).filter(|pair| !pair.is_empty());
+        let signal_table = config.string("signal.data.collection");
+        if !signal_table.is_empty() && !signal_table.contains('.') {
+            tracing::warn!("signal.data.collection is not {namespace}.table, so no signals are read");
+        }
+        let (field_names, schema_names) = Adjustment::of(config);
+        Ok(Self {
+            field_names,
+            schema_names,
+            prefix: config
+                .optional("topic.prefix")
+                .or_else(|| config.optional("database.server.name"))
+                .unwrap_or_default()
+                .to_owned(),
+            tombstones: config.boolean("tombstones.on.delete"),
+            skipped: config.list("skipped.operations").iter().map(|one| one.to_ascii_lowercase()).collect(),
+            signals: config.string("signal.data.collection").replace('"', ""),
+            masks: Mask::rules(config.originals())?,
+            namespaces: Choice::of(config, namespace)?,
+            tables: Choice::of(config, "table")?,
+            columns: Choice::of(config, "column")?,
+            keys: keys.map(key).collect::<Result<_>>()?,
+        })
+    }
+
+    pub(crate) fn skips(&self, operation: &str) -> bool {
+        self.skipped.iter().any(|skipped| skipped == operation)
+    }
+
+    pub(crate) fn takes_namespace(&self, namespace: &str) -> bool {
+        self.namespaces.takes(namespace)
+    }
+
+    pub(crate) fn takes_table(&self, namespace: &str, table: &str) -> bool {
+        self.is_signal_table(namespace, table)
+            || self.takes_namespace(namespace) && self.tables.takes(&format!("{namespace}.{table}"))
+    }
+
+    /// Returns the namespace and name of the signal table.
+    pub(crate) fn signal_table(&self) -> Option<(&str, &str)> {
+        self.signals.split_once('.')
+    }
+
+    pub(crate) fn is_signal_table(&self, namespace: &str, table: &str) -> bool {
+        self.signal_table()
+            .is_some_and(|own| own.0.eq_ignore_ascii_case(namespace) && own.1.eq_ignore_ascii_case(table))
+    }
+
+    /// The mask for `namespace.table.column`.
+    pub(crate) fn mask_of(&self, column: &str) -> Option<Mask> {
+        self.masks.iter().filter(|(pattern, _)| pattern.is_match(column)).map(|(_, mask)| *mask).min()
+    }
+
+    /// Whether `namespace.table.column` is part of the value.
+    pub(crate) fn takes_column(&self, column: &str) -> bool {
+        self.columns.takes(column)
+    }
+
+    /// The columns of a table's key, if they are not those of its primary key.
+    pub(crate) fn key_of(&self, namespace: &str, table: &str) -> Option<&[String]> {
+        let name = format!("{namespace}.{table}");
+        self.keys.iter().find(|(pattern, _)| pattern.is_match(&name)).map(|(_, columns)| &**columns)
+    }
+}

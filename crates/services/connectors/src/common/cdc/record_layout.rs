@@ -1,0 +1,149 @@
+//! The topic, key and value of a table's records, whatever the database.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use connect::data::Kind;
+use connect::{ConnectRecord, Error, Result, Schema, SchemaAndValue, SchemaRef, Struct, Value};
+
+use super::column_masking::Mask;
+use super::envelope;
+use super::include_exclude::Selection;
+
+/// A column of a table.
+pub(crate) struct Field<'a> {
+    pub(crate) name: &'a str,
+    /// The schema of its type.
+    pub(crate) schema: &'a Schema,
+    pub(crate) required: bool,
+    pub(crate) default: Option<Value>,
+    /// Its position in the primary key.
+    pub(crate) key: Option<i32>,
+}
+
+pub(crate) struct Layout {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    pub(crate) topic: Arc<str>,
+    /// Whether it is the signal table.
+    pub(crate) has_signals: bool,
+    /// Indexes of the key's columns. Column filters do not apply to the key.
+    pub(crate) key: Vec<usize>,
+    /// Indexes of the value's columns, with their masks.
+    value: Vec<(usize, Option<Mask>)>,
+    key_schema: SchemaRef,
+    value_schema: SchemaRef,
+    pub(crate) envelope: SchemaRef,
+}
+
+pub(crate) struct Row {
+    pub(crate) key: Option<Struct>,
+    pub(crate) value: Struct,
+}
+
+/// Replaces the characters that a topic name cannot have.
+pub(crate) fn topic_name(name: &str) -> String {
+    name.replace(|one: char| !one.is_ascii_alphanumeric() && !"._-".contains(one), "_")
+}
+
+impl Layout {
+    /// `source` is the schema of the envelope's field of that name.
+    pub(crate) fn new(
+        namespace: &str,
+        name: &str,
+        fields: &[Field<'_>],
+        selection: &Selection,
+        source: &SchemaRef,
+    ) -> Result<Self> {
+        let has_signals = selection.is_signal_table(namespace, name);
+        let chosen_key = selection.key_of(namespace, name);
+        let is_key = |field: &Field<'_>| {
+            chosen_key.map_or(field.key.is_some(), |key| key.iter().any(|name| name == field.name))
+        };
+        if let Some(absent) = chosen_key.filter(|_| !fields.iter().any(is_key)) {
+            tracing::warn!(
+                "message.key.columns: {namespace}.{name} has none of {absent:?}, so its records have no key"
+            );
+        }
+        let (mut key, mut value) = (Vec::new(), Vec::new());
+        for (index, field) in fields.iter().enumerate() {
+            let path = format!("{namespace}.{name}.{}", field.name);
+            let (is_shown, mask) = (has_signals || selection.takes_column(&path), selection.mask_of(&path));
+            if matches!(mask, Some(Mask::Stars(_)))
+                && (is_key(field) || is_shown && field.schema.kind != Kind::String)
+            {
+                return Err(Error::config(format!(
+                    "cannot mask {path}: only text columns outside the key can be masked"
+                )));
+            }
+            key.extend(is_key(field).then_some(index));
+            value.extend(is_shown.then_some((index, mask)));
+        }
+        if chosen_key.is_none() {
+            key.sort_by_key(|index| fields[*index].key);
+        }
+        let names: Vec<_> = fields.iter().map(|field| selection.field_names.field(field.name)).collect();
+        let mut used = HashMap::new();
+        for index in key.iter().copied().chain(value.iter().map(|(index, _)| *index)) {
+            if let Some(other) = used.insert(&names[index], index).filter(|other| *other != index) {
+                return Err(Error::config(format!(
+                    "{namespace}.{name}: the columns {} and {} both become the field {}; exclude one, or use field.name.adjustment.mode=avro_unicode",
+                    fields[other].name, fields[index].name, names[index]
+                )));
+            }
+        }
+        let key_fields = key.iter().map(|index| (&*names[*index], fields[*index].schema.clone()));
+        let value_fields = value.iter().map(|(index, mask)| {
+            let Field { schema, required, default, .. } = &fields[*index];
+            // A nullable column gets no default, because converters would substitute it for a real NULL.
+            let default = default.clone().filter(|value| *required && mask.is_none() && !value.is_null());
+            (&*names[*index], Schema { optional: !required, default, ..(*schema).clone() })
+        });
+        let topic = topic_name(&format!("{}.{namespace}.{name}", selection.prefix));
+        let prefix = selection.schema_names.schema(&topic);
+        let value_schema: SchemaRef =
+            Schema::structure(value_fields).named(format!("{prefix}.Value")).optional().into();
+        Ok(Self {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            key_schema: Schema::structure(key_fields).named(format!("{prefix}.Key")).into(),
+            envelope: envelope::schema(&prefix, &value_schema, source).into(),
+            topic: topic.into(),
+            has_signals,
+            key,
+            value,
+            value_schema,
+        })
+    }
+
+    /// Builds a row from the columns that it needs. A column for which `is_placeholder` holds is not masked.
+    pub(crate) fn row(
+        &self,
+        read: impl Fn(usize) -> Result<Value>,
+        is_placeholder: impl Fn(usize) -> bool,
+    ) -> Result<Row> {
+        let (mut key, mut value) = (Vec::with_capacity(self.key.len()), Vec::with_capacity(self.value.len()));
+        for index in &self.key {
+            key.push(read(*index)?);
+        }
+        for (index, mask) in &self.value {
+            value.push(match mask {
+                Some(mask) if !is_placeholder(*index) => mask.apply(read(*index)?),
+                _ => read(*index)?,
+            });
+        }
+        Ok(Row {
+            key: if key.is_empty() { None } else { Some(Struct::of(self.key_schema.clone(), key)?) },
+            value: Struct::of(self.value_schema.clone(), value)?,
+        })
+    }
+
+    /// The dead letter for a row that cannot be converted, without its masked and excluded columns.
+    pub(crate) fn dead_letter(&self, text: impl Fn(usize) -> Option<String>) -> ConnectRecord {
+        let columns = self.value.iter().zip(self.value_schema.fields().iter());
+        let entries = columns
+            .filter(|((_, mask), _)| mask.is_none())
+            .filter_map(|((index, _), (name, _))| Some((&**name, text(*index)?)));
+        ConnectRecord::new(self.topic.clone(), SchemaAndValue::schemaless(Value::map(entries)))
+    }
+}

@@ -1,0 +1,335 @@
+//! Generates values from an Avro schema whose `arg.properties` constrain them.
+
+use connect::data::{Decimal, Logical};
+use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
+use serde_json::Value as Json;
+
+use super::regex_generator::{self, Atom, LENGTH_MAX, Piece, literal};
+
+/// A seeded pseudo-random number generator.
+pub(super) struct Dice(u64);
+
+impl Dice {
+    pub(super) fn new(seed: u64) -> Self {
+        Self(seed)
+    }
+
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+
+    /// Returns a number in `0..end`.
+    pub(super) fn below(&mut self, end: u64) -> u64 {
+        if end == 0 { 0 } else { self.next() % end }
+    }
+
+    fn between(&mut self, low: f64, high: f64) -> f64 {
+        low + (high - low) * (self.next() >> 11) as f64 / (1_u64 << 53) as f64
+    }
+}
+
+/// How a value is chosen.
+enum Choice {
+    Any,
+    Options(Vec<Json>),
+    /// A half-open range.
+    Range(f64, f64),
+    /// A sequence that wraps around at its end.
+    Iteration {
+        start: i64,
+        step: i64,
+        restart: Option<i64>,
+    },
+    Pattern(Vec<Piece>),
+    /// The probability of true.
+    Odds(f64),
+}
+
+enum Kind {
+    Int,
+    Long,
+    Float,
+    Double,
+    Boolean,
+    Text,
+    Bytes,
+    Record(Vec<Shape>),
+    Array(Box<Shape>, u64, u64),
+    Map(Box<Shape>, u64, u64),
+}
+
+pub(super) struct Shape {
+    kind: Kind,
+    choice: Choice,
+    schema: SchemaRef,
+}
+
+fn wrong(what: impl std::fmt::Display) -> Error {
+    Error::config(what.to_string())
+}
+
+/// Parses a length: `{"min": 1, "max": 3}` or a number.
+fn length(properties: &Json) -> (u64, u64) {
+    let length = &properties["length"];
+    let exact = length.as_u64();
+    (
+        exact.or(length["min"].as_u64()).unwrap_or(1),
+        exact.map(|length| length.saturating_add(1)).or(length["max"].as_u64()).unwrap_or(9),
+    )
+}
+
+impl Shape {
+    pub(super) fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    /// Reads a schema.
+    pub(super) fn read(json: &Json) -> Result<Self> {
+        // For a union of null and a type, null is never generated.
+        if let Some(types) = json.as_array() {
+            let one =
+                types.iter().find(|one| *one != "null").ok_or_else(|| wrong("a value that is only null"))?;
+            let shape = Self::read(one)?;
+            return Ok(Self { schema: (*shape.schema).clone().optional().into(), ..shape });
+        }
+        let name = json.as_str().or_else(|| json["type"].as_str());
+        // `{"type": {"type": "long", …}}`
+        let Some(name) = name else {
+            return if json["type"].is_null() {
+                Err(wrong(format!("{json} has no type")))
+            } else {
+                Self::read(&json["type"])
+            };
+        };
+        let properties = &json["arg.properties"];
+        let mut choice = Choice::read(properties)?;
+        let logical = json["logicalType"].as_str().unwrap_or_default();
+        let (kind, schema) = match name {
+            "int" if logical == "date" => (Kind::Int, Schema::date()),
+            "int" if logical == "time-millis" => (Kind::Int, Schema::time()),
+            "long" if logical == "timestamp-millis" => (Kind::Long, Schema::timestamp()),
+            "bytes" | "fixed" if logical == "decimal" => {
+                let schema = Schema::decimal(json["scale"].as_u64().unwrap_or(0).min(1000) as i32);
+                (
+                    Kind::Bytes,
+                    schema.parameter(
+                        "connect.decimal.precision",
+                        json["precision"].as_u64().unwrap_or(64).to_string(),
+                    ),
+                )
+            }
+            "int" => (Kind::Int, Schema::int32()),
+            "long" => (Kind::Long, Schema::int64()),
+            "float" => (Kind::Float, Schema::float32()),
+            "double" => (Kind::Double, Schema::float64()),
+            "boolean" => (Kind::Boolean, Schema::boolean()),
+            "string" => {
+                choice = choice.for_text(properties)?;
+                (Kind::Text, Schema::string())
+            }
+            "bytes" | "fixed" => (Kind::Bytes, Schema::bytes()),
+            "enum" => {
+                if matches!(choice, Choice::Any) {
+                    choice = Choice::Options(json["symbols"].as_array().cloned().unwrap_or_default());
+                }
+                (Kind::Text, Schema::string())
+            }
+            "array" => {
+                let ((least, most), of) = (length(properties), Self::read(&json["items"])?);
+                let schema = Schema::array(of.schema.clone());
+                (Kind::Array(Box::new(of), least, most), schema)
+            }
+            "map" => {
+                let ((least, most), of) = (length(properties), Self::read(&json["values"])?);
+                let schema = Schema::map(Schema::string(), of.schema.clone());
+                (Kind::Map(Box::new(of), least, most), schema)
+            }
+            "record" => {
+                let (mut names, mut shapes) = (Vec::new(), Vec::new());
+                for field in json["fields"].as_array().ok_or_else(|| wrong("a record must have fields"))? {
+                    let name = field["name"].as_str().ok_or_else(|| wrong(format!("{field} has no name")))?;
+                    shapes.push(
+                        Self::read(&field["type"]).map_err(|error| error.within(format!("field {name}")))?,
+                    );
+                    names.push(name.to_owned());
+                }
+                let fields = names.into_iter().zip(&shapes).map(|(name, shape)| (name, shape.schema.clone()));
+                let schema = Schema::structure(fields).named(
+                    match (json["namespace"].as_str(), json["name"].as_str()) {
+                        (Some(space), Some(name)) => format!("{space}.{name}"),
+                        (_, name) => name.unwrap_or("record").to_owned(),
+                    },
+                );
+                (Kind::Record(shapes), schema)
+            }
+            other => return Err(wrong(format!("values of type {other} cannot be generated"))),
+        };
+        Ok(Self { kind, choice, schema: schema.into() })
+    }
+
+    /// Generates the value of the `turn`-th record.
+    pub(super) fn make(&self, dice: &mut Dice, turn: u64) -> Result<Value> {
+        let count = |dice: &mut Dice, least: u64, most: u64| least + dice.below(most.saturating_sub(least));
+        Ok(match (&self.kind, &self.choice) {
+            (_, Choice::Options(options)) => {
+                let index = dice.below(options.len() as u64) as usize;
+                self.of_json(options.get(index).unwrap_or(&Json::Null))?
+            }
+            (Kind::Record(fields), _) => {
+                let values = fields.iter().map(|field| field.make(dice, turn)).collect::<Result<_>>()?;
+                Value::Struct(Struct::of(self.schema.clone(), values)?)
+            }
+            (Kind::Array(of, least, most), _) => Value::Array(
+                (0..count(dice, *least, *most)).map(|_| of.make(dice, turn)).collect::<Result<_>>()?,
+            ),
+            (Kind::Map(of, least, most), _) => {
+                let entries = (0..count(dice, *least, *most))
+                    .map(|index| Ok((format!("key{index}"), of.make(dice, turn)?)));
+                Value::map(entries.collect::<Result<Vec<_>>>()?)
+            }
+            (Kind::Text, Choice::Pattern(pieces)) => {
+                let mut text = String::new();
+                regex_generator::generate(pieces, dice, &mut text);
+                Value::String(text)
+            }
+            (_, Choice::Iteration { start, step, restart }) => {
+                let turn = i64::try_from(turn).unwrap_or(i64::MAX);
+                let turn = restart.map_or(turn, |restart| turn % ((restart - start) / step).max(1));
+                self.of_number(start.saturating_add(turn.saturating_mul(*step)) as f64)
+            }
+            (_, Choice::Range(low, high)) => {
+                let number = dice.between(*low, *high);
+                self.of_number(if matches!(self.kind, Kind::Float | Kind::Double | Kind::Bytes) {
+                    number
+                } else {
+                    number.floor()
+                })
+            }
+            (Kind::Boolean, Choice::Odds(odds)) => Value::Boolean(dice.between(0.0, 1.0) < *odds),
+            (Kind::Bytes, _) if self.schema.logical().is_some() => self.of_number(dice.between(0.0, 1.0)),
+            (Kind::Int, _) if self.schema.logical().is_some() => self.of_number(dice.below(1 << 15) as f64),
+            (Kind::Boolean, _) => Value::Boolean(dice.below(2) == 1),
+            (Kind::Float | Kind::Double, _) => self.of_number(dice.between(0.0, 1.0)),
+            (Kind::Int | Kind::Long, _) => self.of_number(dice.below(1 << 31) as f64),
+            (Kind::Text, _) => Value::String(format!("{:08x}", dice.below(1 << 32))),
+            (Kind::Bytes, _) => Value::from(dice.next().to_be_bytes().to_vec()),
+        })
+    }
+
+    fn of_number(&self, number: f64) -> Value {
+        match (self.schema.logical(), &self.kind) {
+            (Some(Logical::Date), _) => Value::Date(number as i32),
+            (Some(Logical::Time), _) => Value::Time(number as i32),
+            (Some(Logical::Timestamp), _) => Value::Timestamp(number as i64),
+            (Some(Logical::Decimal(scale)), _) => {
+                Decimal::new((number * 10_f64.powi(scale)).round() as i128, scale).into()
+            }
+            (_, Kind::Int) => Value::Int32(number as i32),
+            (_, Kind::Long) => Value::Int64(number as i64),
+            (_, Kind::Float) => Value::Float32(number as f32),
+            (_, Kind::Double) => Value::Float64(number),
+            _ => Value::String(number.to_string()),
+        }
+    }
+
+    fn of_json(&self, json: &Json) -> Result<Value> {
+        Ok(match (json, &self.kind) {
+            (Json::Object(fields), Kind::Record(shapes)) => {
+                let names = self.schema.fields().iter().map(|(name, _)| name);
+                let value = |(name, shape): (&std::sync::Arc<str>, &Self)| {
+                    shape.of_json(fields.get(&**name).unwrap_or(&Json::Null))
+                };
+                Value::Struct(Struct::of(
+                    self.schema.clone(),
+                    names.zip(shapes).map(value).collect::<Result<_>>()?,
+                )?)
+            }
+            (Json::Array(values), Kind::Array(of, ..)) => {
+                Value::Array(values.iter().map(|value| of.of_json(value)).collect::<Result<_>>()?)
+            }
+            (Json::Object(entries), Kind::Map(of, ..)) => {
+                let entries = entries.iter().map(|(key, value)| Ok((key.clone(), of.of_json(value)?)));
+                Value::map(entries.collect::<Result<Vec<_>>>()?)
+            }
+            (Json::Bool(value), Kind::Boolean) => Value::Boolean(*value),
+            (Json::Number(number), Kind::Long) if self.schema.logical().is_none() => {
+                Value::Int64(number.as_i64().unwrap_or(0))
+            }
+            (Json::Number(number), _) => self.of_number(number.as_f64().unwrap_or(0.0)),
+            (Json::String(text), Kind::Text) => Value::from(text.as_str()),
+            (Json::Null, _) if self.schema.optional => Value::Null,
+            _ => return Err(wrong(format!("{json} is not a valid {}", self.schema.kind))),
+        })
+    }
+}
+
+impl Choice {
+    /// Applies `length`, `prefix` and `suffix`. The piece of a pattern that varies most takes up the length.
+    fn for_text(self, properties: &Json) -> Result<Self> {
+        let [prefix, suffix] = ["prefix", "suffix"].map(|name| properties[name].as_str().unwrap_or_default());
+        let has_length = !properties["length"].is_null();
+        let mut pieces = match self {
+            Self::Pattern(pieces) => pieces,
+            Self::Any if has_length || !prefix.is_empty() || !suffix.is_empty() => {
+                vec![Piece { atom: Atom::Characters(('a'..='z').collect()), least: 8, most: 15 }]
+            }
+            Self::Options(options) => {
+                let framed = |option: Json| {
+                    option.as_str().map_or(option.clone(), |text| format!("{prefix}{text}{suffix}").into())
+                };
+                return Ok(Self::Options(options.into_iter().map(framed).collect()));
+            }
+            other => return Ok(other),
+        };
+        let (shortest, longest) = pieces
+            .iter()
+            .fold((0, 0), |(shortest, longest), piece| (shortest + piece.least, longest + piece.most));
+        if let Some(Piece { least, most, .. }) = pieces
+            .iter_mut()
+            .filter(|piece| has_length && piece.most > piece.least)
+            .max_by_key(|piece| piece.most - piece.least)
+        {
+            let (from, end) = length(properties);
+            *least = from.saturating_sub(shortest - *least);
+            *most = end.saturating_sub(1 + longest - *most).max(*least);
+        }
+        if regex_generator::cost(&pieces) > LENGTH_MAX {
+            return Err(wrong("a string may have 16 million characters"));
+        }
+        Ok(Self::Pattern([literal(prefix), pieces, literal(suffix)].concat()))
+    }
+
+    fn read(properties: &Json) -> Result<Self> {
+        if let Some(options) = properties["options"].as_array() {
+            return Ok(Self::Options(options.clone()));
+        }
+        if let Some(pattern) = properties["regex"].as_str() {
+            return regex_generator::parse(pattern).map(Self::Pattern).ok_or_else(|| {
+                wrong(format!("{pattern}: a pattern has characters, sets such as [a-z] or \\d, groups with |, and after each {{2}}, {{1,3}}, ?, + or *"))
+            });
+        }
+        if let Some(odds) = properties["odds"].as_f64() {
+            return Ok(Self::Odds(odds));
+        }
+        let range = &properties["range"];
+        if range.is_object() {
+            return Ok(Self::Range(
+                range["min"].as_f64().unwrap_or(0.0),
+                range["max"].as_f64().unwrap_or(2_147_483_648.0),
+            ));
+        }
+        let iteration = &properties["iteration"];
+        if iteration.is_object() {
+            let step = iteration["step"].as_i64().filter(|step| *step != 0).unwrap_or(1);
+            return Ok(Self::Iteration {
+                start: iteration["start"].as_i64().unwrap_or(0),
+                step,
+                restart: iteration["restart"].as_i64(),
+            });
+        }
+        Ok(Self::Any)
+    }
+}

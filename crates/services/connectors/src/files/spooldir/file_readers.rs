@@ -1,0 +1,225 @@
+//! The rows, lines or JSON values of a file, one after the other.
+
+use std::collections::{HashSet, VecDeque};
+use std::path::Path;
+
+use connect::{Error, Result, SchemaAndValue};
+
+use super::config::{Kind, Settings};
+use super::csv::{self, Cells, Csv};
+use super::elf::Elf;
+use crate::common::avro_reader::AvroReader;
+use crate::common::file_decoding::{Input, Text};
+use crate::common::json::JsonValues;
+
+pub(super) struct Item {
+    /// Counts [`Items::unit`].
+    pub(super) number: usize,
+    pub(super) content: Content,
+}
+
+pub(super) enum Content {
+    Cells(Cells),
+    Text(String),
+    Bytes(bytes::Bytes),
+    Value(SchemaAndValue),
+    /// A line that cannot be converted, with the reason.
+    Invalid(String, Error),
+}
+
+impl Item {
+    pub(super) fn size(&self) -> usize {
+        match &self.content {
+            Content::Cells(cells) => cells.iter().map(|cell| cell.as_ref().map_or(0, String::len) + 32).sum(),
+            Content::Text(text) | Content::Invalid(text, _) => text.len(),
+            Content::Value(data) => data.value.memory_bytes(),
+            Content::Bytes(bytes) => bytes.len(),
+        }
+    }
+
+    /// For a dead letter.
+    pub(super) fn text(&self) -> String {
+        match &self.content {
+            Content::Cells(cells) => serde_json::Value::from(cells.clone()).to_string(),
+            Content::Text(text) | Content::Invalid(text, _) => text.clone(),
+            Content::Value(data) => crate::common::json::text(&data.value),
+            Content::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+        }
+    }
+}
+
+enum Source {
+    Csv(Csv),
+    Lines(Text),
+    Json(JsonValues),
+    Avro(Box<AvroReader>),
+    Elf(Elf),
+    /// Everything is in `ready`.
+    Memory,
+}
+
+pub(super) struct Items {
+    ready: VecDeque<Item>,
+    source: Source,
+    unit: &'static str,
+    count: usize,
+    columns: Vec<String>,
+}
+
+impl Items {
+    pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self> {
+        let (input, config) = (Input::open(path)?, &settings.config);
+        let in_memory = |contents: Vec<Content>| {
+            (1..).zip(contents).map(|(number, content)| Item { number, content }).collect()
+        };
+        let is_workbook = settings.kind == Kind::Csv && tables::workbook::is_workbook(&input.start);
+        let (ready, source, unit) = match settings.kind {
+            Kind::Binary => {
+                (in_memory(vec![Content::Bytes(input.whole()?.into())]), Source::Memory, "record")
+            }
+            Kind::Lines => (VecDeque::new(), Source::Lines(input.text(settings.encoding)?), "line"),
+            Kind::Csv if is_workbook => {
+                let mut rows = tables::workbook::rows(&input.whole()?, config.optional("excel.sheet"))
+                    .map_err(Error::data)?;
+                rows.retain(|(number, _)| *number > config.size("csv.skip.lines"));
+                let [is_null, _] = csv::nulls(config);
+                let cells = |cells: Vec<String>| {
+                    Content::Cells(
+                        cells
+                            .into_iter()
+                            .map(|cell| Some(cell).filter(|cell| !is_null || !cell.is_empty()))
+                            .collect(),
+                    )
+                };
+                (
+                    rows.into_iter().map(|(number, row)| Item { number, content: cells(row) }).collect(),
+                    Source::Memory,
+                    "row",
+                )
+            }
+            Kind::Csv => {
+                (VecDeque::new(), Source::Csv(Csv::new(input.text(settings.encoding)?, config)?), "line")
+            }
+            Kind::Json | Kind::SchemalessJson => {
+                let values = JsonValues::new(input.text(settings.encoding)?, settings.kind == Kind::Json)?;
+                (VecDeque::new(), Source::Json(values), "value")
+            }
+            Kind::Avro => {
+                (VecDeque::new(), Source::Avro(Box::new(AvroReader::new(input.bytes())?)), "record")
+            }
+            Kind::Elf => (VecDeque::new(), Source::Elf(Elf::new(input.text(settings.encoding)?)), "line"),
+        };
+        let mut items = Self { ready, source, unit, count: 0, columns: Vec::new() };
+        if settings.kind == Kind::Csv {
+            items.find_columns(settings)?;
+        }
+        if is_workbook {
+            // A sheet does not store the empty cells at the end of a row.
+            let empty = (!csv::nulls(config)[0]).then(String::new);
+            for item in &mut items.ready {
+                if let Content::Cells(cells) = &mut item.content {
+                    cells.resize(cells.len().max(items.columns.len()), empty.clone());
+                }
+            }
+        }
+        Ok(items)
+    }
+
+    fn find_columns(&mut self, settings: &Settings) -> Result<()> {
+        while self.ready.len() < tables::SAMPLE
+            && let Some(item) = self.read()?
+        {
+            self.ready.push_back(item);
+        }
+        let texts = |item: &Item| -> Vec<String> {
+            match &item.content {
+                Content::Cells(cells) => cells.iter().map(|cell| cell.clone().unwrap_or_default()).collect(),
+                _ => Vec::new(),
+            }
+        };
+        if !settings.config.boolean("csv.first.row.as.header") {
+            let in_memory = if matches!(self.source, Source::Memory) { usize::MAX } else { 1 };
+            let width = self.ready.iter().take(in_memory).map(|item| texts(item).len()).max().unwrap_or(0);
+            self.columns = match &settings.value_schema {
+                Some(schema) => schema.fields().iter().map(|(name, _)| name.to_string()).collect(),
+                None => (1..=width).map(|number| format!("column{number:02}")).collect(),
+            };
+            return Ok(());
+        }
+        let sample: Vec<_> = self
+            .ready
+            .iter()
+            .take(tables::SAMPLE)
+            .map(|item| (item.number, tables::without_empty_end(texts(item))))
+            .collect();
+        let index = if settings.config.originals().contains_key("csv.skip.lines") {
+            0
+        } else {
+            tables::header(&sample)
+        };
+        let Some((number, names)) = sample.get(index) else { return Ok(()) };
+        if !tables::has_evident_titles(&sample, index) {
+            return Err(Error::data(format!(
+                "{unit} {first} may be a title or the header, because {unit} {number} has more cells; set csv.skip.lines to {above} if it is a title, or to {none} if not",
+                unit = self.unit,
+                first = sample[0].0,
+                above = number - 1,
+                none = sample[0].0 - 1
+            )));
+        }
+        if index > 0 {
+            tracing::info!("the header is {} {number}; the text above it is skipped", self.unit);
+        }
+        // Empty cells at the end of the header count if their columns have data.
+        let (mut names, widest) =
+            (names.clone(), sample.iter().map(|(_, cells)| cells.len()).max().unwrap_or(0));
+        names.resize(texts(&self.ready[index]).len().min(widest), String::new());
+        let name = |(index, name): (usize, &String)| {
+            if name.trim().is_empty() { format!("column{:02}", index + 1) } else { name.trim().to_owned() }
+        };
+        self.columns = names.iter().enumerate().map(name).collect();
+        self.ready.drain(..=index);
+        let mut seen = HashSet::new();
+        match self.columns.iter().find(|name| !seen.insert(*name)) {
+            Some(twice) => {
+                Err(Error::data(format!("{} {number}: the header has the column '{twice}' twice", self.unit)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The names of a table's columns.
+    pub(super) fn columns(&self) -> &[String] {
+        &self.columns
+    }
+
+    pub(super) fn unit(&self) -> &'static str {
+        self.unit
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<Item>> {
+        self.ready.pop_front().map_or_else(|| self.read(), |item| Ok(Some(item)))
+    }
+
+    fn read(&mut self) -> Result<Option<Item>> {
+        self.count += 1;
+        let content = match &mut self.source {
+            Source::Csv(csv) => {
+                return Ok(csv
+                    .next()?
+                    .map(|(number, cells)| Item { number, content: Content::Cells(cells) }));
+            }
+            Source::Lines(text) => text.line()?.map(Content::Text),
+            Source::Json(values) => {
+                values.next()?.map(|value| Content::Text(formats::codec::json::compact(value.get())))
+            }
+            Source::Avro(reader) => reader
+                .next()
+                .map_err(|error| error.within(format!("record {}", self.count)))?
+                .map(Content::Value),
+            Source::Elf(elf) => return elf.next(),
+            Source::Memory => None,
+        };
+        Ok(content.map(|content| Item { number: self.count, content }))
+    }
+}

@@ -1,0 +1,204 @@
+//! Caches table definitions, and creates or alters tables as records require: `auto.create`, `auto.evolve`,
+//! `table.name.format`.
+
+use std::collections::{HashMap, HashSet};
+
+use connect::config::Config;
+use connect::data::{Kind, Logical};
+use connect::{Error, Result};
+
+use super::fields_and_primary_key::Form;
+use crate::common::moment::Zone;
+use crate::jdbc::database::{Database, TableColumn, TableId, Target};
+use crate::jdbc::dialect::{Dialect, NewColumn, Writing};
+
+#[derive(Default)]
+pub(super) struct Structure {
+    writing: Option<Writing>,
+    create: bool,
+    evolve: bool,
+    format: String,
+    mapping: HashMap<String, String>,
+    /// The columns of each table when it was last described.
+    tables: HashMap<TableId, Vec<TableColumn>>,
+    /// The tables that this task created.
+    created: HashSet<TableId>,
+}
+
+impl Structure {
+    pub(super) fn of(config: &Config, dialect: Dialect, zone: Zone) -> Result<Self> {
+        let pair = |pair: &String| match pair.split_once(':') {
+            Some((topic, table)) => Ok((topic.to_owned(), table.to_owned())),
+            None => Err(Error::config(format!("topics.to.tables.mapping: {pair} is not topic:table"))),
+        };
+        Ok(Self {
+            writing: Some(Writing { dialect, quoted: crate::jdbc::quoted(config), zone }),
+            create: config.boolean("auto.create"),
+            evolve: config.boolean("auto.evolve"),
+            format: config.string("table.name.format").to_owned(),
+            mapping: config.list("topics.to.tables.mapping").iter().map(pair).collect::<Result<_>>()?,
+            tables: HashMap::new(),
+            created: HashSet::new(),
+        })
+    }
+
+    pub(super) fn writing(&self) -> Writing {
+        self.writing.expect("it is set when the task starts")
+    }
+
+    /// Invalidates the cached table definitions.
+    pub(super) fn forget(&mut self) {
+        self.tables.clear();
+    }
+
+    /// Returns the table for a topic.
+    pub(super) fn table_of(&self, topic: &str) -> TableId {
+        let name = self.mapping.get(topic).cloned().unwrap_or_else(|| self.format.replace("${topic}", topic));
+        let mut parts = name.rsplitn(3, '.').map(|part| part.trim_matches(['"', '`']).to_owned());
+        let name = parts.next().unwrap_or_default();
+        let (schema, catalog) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        match self.writing().dialect {
+            // MySQL qualifies a table with the catalog.
+            Dialect::MySql => TableId { catalog: schema, name, ..TableId::default() },
+            Dialect::Sqlite if schema.is_empty() => TableId { name, ..TableId::default() },
+            // SQLite has no schemas, so the whole name is the table's.
+            Dialect::Sqlite => TableId { name: format!("{schema}.{name}"), ..TableId::default() },
+            Dialect::PostgreSql => {
+                // The server folds unquoted names.
+                let folded = |name: String| {
+                    if self.writing().name(&name) == name { name.to_ascii_lowercase() } else { name }
+                };
+                TableId { catalog, schema: folded(schema), name: folded(name) }
+            }
+        }
+    }
+
+    /// Ensures that the table has the columns of this layout. Returns its SQL name and the target of each
+    /// column. A target is `None` if the table lacks the column and its type is unknown, so the value can
+    /// only be null.
+    pub(super) async fn prepare(
+        &mut self,
+        table: &TableId,
+        form: &Form,
+        database: &mut dyn Database,
+    ) -> Result<(String, Vec<Option<Target>>)> {
+        let writing = self.writing();
+        let name = writing.table(table);
+        let mut columns = match self.tables.get(table) {
+            Some(columns) => columns.clone(),
+            None => database.columns(table).await?,
+        };
+        let new = |known: &[TableColumn]| -> Vec<NewColumn<'_>> {
+            let of_form = form.columns.iter().enumerate();
+            let missing = of_form.filter(|(_, column)| find(known, &column.name, writing.quoted).is_none());
+            missing
+                .filter_map(|(index, column)| {
+                    Some(NewColumn {
+                        name: &column.name,
+                        schema: column.schema.as_deref()?,
+                        key: index < form.keys,
+                    })
+                })
+                .collect()
+        };
+        if !new(&columns).is_empty() || !too_narrow(form, &columns, writing).is_empty() {
+            // Another task may have changed the table.
+            columns = database.columns(table).await?;
+        }
+        let missing = new(&columns);
+        if let Some(long) =
+            missing.iter().find(|column| writing.dialect == Dialect::PostgreSql && column.name.len() > 63)
+        {
+            return Err(Error::data(format!(
+                "the field name {} exceeds PostgreSQL's limit of 63 bytes",
+                long.name
+            )));
+        }
+        if !missing.is_empty() {
+            let statements = if columns.is_empty() {
+                if !self.create {
+                    return Err(Error::fatal(format!(
+                        "there is no table {name}, and auto.create=false forbids creating it"
+                    )));
+                }
+                self.created.insert(table.clone());
+                vec![writing.create_table(&name, &missing)?]
+            } else {
+                let names: Vec<_> = missing.iter().map(|column| column.name).collect();
+                if !self.evolve {
+                    return Err(Error::data(format!(
+                        "the table {name} lacks the columns {}, and auto.evolve=false forbids adding them",
+                        names.join(", ")
+                    )));
+                }
+                writing.add_columns(&name, &missing)?
+            };
+            let mut refused = None;
+            for statement in statements {
+                tracing::info!(statement, "creating or altering the table to fit its records");
+                refused = refused.or(database.execute(&statement).await.err());
+            }
+            columns = database.columns(table).await?;
+            // The DDL may have failed only because another task ran it first.
+            if let Some(absent) = new(&columns).first() {
+                return Err(refused.unwrap_or_else(|| {
+                    Error::fatal(format!("{name} has no column {} after it was added", absent.name))
+                }));
+            }
+        }
+        if self.evolve || self.created.contains(table) {
+            for column in too_narrow(form, &columns, writing) {
+                let statement = match writing.dialect {
+                    Dialect::MySql => format!("ALTER TABLE {name} MODIFY {column} DECIMAL(65,30) NULL"),
+                    _ => format!("ALTER TABLE {name} ALTER {column} TYPE NUMERIC"),
+                };
+                tracing::info!(statement, "widening an integer column for a number with a fraction");
+                database.execute(&statement).await?;
+                columns = database.columns(table).await?;
+            }
+        }
+        if let Some(key) =
+            form.columns[..form.keys].iter().find(|key| find(&columns, &key.name, writing.quoted).is_none())
+        {
+            return Err(Error::data(format!("the key field {} is null", key.name)));
+        }
+        let target = |column: &TableColumn| Target {
+            name: writing.name(&column.name),
+            kind: column.kind.clone(),
+            nullable: column.nullable,
+            unchanged: false,
+        };
+        let targets = form
+            .columns
+            .iter()
+            .map(|column| find(&columns, &column.name, writing.quoted).map(target))
+            .collect();
+        self.tables.insert(table.clone(), columns);
+        Ok((name, targets))
+    }
+}
+
+/// Finds a column by name. Unquoted names are case-insensitive.
+fn find<'a>(columns: &'a [TableColumn], name: &str, quoted: bool) -> Option<&'a TableColumn> {
+    let exact = columns.iter().find(|column| column.name == name);
+    exact.or_else(|| columns.iter().find(|column| !quoted && column.name.eq_ignore_ascii_case(name)))
+}
+
+/// The quoted names of nullable BIGINT columns for which a schemaless record has another kind of number. JSON has one number
+/// type, so a column that was created from `10` must also take `10.49`.
+fn too_narrow(form: &Form, columns: &[TableColumn], writing: Writing) -> Vec<String> {
+    if !form.is_inferred() || writing.dialect == Dialect::Sqlite {
+        return Vec::new();
+    }
+    form.columns
+        .iter()
+        .filter(|field| {
+            field.schema.as_ref().is_some_and(|schema| {
+                schema.kind == Kind::Float64 || matches!(schema.logical(), Some(Logical::Decimal(_)))
+            })
+        })
+        .filter_map(|field| find(columns, &field.name, writing.quoted))
+        .filter(|column| column.nullable && matches!(column.kind.as_str(), "bigint" | "bigint(20)"))
+        .map(|column| writing.name(&column.name))
+        .collect()
+}

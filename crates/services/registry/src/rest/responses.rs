@@ -1,0 +1,45 @@
+//! Response bodies: `application/vnd.schemaregistry.v1+json`, and errors with `error_code` and `message`.
+
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::error::{Error, Result};
+use crate::registry::Registry;
+use crate::topic_records::SchemaValue;
+
+/// A value as JSON.
+pub(super) struct Answer(Value);
+
+impl IntoResponse for Answer {
+    fn into_response(self) -> Response {
+        (schema::CONTENT_TYPE, self.0.to_string()).into_response()
+    }
+}
+
+pub(super) fn answer(value: impl Serialize) -> Result<Answer> {
+    serde_json::to_value(value).map(Answer).map_err(Error::backend)
+}
+
+/// A version of a subject.
+pub(super) fn registered(registry: &Registry, mut one: SchemaValue, serialized: bool) -> Value {
+    one.definition =
+        registry.formatted(crate::subject_context::split(&one.subject).0, &one.definition, serialized);
+    let mut shown = json!(one);
+    if let Some(fields) = shown.as_object_mut().filter(|_| !one.deleted) {
+        fields.shift_remove("deleted");
+    }
+    shown
+}
+
+pub(super) async fn nothing() -> Answer {
+    Answer(json!({}))
+}
+
+pub(super) async fn no_such_route() -> Error {
+    Error::new(404, "HTTP 404 Not Found")
+}
+
+pub(super) async fn no_such_method() -> Error {
+    Error::new(405, "HTTP 405 Method Not Allowed")
+}

@@ -1,0 +1,101 @@
+//! The clients of each Kafka principal. With logins, a request's Basic credentials are those of a Kafka user.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::http::{HeaderMap, header};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use client::Producer;
+use operations::Session;
+use ring::digest::{SHA256, digest};
+use tokio::sync::OnceCell;
+
+use crate::Options;
+use crate::consumer_instances::{IDLE_MAX, Instances};
+use crate::error::{Error, Result};
+
+/// A password is checked with Kafka again after this time, so a changed or deleted one stops working.
+const LOGIN_VALIDITY: Duration = Duration::from_secs(60);
+
+pub(crate) struct User {
+    pub(crate) session: Session,
+    pub(crate) instances: Instances,
+    producer: OnceCell<Producer>,
+}
+
+impl User {
+    fn new(session: Session) -> Arc<Self> {
+        Arc::new(Self { session, instances: Instances::default(), producer: OnceCell::new() })
+    }
+
+    pub(crate) async fn producer(&self) -> Result<&Producer> {
+        Ok(self.producer.get_or_try_init(|| self.session.producer()).await?)
+    }
+}
+
+/// Users by a hash of their credentials, with the time of their last check.
+type Known = HashMap<Vec<u8>, (Arc<User>, Instant)>;
+
+pub(crate) struct Users {
+    options: Options,
+    everyone: Option<Arc<User>>,
+    known: Mutex<Known>,
+}
+
+impl Users {
+    pub(crate) fn start(options: Options) -> Arc<Self> {
+        let everyone = (!options.login).then(|| User::new(Session::new(options.target.clone())));
+        let users = Arc::new(Self { options, everyone, known: Mutex::default() });
+        let weak = Arc::downgrade(&users);
+        tokio::spawn(async move {
+            while let Some(users) = weak.upgrade() {
+                let all: Vec<_> = users
+                    .known()
+                    .values()
+                    .map(|(user, _)| user.clone())
+                    .chain(users.everyone.clone())
+                    .collect();
+                users.known().retain(|_, (_, checked)| checked.elapsed() < IDLE_MAX + 2 * LOGIN_VALIDITY);
+                drop(users);
+                for user in all {
+                    user.instances.close_idle().await;
+                }
+                tokio::time::sleep(Duration::from_secs(10)).await;
+            }
+        });
+        users
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn authenticate(&self, headers: &HeaderMap) -> Result<Arc<User>> {
+        if let Some(everyone) = &self.everyone {
+            return Ok(everyone.clone());
+        }
+        let basic = || {
+            let (scheme, encoded) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+            String::from_utf8(BASE64.decode(encoded.trim()).ok()?)
+                .ok()
+                .filter(|_| scheme.eq_ignore_ascii_case("basic"))
+        };
+        let credentials = basic().unwrap_or_default();
+        let (name, password) = credentials.split_once(':').ok_or_else(|| {
+            Error::new(40101, "Send a Kafka user's name and password with Basic authentication.")
+        })?;
+        let hash = digest(&SHA256, credentials.as_bytes()).as_ref().to_vec();
+        if let Some((user, _)) =
+            self.known().get(&hash).filter(|(_, checked)| checked.elapsed() < LOGIN_VALIDITY)
+        {
+            return Ok(user.clone());
+        }
+        let session = self.options.target.log_in(name, password).await?;
+        let mut known = self.known();
+        let (user, checked) = known.entry(hash).or_insert_with(|| (User::new(session), Instant::now()));
+        *checked = Instant::now();
+        Ok(user.clone())
+    }
+}

@@ -1,0 +1,180 @@
+//! What a service's listeners require of a request: TLS, a permitted origin and a login.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use axum::http::Method;
+use client::Secured;
+use security::{Error, Result, Settings};
+
+use super::authentication::Authenticator;
+use super::cors_and_host_check::Origins;
+use super::listener::Tls;
+use super::{Client, KafkaUsers, Users, bind};
+
+/// The rules of a service's listeners. The default is plain HTTP without a login, and refuses all cross-origin requests.
+#[derive(Clone, Default)]
+pub struct Access {
+    pub(super) origins: Origins,
+    pub(super) login: Option<Arc<Authenticator>>,
+    pub(super) is_open: Option<fn(&Method, &str) -> bool>,
+    /// Present if the first listener is HTTPS.
+    pub(super) tls: Option<Arc<Tls>>,
+    /// The other listeners.
+    pub(super) more: Vec<(Arc<TcpListener>, Option<Arc<Tls>>)>,
+    /// The listener for other services of this process, and their password.
+    pub(super) private: Option<(Arc<TcpListener>, String)>,
+    tls_settings: Settings,
+}
+
+impl Access {
+    /// The prefix of the settings `origin`, `methods` and `headers`.
+    pub const PREFIX: &str = "access.control.allow.";
+
+    /// Reads the settings that start with [`Self::PREFIX`].
+    pub fn from_properties(properties: &BTreeMap<String, String>) -> Self {
+        Self { origins: Origins::from_properties(properties), ..Self::default() }
+    }
+
+    /// Whether [`Self::load`] reads this setting. The `ssl.*` settings may be meant for Kafka clients as well.
+    pub fn is_setting(name: &str) -> bool {
+        const LOGIN: [&str; 7] = [
+            "authentication.method",
+            "authentication.realm",
+            "authentication.roles",
+            "authentication.skip.paths",
+            "ssl.client.authentication",
+            "super.users",
+            "allow.everyone.if.no.acl.found",
+        ];
+        LOGIN.contains(&name)
+            || [Self::PREFIX, "oauthbearer."].iter().any(|prefix| name.starts_with(prefix))
+            || (name.starts_with("ssl.") && client::Security::is_setting(name))
+    }
+
+    /// Reads a service's settings. `users` are those of a secured node in this process, and `client` reaches the cluster.
+    ///
+    /// # Errors
+    /// An invalid setting, or a file that cannot be read.
+    pub fn load(settings: &Settings, users: Option<Arc<dyn Users>>, client: &Secured) -> Result<Self> {
+        let wants_kafka =
+            settings.get("authentication.method").is_some_and(|method| method.eq_ignore_ascii_case("KAFKA"));
+        let users = match users {
+            Some(users) if wants_kafka && !users.requires_login() => {
+                return Err(Error::Config(
+                    "authentication.method=KAFKA needs a listener with SASL or client certificates"
+                        .to_owned(),
+                ));
+            }
+            None if wants_kafka => Some(Arc::new(KafkaUsers::new(client, settings)?) as _),
+            users => users,
+        };
+        let mut tls_settings = settings.clone();
+        tls_settings.retain(|name| name.starts_with("ssl."));
+        let client_auth = settings.get("ssl.client.authentication").or(settings.get("ssl.client.auth"));
+        match client_auth.map(str::to_lowercase).as_deref() {
+            Some("true") => tls_settings.set("ssl.client.auth", "required"),
+            Some("false") | None => tls_settings.set("ssl.client.auth", "none"),
+            Some(mode) => tls_settings.set("ssl.client.auth", mode),
+        }
+        let login = Authenticator::load(settings, users)?.map(Arc::new);
+        Ok(Self { login, tls_settings, ..Self::from_properties(settings.properties()) })
+    }
+
+    /// Also refuses host names of other machines, which reach a loopback listener by DNS rebinding.
+    #[must_use]
+    pub fn local_names_only(mut self, local_names_only: bool) -> Self {
+        self.origins.local_names_only = local_names_only;
+        self
+    }
+
+    /// Serves these requests without a login, to a [`Caller`](super::Caller) that has no permissions.
+    #[must_use]
+    pub fn open_to_all(self, is_open: fn(&Method, &str) -> bool) -> Self {
+        Self { is_open: Some(is_open), ..self }
+    }
+
+    /// Binds comma-separated `http://` and `https://` addresses, and returns the first. [`serve`](super::serve) serves all.
+    ///
+    /// # Errors
+    /// An invalid or taken address, or HTTPS without a certificate.
+    pub fn listen(&mut self, urls: &str) -> Result<TcpListener> {
+        let is_https = |url: &str| url.get(..8).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https://"));
+        let mut urls: Vec<_> = urls.split(',').map(str::trim).filter(|url| !url.is_empty()).collect();
+        let has_key = self.tls_settings.properties().keys().any(|name| name.starts_with("ssl.key"));
+        if !has_key && urls.iter().any(|url| !is_https(url)) && urls.iter().any(|url| is_https(url)) {
+            tracing::warn!("the https listener is not started, because ssl.keystore.location is not set");
+            urls.retain(|url| !is_https(url));
+        }
+        let tls = urls
+            .iter()
+            .any(|url| is_https(url))
+            .then(|| Tls::load(self.tls_settings.clone()))
+            .transpose()?
+            .map(Arc::new);
+        if tls.is_none()
+            && self.login.is_none()
+            && self.tls_settings.get("ssl.client.auth") == Some("required")
+        {
+            return Err(Error::Config(
+                "ssl.client.auth cannot be ignored safely: it needs an https listener".to_owned(),
+            ));
+        }
+        let mut bound = urls.into_iter().map(|url| {
+            let socket = bind(if is_https(url) { &url[8..] } else { url });
+            let socket = socket.map_err(|error| Error::Unavailable(format!("cannot bind {url}: {error}")))?;
+            Ok((socket, tls.clone().filter(|_| is_https(url))))
+        });
+        let (first, own_tls) =
+            bound.next().unwrap_or_else(|| Err(Error::Config("listeners is empty".to_owned())))?;
+        self.more =
+            bound.map(|one| one.map(|(socket, tls)| (Arc::new(socket), tls))).collect::<Result<_>>()?;
+        self.tls = own_tls;
+        Ok(first)
+    }
+
+    /// If the service needs TLS or a login, adds a loopback listener for other services of this process, and returns its URL
+    /// with their password.
+    ///
+    /// # Errors
+    /// No port is free.
+    pub fn listen_privately(&mut self) -> Result<Option<String>> {
+        if self.login.is_none() && self.tls.is_none() {
+            return Ok(None);
+        }
+        let failed = |error| Error::Unavailable(format!("cannot bind a loopback port: {error}"));
+        let socket = bind("127.0.0.1:0").map_err(failed)?;
+        let password = security::random_text();
+        let url = format!("http://ottla:{password}@{}", socket.local_addr().map_err(failed)?);
+        self.private = Some((Arc::new(socket), password));
+        Ok(Some(url))
+    }
+
+    /// `http` or `https`, as on the first listener.
+    pub fn scheme(&self) -> &'static str {
+        if self.tls.is_some() { "https" } else { "http" }
+    }
+
+    /// Returns a client for other instances of the service, with the listener's stores.
+    ///
+    /// # Errors
+    /// A store that cannot be read.
+    pub fn peer_client(&self) -> Result<Client> {
+        if self.tls.is_some() { super::client_for(&self.tls_settings) } else { Ok(super::client()) }
+    }
+
+    pub(crate) fn has_more_listeners(&self) -> bool {
+        !self.more.is_empty() || self.private.is_some()
+    }
+}
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access")
+            .field("scheme", &self.scheme())
+            .field("has_login", &self.login.is_some())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,76 @@
+//! Processing errors of a running query: all are counted, and the latest are kept for display.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+const KEPT: usize = 20;
+/// The most that wait for the processing log. Others are only counted.
+const UNLOGGED_MAX: usize = 1000;
+/// Longer messages, which quote large values, are truncated.
+const TEXT_MAX: usize = 1000;
+
+#[derive(Debug)]
+pub(crate) struct Problem {
+    pub(crate) text: String,
+    pub(crate) time: i64,
+    /// The topic, if a record could not be deserialized.
+    pub(crate) unreadable_in: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Problems {
+    count: AtomicU64,
+    last: Mutex<VecDeque<String>>,
+    unlogged: Mutex<Vec<Problem>>,
+}
+
+impl Problems {
+    pub(crate) fn add(&self, text: String) {
+        self.add_many(1, text);
+    }
+
+    pub(crate) fn add_many(&self, count: u64, text: String) {
+        self.record(count, text, None);
+    }
+
+    pub(crate) fn add_unreadable(&self, topic: &str, text: String) {
+        self.record(1, text, Some(topic));
+    }
+
+    pub(crate) fn take_unlogged(&self) -> Vec<Problem> {
+        std::mem::take(&mut self.unlogged.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn record(&self, count: u64, mut text: String, unreadable_in: Option<&str>) {
+        text.truncate(text.floor_char_boundary(TEXT_MAX));
+        self.count.fetch_add(count, Ordering::Relaxed);
+        let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
+        if unlogged.len() < UNLOGGED_MAX {
+            unlogged.push(Problem {
+                text: text.clone(),
+                time: crate::clock_and_random::now(),
+                unreadable_in: unreadable_in.map(str::to_owned),
+            });
+        }
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.len() == KEPT {
+            last.pop_front();
+        }
+        last.push_back(text);
+    }
+
+    /// Collects the evaluation errors recorded on this thread.
+    pub(crate) fn collect(&self) {
+        crate::expression::problems().into_iter().for_each(|text| self.add(text));
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Returns the latest errors, oldest first.
+    pub(crate) fn last(&self) -> Vec<String> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+    }
+}

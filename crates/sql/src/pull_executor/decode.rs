@@ -1,0 +1,120 @@
+//! Turns records into the rows of a scan. Columns that the query does not use are checked but not built, so that all queries
+//! skip the same unreadable records.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use streams::{BoxError, SerdeRef};
+
+use super::RawRecord;
+use crate::catalog::Source;
+use crate::data::value::{Key, Row, Value};
+use crate::error::{Error, Result};
+use crate::formats::Codec;
+use crate::json_sampling;
+use crate::processing_errors::Problems;
+use crate::pull_plan::Scan;
+use crate::schema::Role;
+use crate::streaming_query::{Columns, Part, Place, TimeOf, key_serde};
+
+/// A codec, the columns to build, and the buffer for them.
+struct Half(Box<dyn Codec>, Vec<bool>, Vec<Value>);
+
+pub(super) struct Decoder {
+    source: Arc<Source>,
+    columns: Columns,
+    key: Half,
+    windowed_key: Option<SerdeRef<Key>>,
+    value: Half,
+    time: Option<TimeOf>,
+    timestamps: RangeInclusive<i64>,
+    /// The width of the rows, if only columns of the record's value are used. The others then stay null.
+    width_if_plain: Option<usize>,
+}
+
+impl Decoder {
+    pub(super) fn new(scan: &Scan) -> Result<Self> {
+        let source = scan.source.clone();
+        let (columns, scope, _) = Columns::of(&source, &source.name);
+        let half = |is_key: bool| -> Result<Half> {
+            let (part, role) = if is_key { (Part::Key, Role::Key) } else { (Part::Value, Role::Value) };
+            let slots = scope.0.iter().zip(&scan.used).filter(|(slot, _)| slot.part == part);
+            let own = source.schema.0.iter().filter(|column| (column.role == Role::Key) == is_key);
+            let is_time = |name: &str| source.timestamp.as_ref().is_some_and(|time| time.column == name);
+            let used = slots
+                .zip(own)
+                .filter(|(_, column)| column.role == role)
+                .map(|((slot, is_used), _)| *is_used || is_time(&slot.name));
+            Ok(Half(source.codec(is_key)?, used.collect(), Vec::new()))
+        };
+        let is_plain =
+            scope.0.iter().zip(&scan.used).all(|(slot, is_used)| !is_used || slot.part == Part::Value)
+                && source.schema.0.iter().all(|column| matches!(column.role, Role::Key | Role::Value));
+        Ok(Self {
+            width_if_plain: is_plain.then_some(scope.0.len()),
+            key: half(true)?,
+            windowed_key: source.windowing.map(|_| key_serde(&source, None)).transpose()?,
+            value: half(false)?,
+            time: source.timestamp.as_ref().map(|column| TimeOf::new(column, &source.schema)).transpose()?,
+            timestamps: scan.timestamps.clone(),
+            columns,
+            source,
+        })
+    }
+
+    /// Returns `None` for a record that is out of bounds, or unreadable and therefore counted as a problem.
+    pub(super) fn decode(&mut self, record: &RawRecord<'_>, problems: &Problems) -> Result<Option<&[Value]>> {
+        if !self.timestamps.contains(&record.place.timestamp) {
+            return Ok(None);
+        }
+        let read = self.read(record);
+        let Place { partition, offset, .. } = record.place;
+        let topic = &self.source.topic;
+        if self.source.is_sampled
+            && let Some(reason) = json_sampling::misfit(&self.source, record.value, read.is_err())
+        {
+            return Err(Error::statement(format!(
+                "The record at {topic}-{partition} offset {offset} does not fit the columns that were inferred from other \
+                 records: {reason}. Declare the columns with CREATE STREAM."
+            )));
+        }
+        Ok(read
+            .inspect_err(|error| {
+                problems.add_unreadable(topic, format!("{topic}-{partition} offset {offset}: {error}"))
+            })
+            .ok()
+            .map(|()| &self.value.2[..]))
+    }
+
+    fn read(&mut self, record: &RawRecord<'_>) -> Result<(), BoxError> {
+        let key = match (record.key, &self.windowed_key, &mut self.key) {
+            (None, ..) => None,
+            (Some(bytes), Some(keys), _) => Some(keys.deserialize(&self.source.topic, bytes)?),
+            (Some(bytes), None, Half(codec, used, columns)) => {
+                codec.read_used(bytes, used, columns)?;
+                Some(Key::of(std::mem::take(columns)))
+            }
+        };
+        let Half(codec, used, values) = &mut self.value;
+        if self.width_if_plain.is_none() {
+            values.clear();
+        }
+        codec.read_used(record.value, used, values)?;
+        let row = Row(std::mem::take(values));
+        let timestamp =
+            self.time.as_ref().map_or(record.place.timestamp, |time| time.find(key.as_ref(), Some(&row)));
+        if timestamp < 0 && self.time.is_some() {
+            return Err("the TIMESTAMP column is null, negative or unreadable".into());
+        }
+        *values = row.0;
+        match self.width_if_plain {
+            Some(width) if values.len() == width => {}
+            Some(width) => values.resize(width, Value::Null),
+            None => self.columns.complete(values, key.as_ref(), &Place { timestamp, ..record.place }),
+        }
+        if let Some(key) = key {
+            self.key.2 = key.columns;
+        }
+        Ok(())
+    }
+}

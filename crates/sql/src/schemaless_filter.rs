@@ -1,0 +1,383 @@
+//! A WHERE condition over records that have no declared schema.
+//!
+//! Columns are the fields of a JSON value, so their types can differ from record to record. The condition is compiled once for each
+//! combination of types that occurs.
+
+use std::borrow::Cow;
+
+use ::formats::codec::json::{members, read_value};
+use serde_json::value::RawValue;
+
+use crate::data::types::SqlType;
+use crate::data::value::Value;
+use crate::error::{Error, Result};
+use crate::expression::{Compiled, compile, problems};
+use crate::syntax::expression::Expression;
+
+/// Longer conditions are refused.
+const TEXT_MAX: usize = 64 << 10;
+/// The most combinations of types that are remembered.
+const VARIANTS_MAX: usize = 256;
+
+/// A record that is tested. Keys and values are decoded text.
+pub trait Candidate {
+    /// The key, or `None` if it is null.
+    fn key(&self) -> Option<&str>;
+    /// The value, or `None` for a tombstone.
+    fn value(&self) -> Option<&str>;
+    /// The value of the last header with this name.
+    fn header(&self, name: &str) -> Option<String>;
+    /// The partition, the offset and the timestamp.
+    fn position(&self) -> (i32, i64, i64);
+}
+
+/// A parsed condition. Besides the fields of the value it may use `ROWKEY`, `ROWVALUE`, `ROWTIME`, `ROWPARTITION`, `ROWOFFSET` and
+/// `HEADERS['name']`.
+#[derive(Debug)]
+pub struct Predicate {
+    /// Its slots are indexes of `columns`.
+    condition: Expression,
+    columns: Vec<Column>,
+    /// Whether any record has had each column.
+    seen: Vec<bool>,
+    /// The most recently used comes last.
+    variants: Vec<(Vec<Shape>, Result<Compiled>)>,
+    shapes: Vec<Shape>,
+    row: Vec<Value>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Column {
+    Key(Vec<Step>),
+    Value(Vec<Step>),
+    ValueText,
+    Header(String),
+    Partition,
+    Offset,
+    Time,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Step {
+    Field(String),
+    /// From 1, or from the end if negative.
+    Index(i32),
+}
+
+/// The type of a JSON value, and whether it is an array of that type. Objects are strings.
+type Shape = (Scalar, bool);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scalar {
+    Null,
+    Boolean,
+    Bigint,
+    Double,
+    String,
+}
+
+impl Predicate {
+    /// Parses a condition, with or without the word WHERE.
+    ///
+    /// # Errors
+    /// A syntax error, an unknown function, or an expression that is not a condition.
+    pub fn parse(text: &str) -> Result<Self> {
+        if text.len() > TEXT_MAX {
+            return Err(Error::statement(format!("the condition is longer than {TEXT_MAX} bytes")));
+        }
+        let mut text = text.trim_end().trim_end_matches(';').to_owned();
+        if text.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("where ")) {
+            // Blanks keep the positions in error messages right.
+            text.replace_range(..5, "     ");
+        }
+        let mut columns = Vec::new();
+        let condition = resolve(&crate::syntax::parser::expression(&text)?, &[], &mut columns)?;
+        Ok(Self {
+            condition,
+            seen: vec![false; columns.len()],
+            columns,
+            variants: Vec::new(),
+            shapes: Vec::new(),
+            row: Vec::new(),
+        })
+    }
+
+    /// Whether the condition uses the key, and whether it uses the value.
+    pub fn uses(&self) -> (bool, bool) {
+        let any = |test: fn(&Column) -> bool| self.columns.iter().any(test);
+        (
+            any(|column| matches!(column, Column::Key(_))),
+            any(|column| matches!(column, Column::Value(_) | Column::ValueText)),
+        )
+    }
+
+    /// A field of the condition that no tested record has had.
+    pub fn unseen_field(&self) -> Option<String> {
+        self.columns.iter().zip(&self.seen).find_map(|(column, seen)| match column {
+            Column::Key(path) | Column::Value(path) if !seen && !path.is_empty() => {
+                let step = |step: &Step| match step {
+                    Step::Field(name) => format!("->{name}"),
+                    Step::Index(index) => format!("[{index}]"),
+                };
+                Some(path.iter().map(step).collect::<String>().trim_start_matches("->").to_owned())
+            }
+            _ => None,
+        })
+    }
+
+    /// Tests a record. A missing field is null.
+    ///
+    /// # Errors
+    /// Why the condition cannot be evaluated for this record, such as a string where a number is compared.
+    pub fn matches(&mut self, record: &impl Candidate) -> Result<bool, String> {
+        self.evaluate(record)
+    }
+
+    /// Not generic, so that it is compiled with this crate's optimization level.
+    #[inline(never)]
+    fn evaluate(&mut self, record: &dyn Candidate) -> Result<bool, String> {
+        let (mut key_members, mut value_members) = (None, None);
+        self.shapes.clear();
+        self.row.clear();
+        let (partition, offset, time) = record.position();
+        let text = |text: Option<&str>| ((Scalar::String, false), text.map_or(Value::Null, Value::text));
+        let number = |number| ((Scalar::Bigint, false), Value::Bigint(number));
+        for (column, seen) in self.columns.iter().zip(&mut self.seen) {
+            let mut field = |found: Option<&str>| {
+                *seen |= found.is_some();
+                typed(found.unwrap_or("null"))
+            };
+            let (shape, value) = match column {
+                Column::Key(path) if path.is_empty() => match record.key() {
+                    Some(key) if key.starts_with('"') => typed(key).unwrap_or_else(|_| text(Some(key))),
+                    key => text(key),
+                },
+                Column::Key(path) => field(find_in_root(record.key(), &mut key_members, path))?,
+                Column::Value(path) => match record.value() {
+                    Some(value) if !value.trim_start().starts_with('{') => {
+                        return Err("the value is not a JSON object; use ROWVALUE for its text".to_owned());
+                    }
+                    value => field(find_in_root(value, &mut value_members, path))?,
+                },
+                Column::ValueText => text(record.value()),
+                Column::Header(name) => text(record.header(name).as_deref()),
+                Column::Partition => number(partition.into()),
+                Column::Offset => number(offset),
+                Column::Time => number(time),
+            };
+            self.shapes.push(shape);
+            self.row.push(value);
+        }
+        match self.variants.iter().rposition(|(shapes, _)| *shapes == self.shapes) {
+            Some(index) => {
+                let last = self.variants.len() - 1;
+                if index != last {
+                    self.variants.swap(index, last);
+                }
+            }
+            None => {
+                if self.variants.len() == VARIANTS_MAX {
+                    self.variants.clear();
+                }
+                self.variants.push((self.shapes.clone(), self.compile()));
+            }
+        }
+        let holds = match &self.variants[self.variants.len() - 1].1 {
+            Ok(compiled) => compiled.holds(&self.row),
+            // A function cannot choose an overload for a null of unknown type; its result would be null.
+            Err(_) if self.shapes.iter().any(|shape| shape.0 == Scalar::Null) => false,
+            Err(error) => return Err(error.message.clone()),
+        };
+        problems().pop().filter(|_| !holds).map_or(Ok(holds), Err)
+    }
+
+    fn compile(&self) -> Result<Compiled> {
+        let condition = self.condition.rewrite::<Error>(&mut |part| {
+            Ok(matches!(part, Expression::Slot(slot) if self.shapes[*slot] == (Scalar::Null, false))
+                .then_some(Expression::Null))
+        })?;
+        let compiled = compile(&condition, &self.shapes.iter().copied().map(kind).collect::<Vec<_>>())?;
+        match &compiled.kind {
+            None | Some(SqlType::Boolean) => Ok(compiled),
+            Some(kind) => Err(Error::statement(format!("the filter is of type {kind}, not a condition"))),
+        }
+    }
+}
+
+/// Replaces columns, with the fields and constant subscripts that follow them, by slots.
+fn resolve(expression: &Expression, variables: &[String], columns: &mut Vec<Column>) -> Result<Expression> {
+    expression.rewrite(&mut |part| match part {
+        Expression::Lambda(names, body) => {
+            let body = resolve(body, &[variables, names].concat(), columns)?;
+            Ok(Some(Expression::Lambda(names.clone(), Box::new(body))))
+        }
+        Expression::Call { name, at, .. } if !crate::functions::names().any(|known| known == name) => {
+            crate::functions::resolved(name, &[]).map(|_| None).map_err(|error| error.at(at.0))
+        }
+        _ => Ok(column(part, variables).map(|column| {
+            Expression::Slot(columns.iter().position(|known| *known == column).unwrap_or_else(|| {
+                columns.push(column);
+                columns.len() - 1
+            }))
+        })),
+    })
+}
+
+fn column(expression: &Expression, variables: &[String]) -> Option<Column> {
+    let (inner, step) = match expression {
+        Expression::Column { source: None, name, .. } if variables.contains(name) => return None,
+        Expression::Column { source: None, name, .. } => return Some(root(name)),
+        Expression::Column { source: Some(source), name, .. } => (root(source), Step::Field(name.clone())),
+        Expression::Field(inner, name) => (column(inner, variables)?, Step::Field(name.clone())),
+        Expression::Subscript(inner, index) => match &**index {
+            Expression::String(name) => (column(inner, variables)?, Step::Field(name.clone())),
+            Expression::Integer(index) => (column(inner, variables)?, Step::Index(*index)),
+            _ => return None,
+        },
+        _ => return None,
+    };
+    match (inner, step) {
+        (Column::Value(path), Step::Field(name)) if path == [Step::Field("HEADERS".to_owned())] => {
+            Some(Column::Header(name))
+        }
+        (Column::ValueText, step) => Some(Column::Value(vec![step])),
+        (Column::Value(path), step) => Some(Column::Value([path, vec![step]].concat())),
+        (Column::Key(path), step) => Some(Column::Key([path, vec![step]].concat())),
+        _ => None,
+    }
+}
+
+fn root(name: &str) -> Column {
+    match name {
+        "ROWKEY" => Column::Key(Vec::new()),
+        "ROWVALUE" => Column::ValueText,
+        "ROWTIME" => Column::Time,
+        "ROWPARTITION" => Column::Partition,
+        "ROWOFFSET" => Column::Offset,
+        _ => Column::Value(vec![Step::Field(name.to_owned())]),
+    }
+}
+
+type Members<'a> = Vec<(Cow<'a, str>, &'a RawValue)>;
+
+/// Like [`find`], but the outermost object is parsed once for all columns, into `parsed`.
+fn find_in_root<'a>(
+    json: Option<&'a str>,
+    parsed: &mut Option<Members<'a>>,
+    path: &[Step],
+) -> Option<&'a str> {
+    let json = json?;
+    let [Step::Field(name), rest @ ..] = path else { return find(json, path) };
+    find(member(parsed.get_or_insert_with(|| members(json).unwrap_or_default()), name)?, rest)
+}
+
+/// A member with the exact name is preferred to one in another letter case.
+fn member<'a>(all: &Members<'a>, name: &str) -> Option<&'a str> {
+    let in_other_case =
+        |own: &str| own.eq_ignore_ascii_case(name) || !own.is_ascii() && own.to_uppercase() == name;
+    let exact = all.iter().rfind(|(own, _)| own == name);
+    exact.or_else(|| all.iter().rfind(|(own, _)| in_other_case(own))).map(|(_, value)| value.get())
+}
+
+/// Returns the JSON text at a path.
+fn find<'a>(json: &'a str, path: &[Step]) -> Option<&'a str> {
+    path.iter().try_fold(json, |json, step| match step {
+        Step::Field(name) => member(&members(json).ok()?, name),
+        Step::Index(index) => {
+            let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+            let place =
+                if *index < 0 { items.len() as i64 + i64::from(*index) } else { i64::from(*index) - 1 };
+            Some(items.get(usize::try_from(place).ok()?)?.get())
+        }
+    })
+}
+
+fn scalar(json: &str) -> Scalar {
+    match json.as_bytes().first() {
+        Some(b'n') => Scalar::Null,
+        Some(b't' | b'f') => Scalar::Boolean,
+        Some(b'-' | b'0'..=b'9') if json.parse::<i64>().is_ok() => Scalar::Bigint,
+        Some(b'-' | b'0'..=b'9') => Scalar::Double,
+        _ => Scalar::String,
+    }
+}
+
+fn typed(json: &str) -> Result<(Shape, Value), String> {
+    let shape = if json.starts_with('[') {
+        let items: Vec<&RawValue> = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        let common = items.iter().map(|item| scalar(item.get())).fold(Scalar::Null, |common, item| {
+            match (common, item) {
+                (one, Scalar::Null) | (Scalar::Null, one) => one,
+                (Scalar::Bigint, Scalar::Double) | (Scalar::Double, Scalar::Bigint) => Scalar::Double,
+                _ if common == item => common,
+                _ => Scalar::String,
+            }
+        });
+        (common, true)
+    } else {
+        (scalar(json), false)
+    };
+    Ok((shape, read_value(json, &kind(shape))?))
+}
+
+fn kind((scalar, is_array): Shape) -> SqlType {
+    let kind = match scalar {
+        Scalar::Boolean => SqlType::Boolean,
+        Scalar::Bigint => SqlType::Bigint,
+        Scalar::Double => SqlType::Double,
+        Scalar::Null | Scalar::String => SqlType::String,
+    };
+    if is_array { SqlType::array(kind) } else { kind }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Candidate for &str {
+        fn key(&self) -> Option<&str> {
+            Some(r#"{"id":7}"#)
+        }
+
+        fn value(&self) -> Option<&str> {
+            Some(self)
+        }
+
+        fn header(&self, name: &str) -> Option<String> {
+            (name == "trace").then(|| "abc".to_owned())
+        }
+
+        fn position(&self) -> (i32, i64, i64) {
+            (1, 2, 3)
+        }
+    }
+
+    #[test]
+    fn conditions_see_fields_of_any_type() {
+        let value = r#"{"id": 9007199254740993, "price": 19.99, "user": {"name": "Ann", "tags": ["a", "b"]}, "größe": true}"#;
+        for (condition, expect) in [
+            ("id = 9007199254740993", true),
+            ("id = 9007199254740992", false),
+            ("WHERE price = 19.99 AND größe", true),
+            ("user->name LIKE 'A%' AND user.name = 'Ann' AND user['tags'][2] = 'b'", true),
+            ("ARRAY_CONTAINS(user->tags, 'c')", false),
+            ("ARRAY_LENGTH(FILTER(user->tags, tag => tag > 'a')) = 1", true),
+            ("missing IS NULL AND (missing > 5 OR price > 5)", true),
+            ("ABS(missing) > 1", false),
+            ("ROWKEY->id = 7 AND HEADERS['trace'] = 'abc' AND ROWVALUE LIKE '%Ann%'", true),
+            ("ROWPARTITION = 1 AND ROWOFFSET = 2 AND ROWTIME = 3", true),
+        ] {
+            assert_eq!(Predicate::parse(condition).unwrap().matches(&value), Ok(expect), "{condition}");
+        }
+    }
+
+    #[test]
+    fn a_record_that_cannot_be_tested_is_an_error_of_that_record() {
+        let mut predicate = Predicate::parse("n > 5").unwrap();
+        let results = [r#"{"n":6}"#, r#"{"n":"x"}"#, "plain", r#"{"n":5.5}"#, "{}"]
+            .map(|value| predicate.matches(&value).ok());
+        assert_eq!(results, [Some(true), None, None, Some(true), Some(false)]);
+        assert!(Predicate::parse("n >").is_err());
+        assert!(Predicate::parse("LENN(n) > 1").unwrap_err().message.contains("Did you mean LEN?"));
+    }
+}

@@ -1,0 +1,330 @@
+//! The state replayed from the command topic: an engine, and the statements that failed on replay.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::statement_inputs::{Facts, Subjects};
+use super::table_shards::peers::Announcement;
+use crate::engine::{Effect, Engine};
+use crate::error::{Error, Result};
+use crate::formats::schema_registry::SchemasRef;
+use crate::settings::Properties;
+use crate::stored_plan::StoredPlan;
+
+/// Format 2 repartitions join sides whose key formats differ, and is subject to more checks. Format 3 checks the columns
+/// of a source against its registered schemas. Format 4 stores the plan of a query, and writes a bare Avro `bytes` value
+/// without its length.
+pub(super) const FORMAT: u32 = 4;
+
+/// A statement in the command topic, with all inputs needed to replay it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    /// [`FORMAT`] when it was written. Format 1 did not have this field.
+    #[serde(default)]
+    pub(super) format: u32,
+    pub(super) sql: String,
+    #[serde(default)]
+    pub(super) properties: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(super) subjects: Subjects,
+    /// Partition counts by topic.
+    #[serde(default)]
+    pub(super) partitions: BTreeMap<String, i32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) plan: Option<StoredPlan>,
+}
+
+/// A statement that failed on replay.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct SetAside {
+    pub(super) offset: i64,
+    pub(super) sql: String,
+    pub(super) why: String,
+}
+
+/// The result of a statement.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Outcome {
+    pub(super) message: String,
+    pub(super) query: Option<String>,
+}
+
+pub(super) struct State {
+    pub(super) engine: Engine,
+    pub(super) set_aside: Vec<SetAside>,
+    /// The latest announcement of each server.
+    pub(super) servers: BTreeMap<u64, Arc<Announcement>>,
+    schemas: SchemasRef,
+    /// The outcomes of recent statements, for the requests that wait for them.
+    outcomes: VecDeque<(String, Result<Outcome>)>,
+    changed: watch::Sender<u64>,
+}
+
+const OUTCOMES: usize = 1000;
+
+impl State {
+    pub(super) fn new(schemas: SchemasRef, properties: Properties) -> Self {
+        let mut engine = Engine { properties, ..Engine::default() };
+        engine.catalog.schemas = schemas.clone();
+        Self {
+            engine,
+            set_aside: Vec::new(),
+            servers: BTreeMap::new(),
+            schemas,
+            outcomes: VecDeque::new(),
+            changed: watch::channel(0).0,
+        }
+    }
+
+    /// Returns a receiver that is notified of every change.
+    pub(super) fn changes(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    pub(super) fn announce(&mut self, announcement: Announcement) {
+        self.servers.retain(|_, known| known.url != announcement.url);
+        self.servers.insert(announcement.id, Arc::new(announcement));
+    }
+
+    /// Executes an entry on a copy of the engine, and records its facts and plan in the entry. A stored plan
+    /// must still be compatible.
+    pub(super) fn attempt(&self, entry: &mut Entry) -> Result<(Engine, Vec<Effect>)> {
+        let mut engine = self.engine.clone();
+        let queries_before = entry.plan.as_ref().map_or(engine.next_query, |plan| plan.queries_before);
+        engine.next_query = queries_before;
+        let facts = Facts::new(&self.schemas, entry.subjects.clone());
+        engine.catalog.schemas = SchemasRef(facts.clone());
+        engine.catalog.partitions.extend(entry.partitions.clone());
+        engine.properties.overlay(entry.properties.clone());
+        engine.catalog.replayed_format = Some(entry.format);
+        let mut effects = Vec::new();
+        for (statement, text) in engine.prepare(&entry.sql)? {
+            effects.push(engine.execute(&statement, &text, 0)?);
+        }
+        engine.properties = self.engine.properties.clone();
+        for effect in &effects {
+            match effect {
+                Effect::AlteredSystem { name, value } => {
+                    engine.properties.overlay([(name.clone(), value.clone())])
+                }
+                Effect::Started(id) => {
+                    let planned = &engine.queries[id].planned;
+                    let plan = StoredPlan::new(&planned.outline, &planned.topology, queries_before);
+                    entry.plan.get_or_insert_with(|| plan.clone()).check_continued_by(&plan)?;
+                }
+                _ => {}
+            }
+        }
+        engine.catalog.schemas = self.schemas.clone();
+        engine.catalog.replayed_format = None;
+        entry.subjects = facts.subjects();
+        Ok((engine, effects))
+    }
+
+    /// Like [`Self::attempt`], for a statement that is not stored yet.
+    pub(super) fn attempt_new(&self, entry: &mut Entry) -> Result<(Engine, Vec<Effect>)> {
+        let (engine, effects) = self.attempt(entry)?;
+        for effect in &effects {
+            if let Effect::Started(id) = effect
+                && !self.engine.queries.contains_key(id)
+            {
+                let is_id_given = engine.next_query == self.engine.next_query;
+                super::internal_topics::check_new(&engine.queries[id], is_id_given, &engine)?;
+            }
+        }
+        Ok((engine, effects))
+    }
+
+    /// Applies an entry of the command topic, or records it as skipped if it fails.
+    pub(super) fn apply(&mut self, offset: i64, id: &str, mut entry: Entry) {
+        self.engine.catalog.offset = offset;
+        let outcome = match self.attempt(&mut entry) {
+            Ok((engine, effects)) => {
+                self.engine = engine;
+                Ok(effects.last().map_or_else(|| Outcome { message: String::new(), query: None }, told))
+            }
+            Err(error) => {
+                tracing::warn!(offset, sql = entry.sql, %error, "skipping a statement of the command topic");
+                self.set_aside(offset, &entry.sql, &error);
+                Err(error)
+            }
+        };
+        if self.outcomes.len() == OUTCOMES {
+            self.outcomes.pop_front();
+        }
+        self.outcomes.push_back((id.to_owned(), outcome));
+        self.changed.send_modify(|count| *count += 1);
+    }
+
+    pub(super) fn set_aside(&mut self, offset: i64, sql: &str, error: &Error) {
+        self.set_aside.push(SetAside { offset, sql: sql.to_owned(), why: error.message.clone() });
+    }
+
+    pub(super) fn outcome(&self, id: &str) -> Option<&Result<Outcome>> {
+        self.outcomes.iter().rfind(|(known, _)| known == id).map(|(_, outcome)| outcome)
+    }
+}
+
+/// Converts an effect to the outcome reported to the client.
+pub(super) fn told(effect: &Effect) -> Outcome {
+    let (message, query) = match effect {
+        Effect::Done(text) => (text.clone(), None),
+        Effect::Created(source) => (format!("{} created", capital(source.kind.word())), None),
+        Effect::Started(id) => (format!("Created query with ID {id}"), Some(id.clone())),
+        Effect::Dropped { source, delete_topic: _ } => {
+            (format!("Source `{}` (topic: {}) was dropped.", source.name, source.topic), None)
+        }
+        Effect::Terminated(ids) => ("Query terminated.".to_owned(), Some(ids.join(", "))),
+        Effect::Paused(ids, true) => ("Query paused.".to_owned(), Some(ids.join(", "))),
+        Effect::Paused(ids, false) => ("Query resumed.".to_owned(), Some(ids.join(", "))),
+        Effect::AlteredSystem { name, value } => {
+            (format!("System variable {name} was set to {value}."), None)
+        }
+        Effect::Insert(_) | Effect::Ask(_) => (String::new(), None),
+    };
+    Outcome { message, query }
+}
+
+fn capital(word: &str) -> String {
+    word[..1].to_uppercase() + &word[1..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(sql: &str) -> Entry {
+        Entry { sql: sql.to_owned(), ..Entry::default() }
+    }
+
+    const STREAM: &str =
+        "CREATE STREAM s (k INT KEY, x INT) WITH (kafka_topic='t', value_format='JSON', partitions=1);";
+
+    /// Returns the entries as a server writes them.
+    fn written(statements: &[&str]) -> Vec<Entry> {
+        let mut state = State::new(SchemasRef::default(), Properties::default());
+        let write = |sql: &&str| {
+            let mut entry = Entry { format: FORMAT, ..entry(sql) };
+            state.attempt(&mut entry).unwrap();
+            state.apply(0, "", entry.clone());
+            serde_json::from_str(&serde_json::to_string(&entry).unwrap()).unwrap()
+        };
+        statements.iter().map(write).collect()
+    }
+
+    /// These names are in users' clusters. If this fails, the change needs a new plan version.
+    #[test]
+    fn plans_of_version_1_keep_their_state_names() {
+        let statements = [
+            STREAM,
+            "CREATE TABLE a AS SELECT x, COUNT(*) AS n FROM s WHERE k > 0 GROUP BY x;",
+            "CREATE TABLE w AS SELECT k, SUM(x) AS n FROM s WINDOW TUMBLING (SIZE 1 HOUR) GROUP BY k EMIT FINAL;",
+            "CREATE STREAM j AS SELECT s.x AS x, n FROM s JOIN a ON s.x = a.x;",
+            "CREATE STREAM v AS SELECT s.k, j.n FROM s LEFT JOIN j WITHIN 1 HOUR GRACE PERIOD 1 HOUR ON s.k = j.x;",
+        ];
+        let plans: Vec<String> =
+            written(&statements).into_iter().filter_map(|entry| Some(entry.plan?.state.join(", "))).collect();
+        assert_eq!(
+            plans,
+            [
+                "store Aggregate-Materialize, topic A, topic Aggregate-Materialize-repartition, topic t",
+                "store Aggregate-Materialize, topic W, topic t",
+                "store A-2, topic A, topic J, topic KSTREAM-PROCESSOR-0000000005-repartition, topic t",
+                "store KSTREAM-JOINTHIS-0000000006-store, store KSTREAM-OUTEROTHER-0000000007-store, store KSTREAM-OUTERSHARED-0000000006-store, topic J, topic V, topic t"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_query_whose_state_would_move_is_not_started_and_later_ones_keep_their_ids() {
+        let mut entries = written(&[
+            STREAM,
+            "CREATE TABLE a AS SELECT x, COUNT(*) FROM s GROUP BY x;",
+            "CREATE STREAM b AS SELECT * FROM s;",
+        ]);
+        entries[1].plan.as_mut().unwrap().state[0] += "-of-an-older-planner";
+        let mut state = State::new(SchemasRef::default(), Properties::default());
+        entries.into_iter().for_each(|entry| state.apply(0, "", entry));
+        assert_eq!(state.engine.queries.keys().collect::<Vec<_>>(), ["CSAS_B_2"]);
+        assert!(state.set_aside[0].why.ends_with("It is not started, so that its state stays intact."));
+    }
+
+    #[test]
+    fn what_cannot_be_carried_out_is_set_aside() {
+        let mut state = State::new(SchemasRef::default(), Properties::default());
+        state.apply(0, "a", entry("CREATE STREAM s (x INT) WITH (kafka_topic='t', value_format='JSON');"));
+        state.apply(1, "b", entry("CREATE STREAM broken AS SELECT nothing FROM s;"));
+        state.apply(2, "c", entry("CREATE STREAM o AS SELECT x + 1 AS y FROM s;"));
+        assert_eq!(state.outcome("a").unwrap().as_ref().unwrap().message, "Stream created");
+        assert_eq!(state.outcome("c").unwrap().as_ref().unwrap().query.as_deref(), Some("CSAS_O_1"));
+        let aside: Vec<(i64, &str)> = state.set_aside.iter().map(|one| (one.offset, &*one.sql)).collect();
+        assert_eq!(aside, [(1, "CREATE STREAM broken AS SELECT nothing FROM s;")]);
+        assert_eq!(*state.changes().borrow(), 3);
+    }
+
+    #[test]
+    fn a_topic_of_an_older_statement_keeps_the_length_of_bare_avro_bytes() {
+        let schemas = SchemasRef(Arc::new(crate::conformance_tests::memory::Memory::default()));
+        let mut state = State::new(schemas, Properties::default());
+        for (format, sql) in [
+            (
+                3,
+                "CREATE STREAM old (k BYTES KEY, x INT) WITH (kafka_topic='a', format='AVRO', partitions=2);",
+            ),
+            (
+                4,
+                "CREATE OR REPLACE STREAM old (k BYTES KEY, x INT, y INT) WITH (kafka_topic='a', format='AVRO');",
+            ),
+            (4, "CREATE STREAM again (k BYTES KEY, x INT) WITH (kafka_topic='a', format='AVRO');"),
+            (4, "CREATE STREAM copied AS SELECT * FROM old;"),
+            (
+                4,
+                "CREATE TABLE fresh (k BYTES PRIMARY KEY, z INT) WITH (kafka_topic='b', format='AVRO', partitions=2);",
+            ),
+            (4, "CREATE STREAM joined AS SELECT old.k, z FROM old JOIN fresh ON old.k = fresh.k;"),
+        ] {
+            state.apply(0, "", Entry { format, ..entry(sql) });
+        }
+        assert_eq!(state.set_aside, []);
+        let key = [crate::data::value::Value::Bytes("ab".into())];
+        for (name, expected) in [("OLD", "\x04ab"), ("AGAIN", "\x04ab"), ("COPIED", "ab"), ("FRESH", "ab")] {
+            let codec = state.engine.catalog.sources[name].codec(true).unwrap();
+            let bytes = codec.write(&key).unwrap().unwrap();
+            assert_eq!(
+                (&bytes[5..], &codec.read(&bytes).unwrap()[..]),
+                (expected.as_bytes(), &key[..]),
+                "{name}"
+            );
+        }
+        let join = state.engine.queries["CSAS_JOINED_2"].planned.topology.describe();
+        assert!(join.contains("-repartition"), "{join}");
+    }
+
+    #[test]
+    fn a_stored_statement_keeps_its_columns() {
+        let schemas = SchemasRef(std::sync::Arc::new(crate::conformance_tests::memory::Memory::default()));
+        for subject in ["t-key", "t-value"] {
+            schemas
+                .0
+                .register(
+                    subject,
+                    registry::Kind::Protobuf,
+                    r#"syntax = "proto3"; message M { int32 id = 1; }"#,
+                )
+                .unwrap();
+        }
+        for (format, expected) in [(0, ["ID", "ID"]), (2, ["ID", "ID"]), (FORMAT, ["ROWKEY", "ID"])] {
+            let mut state = State::new(schemas.clone(), Properties::default());
+            state.apply(
+                0,
+                "a",
+                Entry { format, ..entry("CREATE TABLE t WITH (kafka_topic='t', format='PROTOBUF');") },
+            );
+            let columns = &state.engine.catalog.sources["T"].schema.0;
+            assert_eq!(columns.iter().map(|column| &*column.name).collect::<Vec<_>>(), expected);
+        }
+    }
+}

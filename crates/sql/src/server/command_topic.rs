@@ -1,0 +1,84 @@
+//! The command topic: the log of statements that all servers of a service replay.
+
+use std::hash::{BuildHasher, Hasher};
+use std::sync::PoisonError;
+
+use bytes::Bytes;
+use registry::{Journal, JournalOptions, Shared};
+
+use super::command_replay::{Entry, Outcome, State};
+use super::table_shards::peers::Announcement;
+use super::{Options, unreachable};
+use crate::error::{Error, Result};
+
+pub(super) struct Statements {
+    journal: Journal,
+    state: Shared<State>,
+}
+
+/// The key of records that are not statements. Older versions skip them, so announcements use it too.
+const MARK: &str = "mark";
+
+/// A write failure, caused by the statement or by the cluster.
+struct Refused(Error);
+
+impl From<client::Error> for Refused {
+    fn from(error: client::Error) -> Self {
+        Self(unreachable(error))
+    }
+}
+
+impl Statements {
+    pub(super) async fn open(options: &client::Secured<Options>, state: Shared<State>) -> Result<Self> {
+        let told = state.clone();
+        let replay = move |offset: i64, key: &Bytes, value: Option<&Bytes>| {
+            let id = String::from_utf8_lossy(key);
+            let Some(value) = value else { return };
+            let mut state = told.write().unwrap_or_else(PoisonError::into_inner);
+            if id == MARK {
+                return serde_json::from_slice(value)
+                    .into_iter()
+                    .for_each(|announcement| state.announce(announcement));
+            }
+            match serde_json::from_slice::<Entry>(value) {
+                Ok(entry) => state.apply(offset, &id, entry),
+                Err(error) => {
+                    let error = Error::statement(format!("malformed command topic record: {error}"));
+                    state.set_aside(offset, &String::from_utf8_lossy(value), &error);
+                }
+            }
+        };
+        let journal = JournalOptions {
+            client: options.client.clone(),
+            topic: options.command_topic(),
+            replication_factor: None,
+            compacted: false,
+            mark: (MARK.into(), "{}".into()),
+        };
+        let journal =
+            Journal::open(options.security.attach(journal), Box::new(replay)).await.map_err(unreachable)?;
+        Ok(Self { journal, state })
+    }
+
+    pub(super) async fn announce(&self, announcement: &Announcement) -> Result<()> {
+        let value = Bytes::from(serde_json::to_vec(announcement).expect("announcements are JSON"));
+        self.journal.write(|| Ok(((), vec![(MARK.into(), Some(value.clone()))]))).await.map_err(unreachable)
+    }
+
+    /// Writes an entry, unless it or `check` is refused on the latest state, and waits until it was executed here.
+    pub(super) async fn write(&self, entry: &Entry, check: impl Fn(&State) -> Result<()>) -> Result<Outcome> {
+        let random = || std::hash::RandomState::new().build_hasher().finish();
+        let id = format!("{:016x}{:016x}", random(), random());
+        let state = || self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let decide = || {
+            check(&state()).map_err(Refused)?;
+            let mut entry = Entry { plan: None, ..entry.clone() };
+            state().attempt_new(&mut entry).map_err(Refused)?;
+            let value = serde_json::to_vec(&entry).expect("entries are JSON");
+            Ok(((), vec![(Bytes::from(id.clone()), Some(value.into()))]))
+        };
+        self.journal.write(decide).await.map_err(|Refused(error)| error)?;
+        let outcome = state().outcome(&id).cloned();
+        outcome.unwrap_or_else(|| Err(Error::server("the statement was written, but its outcome is unknown")))
+    }
+}

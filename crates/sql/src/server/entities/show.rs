@@ -1,0 +1,143 @@
+//! SHOW …
+
+use std::sync::Arc;
+
+use serde_json::{Value as Json, json};
+
+use super::super::session::Session;
+use super::super::{Server, unreachable};
+use super::{entity, schema};
+use crate::catalog::Source;
+use crate::error::{Error, Result};
+use crate::functions::reference;
+use crate::syntax::statement::{Kind, Show};
+
+fn listed(source: &Source) -> Json {
+    json!({
+        "type": source.kind.word().to_uppercase(),
+        "name": source.name,
+        "topic": source.topic,
+        "keyFormat": source.key.format.name(),
+        "valueFormat": source.value.format.name(),
+        "isWindowed": source.windowing.is_some(),
+    })
+}
+
+pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Session) -> Result<Json> {
+    let sources = |kind: Kind| -> Vec<Arc<Source>> {
+        server.read(|state| {
+            state
+                .engine
+                .catalog
+                .sources
+                .values()
+                .filter(|one| one.kind == kind && session.caller.sees_topic(&one.topic))
+                .cloned()
+                .collect()
+        })
+    };
+    match show {
+        Show::Streams { extended: true } => {
+            super::describe::all(server, Kind::Stream, true, text, &session.caller).await
+        }
+        Show::Tables { extended: true } => {
+            super::describe::all(server, Kind::Table, true, text, &session.caller).await
+        }
+        Show::Streams { .. } => {
+            let all: Vec<Json> = sources(Kind::Stream).iter().map(|source| listed(source)).collect();
+            Ok(entity("streams", text, &[("streams", all.into())]))
+        }
+        Show::Tables { .. } => {
+            let all: Vec<Json> = sources(Kind::Table).iter().map(|source| listed(source)).collect();
+            Ok(entity("tables", text, &[("tables", all.into())]))
+        }
+        Show::Topics { all, extended } => topics(server, *all, *extended, text, session).await,
+        Show::Queries { extended } => {
+            let ids: Vec<String> = server.read(|state| state.engine.queries.keys().cloned().collect());
+            let all = ids
+                .iter()
+                .map(|id| if *extended { super::describe::running(server, id) } else { query(server, id) });
+            let all: Vec<Json> = all.collect::<Result<_>>()?;
+            let (kind, field) =
+                if *extended { ("query_descriptions", "queryDescriptions") } else { ("queries", "queries") };
+            Ok(entity(kind, text, &[(field, all.into())]))
+        }
+        Show::Properties => {
+            let properties = server.read(|state| state.engine.properties.clone());
+            let own = properties.0.iter().map(|(name, value)| (name, value, "SERVER"));
+            let given = session.properties.iter().map(|(name, value)| (name, value, "SESSION"));
+            let one = |(name, value, level): (&String, &String, _)| {
+                let is_secret = crate::settings::check::is_security(name)
+                    || name.contains("password")
+                    || (name.ends_with(".url") && value.contains('@'));
+                json!({"name": name, "scope": "KSQL", "value": if is_secret { "[hidden]" } else { value }, "editable": true, "level": level})
+            };
+            let all: Vec<Json> = own.chain(given).map(one).collect();
+            let changed: Vec<&String> = session.properties.keys().collect();
+            let fields = [
+                ("properties", all.into()),
+                ("overwrittenProperties", json!(changed)),
+                ("defaultProperties", json!([])),
+            ];
+            Ok(entity("properties", text, &fields))
+        }
+        Show::Functions => {
+            let entries = server.read(|state| reference::all(&state.engine.catalog)).into_iter();
+            let mut all: Vec<Json> = entries
+                .map(|one| json!({"name": one.name, "type": one.kind, "category": one.category}))
+                .collect();
+            all.sort_by_key(|one| one["name"].as_str().map(str::to_owned));
+            Ok(entity("function_names", text, &[("functions", all.into())]))
+        }
+        Show::Types => {
+            let types: serde_json::Map<String, Json> = server.read(|state| {
+                state.engine.catalog.types.iter().map(|(name, kind)| (name.clone(), schema(kind))).collect()
+            });
+            Ok(entity("type_list", text, &[("types", types.into())]))
+        }
+        Show::Variables => {
+            let all = session.variables.iter().map(|(name, value)| json!({"name": name, "value": value}));
+            Ok(entity("variables", text, &[("variables", all.collect())]))
+        }
+        Show::Connectors(kind) => super::connectors::list(server, *kind, text).await,
+        Show::ConnectorPlugins => super::connectors::plugins(server, text).await,
+    }
+}
+
+/// Returns the summary of a persistent query.
+fn query(server: &Server, id: &str) -> Result<Json> {
+    let state = server.0.queries.health(id).state;
+    server.read(|known| {
+        let query = known.engine.queries.get(id).ok_or_else(|| Error::statement(format!("{id} is over")))?;
+        Ok(json!({
+            "queryString": query.sql,
+            "sinks": [query.sink.name],
+            "sinkKafkaTopics": [query.sink.topic],
+            "id": id,
+            "statusCount": {state: 1},
+            "queryType": "PERSISTENT",
+            "state": state,
+        }))
+    })
+}
+
+async fn topics(server: &Server, all: bool, extended: bool, text: &str, session: &Session) -> Result<Json> {
+    let admin = &server.0.admin;
+    let mut names = admin.list_topics(all).await.map_err(unreachable)?;
+    names.retain(|name| (all || !name.starts_with('_')) && session.caller.sees_topic(name));
+    names.sort();
+    let found = admin.describe_topics(&names).await.map_err(unreachable)?;
+    let one = |topic: client::admin::TopicDescription| {
+        let replicas: Vec<usize> =
+            topic.partitions.iter().map(|partition| partition.replicas.len()).collect();
+        let mut one = json!({"name": &*topic.name, "replicaInfo": replicas});
+        if extended {
+            one["consumerCount"] = 0.into();
+            one["consumerGroupCount"] = 0.into();
+        }
+        one
+    };
+    let topics: Vec<Json> = found.into_iter().flatten().map(one).collect();
+    let kind = if extended { "kafka_topics_extended" } else { "kafka_topics" };
+    Ok(entity(kind, text, &[("topics", topics.into())]))
+}

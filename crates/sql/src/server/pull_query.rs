@@ -1,0 +1,309 @@
+//! Pull queries. A lookup by key runs on the caller's task; anything else gets a thread, which blocks while its client is slow.
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use super::Server;
+use super::results::{Found, Results, WAITING};
+use super::table_shards::{PageRequest, SHARDS, key_prefix, shard_of};
+use super::topic_scan::{Ranges, TopicScan, with_raw};
+use crate::catalog::Source;
+use crate::data::value::Value;
+use crate::error::{Error, Result};
+use crate::processing_errors::Problems;
+use crate::pull_executor::{self, Outcome, RawRecord, Reader, Resources, Storage};
+use crate::pull_plan::{Node, Plan, Scan};
+use crate::schema::Schema;
+use crate::settings::{Properties, limits};
+use crate::sorted_runs::{Block, Cursor, Merge, Spill};
+use crate::syntax::statement::Kind;
+use crate::table_store::row;
+
+/// A lookup of more keys gets a thread.
+const INLINE_KEYS_MAX: usize = 64;
+/// A scan's pages grow from the first size to the second, so that a small LIMIT reads little.
+const PAGE_BYTES: (usize, usize) = (4 << 10, 256 << 10);
+/// The fewest records that are worth a thread.
+const RECORDS_PER_THREAD: i64 = 50_000;
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A query fails when its client has taken no row for so long.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(600);
+
+fn lookup_request(source: &Source, key: &[Value]) -> PageRequest {
+    let from = key_prefix(key);
+    // A window takes 16 bytes.
+    let to = Some([&from[..], &[0xff; 17]].concat());
+    PageRequest { table: source.id, shard: shard_of(&from), from, to, budget: PAGE_BYTES.1 }
+}
+
+fn visit_rows<C: Cursor>(
+    mut cursor: C,
+    page: impl Fn(&C) -> &Bytes,
+    visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome,
+) -> Outcome {
+    while let Some((_, stored)) = cursor.entry() {
+        row::visit(page(&cursor), stored, visit)?;
+        cursor.advance()?;
+    }
+    Ok(())
+}
+
+/// The pages of a lookup.
+struct Fetched(Vec<Bytes>);
+
+impl Storage for Fetched {
+    fn open<'a>(&'a self, _: &'a Scan, _: usize) -> Result<Vec<Reader<'a>>> {
+        Ok(vec![Box::new(|visit| {
+            self.0.iter().try_for_each(|page| visit_rows(Block::new(page.clone())?, Block::bytes, visit))
+        })])
+    }
+}
+
+impl Server {
+    /// `properties` are those of the session.
+    pub(super) async fn pull(&self, plan: Plan, schema: Schema, properties: &Properties) -> Result<Results> {
+        let problems = Arc::<Problems>::default();
+        let is_lookup = !plan.reads_stream();
+        let rows = match self.fetch_keys(&plan).await? {
+            Some(fetched) => run_inline(&plan, &fetched, &problems)?,
+            None => self.run_on_thread(plan, properties, problems.clone()).await?,
+        };
+        let mut results = Results::new(self, schema, rows, problems);
+        results.is_lookup = is_lookup;
+        Ok(results)
+    }
+
+    /// Returns the rows of a small lookup, and `None` for any other plan.
+    async fn fetch_keys(&self, plan: &Plan) -> Result<Option<Fetched>> {
+        let nodes = plan.nodes();
+        let Some((Node::Scan(Scan { source, keys: Some(keys), .. }), above)) = nodes.split_last() else {
+            return Ok(None);
+        };
+        if keys.len() > INLINE_KEYS_MAX
+            || !above
+                .iter()
+                .all(|node| matches!(node, Node::Filter(..) | Node::Project(..) | Node::Limit { .. }))
+        {
+            return Ok(None);
+        }
+        let mut pages = Vec::new();
+        for key in keys {
+            let page = self.0.tables.page(source, &lookup_request(source, key)).await?;
+            if page.next.is_some() {
+                return Ok(None);
+            }
+            pages.push(page.rows);
+        }
+        Ok(Some(Fetched(pages)))
+    }
+
+    async fn run_on_thread(
+        &self,
+        plan: Plan,
+        properties: &Properties,
+        problems: Arc<Problems>,
+    ) -> Result<mpsc::Receiver<Result<Found>>> {
+        for scan in plan.scans() {
+            if super::topics::describe(&self.0.admin, &scan.source.topic).await?.is_none() {
+                return Err(Error::server(format!(
+                    "The topic '{}' of {} does not exist.",
+                    scan.source.topic, scan.source.name
+                )));
+            }
+        }
+        let permit = tokio::time::timeout(QUEUE_TIMEOUT, self.0.pull_permits.clone().acquire_owned())
+            .await
+            .map_err(|_| {
+            Error::server(format!(
+                "Too many pull queries are running: try again, or raise {}.",
+                limits::CONCURRENCY.0
+            ))
+        })?;
+        // A session can lower a limit, but not raise it.
+        let limit =
+            |limit| self.read(|state| state.engine.properties.limit(limit)).min(properties.limit(limit));
+        let (memory, threads) = (limit(limits::MEMORY) as usize, limit(limits::THREADS) as usize);
+        let threads = threads.min(std::thread::available_parallelism().map_or(1, usize::from));
+        let spill = Spill::new(self.0.tables.directory().into(), limit(limits::SPILL));
+        let (sender, rows) = mpsc::channel(WAITING);
+        // An error must reach even a client that has stopped reading, or it would take its rows for all of them.
+        let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
+        let cluster = Cluster { server: self.clone(), runtime: Handle::current(), sender };
+        let run = move || {
+            service::panics::unwind_on_this_thread();
+            let is_canceled = || cluster.sender.is_closed();
+            let resources = Resources {
+                storage: &cluster,
+                problems: &problems,
+                is_canceled: &is_canceled,
+                spill: &spill,
+                memory,
+                threads,
+            };
+            let outcome = catch_unwind(AssertUnwindSafe(|| {
+                pull_executor::execute(&plan, &resources, &|row| cluster.send(row))
+            }));
+            cluster.server.0.spilled_bytes.fetch_add(spill.used(), std::sync::atomic::Ordering::Relaxed);
+            drop(permit);
+            if let Err(error) =
+                outcome.unwrap_or_else(|_| Err(Error::server("Internal error: see the server's log.")))
+            {
+                for_error.send(Err(error));
+            }
+        };
+        let thread =
+            std::thread::Builder::new().name("sql-query".into()).stack_size(crate::STACK_BYTES).spawn(run);
+        thread.map(|_| rows).map_err(|error| Error::server(format!("cannot start a thread: {error}")))
+    }
+}
+
+fn run_inline(plan: &Plan, storage: &Fetched, problems: &Problems) -> Result<mpsc::Receiver<Result<Found>>> {
+    let (found, spill) = (Mutex::new(Vec::new()), Spill::new(Default::default(), 0));
+    let resources =
+        Resources { storage, problems, is_canceled: &|| false, spill: &spill, memory: 0, threads: 1 };
+    pull_executor::execute(plan, &resources, &|row| {
+        found.lock().unwrap_or_else(PoisonError::into_inner).push(row.to_vec());
+        Ok(())
+    })?;
+    let found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let (sender, rows) = mpsc::channel(found.len().max(1));
+    found.into_iter().for_each(|values| drop(sender.try_send(Ok(Found { values, is_gone: false }))));
+    Ok(rows)
+}
+
+/// The topics and tables of the cluster, for threads outside the runtime.
+struct Cluster {
+    server: Server,
+    runtime: Handle,
+    sender: mpsc::Sender<Result<Found>>,
+}
+
+impl Cluster {
+    /// Blocks until the future completes or the client is gone.
+    fn wait<T>(&self, future: impl Future<Output = Result<T>>) -> Result<T> {
+        self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = self.sender.closed() => Err(pull_executor::canceled()),
+                output = future => output,
+            }
+        })
+    }
+
+    fn send(&self, row: &[Value]) -> Outcome {
+        let Err(error) = self.sender.try_send(Ok(Found { values: row.to_vec(), is_gone: false })) else {
+            return Ok(());
+        };
+        let stalled =
+            |_| Error::server(format!("The client has read no row for {} s.", CLIENT_TIMEOUT.as_secs()));
+        Ok(self.wait(async {
+            self.sender.send_timeout(error.into_inner(), CLIENT_TIMEOUT).await.map_err(stalled)
+        })?)
+    }
+
+    fn read_table(&self, scan: &Scan, visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome) -> Outcome {
+        let pages = |request| Pages::open(self, &scan.source, request);
+        if let Some(keys) = &scan.keys {
+            return keys.iter().try_for_each(|key| {
+                visit_rows(pages(lookup_request(&scan.source, key))?, |pages| pages.block.bytes(), visit)
+            });
+        }
+        let whole = |shard| {
+            pages(PageRequest {
+                table: scan.source.id,
+                shard,
+                from: Vec::new(),
+                to: None,
+                budget: PAGE_BYTES.0,
+            })
+        };
+        let merged = Merge::new((0..SHARDS).map(whole).collect::<io::Result<_>>()?);
+        visit_rows(merged, |merged| merged.current().expect("there is an entry").block.bytes(), visit)
+    }
+
+    fn read_topic(
+        &self,
+        ranges: Ranges,
+        connected: Option<TopicScan>,
+        visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome,
+    ) -> Outcome {
+        let mut scan = connected.map_or_else(|| self.wait(TopicScan::connect(&self.server.0.client)), Ok)?;
+        scan.add(ranges)?;
+        while let Some(records) = self.wait(scan.next())? {
+            records.iter().try_for_each(|record| with_raw(record, &mut *visit).unwrap_or(Ok(())))?;
+        }
+        Ok(())
+    }
+}
+
+impl Storage for Cluster {
+    fn open<'a>(&'a self, scan: &'a Scan, count: usize) -> Result<Vec<Reader<'a>>> {
+        if scan.source.kind == Kind::Table {
+            return Ok(vec![Box::new(|visit| self.read_table(scan, visit))]);
+        }
+        let first = self.wait(TopicScan::connect(&self.server.0.client))?;
+        let mut ranges =
+            self.wait(first.ranges(&scan.source.topic, &scan.partitions, *scan.timestamps.start()))?;
+        for range in ranges.values_mut() {
+            *range =
+                range.start.max(*scan.offsets.start())..range.end.min(scan.offsets.end().saturating_add(1));
+        }
+        ranges.retain(|_, range| !range.is_empty());
+        let records: i64 = ranges.values().map(|range| range.end - range.start).sum();
+        let mut shares =
+            vec![Ranges::new(); count.min(ranges.len()).min((records / RECORDS_PER_THREAD) as usize).max(1)];
+        let count = shares.len();
+        ranges.into_iter().enumerate().for_each(|(index, range)| shares[index % count].extend([range]));
+        let connected = std::iter::once(Some(first)).chain(std::iter::repeat_with(|| None));
+        let reader = |(ranges, connected)| -> Reader<'a> {
+            Box::new(move |visit| self.read_topic(ranges, connected, visit))
+        };
+        Ok(shares.into_iter().zip(connected).map(reader).collect())
+    }
+}
+
+/// A cursor over a range of one shard. Each page is a request of its own, so a scan continues on a standby when the owner fails.
+struct Pages<'a> {
+    cluster: &'a Cluster,
+    source: &'a Source,
+    next: Option<PageRequest>,
+    block: Block,
+}
+
+impl<'a> Pages<'a> {
+    fn open(cluster: &'a Cluster, source: &'a Source, request: PageRequest) -> io::Result<Self> {
+        let mut pages = Self { cluster, source, next: Some(request), block: Block::default() };
+        pages.advance().map(|()| pages)
+    }
+}
+
+impl Cursor for Pages<'_> {
+    fn entry(&self) -> Option<(&[u8], &[u8])> {
+        self.block.entry()
+    }
+
+    fn advance(&mut self) -> io::Result<()> {
+        self.block.advance()?;
+        while self.block.entry().is_none()
+            && let Some(request) = self.next.take()
+        {
+            let page = self
+                .cluster
+                .wait(self.cluster.server.0.tables.page(self.source, &request))
+                .map_err(io::Error::other)?;
+            self.next = page.next.map(|from| PageRequest {
+                from,
+                budget: PAGE_BYTES.1.min(request.budget * 4),
+                ..request
+            });
+            self.block = Block::new(page.rows)?;
+        }
+        Ok(())
+    }
+}

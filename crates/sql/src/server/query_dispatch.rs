@@ -1,0 +1,90 @@
+//! Starts and explains the queries of clients.
+
+use std::sync::Arc;
+
+use super::Server;
+use super::permissions::Rejection;
+use super::results::Results;
+use super::session::Session;
+use crate::engine::Engine;
+use crate::error::{Error, Result};
+use crate::pull_plan::Plan;
+use crate::schema::Schema;
+use crate::stored_plan::Step;
+use crate::streaming_query::Target;
+use crate::syntax::statement::Query;
+
+/// What a query would do.
+pub(super) struct Explained {
+    pub(super) schema: Schema,
+    pub(super) outline: Step,
+    pub(super) sources: Vec<String>,
+    /// Of a push query.
+    pub(super) planned: Option<crate::streaming_query::Planned>,
+}
+
+pub(super) fn plan_pull(query: &Query, engine: &Engine, session: &Session) -> Result<(Plan, Schema)> {
+    crate::pull_plan::plan(query, &engine.catalog, &engine.properties, &|source| {
+        session.caller.sees_topic(&source.topic)
+    })
+}
+
+impl Server {
+    /// Authorizes a query. Returns the session's engine, with a stream for each topic that the query names directly.
+    pub(super) async fn engine_for(&self, query: &Query, session: &Session) -> Result<Engine, Rejection> {
+        let mut engine = self.engine(session);
+        self.declare_topics(query, &mut engine, &session.caller).await?;
+        super::permissions::authorize_query(query, &engine, session)?;
+        Ok(engine)
+    }
+
+    pub(super) async fn query(&self, query: &Query, session: &Session) -> Result<Results, Rejection> {
+        let engine = self.engine_for(query, session).await?;
+        session.warnings()?;
+        let mut results = if query.emit.is_none() {
+            let (plan, schema) = plan_pull(query, &engine, session)?;
+            self.pull(plan, schema, &engine.properties).await?
+        } else {
+            // If the client leaves meanwhile, the query must still get far enough to clean up after itself.
+            let (server, query) = (self.clone(), query.clone());
+            tokio::spawn(async move { server.push(&query, &engine).await })
+                .await
+                .map_err(|error| Error::server(error.to_string()))??
+        };
+        results.limit = query.limit;
+        Ok(results)
+    }
+
+    pub(super) async fn explain(&self, query: &Query, session: &Session) -> Result<Explained, Rejection> {
+        let engine = self.engine_for(query, session).await?;
+        let sources = query
+            .sources()
+            .into_iter()
+            .map(str::to_owned)
+            .collect::<std::collections::BTreeSet<_>>()
+            .into_iter()
+            .collect();
+        let push = || {
+            crate::streaming_query::plan(
+                query,
+                &engine.catalog,
+                &engine.properties,
+                Target::Client(Arc::new(|_| ())),
+            )
+        };
+        let planned = match query.emit.is_none().then(|| plan_pull(query, &engine, session)) {
+            Some(Ok((plan, schema))) => {
+                return Ok(Explained { schema, outline: plan.outline(), sources, planned: None });
+            }
+            // As in ksqlDB, a query that needs EMIT can be explained without it.
+            Some(Err(error)) => push().map_err(|_| error)?,
+            None => push()?,
+        };
+        Ok(Explained {
+            schema: planned.schema.clone(),
+            outline: planned.outline.clone(),
+            sources,
+            planned: Some(planned),
+        })
+    }
+}

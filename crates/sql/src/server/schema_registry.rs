@@ -1,0 +1,167 @@
+//! The schema registry, in this process or behind a URL.
+//!
+//! Formats run on the threads of queries and cannot wait for the cluster: schemas are registered before a query begins.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use formats::{RegistryClient, SchemaChoice};
+use registry::{Definition, Kind, Schema, SchemaRegistry};
+
+use crate::catalog::Source;
+use crate::error::{Error, Result};
+use crate::formats::schema_registry::{Schemas, SchemasRef, covers, definition, subject};
+
+/// The registry, and when a wait for each unknown id last failed.
+struct Local(SchemaRegistry, Mutex<HashMap<i32, Instant>>);
+
+/// Where schemas are registered.
+pub(super) enum Registry {
+    Embedded(SchemaRegistry),
+    Remote(RegistryClient),
+    Absent,
+}
+
+impl Registry {
+    pub(super) fn schemas(&self) -> SchemasRef {
+        match self {
+            Self::Embedded(registry) => SchemasRef(Arc::new(Local(registry.clone(), Mutex::default()))),
+            Self::Remote(client) => SchemasRef(Arc::new(Remote(client.clone()))),
+            Self::Absent => SchemasRef::default(),
+        }
+    }
+
+    async fn register(&self, subject: &str, definition: Definition) -> Result<()> {
+        match self {
+            Self::Embedded(registry) => {
+                registry.register(subject, &definition).await.map(drop).map_err(refused)
+            }
+            Self::Remote(client) => {
+                client.resolve(subject, &SchemaChoice::Register(definition)).map(drop).map_err(failed)
+            }
+            Self::Absent => self.schemas().0.latest(subject).map(drop),
+        }
+    }
+
+    async fn delete_subject(&self, subject: &str) -> Result<()> {
+        match self {
+            Self::Embedded(registry) => registry.delete_subject(subject).await.map_err(refused),
+            Self::Remote(client) => client.delete_subject(subject).map_err(failed),
+            Self::Absent => Ok(()),
+        }
+    }
+}
+
+struct Remote(RegistryClient);
+
+impl Remote {
+    /// For queries and replay, where an error would skip a record or a statement.
+    fn waiting(&self) -> RegistryClient {
+        self.0.clone().retry_for(Duration::MAX)
+    }
+}
+
+impl Schemas for Remote {
+    fn schema(&self, id: i32) -> Result<Arc<Schema>> {
+        Ok(self.waiting().schema(id).map_err(failed)?.codec.schema.clone())
+    }
+
+    fn latest(&self, subject: &str) -> Result<Option<(i32, Arc<Schema>)>> {
+        match self.0.resolve(subject, &SchemaChoice::Latest) {
+            Ok(found) => Ok(Some((found.id, found.codec.schema.clone()))),
+            Err(formats::Error::NotFound(_)) => Ok(None),
+            Err(error) => Err(failed(error)),
+        }
+    }
+
+    fn register(&self, subject: &str, kind: Kind, text: &str) -> Result<(i32, Arc<Schema>)> {
+        let choice =
+            SchemaChoice::Lookup(Definition { kind, schema: text.to_owned(), references: Vec::new() });
+        let found = self.waiting().resolve(subject, &choice).map_err(failed)?;
+        Ok((found.id, found.codec.schema.clone()))
+    }
+}
+
+pub(super) fn failed(error: formats::Error) -> Error {
+    if matches!(error, formats::Error::Unavailable(_)) {
+        Error::server(error.to_string())
+    } else {
+        Error::statement(error.to_string())
+    }
+}
+
+fn refused(error: registry::Error) -> Error {
+    Error::statement(error.message)
+}
+
+/// Retries for an unknown id: a record can arrive just before its schema reaches this server's registry.
+const TRIES: u32 = 20;
+
+impl Local {
+    /// Waits briefly for an id that another server may just have assigned, but not again for every record that has it.
+    fn wait_for(&self, id: i32) {
+        let is_near = || self.0.read(|registry| (1..=100).contains(&id.saturating_sub(registry.last_id())));
+        let failed = || self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        if !is_near() || failed().get(&id).is_some_and(|at| at.elapsed() < Duration::from_secs(30)) {
+            return;
+        }
+        let wait = || {
+            (0..TRIES).take_while(|_| is_near()).for_each(|_| std::thread::sleep(Duration::from_millis(10)))
+        };
+        match tokio::runtime::Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+            Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
+            _ => wait(),
+        }
+        failed().insert(id, Instant::now());
+    }
+}
+
+impl Schemas for Local {
+    fn schema(&self, id: i32) -> Result<Arc<Schema>> {
+        self.wait_for(id);
+        let found = self.0.read(|registry| registry.parse(registry.schema(id)?));
+        found.map(Arc::new).map_err(|error| Error::statement(format!("schema id {id}: {error}")))
+    }
+
+    fn latest(&self, subject: &str) -> Result<Option<(i32, Arc<Schema>)>> {
+        self.0.read(|registry| {
+            let Some(found) = registry.latest(subject) else { return Ok(None) };
+            let schema = registry.parse(&found.definition).map_err(refused)?;
+            Ok(Some((found.id, Arc::new(schema))))
+        })
+    }
+
+    fn register(&self, subject: &str, kind: Kind, text: &str) -> Result<(i32, Arc<Schema>)> {
+        let definition = Definition { kind, schema: text.to_owned(), references: Vec::new() };
+        let id = self.0.read(|registry| registry.id_of(subject, &definition)).map_err(refused)?;
+        Ok((id, self.schema(id)?))
+    }
+}
+
+/// Registers the schemas of a source. A declared source leaves an existing subject alone, unless SQL `writes` columns that the
+/// subject's newest schema lacks.
+pub(super) async fn register(registry: &Registry, source: &Source, writes: bool) -> Result<()> {
+    for is_key in [true, false] {
+        let Some((kind, schema)) = definition(source, is_key)? else { continue };
+        let existing = source.schemas.0.current(&subject(&source.topic, is_key))?;
+        if !source.is_filled_by_query
+            && existing.is_some_and(|(_, existing)| !writes || covers(source, is_key, &existing))
+        {
+            continue;
+        }
+        let wanted = Definition { kind, schema, references: Vec::new() };
+        registry.register(&subject(&source.topic, is_key), wanted).await?;
+    }
+    Ok(())
+}
+
+/// Soft-deletes the subjects of a source whose topic is deleted.
+pub(super) async fn delete(registry: &Registry, source: &Source) -> Result<()> {
+    for (encoding, is_key) in [(&source.key, true), (&source.value, false)] {
+        if encoding.format.registers().is_some() {
+            registry.delete_subject(&subject(&source.topic, is_key)).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,131 @@
+//! Reads the committed records of a topic: a range of each partition, or continuously.
+
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
+use std::time::{Duration, Instant};
+
+use base::ids::Offset;
+use client::{AutoOffsetReset, Consumer, ConsumerRecord, IsolationLevel, TopicPartition};
+
+use super::unreachable;
+use crate::error::{Error, Result};
+use crate::pull_executor::RawRecord;
+use crate::streaming_query::Place;
+
+/// A bounded scan fails when it has made no progress for so long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The offsets to read of each partition.
+pub(super) type Ranges = BTreeMap<TopicPartition, Range<i64>>;
+
+pub(super) struct TopicScan {
+    consumer: Consumer,
+    /// The next offset and the end of each partition that has not been read to its end.
+    open: Ranges,
+}
+
+impl TopicScan {
+    pub(super) async fn connect(client: &client::Secured) -> Result<Self> {
+        let mut options = client.consumer();
+        (options.isolation_level, options.auto_offset_reset) =
+            (IsolationLevel::ReadCommitted, AutoOffsetReset::Earliest);
+        (options.max_poll_records, options.fetch_max_bytes) = (2000, 8 << 20);
+        Ok(Self { consumer: options.build().await.map_err(unreachable)?, open: Ranges::new() })
+    }
+
+    /// What these partitions of a topic hold now, from the first record whose timestamp is not before `since`.
+    pub(super) async fn ranges(
+        &self,
+        topic: &str,
+        partitions: &RangeInclusive<i64>,
+        since: i64,
+    ) -> Result<Ranges> {
+        let mut all = self.consumer.partitions_of(topic).await.map_err(unreachable)?;
+        all.retain(|one| partitions.contains(&one.partition.0.into()));
+        let starts = self.consumer.beginning_offsets(&all).await.map_err(unreachable)?;
+        let ends = self.consumer.end_offsets(&all).await.map_err(unreachable)?;
+        let mut ranges: Ranges = all.iter().map(|one| (one.clone(), starts[one].0..ends[one].0)).collect();
+        if since > 0 {
+            let times: Vec<_> = all.into_iter().map(|one| (one, since)).collect();
+            for (partition, found) in self.consumer.offsets_for_times(&times).await.map_err(unreachable)? {
+                ranges
+                    .entry(partition)
+                    .and_modify(|range| range.start = found.map_or(range.end, |found| found.offset.0));
+            }
+        }
+        Ok(ranges)
+    }
+
+    /// Adds ranges to those that are being read.
+    pub(super) fn add(&mut self, mut ranges: Ranges) -> Result<()> {
+        ranges.retain(|_, range| !range.is_empty());
+        self.open.extend(ranges.clone());
+        self.consumer.assign(self.open.keys().cloned()).map_err(unreachable)?;
+        ranges
+            .iter()
+            .try_for_each(|(partition, range)| self.consumer.seek(partition, Offset(range.start)))
+            .map_err(unreachable)
+    }
+
+    pub(super) fn partitions(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Returns the records that arrive within a moment, or `None` at the end.
+    pub(super) async fn poll(&mut self) -> Result<Option<Vec<ConsumerRecord>>> {
+        if self.open.is_empty() {
+            return Ok(None);
+        }
+        let has_end = self.open.values().any(|range| range.end < i64::MAX);
+        let mut records = self
+            .consumer
+            .poll(Duration::from_millis(if has_end { 20 } else { 500 }))
+            .await
+            .map_err(unreachable)?;
+        let mut ends = BTreeMap::new();
+        for (partition, range) in self.open.iter_mut().filter(|_| has_end) {
+            // The last offsets may belong to transaction markers, which no poll returns.
+            range.start = self.consumer.position(partition).await.map_err(unreachable)?.0;
+            ends.extend((range.start >= range.end).then_some((partition.partition, range.end)));
+        }
+        if !ends.is_empty() {
+            records.retain(|record| ends.get(&record.partition).is_none_or(|end| record.offset.0 < *end));
+            self.open.retain(|_, range| !range.is_empty());
+            self.add(Ranges::new())?;
+        }
+        Ok(Some(records))
+    }
+
+    /// Like [`Self::poll`], but waits for records.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<ConsumerRecord>>> {
+        let (mut progress_at, mut before) = (Instant::now(), None);
+        loop {
+            match self.poll().await? {
+                Some(records) if records.is_empty() => {}
+                other => return Ok(other),
+            }
+            if before.replace(self.open.clone()).as_ref() != Some(&self.open) {
+                progress_at = Instant::now();
+            }
+            if let Some(partition) = self.open.keys().next().filter(|_| progress_at.elapsed() > STALL_TIMEOUT)
+            {
+                return Err(Error::server(format!(
+                    "{partition} has been unavailable for {} s.",
+                    STALL_TIMEOUT.as_secs()
+                )));
+            }
+        }
+    }
+}
+
+/// Passes a record to `visit`, unless it is a tombstone.
+pub(super) fn with_raw<T>(record: &ConsumerRecord, visit: impl FnOnce(RawRecord<'_>) -> T) -> Option<T> {
+    let headers: Vec<_> = record.headers.iter().collect();
+    let place = Place {
+        timestamp: record.timestamp,
+        partition: record.partition.0,
+        offset: record.offset.0,
+        headers: &headers,
+    };
+    Some(visit(RawRecord { key: record.key.as_ref(), value: record.value.as_ref()?, place }))
+}

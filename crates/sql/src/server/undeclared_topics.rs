@@ -1,0 +1,150 @@
+//! `SELECT … FROM topic` without CREATE STREAM. The stream exists for that one query.
+
+use bytes::Bytes;
+use client::ConsumerRecord;
+use service::http::{Caller, Operation};
+
+use super::permissions::Rejection;
+use super::topic_scan::{Ranges, TopicScan};
+use super::{Server, unreachable};
+use crate::catalog::Source;
+use crate::data::types::{Field, SqlType};
+use crate::engine::Engine;
+use crate::error::{Error, Result};
+use crate::formats::Format;
+use crate::formats::schema_registry::subject;
+use crate::json_sampling;
+use crate::schema::is_pseudo;
+use crate::syntax::statement::{Constraint, Create, Element, Kind, Query, Setting};
+
+/// This many of the oldest and of the newest records are sampled, spread over the partitions.
+const SAMPLE_RECORDS: i64 = 1000;
+const SAMPLE_BYTES: usize = 8 << 20;
+
+impl Server {
+    /// Adds a stream for each name that is no source, but a topic that the caller may see.
+    pub(super) async fn declare_topics(
+        &self,
+        query: &Query,
+        engine: &mut Engine,
+        caller: &Caller,
+    ) -> Result<(), Rejection> {
+        let mut names = query.sources();
+        names.retain(|name| !engine.catalog.sources.contains_key(*name));
+        if names.is_empty() {
+            return Ok(());
+        }
+        let mut topics = self.0.admin.list_topics(false).await.map_err(unreachable)?;
+        topics.retain(|topic| caller.sees_topic(topic) && topic.as_ref() != self.0.options.command_topic());
+        names.sort_unstable();
+        names.dedup();
+        for name in names {
+            let similar: Vec<&str> =
+                topics.iter().map(|topic| &**topic).filter(|topic| topic.to_uppercase() == name).collect();
+            let topic = match (topics.iter().any(|topic| **topic == *name), &similar[..]) {
+                (true, _) => name,
+                (_, []) => continue,
+                (_, [topic]) => topic,
+                _ => {
+                    return Err(Error::statement(format!(
+                        "{name} could be the topic {}. Put its name in quotes.",
+                        similar.join(" or ")
+                    ))
+                    .into());
+                }
+            };
+            caller.topic(Operation::Read, topic)?;
+            let sample = self.sample(topic).await?;
+            engine.catalog.insert(declare(name, topic, &sample, engine)?);
+        }
+        Ok(())
+    }
+
+    async fn sample(&self, topic: &str) -> Result<Vec<ConsumerRecord>> {
+        let mut scan = TopicScan::connect(&self.0.client).await?;
+        let mut all = scan.ranges(topic, &(0..=i64::MAX), 0).await?;
+        all.retain(|_, range| !range.is_empty());
+        let count = (SAMPLE_RECORDS / all.len().max(1) as i64).max(10);
+        let oldest: Ranges = all
+            .iter()
+            .map(|(partition, range)| (partition.clone(), range.start..range.end.min(range.start + count)))
+            .collect();
+        let newest = all
+            .into_iter()
+            .map(|(partition, range)| (partition, (range.start + count).max(range.end - count)..range.end))
+            .collect();
+        let (mut sample, mut bytes) = (Vec::new(), 0);
+        for (ranges, limit) in [(oldest, SAMPLE_BYTES), (newest, 2 * SAMPLE_BYTES)] {
+            scan.add(ranges)?;
+            while bytes < limit
+                && let Some(records) = scan.next().await?
+            {
+                bytes +=
+                    records.iter().filter_map(|record| record.value.as_ref()).map(Bytes::len).sum::<usize>();
+                sample.extend(records);
+            }
+        }
+        // The order of the columns must not depend on which partition responded first.
+        sample.sort_by_key(|record| (record.partition, record.offset));
+        Ok(sample)
+    }
+}
+
+fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> Result<Source> {
+    let keys: Vec<&Bytes> = sample.iter().filter_map(|record| record.key.as_ref()).collect();
+    let values: Vec<&Bytes> = sample.iter().filter_map(|record| record.value.as_ref()).collect();
+    let registered = |is_key: bool, data: &[&Bytes]| {
+        let is_framed = data.is_empty() || data.iter().any(|bytes| bytes.len() >= 5 && bytes[0] == 0);
+        let (_, schema) =
+            is_framed.then(|| engine.catalog.schemas.0.latest(&subject(topic, is_key)).ok().flatten())??;
+        Some(match *schema {
+            registry::Schema::Avro(..) => Format::Avro,
+            registry::Schema::Protobuf(_) => Format::Protobuf,
+            registry::Schema::Json(..) => Format::JsonSr,
+        })
+    };
+    let plain = |name: &str, data: &[&Bytes]| {
+        let is_text =
+            data.iter().all(|bytes| std::str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0')));
+        Field { name: name.to_owned(), kind: if is_text { SqlType::String } else { SqlType::Bytes } }
+    };
+    let mut inferred = json_sampling::columns(&values);
+    inferred.retain(|field| !is_pseudo(&field.name));
+    let (value_format, columns) = match registered(false, &values) {
+        Some(format) => (format, Vec::new()),
+        None if values.is_empty() => {
+            return Err(Error::statement(format!(
+                "The topic '{topic}' has neither records nor a registered schema to infer columns from. Declare them with CREATE STREAM."
+            )));
+        }
+        None if inferred.is_empty() => (Format::Kafka, vec![plain("ROWVAL", &values)]),
+        None => (Format::Json, inferred),
+    };
+    let (key_format, key) = match registered(true, &keys) {
+        _ if keys.is_empty() || columns.iter().any(|column| column.name == "ROWKEY") => (Format::None, None),
+        Some(format) => (format, None),
+        None => (Format::Kafka, Some(plain("ROWKEY", &keys))),
+    };
+    let element =
+        |Field { name, kind }, constraint| Element { name, kind, constraint, at: Default::default() };
+    let settings =
+        [("KAFKA_TOPIC", topic), ("KEY_FORMAT", key_format.name()), ("VALUE_FORMAT", value_format.name())];
+    let create = Create {
+        kind: Kind::Stream,
+        name: name.to_owned(),
+        or_replace: false,
+        if_not_exists: false,
+        is_source: true,
+        elements: key
+            .map(|key| element(key, Constraint::Key))
+            .into_iter()
+            .chain(columns.into_iter().map(|column| element(column, Constraint::None)))
+            .collect(),
+        settings: settings.map(|(name, value)| (name.to_owned(), Setting::Text(value.to_owned()))).into(),
+        query: None,
+    };
+    Ok(Source {
+        is_sampled: value_format == Format::Json,
+        ..engine.catalog.declared(&create, &Default::default(), "")?
+    })
+}

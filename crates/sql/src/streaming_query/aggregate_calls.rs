@@ -1,0 +1,134 @@
+//! The aggregate functions of a query, bound to its columns.
+
+use std::sync::Arc;
+
+use crate::aggregates::{self, Aggregate, Made};
+use crate::data::cast::{Cast, widen};
+use crate::data::types::SqlType;
+use crate::data::value::{Key, Row, Value};
+use crate::error::{Error, Result};
+use crate::expression::{Compiled, compile};
+use crate::settings::Properties;
+use crate::syntax::expression::Expression;
+
+/// An aggregate function bound to its argument columns.
+pub(crate) struct Used {
+    pub(crate) call: Expression,
+    pub(crate) aggregate: Arc<dyn Aggregate>,
+    arguments: Vec<(Compiled, Option<Cast>)>,
+    pub(crate) result: SqlType,
+}
+
+impl Used {
+    pub(crate) fn new(call: &Expression, kinds: &[SqlType], properties: &Properties) -> Result<Self> {
+        let Expression::Call { name, arguments, at } = call else { unreachable!("it is an aggregate") };
+        let definition = aggregates::find(name).expect("it is an aggregate");
+        let arguments = if *arguments == [Expression::Star] { &[][..] } else { arguments };
+        let compiled = arguments.iter().map(|one| compile(one, kinds)).collect::<Result<Vec<_>>>()?;
+        let given: Vec<Option<SqlType>> = compiled.iter().map(|one| one.kind.clone()).collect();
+        let (wanted, result) = aggregates::resolved(name, &given).map_err(|error| error.at(at.0))?;
+        // Literal arguments come last; TOPK has one.
+        let columns = if definition.columns == usize::MAX {
+            arguments.len().saturating_sub(1)
+        } else {
+            definition.columns.min(arguments.len())
+        };
+        let mut literals = Vec::new();
+        for (place, one) in arguments.iter().enumerate().skip(columns) {
+            if !one.slots().is_empty() {
+                return Err(Error::statement(format!(
+                    "Parameter {} passed to function {name} must be a literal constant, but was expression: '{one}'",
+                    place + 1
+                ))
+                .at(at.0));
+            }
+            literals.push(compiled[place].evaluate(&[]));
+        }
+        let limit =
+            properties.number(&format!("ksql.functions.{}.limit", name.to_lowercase()), 1000).max(0) as usize;
+        let made = Made { kinds: &wanted[..columns], result: &result, literals: &literals, limit };
+        let aggregate: Arc<dyn Aggregate> = (definition.make)(&made).into();
+        let cast = |(from, to): (&Compiled, &SqlType)| {
+            from.kind.as_ref().filter(|from| *from != to).and_then(|from| widen(from, to))
+        };
+        let casts: Vec<Option<Cast>> = compiled.iter().zip(&wanted).map(cast).collect();
+        let arguments = compiled.into_iter().zip(casts).take(columns).collect();
+        Ok(Self { call: call.clone(), aggregate, arguments, result })
+    }
+
+    /// Adds a row to a state. `scratch` only saves an allocation.
+    pub(crate) fn update(&self, state: &mut Value, row: &[Value], scratch: &mut Vec<Value>) {
+        let arguments = match &self.arguments[..] {
+            [] => &[],
+            [(only, None)] if let Some(value) = only.borrowed(row) => std::slice::from_ref(value),
+            _ => {
+                scratch.clear();
+                scratch.extend(self.arguments(row));
+                &scratch[..]
+            }
+        };
+        self.aggregate.update(state, arguments);
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        if let Expression::Call { name, .. } = &self.call { name } else { unreachable!("it is an aggregate") }
+    }
+
+    pub(crate) fn arguments<'a>(&'a self, row: &'a [Value]) -> impl Iterator<Item = Value> + 'a {
+        self.arguments.iter().map(|(one, cast)| {
+            let value = one.evaluate(row);
+            match cast {
+                Some(cast) => cast(&value).unwrap_or_default(),
+                None => value,
+            }
+        })
+    }
+}
+
+/// All aggregates of a query, working on one row of states.
+pub(crate) struct Totals(pub(crate) Vec<Used>);
+
+impl Totals {
+    pub(super) fn arguments(&self, row: &Row) -> Row {
+        Row(self.0.iter().flat_map(|used| used.arguments(&row.0)).collect())
+    }
+
+    pub(crate) fn initial(&self) -> Row {
+        Row(self.0.iter().map(|used| used.aggregate.initial()).collect())
+    }
+
+    fn changed(
+        &self,
+        arguments: &Row,
+        states: Row,
+        mut change: impl FnMut(&Used, Value, &[Value]) -> Value,
+    ) -> Row {
+        let mut rest = &arguments.0[..];
+        let one = |(used, state): (&Used, Value)| {
+            let (own, others) = rest.split_at(used.arguments.len());
+            rest = others;
+            change(used, state, own)
+        };
+        Row(self.0.iter().zip(states.0).map(one).collect())
+    }
+
+    pub(crate) fn add(&self, arguments: &Row, states: Row) -> Row {
+        self.changed(arguments, states, |used, state, own| used.aggregate.add(state, own))
+    }
+
+    pub(super) fn undo(&self, arguments: &Row, states: Row) -> Row {
+        self.changed(arguments, states, |used, state, own| used.aggregate.undo(state, own))
+    }
+
+    pub(crate) fn merge(&self, earlier: Row, later: Row) -> Row {
+        let pairs = earlier.0.into_iter().zip(later.0);
+        Row(self.0.iter().zip(pairs).map(|(used, (a, b))| used.aggregate.merge(a, b)).collect())
+    }
+
+    /// The row that SELECT sees.
+    pub(crate) fn results(&self, key: &Key, window: Option<(i64, i64)>, states: &Row) -> Row {
+        let results = self.0.iter().zip(&states.0).map(|(used, state)| used.aggregate.result(state));
+        let bounds = window.into_iter().flat_map(|(start, end)| [Value::Bigint(start), Value::Bigint(end)]);
+        Row(results.chain(bounds).chain(key.columns.iter().cloned()).collect())
+    }
+}

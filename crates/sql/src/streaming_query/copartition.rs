@@ -1,0 +1,180 @@
+//! Brings equal keys of both sides of a join into the same partition.
+//!
+//! A partition follows from a key's bytes, so from its format. One side stays where it is, and the other one is repartitioned by
+//! the bytes that the first has for the key. Repartition topics and stores keep the internal key encoding.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use streams::{BoxError, DefaultSerde, KStream, Processor, ProcessorContext, Record, Serde, SerdeRef};
+
+use super::repartition::{NullKeys, rekeyed};
+use super::{Flow, Relation, key_serde};
+use crate::catalog::{Catalog, Source};
+use crate::data::types::{Field, SqlType};
+use crate::data::value::{Key, Row};
+use crate::error::{Error, Result};
+use crate::formats::Format;
+use crate::formats::schema_registry::subject;
+use crate::processing_errors::Problems;
+use crate::syntax::expression::Expression;
+
+/// How a relation's keys map to partitions.
+#[derive(Clone)]
+pub(crate) struct Placement {
+    keys: SerdeRef<Key>,
+    /// Equal for placements that give a key the same bytes.
+    pub(super) format: String,
+    pub(super) partitions: Option<i32>,
+    /// Set once a join sends other records by this placement.
+    is_relied_on: Arc<std::sync::OnceLock<()>>,
+    /// Whether an aggregate groups by these keys, and no misplaced one has been reported yet.
+    is_grouped: Arc<AtomicBool>,
+}
+
+impl Placement {
+    pub(super) fn of(source: &Source, catalog: &Catalog) -> Result<Self> {
+        let key = &source.key;
+        let id = match key.format.registers() {
+            Some(_) if key.schema_id.is_none() && !catalog.is_legacy() => {
+                catalog.schemas.0.latest(&subject(&source.topic, true))?.map(|(id, _)| id)
+            }
+            _ => key.schema_id,
+        };
+        let is_prefixed = key.has_length_prefix
+            && key.format == Format::Avro
+            && matches!(
+                source.schema.keys()[..],
+                [Field { kind: SqlType::Bytes | SqlType::Decimal { .. }, .. }]
+            );
+        Ok(Self {
+            keys: key_serde(source, None)?,
+            partitions: source.partitions,
+            format: format!("{} {id:?} {is_prefixed}", key.format.name()),
+            is_relied_on: Arc::default(),
+            is_grouped: Arc::default(),
+        })
+    }
+
+    pub(super) fn rely_on(&self) {
+        self.is_relied_on.get_or_init(|| ());
+    }
+
+    pub(super) fn group_in_place(&self) {
+        self.is_grouped.store(true, Ordering::Relaxed);
+    }
+
+    fn internal() -> Self {
+        Self {
+            keys: Key::default_serde(),
+            format: String::new(),
+            partitions: None,
+            is_relied_on: Arc::default(),
+            is_grouped: Arc::default(),
+        }
+    }
+
+    /// Returns a check that reports source records outside the partition in which a join looks for them.
+    pub(super) fn check(&self, source: &Source, problems: Arc<Problems>) -> Check {
+        let (placement, topic, count) = (self.clone(), source.topic.clone(), source.partitions.unwrap_or(1));
+        Box::new(move |key, partition| {
+            let is_joined = placement.is_relied_on.get().is_some();
+            if count > 1
+                && (is_joined || placement.is_grouped.load(Ordering::Relaxed))
+                && let Ok(Some(bytes)) = placement.routing_key(key)
+                && client::producer::partition_of_key(&bytes, count as usize).0 != partition
+            {
+                if !is_joined {
+                    placement.is_grouped.store(false, Ordering::Relaxed);
+                    return problems.add(format!("a key of {topic}-{partition} was not placed by Kafka's default partitioner. GROUP BY is only right if all \
+                         producers use the same one, INSERT included. With librdkafka set partitioner=murmur2_random"));
+                }
+                problems.add(format!(
+                    "the join cannot find a key of {topic}-{partition}: its producer uses another partitioner or key encoding. \
+                     With librdkafka set partitioner=murmur2_random, or join a copy made by CREATE … AS SELECT"
+));
+            }
+        })
+    }
+}
+
+/// Takes a record's key and partition.
+pub(super) type Check = Box<dyn Fn(&Key, i32) + Send + Sync>;
+
+static INTERNAL: std::sync::LazyLock<SerdeRef<Key>> = std::sync::LazyLock::new(Key::default_serde);
+
+impl Serde<Key> for Placement {
+    fn serialize(&self, topic: &str, key: &Key) -> Result<Bytes, BoxError> {
+        INTERNAL.serialize(topic, key)
+    }
+
+    fn deserialize(&self, topic: &str, bytes: &Bytes) -> Result<Key, BoxError> {
+        INTERNAL.deserialize(topic, bytes)
+    }
+
+    fn routing_key(&self, key: &Key) -> Result<Option<Bytes>, BoxError> {
+        // A key that the other format cannot hold has no match there, so any partition will do.
+        Ok(self.keys.serialize("", key).ok().map(|bytes| bytes.slice_ref(self.keys.partitioned_by(&bytes))))
+    }
+}
+
+/// Changes nothing, but `process` makes the next stateful step repartition.
+struct Forward;
+
+impl Processor<Key, Row, Key, Row> for Forward {
+    fn process(
+        &mut self,
+        record: Record<'_, Key, Row>,
+        context: &mut ProcessorContext<'_, Key, Row>,
+    ) -> Result<(), BoxError> {
+        context.forward(record)
+    }
+}
+
+/// Rejects a join whose sides have the same key format but different partition counts.
+pub(super) fn check_partition_counts(left: &Relation, right: &Relation) -> Result<()> {
+    let count =
+        |side: &Relation| side.placement.as_ref().map_or(side.partitions, |placement| placement.partitions);
+    if let (Some(a), Some(b)) = (count(left), count(right))
+        && a != b
+        && (left.placement.as_ref().zip(right.placement.as_ref()).is_some_and(|(a, b)| a.format == b.format))
+    {
+        let (shown_left, shown_right) = (left.scope.sources().join(", "), right.scope.sources().join(", "));
+        return Err(Error::statement(format!(
+            "Can't join `{shown_left}` with `{shown_right}` since the number of partitions don't match. `{shown_left}` partitions = {a}; `{shown_right}` partitions = {b}."
+        )));
+    }
+    Ok(())
+}
+
+/// A side of a join, with its new key if it needs one.
+type Side<'a> = (&'a Relation, Option<&'a Expression>);
+
+/// Returns both sides co-partitioned, and their common placement. A legacy plan gets no further step, which would rename its stores.
+pub(super) fn align(left: Side<'_>, right: Side<'_>, is_legacy: bool) -> Result<(Flow, Flow, Placement)> {
+    let own = |(relation, key): Side<'_>| relation.placement.clone().filter(|_| key.is_none());
+    // A table stays if it can: through a repartition topic its rows could arrive after the records that look them up.
+    let target = if left.0.is_table() { own(left).or(own(right)) } else { own(right).or(own(left)) }
+        .unwrap_or_else(Placement::internal);
+    let routed = |stream: KStream<Key, Row>| {
+        target.rely_on();
+        stream.with_key_serde(Arc::new(target.clone()))
+    };
+    let aligned = |side: Side<'_>| -> Result<Flow> {
+        Ok(match (&side.0.flow, side.1) {
+            (Flow::Stream(stream), Some(key)) => {
+                Flow::Stream(routed(rekeyed(stream, side.0, std::slice::from_ref(key), NullKeys::Removed)?))
+            }
+            (flow, _) if is_legacy || own(side).is_some_and(|own| own.format == target.format) => {
+                flow.clone()
+            }
+            (Flow::Stream(stream), None) => Flow::Stream(routed(stream.process(|| Forward, &[]))),
+            (Flow::Table(table), _) => {
+                Flow::Table(routed(table.to_stream().process(|| Forward, &[])).to_table())
+            }
+            (windows, _) => windows.clone(),
+        })
+    };
+    Ok((aligned(left)?, aligned(right)?, target))
+}

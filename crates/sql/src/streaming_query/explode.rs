@@ -1,0 +1,104 @@
+//! Table functions. Each input row produces as many rows as the longest function result.
+
+use super::{Flow, Part, Relation, Scope, Slot};
+use crate::catalog::Catalog;
+use crate::data::value::{Row, Value};
+use crate::error::{Error, Result};
+use crate::expression::{compile, problem};
+use crate::functions::Call;
+use crate::syntax::expression::{At, Expression};
+use crate::syntax::statement::SelectItem;
+use crate::table_functions::{is_table_function, table_function};
+
+/// The name of the slot that has the results of the n-th table function. No user can write it.
+fn slot_name(place: usize) -> String {
+    format!("\u{0}exploded{place}")
+}
+
+type Lister = Box<dyn Fn(&[Value]) -> Vec<Value> + Send + Sync>;
+
+/// The table functions of a SELECT. Each appends a column.
+pub(crate) struct Explode {
+    functions: Vec<Lister>,
+    /// The slots that they read.
+    pub(crate) slots: Vec<usize>,
+    pub(crate) shown: String,
+    /// Of the rows that they return.
+    pub(crate) scope: Scope,
+}
+
+impl Explode {
+    pub(crate) fn rows<'a>(&self, row: &'a [Value]) -> impl Iterator<Item = Row> + use<'a> {
+        let lists: Vec<Vec<Value>> = self.functions.iter().map(|function| function(row)).collect();
+        (0..lists.iter().map(Vec::len).max().unwrap_or(0)).map(move |place| {
+            let added = lists.iter().map(|list| list.get(place).cloned().unwrap_or_default());
+            Row(row.iter().cloned().chain(added).collect())
+        })
+    }
+}
+
+pub(super) fn exploded(relation: Relation, explode: Explode) -> Result<Relation> {
+    let Flow::Stream(stream) = &relation.flow else {
+        return Err(Error::statement("Table source is not supported with table functions"));
+    };
+    let scope = explode.scope.clone();
+    let stream = stream.flat_map_values(move |row: &Row| explode.rows(&row.0).collect::<Vec<Row>>());
+    Ok(Relation { flow: Flow::Stream(stream), scope, ..relation })
+}
+
+/// Replaces the table functions of a SELECT by the names of their columns.
+pub(crate) fn extract(
+    input: &Scope,
+    select: &mut [SelectItem],
+    catalog: &Catalog,
+) -> Result<Option<Explode>> {
+    let mut calls: Vec<(String, Vec<Expression>)> = Vec::new();
+    let mut shown = Vec::new();
+    for item in select {
+        let SelectItem::One { value, alias, .. } = item else { continue };
+        let is_field = matches!(value, Expression::Field(..) | Expression::Column { .. });
+        let changed = value.rewrite::<Error>(&mut |part| match part {
+            Expression::Call { name, arguments, .. } if is_table_function(name) => {
+                calls.push((name.clone(), arguments.clone()));
+                shown.push(part.to_string());
+                Ok(Some(Expression::Column {
+                    source: None,
+                    name: slot_name(calls.len() - 1),
+                    at: At::default(),
+                }))
+            }
+            _ => Ok(None),
+        })?;
+        // A function alone has a generated name like any other expression.
+        if changed != *value && alias.is_none() && !is_field {
+            *alias = Some(super::projection::GENERATED.to_owned());
+        }
+        *value = changed;
+    }
+    if calls.is_empty() {
+        return Ok(None);
+    }
+    let kinds = input.kinds();
+    let mut explode =
+        Explode { functions: Vec::new(), slots: Vec::new(), shown: shown.join(", "), scope: input.clone() };
+    for (place, (name, arguments)) in calls.iter().enumerate() {
+        let compiled = |argument| {
+            let resolved = input.resolve(argument, "SELECT", catalog)?;
+            explode.slots.extend(resolved.slots());
+            compile(&resolved, &kinds)
+        };
+        let arguments = arguments.iter().map(compiled).collect::<Result<Vec<_>>>()?;
+        let kinds: Vec<_> = arguments.iter().map(|argument| argument.kind.clone()).collect();
+        let ((function, kind), name) = (table_function(name, &kinds)?, name.clone());
+        let result = kind.clone();
+        explode.functions.push(Box::new(move |row| {
+            let values: Vec<Value> = arguments.iter().map(|argument| argument.evaluate(row)).collect();
+            function(&Call { arguments: &values, kinds: &kinds, result: &result }).unwrap_or_else(|error| {
+                problem(format!("{name}: {error}"));
+                Vec::new()
+            })
+        }));
+        explode.scope.0.push(Slot { source: None, name: slot_name(place), kind, part: Part::Pseudo });
+    }
+    Ok(Some(explode))
+}

@@ -1,0 +1,337 @@
+//! The source of a query: converts a topic's records to rows, including headers and pseudocolumns.
+//!
+//! ```text
+//! row   values … | headers … | ROWTIME ROWPARTITION ROWOFFSET [WINDOWSTART WINDOWEND] | keys …
+//! ```
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streams::{
+    BoxError, Consumed, Materialized, Processor, ProcessorContext, Record, RecordHeader, Serde, SerdeRef,
+    Untimed,
+};
+
+use super::copartition::Check;
+use super::{Flow, KeyColumn, Part, Relation, Scope, Slot};
+use crate::catalog::{Source, TimestampColumn, Windowing};
+use crate::data::time::Pattern;
+use crate::data::value::{Key, Row, Span, Value};
+use crate::data::zone::UTC;
+use crate::error::{Error, Result};
+use crate::formats::Codec;
+use crate::schema::{PSEUDO, Role, Schema};
+use crate::syntax::expression::Expression;
+use crate::syntax::statement::{Kind, Query, SelectItem};
+
+/// The serde for a topic's keys, including any window suffix.
+pub(crate) struct KeySerde {
+    codec: Box<dyn Codec>,
+    windowing: Option<Windowing>,
+    /// Overrides the window size, so that windows of different sizes with the same start match in a join.
+    size: Option<i64>,
+}
+
+const TIME: usize = 8;
+
+impl KeySerde {
+    fn suffix(&self) -> usize {
+        match self.windowing {
+            None => 0,
+            Some(Windowing::Time { .. }) => TIME,
+            Some(Windowing::Session) => 2 * TIME,
+        }
+    }
+}
+
+impl Serde<Key> for KeySerde {
+    fn serialize(&self, _topic: &str, key: &Key) -> Result<Bytes, BoxError> {
+        let bytes = self.codec.write(&key.columns)?.unwrap_or_default();
+        let (Some(windowing), Some(Span { start, end })) = (self.windowing, key.window) else {
+            return Ok(bytes);
+        };
+        let end = if windowing == Windowing::Session { &end.to_be_bytes()[..] } else { &[] };
+        Ok([&bytes[..], end, &start.to_be_bytes()].concat().into())
+    }
+
+    fn deserialize(&self, _topic: &str, bytes: &Bytes) -> Result<Key, BoxError> {
+        if self.windowing.is_none() {
+            return Ok(Key { columns: self.codec.read(bytes)?, window: None });
+        }
+        let split = bytes.len().checked_sub(self.suffix()).ok_or("a windowed key without its window")?;
+        let number = |at: usize| bytes[at..].first_chunk().map_or(0, |bytes| i64::from_be_bytes(*bytes));
+        let window = self.windowing.map(|windowing| match windowing {
+            Windowing::Session => Span { start: number(split + TIME), end: number(split) },
+            Windowing::Time { size, .. } => {
+                let start = number(split);
+                Span { start, end: start.saturating_add(self.size.unwrap_or(size)) }
+            }
+        });
+        Ok(Key { columns: self.codec.read(&bytes.slice(..split))?, window })
+    }
+
+    fn is_null(&self, key: &Key) -> bool {
+        key.window.is_none() && self.codec.is_null(&key.columns)
+    }
+
+    fn partitioned_by<'a>(&self, key: &'a [u8]) -> &'a [u8] {
+        &key[..key.len().saturating_sub(self.suffix())]
+    }
+}
+
+/// With the columns to build when reading; see [`Codec::read_used`].
+struct RowSerde(Box<dyn Codec>, Vec<bool>);
+
+impl Serde<Row> for RowSerde {
+    fn serialize(&self, _topic: &str, row: &Row) -> Result<Bytes, BoxError> {
+        Ok(self.0.write_transient(&row.0)?.unwrap_or_default())
+    }
+
+    fn deserialize(&self, _topic: &str, bytes: &Bytes) -> Result<Row, BoxError> {
+        let mut values = Vec::new();
+        self.0.read_used(bytes, &self.1, &mut values)?;
+        Ok(Row(values))
+    }
+
+    fn is_null(&self, row: &Row) -> bool {
+        self.0.is_null(&row.0)
+    }
+}
+
+/// Returns the serde for a source's keys.
+pub(crate) fn key_serde(source: &Source, size: Option<i64>) -> Result<SerdeRef<Key>> {
+    let codec = source.codec(true)?;
+    Ok(Arc::new(KeySerde { codec, windowing: source.windowing, size }))
+}
+
+/// Returns the serde for a source's values.
+pub(crate) fn row_serde(source: &Source) -> Result<SerdeRef<Row>> {
+    Ok(Arc::new(RowSerde(source.codec(false)?, Vec::new())))
+}
+
+/// Extracts a record's timestamp from one of its columns.
+pub(crate) struct TimeOf {
+    format: Option<String>,
+    place: usize,
+    is_key: bool,
+}
+
+impl TimeOf {
+    pub(crate) fn new(column: &TimestampColumn, schema: &Schema) -> Result<Self> {
+        let place = |columns: Vec<crate::data::types::Field>| {
+            columns.iter().position(|one| one.name == column.column)
+        };
+        let found = place(schema.values()).map(|place| (place, false));
+        let found = found.or_else(|| place(schema.keys()).map(|place| (place, true)));
+        let (place, is_key) =
+            found.ok_or_else(|| Error::statement("the timestamp column is not a key or value column"))?;
+        Ok(Self { format: column.format.clone(), place, is_key })
+    }
+
+    /// Returns the timestamp, or a negative number if there is none.
+    pub(crate) fn find(&self, key: Option<&Key>, row: Option<&Row>) -> i64 {
+        let columns = if self.is_key { key.map(|key| &key.columns) } else { row.map(|row| &row.0) };
+        match (columns.and_then(|columns| columns.get(self.place)), &self.format) {
+            (Some(Value::String(text)), Some(format)) => {
+                let read = || Pattern::of(format)?.read(text)?.moment(UTC);
+                read().unwrap_or(-1)
+            }
+            (Some(value), _) => value.as_i64().unwrap_or(-1),
+            (None, _) => -1,
+        }
+    }
+}
+
+/// How a record becomes a row with all columns.
+pub(crate) struct Columns {
+    /// The origin of each non-key column: the value or the headers.
+    roles: Vec<Role>,
+    window_size: Option<i64>,
+    is_windowed: bool,
+    keys: usize,
+}
+
+/// A record's metadata.
+#[derive(Clone, Copy)]
+pub(crate) struct Place<'a> {
+    pub(crate) timestamp: i64,
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) headers: &'a [RecordHeader],
+}
+
+impl Columns {
+    /// Returns a source's columns and their slots.
+    pub(crate) fn of(source: &Source, alias: &str) -> (Self, Scope, Vec<KeyColumn>) {
+        let others = source.schema.0.iter().filter(|column| column.role != Role::Key);
+        let slot = |name: &str, kind: &crate::data::types::SqlType, part: Part| Slot {
+            source: Some(alias.to_owned()),
+            name: name.to_owned(),
+            kind: kind.clone(),
+            part,
+        };
+        let mut scope: Vec<Slot> =
+            others.clone().map(|column| slot(&column.name, &column.kind, Part::Value)).collect();
+        let pseudo = if source.windowing.is_some() { &PSEUDO[..] } else { &PSEUDO[..3] };
+        scope.extend(pseudo.iter().map(|(name, kind)| slot(name, kind, Part::Pseudo)));
+        let first_key = scope.len();
+        let keys = source.schema.keys();
+        scope.extend(keys.iter().map(|key| slot(&key.name, &key.kind, Part::Key)));
+        let window_size = match source.windowing {
+            Some(Windowing::Time { size, .. }) => Some(size),
+            _ => None,
+        };
+        let columns = Self {
+            roles: others.map(|column| column.role.clone()).collect(),
+            window_size,
+            is_windowed: source.windowing.is_some(),
+            keys: keys.len(),
+        };
+        let key = |(place, key): (usize, crate::data::types::Field)| KeyColumn {
+            candidates: vec![Expression::Slot(first_key + place)],
+            equal: Vec::new(),
+            kind: key.kind,
+        };
+        (columns, Scope(scope), keys.into_iter().enumerate().map(key).collect())
+    }
+
+    /// Adds the other columns to `all`, which holds those of the record's value.
+    pub(crate) fn complete(&self, all: &mut Vec<Value>, key: Option<&Key>, place: &Place<'_>) {
+        for (index, role) in self.roles.iter().enumerate() {
+            match role {
+                Role::Headers => all.insert(index, Self::all_headers(place.headers)),
+                Role::Header(name) => all.insert(index, Self::header(place.headers, name)),
+                Role::Key | Role::Value if index == all.len() => all.push(Value::Null),
+                Role::Key | Role::Value => {}
+            }
+        }
+        all.truncate(self.roles.len());
+        all.push(Value::Bigint(place.timestamp));
+        all.push(Value::Integer(place.partition));
+        all.push(Value::Bigint(place.offset));
+        if self.is_windowed {
+            let window = key.and_then(|key| key.window);
+            let end =
+                |window: Span| self.window_size.map_or(window.end, |size| window.start.saturating_add(size));
+            all.push(window.map_or(Value::Null, |window| Value::Bigint(window.start)));
+            all.push(window.map_or(Value::Null, |window| Value::Bigint(end(window))));
+        }
+        match key {
+            Some(key) => all.extend(key.columns.iter().cloned()),
+            None => all.resize(all.len() + self.keys, Value::Null),
+        }
+    }
+
+    fn header(headers: &[RecordHeader], name: &str) -> Value {
+        let found = headers.iter().rfind(|header| header.key == name.as_bytes());
+        found.and_then(|header| header.value.clone()).map_or(Value::Null, Value::Bytes)
+    }
+
+    fn all_headers(headers: &[RecordHeader]) -> Value {
+        let one = |header: &RecordHeader| {
+            let value = header.value.clone().map_or(Value::Null, Value::Bytes);
+            Value::Struct([Value::text(String::from_utf8_lossy(&header.key)), value].into())
+        };
+        Value::Array(headers.iter().map(one).collect())
+    }
+}
+
+/// With a reused buffer for the row.
+struct AddColumns(Arc<Columns>, Arc<Option<Check>>, Row);
+
+impl Processor<Key, Row, Key, Row> for AddColumns {
+    fn process(
+        &mut self,
+        record: Record<'_, Key, Row>,
+        context: &mut ProcessorContext<'_, Key, Row>,
+    ) -> Result<(), BoxError> {
+        let Some(row) = record.value else { return context.forward(record) };
+        let (partition, offset) =
+            context.record_metadata().map_or((0, 0), |(_, partition, offset)| (partition, offset));
+        let place = Place { timestamp: record.timestamp, partition, offset, headers: record.headers };
+        if let (Some(check), Some(key)) = (&*self.1, record.key) {
+            check(key, partition);
+        }
+        let all = &mut self.2;
+        all.0.extend_from_slice(&row.0);
+        self.0.complete(&mut all.0, record.key, &place);
+        let forwarded = context.forward(record.with_value(&*all));
+        all.0.clear();
+        forwarded
+    }
+}
+
+/// Which value columns of `source` a query reads. Returns no list, which stands for all columns, if whole rows may be stored.
+pub(super) fn used_columns(query: &Query, source: &Source) -> Vec<bool> {
+    if source.kind == Kind::Table || !query.joins.is_empty() || !query.named.is_empty() {
+        return Vec::new();
+    }
+    let mut expressions: Vec<_> = [&query.filter, &query.having].into_iter().flatten().collect();
+    expressions.extend([&query.group_by, &query.partition_by].into_iter().flatten().flatten());
+    for item in &query.select {
+        match item {
+            SelectItem::All { .. } => return Vec::new(),
+            SelectItem::AllFields { value } | SelectItem::One { value, .. } => expressions.push(value),
+        }
+    }
+    let is_used = |column: &str| {
+        let is_column = |part: &Expression| matches!(part, Expression::Column { name, .. } if name == column);
+        source.timestamp.as_ref().is_some_and(|time| time.column == column)
+            || expressions.iter().any(|expression| expression.any(&is_column))
+    };
+    source.schema.values().iter().map(|column| is_used(&column.name)).collect()
+}
+
+/// Returns the relation of an aliased source. A table is materialized in the store. `window_size` is that of
+/// the source that it will be joined with.
+pub(super) fn relation(
+    builder: &streams::StreamsBuilder,
+    source: &Source,
+    alias: &str,
+    store: String,
+    window_size: Option<i64>,
+    used: Vec<bool>,
+    check: Option<Check>,
+) -> Result<Relation> {
+    let values = Arc::new(RowSerde(source.codec(false)?, used));
+    let mut consumed = Consumed::with(key_serde(source, window_size)?, values);
+    if let Some(column) = &source.timestamp {
+        let time = TimeOf::new(column, &source.schema)?;
+        consumed = consumed.timestamps_by(move |record: &Untimed<'_, Key, Row>| match record.value {
+            Some(_) => time.find(record.key, record.value),
+            None => record.timestamp,
+        });
+    }
+    let stream = builder.stream_with(source.topic.clone(), consumed);
+    with_columns(stream, source, alias, store, check)
+}
+
+/// Adds the columns that are not in the records' values.
+pub(super) fn with_columns(
+    stream: streams::KStream<Key, Row>,
+    source: &Source,
+    alias: &str,
+    store: String,
+    check: Option<Check>,
+) -> Result<Relation> {
+    let check = Arc::new(check);
+    let (columns, scope, keys) = Columns::of(source, alias);
+    let columns = Arc::new(columns);
+    let stream =
+        stream.process_values(move || AddColumns(columns.clone(), check.clone(), Row::default()), &[]);
+    let flow = match source.kind {
+        Kind::Stream => Flow::Stream(stream),
+        Kind::Table => Flow::Table(stream.materialized(Materialized::named(store)).to_table()),
+    };
+    Ok(Relation {
+        flow,
+        scope,
+        keys,
+        windowing: source.windowing,
+        key: source.key.clone(),
+        value: source.value.clone(),
+        partitions: source.partitions,
+        is_partitioned: false,
+        placement: None,
+    })
+}

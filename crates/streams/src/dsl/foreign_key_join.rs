@@ -1,0 +1,492 @@
+//! Foreign-key table-table joins.
+//!
+//! ```text
+//! left row ──► subscription (foreign key → primary key, hash of the row) ──► subscription store (right)
+//! right row ─► each subscriber ──► response (primary key → right value, hash) ──► left side ──► result
+//! ```
+//! Both directions use internal topics, because the two tables are partitioned by different keys.
+//!
+//! Invariant: a response is discarded as stale unless its hash matches the current left row.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::{Buf, BufMut, Bytes};
+
+use super::consumed_and_produced::{Produced, TimestampExtractor};
+use super::graph::{GraphNode, Placement, Role, no_stores, stores};
+use super::table::{KTable, OpenView};
+use super::table_source::TableSource;
+use crate::error::BoxError;
+use crate::murmur3::hash128;
+use crate::processor_node::step;
+use crate::serdes::{DefaultSerde, Serde, SerdeRef};
+use crate::source_and_sink::{TopicSink, TopicSource};
+use crate::store::engine::after_prefix;
+use crate::store::{Kind, Layout, StoreSpec};
+use crate::topology::{Make, Topics, Topology};
+
+type Hash = Option<[u8; 16]>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Instruction {
+    /// The row's foreign key changed.
+    Unsubscribe = 0,
+    /// The row was deleted, and its result must be deleted too.
+    UnsubscribeAndTell = 1,
+    /// Respond even if there is no right row.
+    SubscribeAndTell = 2,
+    Subscribe = 3,
+}
+
+impl Instruction {
+    fn read(byte: u8) -> Result<Self, BoxError> {
+        let all = [Self::Unsubscribe, Self::UnsubscribeAndTell, Self::SubscribeAndTell, Self::Subscribe];
+        all.get(usize::from(byte))
+            .copied()
+            .ok_or_else(|| format!("unknown subscription instruction {byte}").into())
+    }
+}
+
+/// The subscription message from a left row to the right side.
+///
+/// ```text
+/// version 1, highest bit: no hash | instruction | hash | primary key | partition of the left row i32
+/// ```
+#[derive(Clone, Debug)]
+struct Subscription {
+    hash: Hash,
+    instruction: Instruction,
+    /// The left row's primary key.
+    key: Bytes,
+    partition: Option<i32>,
+}
+
+/// The right side's subscription response.
+///
+/// ```text
+/// version 0, highest bit: no hash | hash | value
+/// ```
+#[derive(Debug)]
+struct Response<V> {
+    hash: Hash,
+    value: Option<V>,
+    partition: Option<i32>,
+}
+
+const NO_HASH: u8 = 0x80;
+
+fn take_hash(bytes: &mut Bytes, first: u8) -> Result<Hash, BoxError> {
+    if first & NO_HASH != 0 {
+        return Ok(None);
+    }
+    let hash = *bytes.first_chunk().ok_or("truncated hash")?;
+    bytes.advance(16);
+    Ok(Some(hash))
+}
+
+struct SubscriptionSerde;
+
+impl Serde<Subscription> for SubscriptionSerde {
+    fn serialize(&self, _topic: &str, data: &Subscription) -> Result<Bytes, BoxError> {
+        let mut out = vec![if data.hash.is_some() { 1 } else { 1 | NO_HASH }, data.instruction as u8];
+        out.put_slice(data.hash.as_ref().map_or(&[], |hash| &hash[..]));
+        out.put_slice(&data.key);
+        out.put_i32(data.partition.unwrap_or_default());
+        Ok(out.into())
+    }
+
+    fn deserialize(&self, _topic: &str, bytes: &Bytes) -> Result<Subscription, BoxError> {
+        let mut bytes = bytes.clone();
+        let first = bytes.try_get_u8()?;
+        let instruction = Instruction::read(bytes.try_get_u8()?)?;
+        let hash = take_hash(&mut bytes, first)?;
+        let partition = match first & !NO_HASH {
+            0 => None,
+            1 => {
+                let at = bytes.len().checked_sub(4).ok_or("truncated subscription")?;
+                Some(bytes.split_off(at).get_i32())
+            }
+            version => return Err(format!("unknown subscription version {version}").into()),
+        };
+        Ok(Subscription { hash, instruction, key: bytes, partition })
+    }
+}
+
+struct ResponseSerde<V>(SerdeRef<V>);
+
+impl<V> Serde<Response<V>> for ResponseSerde<V> {
+    fn serialize(&self, topic: &str, data: &Response<V>) -> Result<Bytes, BoxError> {
+        let mut out = vec![if data.hash.is_some() { 0 } else { NO_HASH }];
+        out.put_slice(data.hash.as_ref().map_or(&[], |hash| &hash[..]));
+        if let Some(value) = &data.value {
+            out.put_slice(&self.0.serialize(topic, value)?);
+        }
+        Ok(out.into())
+    }
+
+    fn deserialize(&self, topic: &str, bytes: &Bytes) -> Result<Response<V>, BoxError> {
+        let mut bytes = bytes.clone();
+        let first = bytes.try_get_u8()?;
+        let hash = take_hash(&mut bytes, first)?;
+        let value = if bytes.is_empty() { None } else { Some(self.0.deserialize(topic, &bytes)?) };
+        Ok(Response { hash, value, partition: None })
+    }
+}
+
+/// Returns the key prefix of a foreign key's subscriptions. Store keys are
+/// `length of the foreign key i32 | foreign key | primary key`.
+fn subscribers_of(foreign_key: &[u8]) -> Vec<u8> {
+    let mut prefix = Vec::with_capacity(4 + foreign_key.len());
+    prefix.put_i32(foreign_key.len() as i32);
+    prefix.put_slice(foreign_key);
+    prefix
+}
+
+type ForeignKey<K, V, F> = Arc<dyn Fn(&K, &V) -> Option<F> + Send + Sync>;
+type Join<V, R, J> = Arc<dyn Fn(&V, Option<&R>) -> Option<J> + Send + Sync>;
+
+impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
+    /// Foreign-key inner join: joins each row with the row of `other` that its foreign key refers to.
+    pub fn join_on<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
+        &self,
+        other: &KTable<F, R>,
+        foreign_key: impl Fn(&K, &V) -> Option<F> + Send + Sync + 'static,
+        join: impl Fn(&V, &R) -> J + Send + Sync + 'static,
+    ) -> KTable<K, J> {
+        let join = move |value: &V, row: Option<&R>| Some(join(value, row?));
+        self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), false)
+    }
+
+    /// Foreign-key left join: like [`join_on`](Self::join_on), but keeps rows without a match.
+    pub fn left_join_on<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
+        &self,
+        other: &KTable<F, R>,
+        foreign_key: impl Fn(&K, &V) -> Option<F> + Send + Sync + 'static,
+        join: impl Fn(&V, Option<&R>) -> J + Send + Sync + 'static,
+    ) -> KTable<K, J> {
+        let join = move |value: &V, row: Option<&R>| Some(join(value, row));
+        self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), true)
+    }
+
+    fn join_foreign<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
+        &self,
+        other: &KTable<F, R>,
+        foreign_key: ForeignKey<K, V, F>,
+        join: Join<V, R, J>,
+        is_left: bool,
+    ) -> KTable<K, J> {
+        other.table.send_old_values(true);
+        self.table.send_old_values(true);
+        let next = &self.place.next;
+        let mut graph = self.place.graph.lock();
+        let mut part = |suffix: &str, prefix: &str| {
+            graph.name_part(next.name.as_deref(), suffix, &format!("KTABLE-{prefix}"))
+        };
+        let registration = "FK-JOIN-SUBSCRIPTION-REGISTRATION-";
+        let processor = "FK-JOIN-SUBSCRIPTION-PROCESSOR-";
+        let topic = format!("{}-topic", part("-subscription-registration", registration));
+        let send = part("-subscription-registration-processor", registration);
+        let sink = part("-subscription-registration-sink", "SINK-");
+        let source = part("-subscription-registration-source", "SOURCE-");
+        let store = part("-subscription-store", "FK-JOIN-SUBSCRIPTION-STATE-STORE-");
+        let receive = part("-subscription-receive", processor);
+        let answer = part("-subscription-join-foreign", processor);
+        let fan_out = part("-foreign-join-subscription", processor);
+        let response = part("-subscription-response", "FK-JOIN-SUBSCRIPTION-RESPONSE-");
+        let response_topic = format!("{response}-topic");
+        let response_sink = part("-subscription-response-sink", "SINK-");
+        let response_source = part("-subscription-response-source", "SOURCE-");
+        let resolve =
+            part("-subscription-response-resolver", "FK-JOIN-SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-");
+        let result = part("-result", "FK-JOIN-OUTPUT-");
+        let materialized = next.materialized.clone().unwrap_or_default();
+        let result_store = graph.store_name(&materialized, "KTABLE-FK-JOIN-OUTPUT-");
+        graph.add_internal_topic(&topic);
+        graph.add_internal_topic(&response_topic);
+
+        let subscriptions: SerdeRef<Subscription> = Arc::new(SubscriptionSerde);
+        let responses: SerdeRef<Response<R>> = Arc::new(ResponseSerde(other.values.clone()));
+        let subscribers = Subscribers {
+            store: StoreSpec { name: store, layout: Layout::KeyValue, kind: Kind::Default, logged: true },
+            foreign_keys: other.keys.clone(),
+            keys: self.keys.clone(),
+            topic: topic.clone(),
+        };
+        let (left, right) = (self.table.view(), other.table.view());
+        let own = stores(vec![subscribers.store.clone()]);
+
+        let make = self.subscribe(&other.keys, foreign_key, is_left, topic.clone());
+        let node = GraphNode::processor(&send, make.0, no_stores(), Vec::new()).with_role(make.1);
+        let node = graph.add_below(&[self.place.node], node);
+        let produced = Produced::with(other.keys.clone(), subscriptions.clone());
+        let node = graph.add_below(&[node], write_to(&sink, &topic, produced));
+        let reader = read_from(&source, &topic, other.keys.clone(), subscriptions);
+        let node = graph.add_below(&[node], reader);
+        let make = subscribers.receive();
+        let node = graph.add_below(&[node], GraphNode::processor(&receive, make, own.clone(), Vec::new()));
+        let make = answer_at_once::<K, F, R>(right.open, self.keys.clone(), topic.clone());
+        let node = graph.add_below(&[node], GraphNode::processor(&answer, make, no_stores(), right.stores));
+        let (make, role) = subscribers.fan_out::<R>();
+        let fan_out = GraphNode::processor(&fan_out, make, own, Vec::new()).with_role(role);
+        let fan_out = graph.add_below(&[other.place.node], fan_out);
+        let produced = Produced::with(self.keys.clone(), responses.clone());
+        let produced = produced.partitioned_if(|_, response: Option<&Response<R>>, _| response?.partition);
+        let node = graph.add_below(&[node, fan_out], write_to(&response_sink, &response_topic, produced));
+        let reader = read_from(&response_source, &response_topic, self.keys.clone(), responses);
+        let node = graph.add_below(&[node], reader);
+        let make = resolve_with::<K, V, R, J>(left.open, self.values.clone(), join, topic);
+        let node = graph.add_below(&[node], GraphNode::processor(&resolve, make, no_stores(), left.stores));
+        let table =
+            Arc::new(TableSource::new(result_store, &materialized, self.keys.clone(), J::default_serde()));
+        let mut last = GraphNode::processor(&result, table.make(), table.specs(), Vec::new());
+        last.is_versioned = Some(materialized.history.is_some());
+        let node = graph.add_below(&[node], last);
+
+        let mut foreign = other.place.sources.clone();
+        foreign.insert(source);
+        graph.copartition(foreign);
+        let mut sources = self.place.sources.clone();
+        sources.insert(response_source);
+        graph.copartition(sources.clone());
+        drop(graph);
+        let mut place = self.place.at(node, result);
+        place.sources = sources;
+        KTable::new(place, table, self.keys.clone(), J::default_serde())
+    }
+
+    /// Builds the node that sends subscriptions to the right side.
+    fn subscribe<F: 'static>(
+        &self,
+        foreign_keys: &SerdeRef<F>,
+        foreign_key: ForeignKey<K, V, F>,
+        is_left: bool,
+        topic: String,
+    ) -> (Make, Role) {
+        let knows_versions = Arc::new(AtomicBool::new(false));
+        let versions = knows_versions.clone();
+        let (keys, values, foreign_keys) = (self.keys.clone(), self.values.clone(), foreign_keys.clone());
+        let make: Make = Arc::new(move |setup| {
+            let (keys, values) = (keys.clone(), values.clone());
+            let (foreign_keys, foreign_key) = (foreign_keys.clone(), foreign_key.clone());
+            let knows_versions = versions.load(Ordering::Relaxed);
+            let topic = setup.topic(&topic);
+            let [hashed, keyed, own] = ["vh", "fk", "pk"].map(|part| format!("{topic}-{part}"));
+            Ok(step(move |context, flow| {
+                let Some(key) = flow.key::<K>() else {
+                    context.drop_record("it has no key");
+                    return Ok(());
+                };
+                if knows_versions && !flow.is_latest {
+                    context.drop_record("it is out of order in a versioned table");
+                    return Ok(());
+                }
+                let (new, old) = (flow.value::<V>(), flow.old::<V>());
+                let new_key = new.and_then(|value| foreign_key(key, value));
+                let old_key = old.and_then(|value| foreign_key(key, value));
+                let hash = match new {
+                    Some(value) => Some(hash128(&values.serialize(&hashed, value)?)),
+                    None => None,
+                };
+                let bytes =
+                    |key: &Option<F>| key.as_ref().map(|key| foreign_keys.serialize(&keyed, key)).transpose();
+                let moved = old_key.is_some() && bytes(&old_key)? != bytes(&new_key)?;
+                if !is_left && new.is_some() && new_key.is_none() {
+                    context.drop_record("its foreign key is null");
+                }
+                let primary = keys.serialize(&own, key)?;
+                let partition = Some(context.state.record.partition);
+                let mut say = |to: &Option<F>, instruction| {
+                    let asked = Subscription { hash, instruction, key: primary.clone(), partition };
+                    context.forward(&flow.with_key(to.as_ref()).with_value(Some(&asked)))
+                };
+                use Instruction::{Subscribe, SubscribeAndTell, Unsubscribe, UnsubscribeAndTell};
+                if is_left {
+                    if new.is_none() && old.is_none() {
+                        return Ok(());
+                    }
+                    if moved {
+                        say(&old_key, Unsubscribe)?;
+                    }
+                    return say(&new_key, SubscribeAndTell);
+                }
+                match (&new_key, &old_key) {
+                    (Some(_), Some(_)) if moved => {
+                        say(&old_key, Unsubscribe)?;
+                        say(&new_key, SubscribeAndTell)
+                    }
+                    (Some(_), _) => say(&new_key, Subscribe),
+                    (None, Some(_)) => say(&old_key, UnsubscribeAndTell),
+                    (None, None) => Ok(()),
+                }
+            }))
+        });
+        let tell = Arc::new(move |_: &str| {
+            knows_versions.store(true, Ordering::Relaxed);
+        });
+        (make, Role::Versioned(tell))
+    }
+}
+
+/// The subscription store: the left rows that subscribe to each right row.
+struct Subscribers<K, F> {
+    store: StoreSpec,
+    foreign_keys: SerdeRef<F>,
+    keys: SerdeRef<K>,
+    topic: String,
+}
+
+impl<K: 'static, F: 'static> Subscribers<K, F> {
+    /// Builds the node that updates the subscription store.
+    fn receive(&self) -> Make {
+        let (name, foreign_keys, topic) =
+            (self.store.name.clone(), self.foreign_keys.clone(), self.topic.clone());
+        Arc::new(move |setup| {
+            let (store, foreign_keys) = (setup.store(&name)?, foreign_keys.clone());
+            let topic = setup.topic(&topic);
+            let keyed = format!("{topic}-fk");
+            Ok(step(move |context, flow| {
+                let Some(asked) = flow.value::<Subscription>() else {
+                    return Err("a subscription without a value".into());
+                };
+                let Some(foreign_key) = flow.key::<F>() else {
+                    if asked.instruction == Instruction::SubscribeAndTell {
+                        return context.forward(flow);
+                    }
+                    context.drop_record("its foreign key is null");
+                    return Ok(());
+                };
+                let mut place = subscribers_of(&foreign_keys.serialize(&keyed, foreign_key)?);
+                place.put_slice(&asked.key);
+                let keeps =
+                    matches!(asked.instruction, Instruction::Subscribe | Instruction::SubscribeAndTell);
+                let value = keeps.then(|| SubscriptionSerde.serialize(&topic, asked)).transpose()?;
+                let store = context.state.stores[store].key_value();
+                store.put(&mut context.state.outbox, &place.into(), value, flow.timestamp)?;
+                context.forward(flow)
+            }))
+        })
+    }
+
+    /// Builds the node that sends a response to every subscriber of a changed right row.
+    fn fan_out<R: Clone + 'static>(&self) -> (Make, Role) {
+        let (name, topic) = (self.store.name.clone(), self.topic.clone());
+        let (foreign_keys, keys) = (self.foreign_keys.clone(), self.keys.clone());
+        let knows_versions = Arc::new(AtomicBool::new(false));
+        let versions = knows_versions.clone();
+        let make: Make = Arc::new(move |setup| {
+            let (store, foreign_keys, keys) = (setup.store(&name)?, foreign_keys.clone(), keys.clone());
+            let topic = setup.topic(&topic);
+            let [keyed, own] = ["fk", "pk"].map(|part| format!("{topic}-{part}"));
+            let knows_versions = versions.load(Ordering::Relaxed);
+            Ok(step(move |context, flow| {
+                let Some(key) = flow.key::<F>() else {
+                    context.drop_record("it has no key");
+                    return Ok(());
+                };
+                if knows_versions && !flow.is_latest {
+                    context.drop_record("it is out of order in a versioned table");
+                    return Ok(());
+                }
+                let prefix = subscribers_of(&foreign_keys.serialize(&keyed, key)?);
+                let end = after_prefix(&prefix);
+                let found = context.state.stores[store].key_value().range(&prefix, end.as_deref())?;
+                for (place, asked) in found {
+                    let key = keys.deserialize(&own, &place.slice(prefix.len()..))?;
+                    let Subscription { hash, partition, .. } =
+                        SubscriptionSerde.deserialize(&topic, &asked)?;
+                    let response = Response { hash, value: flow.value::<R>().cloned(), partition };
+                    context.forward(&flow.with_key(Some(&key)).with_value(Some(&response)))?;
+                }
+                Ok(())
+            }))
+        });
+        let tell = Arc::new(move |_: &str| knows_versions.store(true, Ordering::Relaxed));
+        (make, Role::Versioned(tell))
+    }
+}
+
+/// Builds the node that responds to a new subscription with the current right row.
+fn answer_at_once<K: 'static, F: 'static, R: 'static>(
+    rows: OpenView<F, R>,
+    keys: SerdeRef<K>,
+    topic: String,
+) -> Make {
+    Arc::new(move |setup| {
+        let (mut rows, keys) = (rows(setup)?, keys.clone());
+        let own = format!("{}-pk", setup.topic(&topic));
+        Ok(step(move |context, flow| {
+            let Some(asked) = flow.value::<Subscription>() else { return Ok(()) };
+            let row = match flow.key::<F>() {
+                Some(key) => rows(context, key, None)?,
+                None => None,
+            };
+            let timestamp = row.as_ref().map_or(flow.timestamp, |(_, time)| flow.timestamp.max(*time));
+            let value = match asked.instruction {
+                Instruction::Unsubscribe => return Ok(()),
+                Instruction::Subscribe if row.is_none() => return Ok(()),
+                Instruction::UnsubscribeAndTell => None,
+                Instruction::Subscribe | Instruction::SubscribeAndTell => row.map(|(value, _)| value),
+            };
+            let response = Response { hash: asked.hash, value, partition: asked.partition };
+            let key = keys.deserialize(&own, &asked.key)?;
+            context.forward(&flow.with_key(Some(&key)).with_value(Some(&response)).at(timestamp))
+        }))
+    })
+}
+
+/// Builds the node that joins a response with its left row.
+fn resolve_with<K: 'static, V: 'static, R: 'static, J: 'static>(
+    rows: OpenView<K, V>,
+    values: SerdeRef<V>,
+    join: Join<V, R, J>,
+    topic: String,
+) -> Make {
+    Arc::new(move |setup| {
+        let (mut rows, values, join) = (rows(setup)?, values.clone(), join.clone());
+        let hashed = format!("{}-vh", setup.topic(&topic));
+        Ok(step(move |context, flow| {
+            let (Some(key), Some(response)) = (flow.key::<K>(), flow.value::<Response<R>>()) else {
+                return Err("a response without a key or a value".into());
+            };
+            let row = rows(context, key, None)?.map(|(value, _)| value);
+            let hash = match &row {
+                Some(value) => Some(hash128(&values.serialize(&hashed, value)?)),
+                None => None,
+            };
+            if hash != response.hash {
+                context.drop_record("the left row has changed since the subscription");
+                return Ok(());
+            }
+            let joined = row.as_ref().and_then(|row| join(row, response.value.as_ref()));
+            context.forward(&flow.with_value(joined.as_ref()))
+        }))
+    })
+}
+
+fn write_to<K: 'static, V: 'static>(name: &str, topic: &str, produced: Produced<K, V>) -> GraphNode {
+    let (node, topic) = (name.to_owned(), topic.to_owned());
+    let write = move |topology: &mut Topology, placement: &Placement| {
+        let (name, produced) = (topic.clone(), produced.clone());
+        let make: Make = Arc::new(move |setup| {
+            let topic = setup.topic(&name);
+            Ok(Box::new(TopicSink::new(Arc::new(move |_, _| topic.clone()), &produced)))
+        });
+        topology.add_sink(&node, Some(topic.clone()), &placement.parents, make)
+    };
+    GraphNode::new(name, Arc::new(write))
+}
+
+fn read_from<K: 'static, V: 'static>(
+    name: &str,
+    topic: &str,
+    keys: SerdeRef<K>,
+    values: SerdeRef<V>,
+) -> GraphNode {
+    let source = Arc::new(TopicSource { keys, values, times: TimestampExtractor::FailOnInvalid });
+    let (node, topic) = (name.to_owned(), topic.to_owned());
+    let write = move |topology: &mut Topology, _: &Placement| {
+        topology.add_source(&node, Topics::Names(vec![topic.clone()]), source.clone(), None, false)
+    };
+    GraphNode::new(name, Arc::new(write))
+}

@@ -1,0 +1,319 @@
+//! Aggregations in session windows.
+//!
+//! Invariant: a key's sessions are more than the inactivity gap apart. A record that bridges sessions merges
+//! them: tombstones are emitted for the old sessions, and then the merged session.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+
+use super::aggregate::{Fold, KGroupedStream};
+use super::graph::{GraphNode, stores};
+use super::table::{Getter, KTable, TableNode, View};
+use super::time_windows::{Closing, IntoWindowed, WindowSpec};
+use crate::error::{BoxError, Error, Result};
+use crate::processor_node::{Context, Flow, step};
+use crate::serdes::{DefaultSerde, SerdeRef, SessionWindowed};
+use crate::store::{Layout, Materialized, StoreSpec};
+use crate::topology::{Make, Setup};
+use crate::window_definitions::{EmitStrategy, SessionWindows, Window, Windowed};
+
+impl<K, V> IntoWindowed<K, V> for SessionWindows {
+    type Stream = SessionWindowedKStream<K, V>;
+
+    fn window(self, stream: KGroupedStream<K, V>) -> Self::Stream {
+        SessionWindowedKStream { stream, windows: self, emit: EmitStrategy::OnWindowUpdate }
+    }
+}
+
+/// A grouped stream in session windows.
+pub struct SessionWindowedKStream<K, V> {
+    stream: KGroupedStream<K, V>,
+    windows: SessionWindows,
+    emit: EmitStrategy,
+}
+
+impl<K, V> fmt::Debug for SessionWindowedKStream<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SessionWindowedKStream").field(&self.stream).field(&self.windows).finish()
+    }
+}
+
+/// Merges the aggregates of two sessions.
+pub(crate) type Merge<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> A + Send + Sync>;
+
+impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
+    /// Sets when results are emitted: on each update, or once when the session closes.
+    pub fn emit_strategy(mut self, emit: EmitStrategy) -> Self {
+        self.emit = emit;
+        self
+    }
+
+    /// Sets the processor name of the next operator. By default the name is generated.
+    pub fn named(mut self, name: impl Into<String>) -> Self {
+        self.stream.place.next.name = Some(name.into());
+        self
+    }
+
+    /// Configures the next operator's state store. A named store can be queried.
+    pub fn materialized(mut self, materialized: impl Into<Materialized>) -> Self {
+        self.stream.place.next.materialized = Some(materialized.into());
+        self
+    }
+
+    /// Counts the records per key and session.
+    pub fn count(&self) -> KTable<Windowed<K>, i64> {
+        self.stream.burn_number_of_count();
+        let merge = |_: &K, one: Option<i64>, other| one.unwrap_or_default() + other;
+        self.fold("KSTREAM-AGGREGATE-", Fold::count(), Arc::new(merge))
+    }
+
+    /// Combines the values per key and session.
+    pub fn reduce(&self, reduce: impl Fn(V, &V) -> V + Send + Sync + 'static) -> KTable<Windowed<K>, V>
+    where
+        V: Clone,
+    {
+        let reduce = Arc::new(reduce);
+        let merge = {
+            let reduce = reduce.clone();
+            move |_: &K, one: Option<V>, other: V| match one {
+                None => other,
+                Some(one) => reduce(one, &other),
+            }
+        };
+        self.fold("KSTREAM-REDUCE-", Fold::reduce(move |one, other| reduce(one, other)), Arc::new(merge))
+    }
+
+    /// Aggregates the values per key and session, starting from `initial`. `merge` combines the aggregates of
+    /// two sessions.
+    pub fn aggregate<A: DefaultSerde>(
+        &self,
+        initial: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(&K, &V, A) -> A + Send + Sync + 'static,
+        merge: impl Fn(&K, A, A) -> A + Send + Sync + 'static,
+    ) -> KTable<Windowed<K>, A> {
+        let merge = move |key: &K, one: Option<A>, other| match one {
+            Some(one) => merge(key, one, other),
+            None => other,
+        };
+        self.fold("KSTREAM-AGGREGATE-", Fold::aggregate(initial, add), Arc::new(merge))
+    }
+
+    fn fold<A: DefaultSerde>(
+        &self,
+        prefix: &str,
+        fold: Fold<K, V, A>,
+        merge: Merge<K, A>,
+    ) -> KTable<Windowed<K>, A> {
+        let place = &self.stream.place;
+        let materialized = place.next.materialized.clone().unwrap_or_default();
+        let mut graph = place.graph.lock();
+        let store = graph.store_name(&materialized, prefix);
+        let name = graph.name(place.next.name.as_deref(), prefix);
+        let spec = session_spec(&materialized, store, self.windows, self.emit, self.stream.keys.clone());
+        let table = SessionTable { spec, sends_old_values: Arc::default() };
+        let make = table.make(self.windows, self.emit, fold, merge);
+        let mut node = GraphNode::processor(&name, make, stores(vec![table.spec.store.clone()]), Vec::new());
+        node.is_versioned = Some(false);
+        node.grace = Some(self.windows.gap.saturating_add(self.windows.grace));
+        let place = self.stream.add(&mut graph, &table.spec.store.name, node);
+        drop(graph);
+        let keys = Arc::new(SessionWindowed(self.stream.keys.clone()));
+        KTable::new(place, Arc::new(table), keys, A::default_serde())
+    }
+}
+
+pub(crate) fn session_spec<K, A: DefaultSerde>(
+    materialized: &Materialized,
+    name: String,
+    windows: SessionWindows,
+    emit: EmitStrategy,
+    keys: SerdeRef<K>,
+) -> WindowSpec<K, A> {
+    let retention = materialized.retention.unwrap_or(windows.gap.saturating_add(windows.grace));
+    let layout = Layout::Session { retention, by_time: emit == EmitStrategy::OnWindowClose };
+    let store = StoreSpec { name, layout, kind: materialized.kind, logged: materialized.logged };
+    WindowSpec { store, keys, values: A::default_serde() }
+}
+
+pub(crate) struct SessionTable<K, A> {
+    pub(crate) spec: WindowSpec<K, A>,
+    pub(crate) sends_old_values: Arc<AtomicBool>,
+}
+
+impl<K: 'static, A: 'static> TableNode<Windowed<K>, A> for SessionTable<K, A> {
+    fn send_old_values(&self, _force: bool) -> bool {
+        self.sends_old_values.store(true, Ordering::Relaxed);
+        true
+    }
+
+    fn view(&self) -> View<Windowed<K>, A> {
+        session_view(self.spec.clone())
+    }
+}
+
+pub(crate) fn session_view<K: 'static, A: 'static>(spec: WindowSpec<K, A>) -> View<Windowed<K>, A> {
+    View {
+        stores: vec![spec.store.name.clone()],
+        open: Arc::new(move |setup| {
+            let store = TypedSessions::open(&spec, setup)?;
+            let getter: Getter<Windowed<K>, A> = Box::new(move |context, windowed: &Windowed<K>, _| {
+                let key = store.keys.serialize(&store.topic, &windowed.key)?;
+                let found = context.state.stores[store.store].session().get(&key, windowed.window)?;
+                found.map(|value| Ok((store.value(&value)?, windowed.window.end))).transpose()
+            });
+            Ok(getter)
+        }),
+    }
+}
+
+/// A typed view of a session store.
+struct TypedSessions<K, A> {
+    store: usize,
+    topic: Arc<str>,
+    keys: SerdeRef<K>,
+    values: SerdeRef<A>,
+}
+
+impl<K, A> TypedSessions<K, A> {
+    fn open(spec: &WindowSpec<K, A>, setup: &Setup<'_>) -> Result<Self> {
+        Ok(Self {
+            store: setup.store(&spec.store.name)?,
+            topic: setup.changelog(&spec.store.name),
+            keys: spec.keys.clone(),
+            values: spec.values.clone(),
+        })
+    }
+
+    fn value(&self, bytes: &Bytes) -> Result<A, BoxError> {
+        self.values.deserialize(&self.topic, bytes)
+    }
+
+    fn put(
+        &self,
+        context: &mut Context<'_>,
+        key: &[u8],
+        session: Window,
+        value: Option<&A>,
+        timestamp: i64,
+    ) -> Result<(), BoxError> {
+        let value = value.map(|value| self.values.serialize(&self.topic, value)).transpose()?;
+        let store = context.state.stores[self.store].session();
+        let put = store.put(&mut context.state.outbox, key, session, value, timestamp);
+        put.map_err(|source| Error::store(&self.topic, source).into())
+    }
+}
+
+impl<K: Clone + 'static, A: 'static> SessionTable<K, A> {
+    pub(crate) fn make<V: 'static>(
+        &self,
+        windows: SessionWindows,
+        emit: EmitStrategy,
+        fold: Fold<K, V, A>,
+        merge: Merge<K, A>,
+    ) -> Make {
+        let (spec, old) = (self.spec.clone(), self.sends_old_values.clone());
+        Arc::new(move |setup| {
+            let mut aggregator = Aggregator {
+                store: TypedSessions::open(&spec, setup)?,
+                windows,
+                fold: fold.clone(),
+                merge: merge.clone(),
+                sends_old_values: old.load(Ordering::Relaxed),
+                closing: (emit == EmitStrategy::OnWindowClose).then(|| Closing::new(&spec.store.name)),
+                stream_time: -1,
+            };
+            Ok(step(move |context, flow| aggregator.process(context, flow)))
+        })
+    }
+}
+
+struct Aggregator<K, V, A> {
+    store: TypedSessions<K, A>,
+    windows: SessionWindows,
+    fold: Fold<K, V, A>,
+    merge: Merge<K, A>,
+    sends_old_values: bool,
+    closing: Option<Closing>,
+    stream_time: i64,
+}
+
+impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
+    fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
+        let Some(key) = flow.key::<K>() else {
+            context.drop_record("it has no key");
+            return Ok(());
+        };
+        if !self.fold.takes(flow.value::<V>()) {
+            context.drop_record("it has no value");
+            return Ok(());
+        }
+        let (time, gap) = (flow.timestamp, self.windows.gap);
+        self.stream_time = self.stream_time.max(time);
+        let close_time = self.stream_time - self.windows.grace - gap;
+        self.close(context, flow, close_time)?;
+        let bytes = self.store.keys.serialize(&self.store.topic, key)?;
+        let near = context.state.stores[self.store.store].session().find(&bytes, time - gap, time + gap)?;
+        let alone = Window { start: time, end: time };
+        let mut session = alone;
+        let mut aggregate = (self.fold.initial)();
+        for (other, value) in &near {
+            aggregate = Some((self.merge)(key, aggregate, self.store.value(value)?));
+            session = Window { start: session.start.min(other.start), end: session.end.max(other.end) };
+        }
+        if session.end < close_time {
+            context.drop_late_record("its session is closed");
+        } else {
+            if session != alone {
+                for (other, value) in near {
+                    self.store.put(context, &bytes, other, None, time)?;
+                    let old = self.sends_old_values.then(|| self.store.value(&value)).transpose()?;
+                    self.forward(context, flow, key, other, None, old.as_ref())?;
+                }
+            }
+            let aggregate = self.fold.add(key, flow.value::<V>(), aggregate);
+            self.store.put(context, &bytes, session, Some(&aggregate), time)?;
+            self.forward(context, flow, key, session, Some(&aggregate), None)?;
+        }
+        Ok(())
+    }
+
+    /// Forwards without headers, as Kafka Streams does.
+    fn forward(
+        &self,
+        context: &mut Context<'_>,
+        flow: &Flow<'_>,
+        key: &K,
+        window: Window,
+        new: Option<&A>,
+        old: Option<&A>,
+    ) -> Result<(), BoxError> {
+        if self.closing.is_some() {
+            return Ok(());
+        }
+        let windowed = Windowed { key: key.clone(), window };
+        let change = flow.with_key(Some(&windowed)).with_change(new, old).at(window.end);
+        context.forward(&Flow { headers: &[], ..change })
+    }
+
+    fn close(&self, context: &mut Context<'_>, flow: &Flow<'_>, close_time: i64) -> Result<(), BoxError> {
+        let Some(closing) = &self.closing else { return Ok(()) };
+        let Some(closed) = closing.is_due(context, close_time) else { return Ok(()) };
+        let (first, last) = (closed.unwrap_or_default().max(0), close_time - 1);
+        if last < 0 || last < first {
+            return Ok(());
+        }
+        let ended = context.state.stores[self.store.store].session().ended(first, last)?;
+        for (key, window, value) in ended {
+            let key = self.store.keys.deserialize(&self.store.topic, &key)?;
+            let value = self.store.value(&value)?;
+            let windowed = Windowed { key, window };
+            let change = flow.with_key(Some(&windowed)).with_change(Some(&value), None);
+            context.forward(&change.at(window.end))?;
+        }
+        closing.done(context, close_time);
+        Ok(())
+    }
+}

@@ -1,0 +1,319 @@
+//! Aggregations in sliding windows: one window per distinct set of records within the time difference.
+//!
+//! ```text
+//! records of a key      a        b   c
+//! windows of 10 ms      └ ends with a ┘      each record ends its left window,
+//!                        └ starts after a ┘   and its right window starts 1 ms later, if not empty
+//! ```
+//! Invariant: a window is stored by its start. It exists only if it ends at a record or starts just after
+//! one.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::aggregate::{Fold, KGroupedStream};
+use super::table::KTable;
+use super::time_windows::{Closing, Found, IntoWindowed, TypedWindows, WindowTable};
+use crate::error::BoxError;
+use crate::processor_node::{Context, Flow, step};
+use crate::serdes::DefaultSerde;
+use crate::store::Materialized;
+use crate::store::engine::Order;
+use crate::topology::Make;
+use crate::window_definitions::{EmitStrategy, SlidingWindows, Window, Windowed};
+
+impl<K, V> IntoWindowed<K, V> for SlidingWindows {
+    type Stream = SlidingWindowedKStream<K, V>;
+
+    fn window(self, stream: KGroupedStream<K, V>) -> Self::Stream {
+        SlidingWindowedKStream { stream, windows: self, emit: EmitStrategy::OnWindowUpdate }
+    }
+}
+
+/// A grouped stream in sliding windows.
+pub struct SlidingWindowedKStream<K, V> {
+    stream: KGroupedStream<K, V>,
+    windows: SlidingWindows,
+    emit: EmitStrategy,
+}
+
+impl<K, V> fmt::Debug for SlidingWindowedKStream<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SlidingWindowedKStream").field(&self.stream).field(&self.windows).finish()
+    }
+}
+
+impl<K: DefaultSerde + Clone, V: DefaultSerde> SlidingWindowedKStream<K, V> {
+    /// Sets when results are emitted: on each update, or once when the window closes.
+    pub fn emit_strategy(mut self, emit: EmitStrategy) -> Self {
+        self.emit = emit;
+        self
+    }
+
+    /// Sets the processor name of the next operator. By default the name is generated.
+    pub fn named(mut self, name: impl Into<String>) -> Self {
+        self.stream.place.next.name = Some(name.into());
+        self
+    }
+
+    /// Configures the next operator's state store. A named store can be queried.
+    pub fn materialized(mut self, materialized: impl Into<Materialized>) -> Self {
+        self.stream.place.next.materialized = Some(materialized.into());
+        self
+    }
+
+    /// Counts the records per key and window.
+    pub fn count(&self) -> KTable<Windowed<K>, i64> {
+        self.fold("KSTREAM-AGGREGATE-", Fold::count())
+    }
+
+    /// Combines the values per key and window.
+    pub fn reduce(&self, reduce: impl Fn(V, &V) -> V + Send + Sync + 'static) -> KTable<Windowed<K>, V>
+    where
+        V: Clone,
+    {
+        self.fold("KSTREAM-REDUCE-", Fold::reduce(reduce))
+    }
+
+    /// Aggregates the values per key and window, starting from `initial`.
+    pub fn aggregate<A: DefaultSerde>(
+        &self,
+        initial: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(&K, &V, A) -> A + Send + Sync + 'static,
+    ) -> KTable<Windowed<K>, A> {
+        self.fold("KSTREAM-AGGREGATE-", Fold::aggregate(initial, add))
+    }
+
+    fn fold<A: DefaultSerde>(&self, prefix: &str, fold: Fold<K, V, A>) -> KTable<Windowed<K>, A> {
+        let SlidingWindows { difference, grace } = self.windows;
+        let retention = difference.saturating_mul(2).saturating_add(grace);
+        let table = WindowTable::new(&self.stream, prefix, retention, self.emit);
+        let make = self.make(&table, fold);
+        table.add(&self.stream, make, grace, difference)
+    }
+
+    fn make<A: DefaultSerde>(&self, table: &WindowTable<K, A>, fold: Fold<K, V, A>) -> Make {
+        let (spec, old) = (table.spec.clone(), table.sends_old_values.clone());
+        let (windows, emit) = (self.windows, self.emit);
+        Arc::new(move |setup| {
+            let mut aggregator = Aggregator {
+                store: spec.open(setup)?,
+                windows,
+                fold: fold.clone(),
+                sends_old_values: old.load(Ordering::Relaxed),
+                closing: (emit == EmitStrategy::OnWindowClose).then(|| Closing::new(&spec.store.name)),
+                stream_time: -1,
+            };
+            Ok(step(move |context, flow| aggregator.process(context, flow)))
+        })
+    }
+}
+
+struct Aggregator<K, V, A> {
+    store: TypedWindows<K, A>,
+    windows: SlidingWindows,
+    fold: Fold<K, V, A>,
+    sends_old_values: bool,
+    closing: Option<Closing>,
+    stream_time: i64,
+}
+
+/// The input record, with the data needed to update its windows.
+struct Arrival<'a, K, V> {
+    flow: &'a Flow<'a>,
+    key: &'a K,
+    bytes: Bytes,
+    value: &'a V,
+    close_time: i64,
+}
+
+impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
+    fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
+        let (Some(key), Some(value)) = (flow.key::<K>(), flow.value::<V>()) else {
+            context.drop_record("it has no key or no value");
+            return Ok(());
+        };
+        self.stream_time = self.stream_time.max(flow.timestamp);
+        let (difference, time) = (self.windows.difference, flow.timestamp);
+        let close_time = self.stream_time - self.windows.grace;
+        if time.saturating_add(difference) < close_time {
+            context.drop_late_record("its windows are closed");
+            return Ok(());
+        }
+        let arrival = Arrival { flow, key, bytes: self.store.key(key)?, value, close_time };
+        if time < difference {
+            // Kafka Streams does not emit final results after an early record.
+            return self.process_early(context, &arrival);
+        }
+        if let Some(closing) = &self.closing {
+            let first = |closed: i64| (closed - difference).max(0);
+            let last = close_time - difference - 1;
+            closing.emit(context, flow, &self.store, close_time, (first, last), difference)?;
+        }
+        self.process_in_windows(context, &arrival)
+    }
+
+    /// Scans the windows near the record from newest to oldest. Updates those that contain it, and creates
+    /// its left and right windows if they are missing.
+    fn process_in_windows(
+        &self,
+        context: &mut Context<'_>,
+        arrival: &Arrival<'_, K, V>,
+    ) -> Result<(), BoxError> {
+        let (difference, time) = (self.windows.difference, arrival.flow.timestamp);
+        let starts = (time - 2 * difference).max(0)..=time + 1;
+        let windows = self.store.fetch(context, &arrival.bytes, starts, Order::Descending)?;
+        let mut seen = BTreeSet::new();
+        let (mut left, mut right, mut previous) = (None, None, None);
+        let (mut has_left, mut has_right) = (false, false);
+        for (start, aggregate, newest) in windows {
+            seen.insert(start);
+            let end = start + difference;
+            if start == time + 1 {
+                has_right = true;
+            } else if end > time {
+                if right.is_none() {
+                    right = self.store.fetch_one(context, &arrival.bytes, start)?;
+                }
+                self.update(context, arrival, start, Some(aggregate), newest)?;
+            } else if end == time {
+                has_left = true;
+                self.update(context, arrival, start, Some(aggregate), newest)?;
+                if newest >= time {
+                    // An earlier record had the same timestamp, so its windows already exist.
+                    return Ok(());
+                }
+                previous = Some(newest);
+            } else {
+                left = Some(aggregate);
+                previous = Some(newest);
+                break;
+            }
+        }
+        if let Some(previous) = previous {
+            let start = previous + 1;
+            if !seen.contains(&start) && start + difference >= time {
+                self.update(context, arrival, start, (self.fold.initial)(), time)?;
+            }
+        }
+        if !has_left {
+            let holds_previous = previous.is_some_and(|previous| time - difference <= previous);
+            let aggregate = if holds_previous { left } else { (self.fold.initial)() };
+            self.update(context, arrival, time - difference, aggregate, time)?;
+        }
+        match right {
+            Some((aggregate, newest)) if !has_right && newest > time => {
+                self.open_right(context, arrival, &aggregate, newest)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Handles an early record, whose left window would start before the epoch. Such records share one window
+    /// that starts at 0.
+    fn process_early(&self, context: &mut Context<'_>, arrival: &Arrival<'_, K, V>) -> Result<(), BoxError> {
+        let time = arrival.flow.timestamp;
+        let windows = self.store.fetch(context, &arrival.bytes, 0..=time + 1, Order::Ascending)?;
+        let mut seen = BTreeSet::new();
+        let (mut combined, mut right, mut previous): (Option<Found<A>>, Option<i64>, _) = (None, None, None);
+        let mut has_right = false;
+        for (start, aggregate, newest) in windows {
+            seen.insert(start);
+            if start == 0 {
+                if newest < time {
+                    previous = Some(newest);
+                }
+                combined = Some((start, aggregate, newest));
+            } else if start <= time {
+                right = Some(start);
+            } else {
+                has_right = true;
+            }
+        }
+        let after = seen.range(1..=time).copied().collect::<Vec<_>>();
+        let mut aggregate_right = match right {
+            Some(start) => self.store.fetch_one(context, &arrival.bytes, start)?,
+            None => None,
+        };
+        for start in after {
+            if let Some((aggregate, newest)) = self.store.fetch_one(context, &arrival.bytes, start)? {
+                self.update(context, arrival, start, Some(aggregate), newest)?;
+            }
+        }
+        if aggregate_right.is_none() && combined.as_ref().is_some_and(|(_, _, newest)| *newest > time) {
+            aggregate_right = self.store.fetch_one(context, &arrival.bytes, 0)?;
+        }
+        if let Some((aggregate, newest)) = aggregate_right
+            && !has_right
+            && newest > time
+        {
+            self.open_right(context, arrival, &aggregate, newest)?;
+        }
+        if let Some(start) = previous.map(|previous| previous + 1)
+            && !seen.contains(&start)
+        {
+            self.update(context, arrival, start, (self.fold.initial)(), time)?;
+        }
+        match combined {
+            None => self.update(context, arrival, 0, (self.fold.initial)(), time),
+            Some((_, aggregate, newest)) => self.update(context, arrival, 0, Some(aggregate), newest),
+        }
+    }
+
+    /// Creates the record's right window, which aggregates the records after it.
+    fn open_right(
+        &self,
+        context: &mut Context<'_>,
+        arrival: &Arrival<'_, K, V>,
+        aggregate: &A,
+        newest: i64,
+    ) -> Result<(), BoxError> {
+        let start = arrival.flow.timestamp + 1;
+        self.store.put(context, &arrival.bytes, Some(aggregate), start, newest)?;
+        self.forward(context, arrival, start, aggregate, None, newest)
+    }
+
+    /// Adds the record to a window, given the window's current aggregate and highest timestamp.
+    fn update(
+        &self,
+        context: &mut Context<'_>,
+        arrival: &Arrival<'_, K, V>,
+        start: i64,
+        before: Option<A>,
+        newest: i64,
+    ) -> Result<(), BoxError> {
+        if start + self.windows.difference < arrival.close_time {
+            context.drop_late_record("its window is closed");
+            return Ok(());
+        }
+        let time = arrival.flow.timestamp;
+        let newest = if before.is_none() { time } else { time.max(newest) };
+        let old = before.as_ref().filter(|_| self.sends_old_values).map(|old| self.store.copy(old));
+        let old = old.transpose()?;
+        let new = self.fold.add(arrival.key, Some(arrival.value), before);
+        self.store.put(context, &arrival.bytes, Some(&new), start, newest)?;
+        self.forward(context, arrival, start, &new, old.as_ref(), newest)
+    }
+
+    fn forward(
+        &self,
+        context: &mut Context<'_>,
+        arrival: &Arrival<'_, K, V>,
+        start: i64,
+        new: &A,
+        old: Option<&A>,
+        timestamp: i64,
+    ) -> Result<(), BoxError> {
+        if self.closing.is_some() {
+            return Ok(());
+        }
+        let window = Window { start, end: start + self.windows.difference };
+        let windowed = Windowed { key: arrival.key.clone(), window };
+        let change = arrival.flow.with_key(Some(&windowed)).with_change(Some(new), old);
+        context.forward(&change.at(timestamp))
+    }
+}

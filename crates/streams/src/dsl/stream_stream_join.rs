@@ -1,0 +1,533 @@
+//! Windowed stream-stream joins.
+//!
+//! Each side stores its records in a window store and probes the other side's. In left and outer joins,
+//! unmatched records wait in a third store until their join window closes.
+//!
+//! ```text
+//! left ──► window ──► this ──┐          `this` probes the right store, `other` the left
+//! right ─► window ──► other ─┴► merge
+//! ```
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use client::Record;
+
+use super::graph::{GraphNode, Role, stores};
+use super::stream::{KStream, pass_through};
+use super::time_windows::{TypedWindows, WindowSpec};
+use crate::error::BoxError;
+use crate::processor_node::{Context, Flow, step};
+use crate::serdes::{DefaultSerde, SerdeRef};
+use crate::store::engine::Order;
+use crate::store::key_value::KeyValueStore;
+use crate::store::{Layout, Materialized, StoreSpec};
+use crate::topology::{Make, Setup, Topology};
+use crate::window_definitions::JoinWindows;
+
+type Join<L, R, J> = Arc<dyn Fn(Option<&L>, Option<&R>) -> J + Send + Sync>;
+
+impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
+    /// Windowed inner join: emits a result for each pair of records with equal keys within the join window.
+    pub fn join<R: DefaultSerde, J: 'static>(
+        &self,
+        other: &KStream<K, R>,
+        windows: JoinWindows,
+        join: impl Fn(&V, &R) -> J + Send + Sync + 'static,
+    ) -> KStream<K, J> {
+        let join = move |left: Option<&V>, right: Option<&R>| match (left, right) {
+            (Some(left), Some(right)) => join(left, right),
+            _ => unreachable!("an inner join has both sides"),
+        };
+        self.join_as((false, false), other, windows, Arc::new(join))
+    }
+
+    /// Windowed left join: also emits each unmatched record of this stream when its window closes.
+    pub fn left_join<R: DefaultSerde, J: 'static>(
+        &self,
+        other: &KStream<K, R>,
+        windows: JoinWindows,
+        join: impl Fn(&V, Option<&R>) -> J + Send + Sync + 'static,
+    ) -> KStream<K, J> {
+        let join = move |left: Option<&V>, right: Option<&R>| {
+            join(left.expect("a left join has its left side"), right)
+        };
+        self.join_as((true, false), other, windows, Arc::new(join))
+    }
+
+    /// Windowed outer join: also emits each unmatched record of either stream when its window closes.
+    pub fn outer_join<R: DefaultSerde, J: 'static>(
+        &self,
+        other: &KStream<K, R>,
+        windows: JoinWindows,
+        join: impl Fn(Option<&V>, Option<&R>) -> J + Send + Sync + 'static,
+    ) -> KStream<K, J> {
+        self.join_as((true, true), other, windows, Arc::new(join))
+    }
+
+    /// `keeps` selects the sides (left, right) whose unmatched records are emitted.
+    fn join_as<R: DefaultSerde, J: 'static>(
+        &self,
+        keeps: (bool, bool),
+        other: &KStream<K, R>,
+        windows: JoinWindows,
+        join: Join<V, R, J>,
+    ) -> KStream<K, J> {
+        let next = &self.place.next;
+        let given = next.name.as_deref();
+        let part = |suffix: &str| given.map(|name| format!("{name}{suffix}"));
+        let left = self.repartitioned_for_join(part("-left"));
+        let right = other.repartitioned_for_join(part("-right"));
+        let sources = left.place.copartition(&right.place);
+        let mut graph = self.place.graph.lock();
+        let left_window = graph.name_part(given, "-this-windowed", "KSTREAM-WINDOWED-");
+        let right_window = graph.name_part(given, "-other-windowed", "KSTREAM-WINDOWED-");
+        let prefixes = [
+            if keeps.1 { "KSTREAM-OUTERTHIS-" } else { "KSTREAM-JOINTHIS-" },
+            if keeps.0 { "KSTREAM-OUTEROTHER-" } else { "KSTREAM-JOINOTHER-" },
+        ];
+        let generated = prefixes.map(|prefix| graph.generate(prefix));
+        let suffixes = [
+            if keeps.1 { "-outer-this-join" } else { "-this-join" },
+            if keeps.0 { "-outer-other-join" } else { "-other-join" },
+        ];
+        let side_name = |side: usize| part(suffixes[side]).unwrap_or_else(|| generated[side].clone());
+        let (this_name, other_name) = (side_name(0), side_name(1));
+        let name = graph.name_part(given, "-merge", "KSTREAM-MERGE-");
+
+        let materialized = next.materialized.clone().unwrap_or_default();
+        let base = materialized.name.as_deref();
+        let store = |side: usize| {
+            let name = base.map_or(generated[side].clone(), |base| format!("{base}{}", suffixes[side]));
+            window_store(&format!("{name}-store"), &materialized, windows)
+        };
+        let (keys, left_values, right_values) = (left.key_serde(), left.value_serde(), right.value_serde());
+        let left_spec = WindowSpec { store: store(0), keys: keys.clone(), values: left_values.clone() };
+        let right_spec = WindowSpec { store: store(1), keys: keys.clone(), values: right_values.clone() };
+        let alone = (keeps.0 && !windows.eager).then(|| {
+            let suffix = if keeps.1 { "-outer-shared-join" } else { "-left-shared-join" };
+            let generated = || format!("KSTREAM-OUTERSHARED-{}", &generated[0][prefixes[0].len()..]);
+            let name = base.map_or_else(generated, |base| format!("{base}{suffix}"));
+            let Materialized { kind, logged, .. } = materialized;
+            StoreSpec { name: format!("{name}-store"), layout: Layout::KeyValue, kind, logged }
+        });
+
+        let window = |graph: &mut super::graph::Graph, parent, name: &str, make, store: &StoreSpec| {
+            let node = GraphNode::processor(name, make, stores(vec![store.clone()]), Vec::new());
+            graph.add_below(&[parent], node.with_role(Role::Window))
+        };
+        window(&mut graph, left.place.node, &left_window, remember(&left_spec), &left_spec.store);
+        window(&mut graph, right.place.node, &right_window, remember(&right_spec), &right_spec.store);
+
+        let waiting = alone.map(|store| Waiting { store, keys: keys.clone(), left_values, right_values });
+        let id: Arc<str> = name.as_str().into();
+        let reversed: Join<R, V, J> = {
+            let join = join.clone();
+            Arc::new(move |right, left| join(left, right))
+        };
+        let this = Side {
+            windows,
+            is_left: true,
+            keeps: keeps.0,
+            join: join.clone(),
+            other: right_spec.clone(),
+            waiting: waiting.clone(),
+            id: id.clone(),
+        };
+        let that = Side {
+            windows,
+            is_left: false,
+            keeps: keeps.1,
+            join: reversed,
+            other: left_spec.clone(),
+            waiting: waiting.clone(),
+            id,
+        };
+        let (this, that) = (this.make(), that.make());
+        let itself = self_join(&left_spec, windows, join);
+        let written = Written {
+            name: name.clone(),
+            windows: [left_window.clone(), right_window.clone()],
+            sides: [this_name, other_name],
+            stores: [right_spec.store, left_spec.store],
+            waiting: waiting.map(|waiting| waiting.store),
+            make: [this, that, itself],
+        };
+        let write = Arc::new(move |topology: &mut Topology, placement: &super::graph::Placement| {
+            written.write(topology, placement.is_self_join)
+        });
+        let mut node = GraphNode::new(&name, write);
+        node.role = Role::StreamJoin { other: right_window };
+        node.takes_null_keys = keeps.0 || keeps.1;
+        let node = graph.add_below(&[left.place.node, right.place.node], node);
+        drop(graph);
+        let mut place = left.place.at(node, name);
+        place.sources = sources;
+        KStream::new(place, false, Some(keys), None)
+    }
+}
+
+fn window_store(name: &str, materialized: &Materialized, windows: JoinWindows) -> StoreSpec {
+    let retention = windows.size().saturating_add(windows.grace);
+    StoreSpec {
+        name: name.to_owned(),
+        layout: Layout::Window { retention, duplicates: true, by_time: false },
+        kind: materialized.kind,
+        logged: materialized.logged,
+    }
+}
+
+/// The nodes of a join downstream of its two window nodes.
+struct Written {
+    name: String,
+    windows: [String; 2],
+    sides: [String; 2],
+    /// The window stores that the two sides probe.
+    stores: [StoreSpec; 2],
+    waiting: Option<StoreSpec>,
+    make: [Make; 3],
+}
+
+impl Written {
+    fn write(&self, topology: &mut Topology, is_self_join: bool) -> crate::Result<()> {
+        let [this, that, itself] = &self.make;
+        if is_self_join {
+            topology.add_processor(&self.name, &self.windows[..1], itself.clone())?;
+            return topology.add_store(&self.stores[1], &[&self.name]);
+        }
+        for (side, make) in [this, that].into_iter().enumerate() {
+            let name = &self.sides[side];
+            topology.add_processor(name, &self.windows[side..=side], make.clone())?;
+            topology.add_store(&self.stores[side], &[name])?;
+            self.waiting.as_ref().map_or(Ok(()), |store| topology.add_store(store, &[name]))?;
+        }
+        topology.add_processor(&self.name, &self.sides, pass_through())
+    }
+}
+
+/// Builds the node that stores one side's records. A record is joined before it is stored.
+fn remember<K: 'static, V: 'static>(spec: &WindowSpec<K, V>) -> Make {
+    let spec = spec.clone();
+    Arc::new(move |setup| {
+        let store = spec.open(setup)?;
+        Ok(step(move |context, flow| {
+            context.forward(flow)?;
+            let Some(key) = flow.key::<K>() else { return Ok(()) };
+            let key = store.key(key)?;
+            store.put(context, &key, flow.value::<V>(), flow.timestamp, flow.timestamp)
+        }))
+    })
+}
+
+/// Time tracking shared by both sides of a join, kept in the task's state.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct JoinTimes {
+    stream_time: i64,
+    /// A lower bound on the timestamp of the oldest unmatched record.
+    oldest: i64,
+    /// The wall-clock time of the next scan for expired unmatched records.
+    next: i64,
+}
+
+impl Default for JoinTimes {
+    fn default() -> Self {
+        Self { stream_time: -1, oldest: i64::MAX, next: 0 }
+    }
+}
+
+/// The outer-join store, which holds records that are still unmatched.
+struct Waiting<K, L, R> {
+    store: StoreSpec,
+    keys: SerdeRef<K>,
+    left_values: SerdeRef<L>,
+    right_values: SerdeRef<R>,
+}
+
+impl<K, L, R> Clone for Waiting<K, L, R> {
+    fn clone(&self) -> Self {
+        Self {
+            store: self.store.clone(),
+            keys: self.keys.clone(),
+            left_values: self.left_values.clone(),
+            right_values: self.right_values.clone(),
+        }
+    }
+}
+
+/// One side of a join: `T` is its own value, `O` that of the other side.
+struct Side<K, T, O, J, L, R> {
+    windows: JoinWindows,
+    is_left: bool,
+    keeps: bool,
+    join: Join<T, O, J>,
+    other: WindowSpec<K, O>,
+    waiting: Option<Waiting<K, L, R>>,
+    id: Arc<str>,
+}
+
+impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Side<K, T, O, J, L, R> {
+    fn make(self) -> Make {
+        let side = Arc::new(self);
+        Arc::new(move |setup| {
+            let mut joiner = Joiner::new(side.clone(), setup)?;
+            Ok(step(move |context, flow| joiner.process(context, flow)))
+        })
+    }
+}
+
+struct Joiner<K, T, O, J, L, R> {
+    side: Arc<Side<K, T, O, J, L, R>>,
+    other: TypedWindows<K, O>,
+    /// The index of the outer-join store, and the topic name passed to serdes.
+    waiting: Option<(usize, Arc<str>)>,
+    /// How much older (`before`) and newer (`after`) a matching record may be.
+    before: i64,
+    after: i64,
+}
+
+impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joiner<K, T, O, J, L, R> {
+    fn new(side: Arc<Side<K, T, O, J, L, R>>, setup: &Setup<'_>) -> crate::Result<Self> {
+        let other = side.other.open(setup)?;
+        let waiting = side.waiting.as_ref().map(|waiting| {
+            let name = &waiting.store.name;
+            setup.store(name).map(|store| (store, setup.changelog(name)))
+        });
+        let JoinWindows { before, after, .. } = side.windows;
+        let (before, after) = if side.is_left { (before, after) } else { (after, before) };
+        Ok(Self { other, waiting: waiting.transpose()?, before, after, side })
+    }
+
+    fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
+        let time = flow.timestamp;
+        let times = context.state.joins.entry(self.side.id.clone()).or_default();
+        times.stream_time = times.stream_time.max(time);
+        let stream_time = times.stream_time;
+        let (key, value) = match (flow.key::<K>(), flow.value::<T>()) {
+            (Some(key), Some(value)) => (key, value),
+            (None, Some(value)) if self.side.keeps => {
+                let alone = (self.side.join)(Some(value), None);
+                return context.forward(&flow.with_value(Some(&alone)));
+            }
+            _ => {
+                context.drop_record("it has no key or no value");
+                return Ok(());
+            }
+        };
+        if time == stream_time {
+            self.give_up_waiting(context, flow)?;
+        }
+        let bytes = self.other.key(key)?;
+        let (from, to) = (time.saturating_sub(self.before).max(0), time.saturating_add(self.after).max(0));
+        let partners = self.other.fetch(context, &bytes, from..=to, Order::Ascending)?;
+        let found = !partners.is_empty();
+        // Count it as late: its matches may have expired.
+        context.state.late += u64::from(!found && to.saturating_add(self.side.windows.grace) < stream_time);
+        for (start, other, _) in partners {
+            self.no_longer_waits(context, &bytes, start, time)?;
+            let joined = (self.side.join)(Some(value), Some(&other));
+            context.forward(&flow.with_value(Some(&joined)).at(time.max(start)))?;
+        }
+        if found || !self.side.keeps {
+            return Ok(());
+        }
+        if to < stream_time || self.waiting.is_none() {
+            let alone = (self.side.join)(Some(value), None);
+            return context.forward(&flow.with_value(Some(&alone)));
+        }
+        let times = context.state.joins.entry(self.side.id.clone()).or_default();
+        times.oldest = times.oldest.min(time);
+        self.wait(context, &bytes, value, time)
+    }
+
+    fn no_longer_waits(
+        &self,
+        context: &mut Context<'_>,
+        key: &[u8],
+        start: i64,
+        now: i64,
+    ) -> Result<(), BoxError> {
+        let Some((store, _)) = self.waiting else { return Ok(()) };
+        let place = place(start, !self.side.is_left, key);
+        let store = context.state.stores[store].key_value();
+        if store.get(&place)?.is_some() {
+            store.put(&mut context.state.outbox, &place, None, now)?;
+        }
+        Ok(())
+    }
+
+    fn wait(&self, context: &mut Context<'_>, key: &[u8], value: &T, time: i64) -> Result<(), BoxError> {
+        let Some((store, topic)) = &self.waiting else { return Ok(()) };
+        let waiting = self.side.waiting.as_ref().expect("a left or outer join has an outer-join store");
+        let value: &dyn std::any::Any = value;
+        let bytes = if self.side.is_left {
+            waiting.left_values.serialize(topic, value.downcast_ref().expect("it is the left value"))?
+        } else {
+            waiting.right_values.serialize(topic, value.downcast_ref().expect("it is the right value"))?
+        };
+        let store = context.state.stores[*store].key_value();
+        push(store, &mut context.state.outbox, &place(time, self.side.is_left, key), &bytes, time)
+    }
+
+    /// Emits the unmatched records whose join window has closed.
+    fn give_up_waiting(&self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
+        let Some((index, topic)) = &self.waiting else { return Ok(()) };
+        let (now, interval) = (context.state.now, context.state.emit_interval);
+        let times = context.state.joins.entry(self.side.id.clone()).or_default();
+        let JoinWindows { before, after, grace, .. } = self.side.windows;
+        let is_open = |oldest: i64, wait: i64, stream_time: i64| {
+            oldest.saturating_add(wait).saturating_add(grace) >= stream_time
+        };
+        if is_open(times.oldest, self.after, times.stream_time) || now < times.next {
+            return Ok(());
+        }
+        times.next = now + interval;
+        times.oldest = i64::MAX;
+        let (mut oldest, stream_time) = (i64::MAX, times.stream_time);
+        let (mut left_open, mut right_open) = (false, false);
+        let mut alone = Vec::new();
+        let store = context.state.stores[*index].key_value();
+        store.scan(&[], None, Order::Ascending, &mut |place, values| {
+            let (time, is_left, _) = parts(place);
+            oldest = time;
+            if left_open && right_open {
+                return false;
+            }
+            if is_open(time, if is_left { after } else { before }, stream_time) {
+                *(if is_left { &mut left_open } else { &mut right_open }) = true;
+            } else {
+                alone.push((place.clone(), values.clone()));
+            }
+            true
+        })?;
+        context.state.joins.entry(self.side.id.clone()).or_default().oldest = oldest;
+        for (place, values) in alone {
+            let (time, is_left, key) = parts(&place);
+            let waiting = self.side.waiting.as_ref().expect("a left or outer join has an outer-join store");
+            let key = waiting.keys.deserialize(topic, &key)?;
+            for value in list(&values)? {
+                let joined = self.join_alone(waiting, topic, is_left, &value)?;
+                context.forward(&flow.with_key(Some(&key)).with_value(Some(&joined)).at(time))?;
+            }
+            let store = context.state.stores[*index].key_value();
+            store.put(&mut context.state.outbox, &place, None, flow.timestamp)?;
+        }
+        Ok(())
+    }
+
+    fn join_alone(
+        &self,
+        waiting: &Waiting<K, L, R>,
+        topic: &str,
+        is_left: bool,
+        value: &Bytes,
+    ) -> Result<J, BoxError> {
+        let value: Box<dyn std::any::Any> = if is_left {
+            Box::new(waiting.left_values.deserialize(topic, value)?)
+        } else {
+            Box::new(waiting.right_values.deserialize(topic, value)?)
+        };
+        Ok(if is_left == self.side.is_left {
+            (self.side.join)(Some(value.downcast_ref().expect("it is this side's value")), None)
+        } else {
+            (self.side.join)(None, Some(value.downcast_ref().expect("it is the other side's value")))
+        })
+    }
+}
+
+/// `time i64 | 1 left, 0 right | key`
+fn place(time: i64, is_left: bool, key: &[u8]) -> Bytes {
+    [&time.to_be_bytes()[..], &[u8::from(is_left)], key].concat().into()
+}
+
+fn parts(place: &Bytes) -> (i64, bool, Bytes) {
+    let time = place.first_chunk().map_or(0, |bytes| i64::from_be_bytes(*bytes));
+    (time, place.get(8) == Some(&1), place.slice(9.min(place.len())..))
+}
+
+/// Appends to the list of records with the same key and timestamp, in the format of Kafka's `ListSerde`.
+///
+/// ```text
+/// 1 | count i32 | length i32, 1 left or 0 right, value | …
+/// ```
+fn push(
+    store: &mut KeyValueStore,
+    outbox: &mut Vec<Record>,
+    place: &Bytes,
+    value: &[u8],
+    time: i64,
+) -> Result<(), BoxError> {
+    let (count, before) = match store.get(place)? {
+        Some((mut list, _)) => {
+            list.try_get_u8()?;
+            (list.try_get_i32()?, list)
+        }
+        None => (0, Bytes::new()),
+    };
+    let mut list = Vec::with_capacity(before.len() + value.len() + 13);
+    list.put_u8(1);
+    list.put_i32(count + 1);
+    list.put_slice(&before);
+    list.put_i32(value.len() as i32 + 1);
+    list.put_u8(place[8]);
+    list.put_slice(value);
+    store.put(outbox, place, Some(list.into()), time)
+}
+
+fn list(bytes: &Bytes) -> Result<Vec<Bytes>, BoxError> {
+    let mut rest = bytes.clone();
+    rest.try_get_u8()?;
+    let mut values = Vec::new();
+    for _ in 0..rest.try_get_i32()? {
+        let length = usize::try_from(rest.try_get_i32()?)?;
+        if length == 0 || length > rest.len() {
+            return Err("truncated list".into());
+        }
+        values.push(rest.split_to(length).slice(1..));
+    }
+    Ok(values)
+}
+
+/// Builds a self-join, in which each record also matches itself.
+fn self_join<K: 'static, V: 'static, R: 'static, J: 'static>(
+    spec: &WindowSpec<K, V>,
+    windows: JoinWindows,
+    join: Join<V, R, J>,
+) -> Make {
+    let spec = spec.clone();
+    Arc::new(move |setup| {
+        let (store, join) = (spec.open(setup)?, join.clone());
+        let retention = windows.size().saturating_add(windows.grace);
+        let mut stream_time = -1;
+        Ok(step(move |context, flow| {
+            let (Some(key), Some(value)) = (flow.key::<K>(), flow.value::<V>()) else {
+                context.drop_record("it has no key or no value");
+                return Ok(());
+            };
+            let time = flow.timestamp;
+            stream_time = time.max(stream_time);
+            // Both sides are one stream, so their types are the same.
+            fn as_right<V: 'static, R: 'static>(value: &V) -> Option<&R> {
+                (value as &dyn std::any::Any).downcast_ref()
+            }
+            let itself = join(Some(value), as_right(value));
+            let mut gave_itself = time <= stream_time - retention + 1;
+            let key = store.key(key)?;
+            let near = |before: i64, after: i64| (time - before).max(0)..=(time + after).max(0);
+            let older = store.fetch(context, &key, near(windows.before, windows.after), Order::Ascending)?;
+            for (start, other, _) in older {
+                let joined = join(Some(value), as_right(&other));
+                context.forward(&flow.with_value(Some(&joined)).at(time.max(start)))?;
+            }
+            let newer = store.fetch(context, &key, near(windows.after, windows.before), Order::Ascending)?;
+            for (start, other, _) in newer {
+                if start > time && !gave_itself {
+                    gave_itself = true;
+                    context.forward(&flow.with_value(Some(&itself)))?;
+                }
+                let joined = join(Some(&other), as_right(value));
+                context.forward(&flow.with_value(Some(&joined)).at(time.max(start)))?;
+            }
+            if gave_itself { Ok(()) } else { context.forward(&flow.with_value(Some(&itself))) }
+        }))
+    })
+}

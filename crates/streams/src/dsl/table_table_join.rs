@@ -1,0 +1,231 @@
+//! Primary-key table-table joins. An update on either side updates the result.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::graph::{GraphNode, Role};
+use super::table::{Getter, KTable, OpenView, TableNode, View};
+use super::table_source::view_of;
+use super::table_store::TableSpec;
+use crate::processor_node::step;
+use crate::serdes::DefaultSerde;
+use crate::store::versioned::Put;
+use crate::topology::Make;
+
+/// Joins the values of both sides. Returns `None` if the result has no row.
+type Join<L, R, J> = Arc<dyn Fn(Option<&L>, Option<&R>) -> Option<J> + Send + Sync>;
+
+/// The join type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Inner,
+    Left,
+    Outer,
+}
+
+impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
+    /// Inner join on the primary key: the result has the keys that are in both tables.
+    pub fn join<R: DefaultSerde, J: DefaultSerde>(
+        &self,
+        other: &KTable<K, R>,
+        join: impl Fn(&V, &R) -> J + Send + Sync + 'static,
+    ) -> KTable<K, J> {
+        let join = move |left: Option<&V>, right: Option<&R>| Some(join(left?, right?));
+        self.join_as(Kind::Inner, other, Arc::new(join))
+    }
+
+    /// Left join on the primary key: the result has the keys of this table.
+    pub fn left_join<R: DefaultSerde, J: DefaultSerde>(
+        &self,
+        other: &KTable<K, R>,
+        join: impl Fn(&V, Option<&R>) -> J + Send + Sync + 'static,
+    ) -> KTable<K, J> {
+        let join = move |left: Option<&V>, right: Option<&R>| Some(join(left?, right));
+        self.join_as(Kind::Left, other, Arc::new(join))
+    }
+
+    /// Outer join on the primary key: the result has the keys that are in either table.
+    pub fn outer_join<R: DefaultSerde, J: DefaultSerde>(
+        &self,
+        other: &KTable<K, R>,
+        join: impl Fn(Option<&V>, Option<&R>) -> J + Send + Sync + 'static,
+    ) -> KTable<K, J> {
+        let join = move |left: Option<&V>, right: Option<&R>| {
+            (left.is_some() || right.is_some()).then(|| join(left, right))
+        };
+        self.join_as(Kind::Outer, other, Arc::new(join))
+    }
+
+    fn join_as<R: DefaultSerde, J: DefaultSerde>(
+        &self,
+        kind: Kind,
+        other: &KTable<K, R>,
+        join: Join<V, R, J>,
+    ) -> KTable<K, J> {
+        let next = &self.place.next;
+        let sources = self.place.copartition(&other.place);
+        let mut graph = self.place.graph.lock();
+        let spec = next.materialized.as_ref().map(|materialized| {
+            let store = graph.store_name(materialized, "KTABLE-MERGE-");
+            TableSpec::new(store, materialized, self.keys.clone(), J::default_serde())
+        });
+        let given = next.name.as_deref();
+        let name = graph.name(given, "KTABLE-MERGE-");
+        if kind != Kind::Inner {
+            self.table.send_old_values(true);
+        }
+        if kind == Kind::Outer {
+            other.table.send_old_values(true);
+        }
+        let this_name = graph.name_part(given, "-join-this", "KTABLE-JOINTHIS-");
+        let other_name = graph.name_part(given, "-join-other", "KTABLE-JOINOTHER-");
+        let table = Arc::new(Joined {
+            kind,
+            left: self.table.clone(),
+            right: other.table.clone(),
+            join: join.clone(),
+            spec,
+            sends_old_values: Arc::default(),
+        });
+        let reversed: Join<R, V, J> = Arc::new(move |right, left| join(left, right));
+        let versions = [Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false))];
+        let (left, right) = (self.table.view(), other.table.view());
+        let old = &table.sends_old_values;
+        let this = side((kind, true), table.join.clone(), right.open, old.clone(), versions[0].clone());
+        let that = side((kind, false), reversed, left.open, old.clone(), versions[1].clone());
+        let merge = table.make();
+        let (store, parents) = (table.spec.clone(), [self.place.name.clone(), other.place.name.clone()]);
+        let (left_name, right_name) = (self.place.name.clone(), other.place.name.clone());
+        let node = name.clone();
+        let write = move |topology: &mut crate::topology::Topology, _: &super::graph::Placement| {
+            topology.add_processor(&this_name, &parents[..1], this.clone())?;
+            topology.add_processor(&other_name, &parents[1..], that.clone())?;
+            topology.add_processor(&node, &[this_name.clone(), other_name.clone()], merge.clone())?;
+            if let Some(spec) = &store {
+                topology.add_store(&spec.store, &[&node])?;
+            }
+            right.stores.iter().try_for_each(|store| topology.connect(&this_name, store))?;
+            left.stores.iter().try_for_each(|store| topology.connect(&other_name, store))
+        };
+        let mut node = GraphNode::new(&name, Arc::new(write));
+        node.is_versioned = Some(next.materialized.as_ref().is_some_and(|one| one.history.is_some()));
+        node.role = Role::Versioned(Arc::new(move |parent| {
+            for (name, knows) in [&left_name, &right_name].into_iter().zip(&versions) {
+                if name == parent {
+                    knows.store(true, Ordering::Relaxed);
+                }
+            }
+        }));
+        let node = graph.add_below(&[self.place.node, other.place.node], node);
+        drop(graph);
+        let mut place = self.place.at(node, name);
+        place.sources = sources;
+        KTable::new(place, table, self.keys.clone(), J::default_serde())
+    }
+}
+
+/// Builds one side's node. `T` is the updated value, and `O` the other table's value.
+fn side<K: 'static, T: 'static, O: 'static, J: 'static>(
+    (kind, is_left): (Kind, bool),
+    join: Join<T, O, J>,
+    other: OpenView<K, O>,
+    sends_old_values: Arc<AtomicBool>,
+    knows_versions: Arc<AtomicBool>,
+) -> Make {
+    // If the other side has no row, an inner join has no old or new result. Nor has a left join without a
+    // left row.
+    let needs_other = kind == Kind::Inner || kind == Kind::Left && !is_left;
+    Arc::new(move |setup| {
+        let (mut other, join) = (other(setup)?, join.clone());
+        let sends_old_values = sends_old_values.load(Ordering::Relaxed);
+        let knows_versions = knows_versions.load(Ordering::Relaxed);
+        Ok(step(move |context, flow| {
+            let Some(key) = flow.key::<K>() else {
+                context.drop_record("it has no key");
+                return Ok(());
+            };
+            if knows_versions && !flow.is_latest {
+                context.drop_record("it is out of order in a versioned table");
+                return Ok(());
+            }
+            let found = other(context, key, None)?;
+            if found.is_none() && (needs_other || flow.value.is_none() && flow.old.is_none()) {
+                return Ok(());
+            }
+            let timestamp = found.as_ref().map_or(flow.timestamp, |(_, time)| flow.timestamp.max(*time));
+            let other = found.as_ref().map(|(value, _)| value);
+            let new = join(flow.value::<T>(), other);
+            let old = if sends_old_values { join(flow.old::<T>(), other) } else { None };
+            context.forward(&flow.with_change(new.as_ref(), old.as_ref()).at(timestamp))
+        }))
+    })
+}
+
+struct Joined<K, L, R, J> {
+    kind: Kind,
+    left: Arc<dyn TableNode<K, L>>,
+    right: Arc<dyn TableNode<K, R>>,
+    join: Join<L, R, J>,
+    /// If not materialized, each lookup recomputes the join.
+    spec: Option<TableSpec<K, J>>,
+    sends_old_values: Arc<AtomicBool>,
+}
+
+impl<K: 'static, L: 'static, R: 'static, J: 'static> Joined<K, L, R, J> {
+    /// Builds the node that merges both sides.
+    fn make(&self) -> Make {
+        let spec = self.spec.clone();
+        Arc::new(move |setup| {
+            let store = spec.as_ref().map(|spec| spec.open(setup)).transpose()?;
+            Ok(step(move |context, flow| {
+                let (Some(store), Some(key)) = (&store, flow.key::<K>()) else {
+                    return context.forward(flow);
+                };
+                let key = store.key(key)?;
+                match store.put(context, &key, flow.value::<J>(), flow.timestamp)? {
+                    Put::Expired => Ok(()),
+                    put => {
+                        let mut change = *flow;
+                        change.is_latest = put == Put::Latest;
+                        context.forward(&change)
+                    }
+                }
+            }))
+        })
+    }
+}
+
+impl<K: 'static, L: 'static, R: 'static, J: 'static> TableNode<K, J> for Joined<K, L, R, J> {
+    fn send_old_values(&self, _force: bool) -> bool {
+        self.left.send_old_values(true);
+        self.right.send_old_values(true);
+        self.sends_old_values.store(true, Ordering::Relaxed);
+        true
+    }
+
+    fn view(&self) -> View<K, J> {
+        if let Some(spec) = &self.spec {
+            return view_of(spec.clone());
+        }
+        let (left, right) = (self.left.view(), self.right.view());
+        let mut stores = left.stores;
+        stores.extend(right.stores.into_iter().filter(|store| !stores.contains(store)).collect::<Vec<_>>());
+        let (kind, join) = (self.kind, self.join.clone());
+        let open: OpenView<K, J> = Arc::new(move |setup| {
+            let (mut left, mut right, join) = ((left.open)(setup)?, (right.open)(setup)?, join.clone());
+            let getter: Getter<K, J> = Box::new(move |context, key, _| {
+                let left = left(context, key, None)?;
+                if left.is_none() && kind != Kind::Outer {
+                    return Ok(None);
+                }
+                let right = right(context, key, None)?;
+                let times = [left.as_ref().map(|(_, time)| *time), right.as_ref().map(|(_, time)| *time)];
+                let joined =
+                    join(left.as_ref().map(|(value, _)| value), right.as_ref().map(|(value, _)| value));
+                Ok(joined.zip(times.into_iter().flatten().max()))
+            });
+            Ok(getter)
+        });
+        View { stores, open }
+    }
+}

@@ -1,0 +1,247 @@
+//! Processor nodes at run time, and the records that pass between them.
+//!
+//! Records are forwarded by reference, depth first, as in Kafka Streams: one record passes through the whole
+//! sub-topology before the next enters. Keys and values are `dyn Any`; the typed DSL guarantees their types.
+//!
+//! Invariant: a node is never re-entered, because a topology is acyclic.
+
+use std::any::Any;
+
+use client::RecordHeader;
+
+use crate::error::{BoxError, Error, RecordPlace};
+use crate::error_handler::{Failed, OnError, Stage, dead_letter};
+use crate::task::{Plan, State};
+
+/// A record passed between nodes. For a table it is a change, and `old` is the key's previous value.
+#[derive(Clone, Copy)]
+pub(crate) struct Flow<'a> {
+    pub(crate) key: Option<&'a dyn Any>,
+    pub(crate) value: Option<&'a dyn Any>,
+    pub(crate) old: Option<&'a dyn Any>,
+    /// False only for an out-of-order update of a versioned table.
+    pub(crate) is_latest: bool,
+    pub(crate) timestamp: i64,
+    pub(crate) headers: &'a [RecordHeader],
+}
+
+fn typed<T: 'static>(data: Option<&dyn Any>) -> Option<&T> {
+    data.map(|data| data.downcast_ref().expect("the types of an edge are those of the DSL"))
+}
+
+pub(crate) fn erase<T: 'static>(data: Option<&T>) -> Option<&dyn Any> {
+    data.map(|data| data as &dyn Any)
+}
+
+impl<'a> Flow<'a> {
+    pub(crate) fn key<K: 'static>(&self) -> Option<&'a K> {
+        typed(self.key)
+    }
+
+    pub(crate) fn value<V: 'static>(&self) -> Option<&'a V> {
+        typed(self.value)
+    }
+
+    pub(crate) fn old<V: 'static>(&self) -> Option<&'a V> {
+        typed(self.old)
+    }
+
+    pub(crate) fn with_key<'b, K: 'static>(self, key: Option<&'b K>) -> Flow<'b>
+    where
+        'a: 'b,
+    {
+        Flow { key: erase(key), ..self }
+    }
+
+    /// Returns the record with another value and no old value.
+    pub(crate) fn with_value<'b, V: 'static>(self, value: Option<&'b V>) -> Flow<'b>
+    where
+        'a: 'b,
+    {
+        Flow { value: erase(value), old: None, ..self }
+    }
+
+    pub(crate) fn with_change<'b, V: 'static>(self, new: Option<&'b V>, old: Option<&'b V>) -> Flow<'b>
+    where
+        'a: 'b,
+    {
+        Flow { value: erase(new), old: erase(old), ..self }
+    }
+
+    pub(crate) fn at(self, timestamp: i64) -> Self {
+        Flow { timestamp, ..self }
+    }
+}
+
+/// A task's instance of a processor node.
+pub(crate) trait Node: Send {
+    /// Called after the stores are restored and before the first record.
+    fn start(&mut self, _context: &mut Context<'_>) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError>;
+
+    /// Called when a scheduled punctuation is due.
+    fn punctuate(
+        &mut self,
+        _context: &mut Context<'_>,
+        _schedule: usize,
+        _time: i64,
+    ) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    /// Forwards the pending results that are ready. Before a commit `all` is set, and it waits for all of
+    /// them.
+    fn settle(&mut self, _context: &mut Context<'_>, _all: bool) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    /// Called when the task is closed.
+    fn close(&mut self) {}
+}
+
+struct Step<F>(F);
+
+impl<F: FnMut(&mut Context<'_>, &Flow<'_>) -> Result<(), BoxError> + Send> Node for Step<F> {
+    fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
+        (self.0)(context, flow)
+    }
+}
+
+/// Wraps a function as a node.
+pub(crate) fn step<F>(f: F) -> Box<dyn Node>
+where
+    F: FnMut(&mut Context<'_>, &Flow<'_>) -> Result<(), BoxError> + Send + 'static,
+{
+    Box::new(Step(f))
+}
+
+/// A node's access to its task.
+pub(crate) struct Context<'a> {
+    pub(crate) plan: &'a Plan,
+    pub(crate) nodes: &'a mut [Option<Box<dyn Node>>],
+    pub(crate) state: &'a mut State,
+    pub(crate) node: usize,
+}
+
+impl Context<'_> {
+    /// Reborrows the context for a shorter lifetime.
+    pub(crate) fn reborrow(&mut self) -> Context<'_> {
+        Context { plan: self.plan, nodes: &mut *self.nodes, state: &mut *self.state, node: self.node }
+    }
+
+    /// Forwards the record to all children, in the order in which they were added.
+    pub(crate) fn forward(&mut self, flow: &Flow<'_>) -> Result<(), BoxError> {
+        let plan = self.plan;
+        plan.children[self.node].iter().try_for_each(|child| self.give(*child, flow))
+    }
+
+    /// Forwards the record to the named child only.
+    pub(crate) fn forward_to(&mut self, name: &str, flow: &Flow<'_>) -> Result<(), BoxError> {
+        let plan = self.plan;
+        let child = plan.children[self.node].iter().find(|child| &*plan.names[**child] == name);
+        let unknown = || format!("{name} is not a child of {}", plan.names[self.node]);
+        self.give(*child.ok_or_else(unknown)?, flow)
+    }
+
+    /// Forwards the record to the n-th child only.
+    pub(crate) fn forward_to_nth(&mut self, child: usize, flow: &Flow<'_>) -> Result<(), BoxError> {
+        let plan = self.plan;
+        self.give(plan.children[self.node][child], flow)
+    }
+
+    fn give(&mut self, child: usize, flow: &Flow<'_>) -> Result<(), BoxError> {
+        self.enter(child, flow, |node, context| node.process(context, flow))
+    }
+
+    /// Runs one node. An error is attributed to it unless a downstream node raised it.
+    pub(crate) fn enter(
+        &mut self,
+        index: usize,
+        flow: &Flow<'_>,
+        run: impl FnOnce(&mut dyn Node, &mut Context<'_>) -> Result<(), BoxError>,
+    ) -> Result<(), BoxError> {
+        let mut node = self.nodes[index].take().expect("a topology has no cycles");
+        let mut context =
+            Context { plan: self.plan, nodes: &mut *self.nodes, state: &mut *self.state, node: index };
+        let result = run(&mut *node, &mut context);
+        let result = result.or_else(|error| context.failed(error, flow));
+        self.nodes[index] = Some(node);
+        result
+    }
+
+    fn failed(&mut self, error: BoxError, flow: &Flow<'_>) -> Result<(), BoxError> {
+        let stage = if self.plan.is_sink[self.node] { Stage::Production } else { Stage::Processing };
+        self.decide(stage, error, flow.headers)
+    }
+
+    /// Passes a failure to the error handler. An [`Error`] bypasses it: it was already handled, or is always
+    /// fatal.
+    pub(crate) fn decide(
+        &mut self,
+        stage: Stage,
+        error: BoxError,
+        headers: &[RecordHeader],
+    ) -> Result<(), BoxError> {
+        if error.is::<Error>() {
+            return Err(error);
+        }
+        let node = &self.plan.names[self.node];
+        let record = &self.state.record;
+        let place = RecordPlace {
+            topic: record.topic.to_string(),
+            partition: record.partition,
+            offset: record.offset,
+        };
+        let failed = Failed {
+            stage,
+            node,
+            task: &self.state.task_id,
+            record: &place,
+            key: record.key.as_ref(),
+            value: record.value.as_ref(),
+            headers,
+            error: &*error,
+        };
+        let response = self.state.errors.decide(&failed);
+        let letter = self.state.errors.dead_letter_topic.as_ref().map(|topic| dead_letter(topic, &failed));
+        self.state.outbox.extend(letter);
+        match response {
+            OnError::Continue => {
+                self.drop_record(&error.to_string());
+                Ok(())
+            }
+            OnError::Fail => Err(Box::new(Error::Processing {
+                node: node.to_string(),
+                task: self.state.task_id.to_string(),
+                record: place,
+                source: error,
+            })),
+        }
+    }
+
+    /// Drops a record whose window is closed.
+    pub(crate) fn drop_late_record(&mut self, reason: &str) {
+        self.state.late += 1;
+        self.drop_record(reason);
+    }
+
+    /// Counts a dropped record for this node, and logs a warning at decreasing frequency.
+    pub(crate) fn drop_record(&mut self, reason: &str) {
+        let dropped = &mut self.state.dropped[self.node];
+        *dropped += 1;
+        if dropped.is_power_of_two() {
+            let record = &self.state.record;
+            tracing::warn!(
+                node = &*self.plan.names[self.node],
+                topic = &*record.topic,
+                partition = record.partition,
+                offset = record.offset,
+                dropped,
+                "skipping record: {reason}"
+            );
+        }
+    }
+}

@@ -1,0 +1,452 @@
+//! Application configuration. Names and defaults follow Kafka Streams where it has an equivalent.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{ClientOptions, ConsumerOptions, IsolationLevel, ProducerOptions, Secured};
+#[cfg(feature = "http")]
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::Streams;
+#[cfg(feature = "http")]
+use super::http_queries::{Show, show};
+use crate::error::{Error, Result};
+use crate::error_handler::{Errors, Failed, OnError};
+#[cfg(feature = "http")]
+use crate::serdes::DefaultSerde;
+use crate::topology::Topology;
+
+/// The store type used when a store does not specify one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum DefaultStore {
+    /// Persistent, under the state directory. A restart resumes from the local files.
+    #[default]
+    Disk,
+    /// In memory. A restart restores from the changelogs.
+    Memory,
+}
+
+/// Among which input partitions records are merged by timestamp before they are written to output topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum OutputOrder {
+    /// Those of one task, as in Kafka Streams.
+    #[default]
+    Task,
+    /// Those of all tasks on a thread.
+    Thread,
+    /// All of them. Needs [`StreamsOptions::task_colocation`].
+    Application,
+}
+
+/// The processing guarantee (`processing.guarantee`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub(crate) enum Guarantee {
+    #[default]
+    AtLeastOnce,
+    ExactlyOnce,
+}
+
+/// Settings of an application; also its builder.
+#[derive(Clone)]
+pub struct StreamsOptions {
+    pub(crate) application_id: String,
+    /// The base options of all the application's clients.
+    client: Secured,
+    pub(crate) threads: usize,
+    pub(crate) guarantee: Guarantee,
+    /// `None` uses the default of the processing guarantee.
+    commit_interval: Option<Duration>,
+    state_dir: PathBuf,
+    state_subdirectory: Option<String>,
+    pub(crate) default_store: DefaultStore,
+    pub(crate) standbys: usize,
+    pub(crate) output_order: OutputOrder,
+    pub(crate) task_colocation: bool,
+    pub(crate) replication_factor: Option<i16>,
+    pub(crate) max_task_idle: Option<Duration>,
+    /// The interval between scans for unmatched records of outer joins, in milliseconds.
+    pub(crate) emit_interval: i64,
+    pub(crate) on_late: Arc<dyn Fn(u64) + Send + Sync>,
+    pub(crate) buffered_records: usize,
+    pub(crate) purge_interval: Duration,
+    /// The total size of all record caches.
+    pub(crate) cache_bytes: usize,
+    pub(crate) source_check_interval: Duration,
+    pub(crate) session_timeout: Duration,
+    heartbeat_interval: Duration,
+    /// The `group.instance.id` for static membership. Each thread appends its number.
+    pub(crate) instance_id: Option<String>,
+    pub(crate) errors: Errors,
+    /// The address for interactive queries over HTTP.
+    pub(crate) server: Option<String>,
+    #[cfg(feature = "http")]
+    pub(crate) shown: BTreeMap<String, Show>,
+    /// Options of the clients, by Kafka's names.
+    pub(crate) clients: Vec<(String, String)>,
+    /// Configs of internal topics (`topic.*`).
+    pub(crate) topic_configs: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for StreamsOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StreamsOptions")
+            .field("application_id", &self.application_id)
+            .field("bootstrap_servers", &self.client.bootstrap_servers)
+            .field("threads", &self.threads)
+            .finish_non_exhaustive()
+    }
+}
+
+impl StreamsOptions {
+    /// Calls `report` with the number of records that missed a closed window of an aggregate or a join since its last call.
+    pub fn on_late_records(mut self, report: impl Fn(u64) + Send + Sync + 'static) -> Self {
+        self.on_late = Arc::new(report);
+        self
+    }
+
+    pub(crate) fn new(application_id: &str, bootstrap_servers: &str) -> Self {
+        Self {
+            application_id: application_id.to_owned(),
+            client: ClientOptions::new(bootstrap_servers).into(),
+            threads: 1,
+            guarantee: Guarantee::default(),
+            commit_interval: None,
+            state_dir: std::env::temp_dir().join("kafka-streams"),
+            state_subdirectory: None,
+            default_store: DefaultStore::Disk,
+            standbys: 0,
+            output_order: OutputOrder::default(),
+            task_colocation: false,
+            replication_factor: None,
+            max_task_idle: Some(Duration::ZERO),
+            emit_interval: 1000,
+            on_late: Arc::new(drop),
+            buffered_records: 1000,
+            purge_interval: Duration::from_secs(30),
+            cache_bytes: 0,
+            source_check_interval: Duration::from_secs(10),
+            session_timeout: Duration::from_secs(45),
+            heartbeat_interval: Duration::from_secs(3),
+            instance_id: None,
+            errors: Errors::default(),
+            server: None,
+            #[cfg(feature = "http")]
+            shown: BTreeMap::new(),
+            clients: Vec::new(),
+            topic_configs: BTreeMap::new(),
+        }
+    }
+
+    /// Replaces the options that all clients of the application start from, including the bootstrap servers. The client id
+    /// remains the application id, and [`set`](Self::set) takes precedence.
+    pub fn client(mut self, client: impl Into<Secured>) -> Self {
+        self.client = client.into();
+        self
+    }
+
+    fn base_client(&self) -> Secured {
+        let mut client = self.client.clone();
+        client.client_id.clone_from(&self.application_id);
+        client
+    }
+
+    /// Sets the number of stream threads (`num.stream.threads`).
+    pub fn threads(mut self, threads: usize) -> Self {
+        self.threads = threads;
+        self
+    }
+
+    /// Sets the commit interval (`commit.interval.ms`). The default is 30 s, or 100 ms with exactly-once.
+    /// Records read since the last commit are reprocessed after a crash.
+    pub fn commit_interval(mut self, interval: Duration) -> Self {
+        self.commit_interval = Some(interval);
+        self
+    }
+
+    /// Enables exactly-once processing (`processing.guarantee=exactly_once_v2`). Output, changelogs and
+    /// offsets are committed in transactions, and consumers with `isolation.level=read_committed` see only
+    /// committed results. The cluster's `transaction.version` must be 2.
+    pub fn exactly_once(mut self) -> Self {
+        self.guarantee = Guarantee::ExactlyOnce;
+        self
+    }
+
+    /// Returns the heartbeat interval, capped at a third of the session timeout.
+    pub(crate) fn beats_every(&self) -> Duration {
+        self.heartbeat_interval.min(self.session_timeout / 3).max(Duration::from_millis(1))
+    }
+
+    /// Returns the effective commit interval.
+    pub(crate) fn commits_every(&self) -> Duration {
+        self.commit_interval.unwrap_or(match self.guarantee {
+            Guarantee::AtLeastOnce => Duration::from_secs(30),
+            Guarantee::ExactlyOnce => Duration::from_millis(100),
+        })
+    }
+
+    /// Passes on only the last update of a key between two commits, to changelogs and through `KTable::to_stream`, with caches
+    /// of this total size (`statestore.cache.max.bytes`). By default there is none, and every update is passed on.
+    pub fn record_cache(mut self, bytes: usize) -> Self {
+        self.cache_bytes = bytes;
+        self
+    }
+
+    /// Sets the state directory (`state.dir`). Each instance on a machine needs its own.
+    pub fn state_dir(mut self, folder: impl Into<PathBuf>) -> Self {
+        self.state_dir = folder.into();
+        self
+    }
+
+    /// Names the application's directory under `state.dir`, for callers whose application id is untrusted text.
+    #[doc(hidden)]
+    pub fn state_subdirectory(mut self, name: String) -> Self {
+        self.state_subdirectory = Some(name);
+        self
+    }
+
+    pub(crate) fn application_dir(&self) -> PathBuf {
+        self.state_dir.join(self.state_subdirectory.as_ref().unwrap_or(&self.application_id))
+    }
+
+    /// Sets the default store type (`default.dsl.store`).
+    pub fn default_store(mut self, store: DefaultStore) -> Self {
+        self.default_store = store;
+        self
+    }
+
+    /// Sets the number of standby replicas per stateful task (`num.standby.replicas`). Standbys shorten
+    /// restoration after a failover.
+    pub fn standby_replicas(mut self, copies: usize) -> Self {
+        self.standbys = copies;
+        self
+    }
+
+    /// Assigns to one thread the tasks whose order a window or a join after a repartition depends on (`task.colocation`). Results on
+    /// a backlog are then the same with any number of threads and instances, but those tasks do not scale out.
+    pub fn task_colocation(mut self, is_enabled: bool) -> Self {
+        self.task_colocation = is_enabled;
+        self
+    }
+
+    /// Keeps output topics in timestamp order, for windows and joins of other applications.
+    pub fn output_order(mut self, order: OutputOrder) -> Self {
+        self.output_order = order;
+        self
+    }
+
+    /// Sets the handler for deserialization, processing and production errors. By default the first error
+    /// stops the application.
+    pub fn on_error(mut self, handler: impl Fn(&Failed<'_>) -> OnError + Send + Sync + 'static) -> Self {
+        self.errors.handler = Some(Arc::new(handler));
+        self
+    }
+
+    /// Sets the dead-letter topic for failed records (`errors.dead.letter.queue.topic.name`). The topic must
+    /// exist.
+    pub fn dead_letter_topic(mut self, topic: &str) -> Self {
+        self.errors.dead_letter_topic = Some(topic.into());
+        self
+    }
+
+    /// Serves interactive queries over HTTP at this address (`application.server`). Instances forward queries
+    /// to each other, so the others must be able to reach it. With port 0, [`Streams::server`] returns the
+    /// actual address. Expose stores with [`StreamsOptions::queryable`].
+    #[cfg(feature = "http")]
+    pub fn server(mut self, address: &str) -> Self {
+        self.server = Some(address.to_owned());
+        self
+    }
+
+    /// Exposes the named store as JSON: `GET /stores/NAME/KEY` for one key, and `GET /stores/NAME` for all
+    /// entries.
+    #[cfg(feature = "http")]
+    pub fn queryable<K, V>(mut self, store: &str) -> Self
+    where
+        K: DefaultSerde + DeserializeOwned + Serialize + Send + Sync,
+        V: DefaultSerde + Serialize + Send + Sync,
+    {
+        self.shown.insert(store.to_owned(), show::<K, V>(store));
+        self
+    }
+
+    /// Sets an option by its Kafka name. Options that are not Streams options are passed to the consumers and
+    /// producers.
+    ///
+    /// # Errors
+    /// [`Error::Config`] if the value is invalid for the option.
+    pub fn set(mut self, name: &str, value: &str) -> Result<Self> {
+        let invalid = || Error::Config(format!("Invalid value {value} for configuration {name}"));
+        let number = || value.parse::<u64>().map_err(|_| invalid());
+        match name {
+            "num.stream.threads" => self.threads = number()? as usize,
+            "commit.interval.ms" => self.commit_interval = Some(Duration::from_millis(number()?)),
+            "processing.guarantee" => {
+                self.guarantee = match value {
+                    "at_least_once" => Guarantee::AtLeastOnce,
+                    "exactly_once_v2" => Guarantee::ExactlyOnce,
+                    _ => return Err(invalid()),
+                }
+            }
+            "task.colocation" => {
+                self.task_colocation = value.to_ascii_lowercase().parse().map_err(|_| invalid())?
+            }
+            "state.dir" => self.state_dir = value.into(),
+            "application.server" => self.server = Some(value.to_owned()),
+            "default.dsl.store" => {
+                self.default_store = match value.to_ascii_lowercase().as_str() {
+                    "rocksdb" | "disk" => DefaultStore::Disk,
+                    "in_memory" => DefaultStore::Memory,
+                    _ => return Err(invalid()),
+                }
+            }
+            "num.standby.replicas" => self.standbys = number()? as usize,
+            "replication.factor" => {
+                let factor: i16 = value.parse().map_err(|_| invalid())?;
+                self.replication_factor = (factor > 0).then_some(factor);
+            }
+            "max.task.idle.ms" => {
+                self.max_task_idle =
+                    if value == "-1" { None } else { Some(Duration::from_millis(number()?)) };
+            }
+            // Final results are emitted at once, which satisfies any interval.
+            "__emit.interval.ms.kstreams.windowed.aggregation__" => _ = number()?,
+            "__emit.interval.ms.kstreams.outer.join.spurious.results.fix__" => {
+                self.emit_interval = number()?.min(u32::MAX.into()) as i64
+            }
+            "buffered.records.per.partition" => self.buffered_records = number()? as usize,
+            "statestore.cache.max.bytes" | "cache.max.bytes.buffering" => {
+                self.cache_bytes = number()? as usize
+            }
+            "metadata.max.age.ms" => {
+                self.source_check_interval = Duration::from_millis(number()?.max(100));
+                self.clients.push((name.to_owned(), value.to_owned()));
+            }
+            "repartition.purge.interval.ms" => self.purge_interval = Duration::from_millis(number()?),
+            "group.instance.id" | "consumer.group.instance.id" | "main.consumer.group.instance.id" => {
+                self.instance_id = Some(value.to_owned());
+            }
+            "application.id" => value.clone_into(&mut self.application_id),
+            _ if name.starts_with("topic.") => {
+                self.topic_configs.insert(name["topic.".len()..].to_owned(), value.to_owned());
+            }
+            "heartbeat.interval.ms"
+            | "consumer.heartbeat.interval.ms"
+            | "main.consumer.heartbeat.interval.ms" => {
+                self.heartbeat_interval = Duration::from_millis(number()?)
+            }
+            "session.timeout.ms" | "consumer.session.timeout.ms" | "main.consumer.session.timeout.ms" => {
+                self.session_timeout = Duration::from_millis(number()?)
+            }
+            "errors.dead.letter.queue.topic.name" => self.errors.dead_letter_topic = Some(value.into()),
+            _ => self.clients.push((name.to_owned(), value.to_owned())),
+        }
+        Ok(self)
+    }
+
+    /// Returns the names given to [`set`](Self::set) that have no effect. `start` logs a warning for each.
+    ///
+    /// # Errors
+    /// An invalid value for a client setting.
+    pub fn unused_settings(&self) -> Result<Vec<String>> {
+        /// The runtime manages group membership and commits itself.
+        const MANAGED: [&str; 5] = [
+            "group.id",
+            "group.protocol",
+            "enable.auto.commit",
+            "auto.commit.interval.ms",
+            "partition.assignment.strategy",
+        ];
+        let (mut consumer, mut producer) = (self.consumer()?, self.producer()?);
+        let mut unused = Vec::new();
+        for (name, value) in &self.clients {
+            let for_consumer = consumer_key(name);
+            let is_used = consumer.set(for_consumer, value)?
+                || producer.set(name.strip_prefix("producer.").unwrap_or(name), value)?;
+            if !is_used || MANAGED.contains(&for_consumer) {
+                unused.push(name.clone());
+            }
+        }
+        Ok(unused)
+    }
+
+    pub(crate) fn consumer(&self) -> Result<Secured<ConsumerOptions>> {
+        let mut options = self.base_client().consumer();
+        options.max_poll_records = 1000;
+        options.auto_offset_reset = client::AutoOffsetReset::Earliest;
+        for (name, value) in &self.clients {
+            options.set(consumer_key(name), value)?;
+        }
+        if self.guarantee == Guarantee::ExactlyOnce {
+            options.isolation_level = IsolationLevel::ReadCommitted;
+        }
+        Ok(options)
+    }
+
+    /// Opens a connection pool with the consumer's settings.
+    pub(crate) async fn connect(&self) -> Result<client::Cluster> {
+        Ok(self.consumer()?.map(|consumer| consumer.client).connect().await?)
+    }
+
+    pub(crate) fn producer(&self) -> Result<Secured<ProducerOptions>> {
+        let mut options = self.base_client().producer();
+        options.linger = Duration::from_millis(100);
+        // Keep this short: after a crash, the task's next owner waits for the open transaction to time out.
+        options.transaction_timeout = Duration::from_secs(10);
+        for (name, value) in &self.clients {
+            let name = name.strip_prefix("producer.").unwrap_or(name);
+            options.set(name, value)?;
+        }
+        Ok(options)
+    }
+
+    /// Starts the application. Returns once the source topics are found and the internal topics created;
+    /// tasks start in the background.
+    ///
+    /// # Errors
+    /// [`Error::Topology`] if source topics are missing or not co-partitioned; [`Error::Client`] if the
+    /// cluster is unreachable.
+    pub async fn start(self, topology: Topology) -> Result<Streams> {
+        if self.threads == 0 {
+            return Err(Error::Config("Invalid value 0 for configuration num.stream.threads".to_owned()));
+        }
+        for name in self.unused_settings()? {
+            tracing::warn!(
+                application = self.application_id,
+                "the setting {name} is unknown or has no effect"
+            );
+        }
+        Streams::start(self, topology).await
+    }
+}
+
+fn consumer_key(name: &str) -> &str {
+    name.strip_prefix("consumer.").or_else(|| name.strip_prefix("main.consumer.")).unwrap_or(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_come_as_configured_and_within_the_session() {
+        let with =
+            |name, value| Streams::builder("a", "").set(name, value).unwrap().beats_every().as_millis();
+        assert_eq!(with("heartbeat.interval.ms", "200"), 200);
+        assert_eq!(with("heartbeat.interval.ms", "0"), 1);
+        assert_eq!(with("session.timeout.ms", "60000"), 3000);
+        assert_eq!(with("session.timeout.ms", "1500"), 500);
+    }
+
+    #[test]
+    fn settings_without_effect_are_reported() {
+        let mut options = StreamsOptions::new("a", "b:1");
+        for name in ["processing.guarantees", "linger.ms", "consumer.linger.ms", "consumer.fetch.min.bytes"] {
+            options = options.set(name, "1").unwrap();
+        }
+        assert_eq!(options.unused_settings().unwrap(), ["processing.guarantees", "consumer.linger.ms"]);
+    }
+}

@@ -1,0 +1,117 @@
+//! Decides which sub-topologies must keep event-time order across their partitions. Pure.
+//!
+//! Each partition of a repartition topic mixes the records of all upstream tasks. If one of them runs ahead, windows close early
+//! and joins see table rows from the future. So the tasks of a writer are merged by timestamp, which needs them on one thread.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::config::OutputOrder;
+use crate::store::Layout;
+use crate::topology::Subtopology;
+
+/// How the tasks of a sub-topology are scheduled.
+#[derive(Clone, Debug)]
+pub(super) struct Stage {
+    pub(super) subtopology: usize,
+    /// The sub-topologies that write each repartition input, except those in a cycle with this one.
+    pub(super) writers: BTreeMap<String, Vec<usize>>,
+    /// Whether a thread's tasks take turns by timestamp.
+    pub(super) is_merged: bool,
+    /// Whether windows or joins depend on its order, so that waiting for a slow partition is worth some latency.
+    pub(super) is_time_sensitive: bool,
+    /// Whether that order holds only if its tasks share a thread with those of the other such stages.
+    pub(super) needs_one_thread: bool,
+}
+
+/// Returns the stages, with writers before their readers.
+pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
+    let reach: Vec<_> = all.iter().map(|one| downstream(all, one)).collect();
+    let is_cyclic = |id: usize| reach[id].contains(&id);
+    let is_join = |one: &Subtopology| one.sources.len() > 1 && !one.stores.is_empty() && !is_cyclic(one.id);
+    let uses_time =
+        |one: &Subtopology| is_join(one) || one.stores.iter().any(|store| store.layout != Layout::KeyValue);
+    let stage = |one: &Subtopology| {
+        let writers = |topic: &String| {
+            all.iter()
+                .filter(|other| other.sinks.contains(topic) && !reach[one.id].contains(&other.id))
+                .map(|other| other.id)
+                .collect()
+        };
+        // A foreign-key join reads what it writes. Its result does not depend on order.
+        let is_merged = !is_cyclic(one.id) && (output != OutputOrder::Task || !reach[one.id].is_empty());
+        let needs_one_thread = is_merged
+            && (output == OutputOrder::Application || reach[one.id].iter().any(|id| uses_time(&all[*id])))
+            || is_join(one) && !one.repartition.is_empty();
+        Stage {
+            subtopology: one.id,
+            writers: one.repartition.keys().map(|topic| (topic.clone(), writers(topic))).collect(),
+            is_merged,
+            is_time_sensitive: needs_one_thread || output != OutputOrder::Task,
+            needs_one_thread,
+        }
+    };
+    let mut stages: Vec<_> = all.iter().filter(|one| !one.is_global).map(stage).collect();
+    stages.sort_by_key(|stage| {
+        std::cmp::Reverse(reach[stage.subtopology].len() - usize::from(is_cyclic(stage.subtopology)))
+    });
+    stages
+}
+
+/// The sub-topologies that records reach through repartition topics.
+fn downstream(all: &[Subtopology], from: &Subtopology) -> BTreeSet<usize> {
+    let (mut found, mut pending) = (BTreeSet::new(), vec![from]);
+    while let Some(writer) = pending.pop() {
+        pending.extend(all.iter().filter(|reader| {
+            reader.repartition.keys().any(|topic| writer.sinks.contains(topic)) && found.insert(reader.id)
+        }));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::{KStream, StreamsBuilder, TimeWindows};
+
+    /// Whether each stage is merged, and whether it needs one thread.
+    fn stages(build: fn(&StreamsBuilder, KStream<String, String>)) -> Vec<(bool, bool)> {
+        let builder = StreamsBuilder::new();
+        build(&builder, builder.stream("in"));
+        plan(&builder.build().unwrap().subtopologies("app", &[]), OutputOrder::Task)
+            .iter()
+            .map(|stage| (stage.is_merged, stage.needs_one_thread))
+            .collect()
+    }
+
+    #[test]
+    fn only_windows_and_joins_after_a_repartition_limit_parallelism() {
+        assert_eq!(
+            stages(|_, stream| drop(stream.group_by(|_, value| value.clone()).count())),
+            [(true, false), (false, false)]
+        );
+        assert_eq!(
+            stages(|_, stream| drop(
+                stream
+                    .group_by(|_, value| value.clone())
+                    .windowed_by(TimeWindows::of_size(std::time::Duration::from_secs(1)))
+                    .count()
+            )),
+            [(true, true), (false, false)]
+        );
+        assert_eq!(
+            stages(|builder, stream| drop(
+                stream.join_table(&builder.table::<String, i64>("t"), |_, row| *row)
+            )),
+            [(false, false)]
+        );
+        assert_eq!(
+            stages(|builder, stream| drop(
+                stream
+                    .select_key(|_, value| value.clone())
+                    .join_table(&builder.table::<String, i64>("t"), |_, row| *row)
+            )),
+            [(true, true), (false, true)]
+        );
+    }
+}

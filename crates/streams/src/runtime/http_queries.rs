@@ -1,0 +1,215 @@
+//! Interactive queries over HTTP. Any instance serves queries for the whole application.
+//!
+//! ```text
+//! GET /stores/NAME/KEY            {"key":"be","value":2}, or 404
+//! GET /stores/NAME/KEY?from&to    [{"key":"be","start":0,"value":2}, …] from a window store
+//! GET /stores/NAME                all entries
+//! ```
+//! The receiving instance forwards the query to the others with `instance=1`, which restricts it to local
+//! state.
+//!
+//! Invariant: a key is reported as absent only if every instance responded and none was rebalancing.
+
+use std::future::Future;
+use std::ops::RangeInclusive;
+use std::pin::Pin;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+
+use axum::{Json, Router};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use service::http::{Access, describe, encode_segment as escape};
+use tokio::net::TcpListener;
+
+use super::config::StreamsOptions;
+use super::interactive_queries::Instance;
+use crate::error::{Error, Result};
+use crate::serdes::DefaultSerde;
+use crate::store::Layout;
+
+/// The timeout of a request to another instance.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Queries a store and renders the result as JSON. Takes a key (`None` for all) and a range of window starts.
+pub(crate) type Show = Arc<dyn Fn(Instance, Option<String>, RangeInclusive<i64>) -> Shown + Send + Sync>;
+
+type Shown = Pin<Box<dyn Future<Output = Result<Vec<Value>>> + Send>>;
+
+pub(crate) fn show<K, V>(store: &str) -> Show
+where
+    K: DefaultSerde + DeserializeOwned + Serialize + Send + Sync,
+    V: DefaultSerde + Serialize + Send + Sync,
+{
+    let store = store.to_owned();
+    Arc::new(move |instance, key, starts| {
+        let store = store.clone();
+        Box::pin(async move {
+            let key = key.map(|text| read_key::<K>(&text)).transpose()?;
+            let layout = instance.shared.topology.store(&store).map(|spec| spec.layout.clone());
+            if !matches!(layout, Some(Layout::Window { .. })) {
+                let store = instance.key_value_store::<K, V>(&store)?;
+                let entries = match key {
+                    Some(key) => store.get(&key).await?.map(|value| (key, value)).into_iter().collect(),
+                    None => store.all().await?,
+                };
+                return Ok(entries.iter().map(|(key, value)| json!({"key": key, "value": value})).collect());
+            }
+            let store = instance.window_store::<K, V>(&store)?;
+            let entry = |key: &K, start: i64, value: &V| json!({"key": key, "start": start, "value": value});
+            Ok(match key {
+                Some(key) => {
+                    let found = store.fetch(&key, starts).await?;
+                    found.iter().map(|(start, value)| entry(&key, *start, value)).collect()
+                }
+                None => {
+                    store.all().await?.iter().map(|(key, start, value)| entry(key, *start, value)).collect()
+                }
+            })
+        })
+    })
+}
+
+/// Parses a key as JSON or as plain text: `7`, `be`, `{"house":1}`.
+fn read_key<K: DeserializeOwned>(text: &str) -> Result<K> {
+    let as_text = || serde_json::from_value(Value::String(text.to_owned()));
+    serde_json::from_str(text)
+        .or_else(|_| as_text())
+        .map_err(|error| Error::Config(format!("{text}: {error}")))
+}
+
+/// Binds the listener. If the configured port is 0, writes the actual port into the options.
+pub(crate) async fn listen(options: &mut StreamsOptions) -> Result<Option<TcpListener>> {
+    let Some(address) = &options.server else { return Ok(None) };
+    let failed = |error: std::io::Error| Error::Config(format!("application.server {address}: {error}"));
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    if let (Some(host), port) = (address.strip_suffix(":0"), listener.local_addr().map_err(failed)?.port()) {
+        options.server = Some(format!("{host}:{port}"));
+    }
+    Ok(Some(listener))
+}
+
+/// Serves requests until the application stops.
+pub(crate) async fn serve(listener: TcpListener, instance: Instance) {
+    let mut stop = instance.shared.stop.subscribe();
+    let router = Router::new()
+        .route("/stores/{store}", get(all))
+        .route("/stores/{store}/{key}", get(one))
+        .with_state(instance);
+
+    tokio::select! {
+        served = service::http::serve(listener, router, Access::default()) => if let Err(error) = served {
+            tracing::error!(%error, "the interactive query server failed");
+        },
+        _ = stop.wait_for(|stop| *stop) => {}
+    }
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+struct Wanted {
+    #[serde(default)]
+    from: i64,
+    #[serde(default = "forever")]
+    to: i64,
+    /// Set on requests forwarded by another instance.
+    instance: Option<u8>,
+}
+
+fn forever() -> i64 {
+    i64::MAX
+}
+
+/// An HTTP error response.
+struct Refusal(StatusCode, String);
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        (self.0, Json(json!({"error": self.1}))).into_response()
+    }
+}
+
+type Answer = Result<Json<Value>, Refusal>;
+
+async fn all(
+    State(instance): State<Instance>,
+    Path(store): Path<String>,
+    Query(wanted): Query<Wanted>,
+) -> Answer {
+    find(&instance, &store, None, wanted).await.map(|found| Json(found.into()))
+}
+
+async fn one(
+    State(instance): State<Instance>,
+    Path((store, key)): Path<(String, String)>,
+    Query(wanted): Query<Wanted>,
+) -> Answer {
+    let mut found = find(&instance, &store, Some(&key), wanted).await?;
+    let of_windows =
+        instance.shared.topology.store(&store).map(|spec| matches!(spec.layout, Layout::Window { .. }));
+    if wanted.instance.is_some() || of_windows == Some(true) {
+        return Ok(Json(found.into()));
+    }
+    let nothing = || Refusal(StatusCode::NOT_FOUND, format!("{store} has no {key}"));
+    found.pop().map(Json).ok_or_else(nothing)
+}
+
+/// Queries the local stores, and then all other instances.
+async fn find(
+    instance: &Instance,
+    store: &str,
+    key: Option<&str>,
+    wanted: Wanted,
+) -> Result<Vec<Value>, Refusal> {
+    let shared = &instance.shared;
+    let unknown = || Refusal(StatusCode::NOT_FOUND, format!("there is no queryable store {store}"));
+    let show = shared.options.shown.get(store).ok_or_else(unknown)?;
+    let failed = |error: Error| match error {
+        Error::Config(text) => Refusal(StatusCode::BAD_REQUEST, text),
+        error => Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    };
+    let mut found =
+        show(instance.clone(), key.map(str::to_owned), wanted.from..=wanted.to).await.map_err(failed)?;
+    if key.is_some() && !found.is_empty() || shared.globals.contains_key(store) {
+        return Ok(found);
+    }
+    if shared.metrics.running_threads() < instance.threads.len() {
+        let text = "a rebalance is in progress; retry shortly".to_owned();
+        return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, text));
+    }
+    if wanted.instance.is_some() {
+        return Ok(found);
+    }
+    let others = shared.servers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let own = shared.options.server.as_deref();
+    let key = key.map(|key| format!("/{}", escape(key))).unwrap_or_default();
+    let path = format!("/stores/{}{key}?instance=1&from={}&to={}", escape(store), wanted.from, wanted.to);
+    for other in others.iter().filter(|other| own != Some(other.as_str())) {
+        let answer = tokio::time::timeout(PATIENCE, ask(other, &path)).await;
+        let away = |why: String| {
+            Refusal(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("the instance at {other} is not responding: {why}"),
+            )
+        };
+        let answer = answer.map_err(|_| away(format!("not within {} s", PATIENCE.as_secs())))?;
+        found.extend(answer.map_err(|error| away(error.to_string()))?);
+    }
+    Ok(found)
+}
+
+async fn ask(server: &str, path: &str) -> Result<Vec<Value>, crate::error::BoxError> {
+    let answer =
+        service::http::client().get(format!("http://{server}{path}")).send().await.map_err(describe)?;
+    let status = answer.status();
+    let body = answer.bytes().await.map_err(describe)?;
+    if !status.is_success() {
+        return Err(format!("{status} {}", String::from_utf8_lossy(&body)).into());
+    }
+    Ok(serde_json::from_slice(&body)?)
+}

@@ -1,0 +1,312 @@
+//! Group membership and task assignment of the stream threads.
+//!
+//! Members use the classic consumer group protocol, so group tools show their partitions. The user data is
+//! JSON: [`Info`] in the subscription and [`Share`] in the assignment. The protocol name is specific to this
+//! library, so other applications cannot join by mistake.
+//!
+//! Invariant: heartbeats continue during processing, until the thread has not polled for
+//! `max.poll.interval.ms`.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::{Duration, Instant};
+
+use base::error_code::ErrorCode;
+use bytes::Bytes;
+use client::membership::{GroupMember, MembershipOptions};
+use client::{Cluster, GroupMetadata, OffsetAndMetadata, TopicPartition};
+use protocol::Message;
+use protocol::messages::consumer_protocol_assignment::{self as assignment, ConsumerProtocolAssignment};
+use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::Mutex;
+use tokio::task::AbortHandle;
+use wire::output::Output;
+use wire::reader::Reader;
+
+use super::Shared;
+use super::assignor::{Info, Share, assign, assign_colocated};
+use super::task_and_topic_layout::Layout;
+use super::topic_creation;
+use crate::error::{Error, Result};
+use crate::task::TaskId;
+
+const PROTOCOL: &str = "ottla-streams";
+
+/// The version of the subscription and assignment that this library writes.
+const VERSION: i16 = 1;
+
+/// A thread that does not poll for this long loses its membership (`max.poll.interval.ms`).
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(300);
+
+/// How long to wait for members with another protocol to expire. Exceeds their default session timeout.
+const STRANGERS_GO_WITHIN: Duration = Duration::from_secs(60);
+
+/// A member's state in its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Member = 0,
+    /// The group is rebalancing.
+    Rebalancing = 1,
+    /// The member was fenced, and its tasks may have been reassigned.
+    Lost = 2,
+}
+
+pub(crate) struct Membership {
+    member: Arc<Mutex<GroupMember>>,
+    standing: Arc<AtomicU8>,
+    polled: Arc<std::sync::Mutex<Instant>>,
+    heartbeats: AbortHandle,
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.heartbeats.abort();
+    }
+}
+
+impl Membership {
+    pub(crate) fn new(shared: &Shared, thread: usize, cluster: Cluster) -> Self {
+        let options = MembershipOptions {
+            group_id: shared.application_id().to_owned(),
+            protocol_type: "consumer".to_owned(),
+            session_timeout: shared.options.session_timeout,
+            rebalance_timeout: Duration::from_secs(60),
+        };
+        let instance_id = shared.options.instance_id.as_ref().map(|id| format!("{id}-{thread}"));
+        let member = Arc::new(Mutex::new(GroupMember::new(cluster, options).with_instance_id(instance_id)));
+        let standing = Arc::new(AtomicU8::new(Standing::Rebalancing as u8));
+        let polled = Arc::new(std::sync::Mutex::new(Instant::now()));
+        let beats = beat(shared.options.beats_every(), member.clone(), standing.clone(), polled.clone());
+        Self { member, standing, polled, heartbeats: tokio::spawn(beats).abort_handle() }
+    }
+
+    pub(crate) fn standing(&self) -> Standing {
+        match self.standing.load(Ordering::Relaxed) {
+            0 => Standing::Member,
+            1 => Standing::Rebalancing,
+            _ => Standing::Lost,
+        }
+    }
+
+    /// Requests a rebalance in the next iteration of the thread's loop.
+    pub(crate) fn rejoin(&self) {
+        self.standing.store(Standing::Rebalancing as u8, Ordering::Relaxed);
+    }
+
+    /// Records a poll, which resets the `max.poll.interval.ms` timer.
+    pub(crate) fn came_back(&self) {
+        *self.polled.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Instant::now();
+    }
+
+    /// Joins the group and returns this thread's assignment. The group leader computes the assignment and
+    /// creates missing internal topics.
+    pub(crate) async fn join(&self, shared: &Shared, info: &Info) -> Result<(Share, Layout)> {
+        let mut member = self.member.lock().await;
+        let began = Instant::now();
+        let mut may_inherit = shared.options.instance_id.is_some() && member.id().is_empty();
+        loop {
+            match self.join_once(&mut member, shared, info).await {
+                // A static member inherits its previous assignment, which may be for another topology.
+                // Leaving and rejoining forces a rebalance.
+                Ok((share, layout)) if may_inherit && !fits(&share, &layout, info) => {
+                    may_inherit = false;
+                    member.leave().await?;
+                }
+                Ok(joined) => {
+                    self.standing.store(Standing::Member as u8, Ordering::Relaxed);
+                    self.came_back();
+                    return Ok(joined);
+                }
+                Err(Error::Client(error)) => match error.code() {
+                    Some(ErrorCode::REBALANCE_IN_PROGRESS) => {}
+                    Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => member.forget(),
+                    // Kafka Streams sends no LeaveGroup, so its members remain until their sessions expire.
+                    Some(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) if began.elapsed() < STRANGERS_GO_WITHIN => {
+                        tracing::warn!(
+                            group = shared.application_id(),
+                            "the group has members with another protocol"
+                        );
+                        tokio::time::sleep(Duration::from_secs(1)).await;
+                    }
+                    _ if error.retriable() => {
+                        tracing::debug!(%error, "joining the group again");
+                        tokio::time::sleep(Duration::from_millis(200)).await;
+                    }
+                    _ => return Err(error.into()),
+                },
+                Err(error) => return Err(error),
+            }
+            if *shared.stop.borrow() {
+                return Ok((Share::default(), Layout::default()));
+            }
+        }
+    }
+
+    async fn join_once(
+        &self,
+        member: &mut GroupMember,
+        shared: &Shared,
+        info: &Info,
+    ) -> Result<(Share, Layout)> {
+        let subscription = ConsumerProtocolSubscription {
+            topics: shared.sources.clone(),
+            user_data: Some(json(info)),
+            ..Default::default()
+        };
+        let joined = member.join(&[(PROTOCOL, encode(&subscription)?)]).await?;
+        let layout = topic_creation::ensure(&shared.admin, &shared.topology, &shared.options).await?;
+        let mut decided = Vec::new();
+        if joined.leader == member.id() {
+            let mut members = BTreeMap::new();
+            for (id, metadata) in joined.members {
+                let subscription: ConsumerProtocolSubscription = decode(metadata)?;
+                members.insert(id, read(subscription.user_data.as_ref()));
+            }
+            for (id, share) in assign_tasks(shared, &members, &layout) {
+                let share = Share { tasks: layout.tasks.len(), ..share };
+                decided.push((id, encode(&assignment_of(&share, &layout))?));
+            }
+        }
+        let assigned = member.sync(decided).await?;
+        if assigned.is_empty() {
+            return Ok((Share::default(), layout));
+        }
+        let assignment: ConsumerProtocolAssignment = decode(assigned)?;
+        Ok((read(assignment.user_data.as_ref()), layout))
+    }
+
+    /// Commits offsets as a group member. If a rebalance rejects the commit, [`Standing`] is updated.
+    pub(crate) async fn commit(
+        &self,
+        offsets: &HashMap<TopicPartition, OffsetAndMetadata>,
+    ) -> client::error::Result<()> {
+        let member = self.member.lock().await;
+        let deadline = Instant::now() + Duration::from_secs(30);
+        loop {
+            let committed = member.commit_offsets(offsets).await;
+            let Err(error) = committed else { return Ok(()) };
+            if !self.is_over(&error) && error.retriable() && Instant::now() < deadline {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+            return Err(error);
+        }
+    }
+
+    /// Returns the group metadata for transactional offset commits.
+    pub(crate) async fn metadata(&self) -> GroupMetadata {
+        self.member.lock().await.metadata()
+    }
+
+    /// Returns whether a commit failed because of a rebalance or fencing, and updates [`Standing`] if so.
+    pub(crate) fn is_over(&self, error: &client::Error) -> bool {
+        let standing = match error.code() {
+            // The rebalance is waiting for this member, which commits before it rejoins.
+            Some(ErrorCode::REBALANCE_IN_PROGRESS) => Standing::Rebalancing,
+            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => Standing::Lost,
+            _ => return false,
+        };
+        self.standing.store(standing as u8, Ordering::Relaxed);
+        true
+    }
+
+    pub(crate) async fn leave(&self) {
+        self.heartbeats.abort();
+        if let Err(error) = self.member.lock().await.leave().await {
+            tracing::debug!(%error, "leaving the group");
+        }
+    }
+}
+
+async fn beat(
+    interval: Duration,
+    member: Arc<Mutex<GroupMember>>,
+    standing: Arc<AtomicU8>,
+    polled: Arc<std::sync::Mutex<Instant>>,
+) {
+    loop {
+        tokio::time::sleep(interval).await;
+        let idle = polled.lock().unwrap_or_else(std::sync::PoisonError::into_inner).elapsed();
+        if standing.load(Ordering::Relaxed) != Standing::Member as u8 || idle > POLL_INTERVAL_MAX {
+            continue;
+        }
+        let result = member.lock().await.heartbeat().await;
+        let now = match result.err().and_then(|error| error.code()) {
+            Some(ErrorCode::REBALANCE_IN_PROGRESS) => Standing::Rebalancing,
+            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => Standing::Lost,
+            _ => continue,
+        };
+        standing.store(now as u8, Ordering::Relaxed);
+    }
+}
+
+fn assign_tasks(
+    shared: &Shared,
+    members: &BTreeMap<String, Info>,
+    layout: &Layout,
+) -> BTreeMap<String, Share> {
+    let options = &shared.options;
+    let tasks: BTreeSet<TaskId> = layout.tasks.keys().copied().collect();
+    let stateful = tasks.iter().copied().filter(|id| !layout.tasks[id].stores.is_empty()).collect();
+    let stages = super::event_time_order::plan(&layout.subtopologies, options.output_order);
+    let mut ordered = tasks.clone();
+    ordered.retain(|id| {
+        stages.iter().any(|stage| stage.subtopology == id.subtopology && stage.needs_one_thread)
+    });
+    if options.task_colocation {
+        return assign_colocated(members, &tasks, &stateful, options.standbys, &ordered);
+    }
+    let shares = assign(members, &tasks, &stateful, options.standbys);
+    if !shares.values().any(|share| ordered.is_subset(&share.active)) {
+        tracing::warn!(
+            application = shared.application_id(),
+            "several threads repartition for a window or a join, so a backlog arrives out of order: see task.colocation"
+        );
+    }
+    shares
+}
+
+/// Returns whether an assignment matches the current tasks and this member's address.
+fn fits(share: &Share, layout: &Layout, info: &Info) -> bool {
+    share.tasks == layout.tasks.len()
+        && share.active.iter().chain(&share.standby).all(|task| layout.tasks.contains_key(task))
+        && info.server.as_ref().is_none_or(|server| share.servers.contains(server))
+}
+
+fn assignment_of(share: &Share, layout: &Layout) -> ConsumerProtocolAssignment {
+    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for input in share.active.iter().flat_map(|task| &layout.tasks[task].inputs) {
+        topics.entry(&input.topic).or_default().push(input.partition.0);
+    }
+    let topic =
+        |(topic, partitions): (&str, _)| assignment::TopicPartition { topic: topic.to_owned(), partitions };
+    ConsumerProtocolAssignment {
+        assigned_partitions: topics.into_iter().map(topic).collect(),
+        user_data: Some(json(share)),
+    }
+}
+
+fn json<T: Serialize>(data: &T) -> Bytes {
+    serde_json::to_vec(data).expect("these types are serializable as JSON").into()
+}
+
+/// Parses user data. Unreadable data, as from an older member, gives the default: no known tasks.
+fn read<T: DeserializeOwned + Default>(bytes: Option<&Bytes>) -> T {
+    bytes.and_then(|bytes| serde_json::from_slice(bytes).ok()).unwrap_or_default()
+}
+
+fn encode<M: Message>(message: &M) -> Result<Bytes> {
+    let mut out = Output::new();
+    out.put_i16(VERSION);
+    message.encode(VERSION, &mut out).map_err(client::Error::from)?;
+    out.to_bytes().map_err(|error| Error::Config(error.to_string()))
+}
+
+fn decode<M: Message>(bytes: Bytes) -> Result<M> {
+    let mut reader = Reader::new(bytes);
+    let version = reader.i16().map_err(client::Error::from)?;
+    Ok(M::decode(&mut reader, version.min(VERSION)).map_err(client::Error::from)?)
+}

@@ -1,0 +1,298 @@
+//! A stream thread's producer: plain sends for at-least-once, or transactions that include the input offsets.
+//!
+//! ```text
+//! at-least-once   send … send ──► flush ──► commit offsets
+//! exactly-once    begin, send … send ──► add offsets to the transaction ──► commit it
+//! ```
+//! Invariant: when [`Output::commit`] returns `true`, all earlier sends are acknowledged and the offsets are
+//! committed. With exactly-once, the two are atomic for `read_committed` consumers.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use base::error_code::ErrorCode;
+use client::{
+    Cluster, OffsetAndMetadata, Producer, ProducerOptions, Record, RecordMetadata, TopicPartition,
+    TransactionError, TransactionalProducer,
+};
+
+use super::membership::Membership;
+use super::{Guarantee, Shared};
+use crate::error::{Error, RecordPlace, Result};
+use crate::error_handler::{Errors, Failed, OnError, Stage, dead_letter};
+use crate::task::{PartitionCount, TaskId};
+
+pub(super) struct Output {
+    writer: Writer,
+    /// The first delivery error.
+    undelivered: Arc<Mutex<Option<client::Error>>>,
+    /// Records that exceed their topic's `max.message.bytes` and await the error handler's decision.
+    rejected: Arc<Mutex<Vec<(TaskId, Record, client::Error)>>>,
+    /// Copies of the records that may still be rejected, oldest first. This thread frees them, because freeing them in the callbacks
+    /// would make the producer's thread contend for this thread's allocator arena.
+    in_flight: VecDeque<Copies>,
+    errors: Errors,
+}
+
+/// Up to [`COPIES_MAX`] records. The callback of each holds a reference.
+type Copies = Arc<Mutex<Vec<(TaskId, Record)>>>;
+
+const COPIES_MAX: usize = 64;
+
+#[expect(clippy::large_enum_variant, reason = "a thread has one")]
+enum Writer {
+    AtOnce(Producer),
+    InTransactions {
+        producer: TransactionalProducer,
+        /// Kept to recreate the producer after its transaction timed out.
+        options: client::Secured<ProducerOptions>,
+        id: String,
+    },
+}
+
+/// Unwraps the client error from a transaction error.
+fn plain(error: TransactionError) -> Error {
+    let (TransactionError::Retriable(error)
+    | TransactionError::Abortable(error)
+    | TransactionError::Fatal(error)) = error;
+    error.into()
+}
+
+impl Output {
+    /// Creates the producer of thread `number`. This aborts any transaction left open by its previous run.
+    pub(super) async fn open(shared: &Shared, number: usize) -> Result<Self> {
+        let options = shared.options.producer()?;
+        let writer = match shared.options.guarantee {
+            Guarantee::AtLeastOnce => Writer::AtOnce(options.build().await?),
+            Guarantee::ExactlyOnce => {
+                let id = format!("{}-{}-{number}", shared.application_id(), shared.process.id);
+                let producer = options.clone().transactional(&id).await.map_err(plain)?;
+                Writer::InTransactions { producer, options, id }
+            }
+        };
+        Ok(Self {
+            writer,
+            undelivered: Arc::default(),
+            rejected: Arc::default(),
+            in_flight: VecDeque::new(),
+            errors: shared.options.errors.clone(),
+        })
+    }
+
+    /// Stores a copy of the record and returns its location. Frees the copies of delivered records.
+    fn keep_copy(&mut self, task: TaskId, record: &Record) -> (Copies, usize) {
+        let is_full =
+            |copies: &Copies| copies.lock().unwrap_or_else(PoisonError::into_inner).len() == COPIES_MAX;
+        if self.in_flight.back().is_none_or(is_full) {
+            // Two for each new one, so that the allocator can reuse what is freed.
+            for _ in 0..2 {
+                self.in_flight.pop_front_if(|copies| Arc::strong_count(copies) == 1);
+            }
+            self.in_flight.push_back(Arc::new(Mutex::new(Vec::with_capacity(COPIES_MAX))));
+        }
+        let copies = self.in_flight[self.in_flight.len() - 1].clone();
+        let mut records = copies.lock().unwrap_or_else(PoisonError::into_inner);
+        records.push((task, record.clone()));
+        let index = records.len() - 1;
+        drop(records);
+        (copies, index)
+    }
+
+    /// The cluster, with the metadata of the topics that are written.
+    fn cluster(&self) -> &Cluster {
+        match &self.writer {
+            Writer::AtOnce(producer) => producer.cluster(),
+            Writer::InTransactions { producer, .. } => producer.cluster(),
+        }
+    }
+
+    /// Looks up partition counts for partitioners. The first lookup of a topic blocks the stream thread for its metadata.
+    pub(super) fn partition_count(&self) -> PartitionCount {
+        let (cluster, runtime) = (self.cluster().clone(), tokio::runtime::Handle::current());
+        Arc::new(move |name| {
+            if let Some(topic) = cluster.metadata().topics.get(name).filter(|topic| topic.error.is_none()) {
+                return Ok(topic.partitions.len() as i32);
+            }
+            let (sender, receiver) = std::sync::mpsc::channel();
+            let (cluster, name) = (cluster.clone(), name.to_owned());
+            let deadline = tokio::time::Instant::now() + cluster.options().api_timeout;
+            runtime.spawn(async move { sender.send(cluster.topic(&name, true, deadline).await) });
+            Ok(receiver.recv().unwrap_or(Err(client::Error::Closed))?.partitions.len() as i32)
+        })
+    }
+
+    /// Returns the first delivery error so far, unless the error handler skips its record.
+    pub(super) async fn check_deliveries(&mut self) -> Result<()> {
+        let rejected = std::mem::take(&mut *self.rejected.lock().unwrap_or_else(PoisonError::into_inner));
+        for (task, record, error) in rejected {
+            let failed = Failed {
+                stage: Stage::Production,
+                node: &record.topic,
+                task: &task.to_string(),
+                record: &RecordPlace { topic: record.topic.to_string(), partition: -1, offset: -1 },
+                key: record.key.as_ref(),
+                value: record.value.as_ref(),
+                headers: &record.headers,
+                error: &error,
+            };
+            let decision = self.errors.decide(&failed);
+            if let Some(topic) = &self.errors.dead_letter_topic {
+                self.send(dead_letter(topic, &failed), None, |_| ()).await?;
+            }
+            if decision == OnError::Fail {
+                return Err(error.into());
+            }
+            tracing::warn!(topic = &*record.topic, %error, "skipping a record that the broker rejected");
+        }
+        let undelivered = self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).take();
+        undelivered.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Waits for records in flight outside a transaction.
+    pub(super) async fn flush(&self) {
+        if let Writer::AtOnce(producer) = &self.writer {
+            producer.flush().await;
+        }
+    }
+
+    /// Sends a record and calls `delivered` on its acknowledgement. `result_of` is set for records that the error handler may skip,
+    /// which those of internal topics and dead letters are not.
+    pub(super) async fn send(
+        &mut self,
+        record: Record,
+        result_of: Option<TaskId>,
+        delivered: impl FnOnce(&RecordMetadata) + Send + 'static,
+    ) -> Result<()> {
+        let undelivered = self.undelivered.clone();
+        let skippable = result_of
+            .filter(|_| self.errors.handler.is_some() && !self.is_all_or_nothing())
+            .map(|task| (self.keep_copy(task, &record), self.rejected.clone()));
+        let told = move |result: client::error::Result<RecordMetadata>| match (result, skippable) {
+            (Ok(metadata), _) => delivered(&metadata),
+            // The producer splits oversized batches, so only this error is known to be the record's own.
+            (Err(error), Some(((copies, index), rejected)))
+                if error.code() == Some(ErrorCode::MESSAGE_TOO_LARGE) =>
+            {
+                let (task, record) = copies.lock().unwrap_or_else(PoisonError::into_inner)[index].clone();
+                rejected.lock().unwrap_or_else(PoisonError::into_inner).push((task, record, error));
+            }
+            (Err(error), _) => {
+                undelivered.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+            }
+        };
+        let producer = match &mut self.writer {
+            Writer::AtOnce(producer) => return Ok(producer.send_then(record, told).await?),
+            Writer::InTransactions { producer, .. } => producer,
+        };
+        let sent = match producer.current() {
+            Some(mut transaction) => transaction.send_then(record, told).await,
+            None => match Box::pin(producer.begin()).await {
+                Ok(mut transaction) => transaction.send_then(record, told).await,
+                Err(error) => Err(error),
+            },
+        };
+        sent.map_err(plain)
+    }
+
+    /// Commits the offsets and all sent records. Returns `false`, with no offsets committed, if a rebalance
+    /// intervened.
+    pub(super) async fn commit(
+        &mut self,
+        offsets: &HashMap<TopicPartition, OffsetAndMetadata>,
+        membership: &Membership,
+    ) -> Result<bool> {
+        let committed = match &mut self.writer {
+            Writer::AtOnce(_) => {
+                // The second pass covers dead letters that the first one sent.
+                for _ in 0..2 {
+                    self.flush().await;
+                    self.check_deliveries().await?;
+                }
+                self.in_flight.clear();
+                if offsets.is_empty() {
+                    Ok(())
+                } else {
+                    membership.commit(offsets).await.map_err(Error::from)
+                }
+            }
+            Writer::InTransactions { producer, .. } => {
+                let ended = end(producer, offsets, membership).await;
+                // Prefer the delivery error: it is the cause of the failed commit.
+                match self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                    Some(error) if ended.is_err() => return Err(error.into()),
+                    _ => ended.map_err(plain),
+                }
+            }
+        };
+        match committed {
+            Ok(()) => Ok(true),
+            Err(Error::Client(error)) if membership.is_over(&error) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns whether a failed commit aborts all work since the last one, so that tasks must restart from
+    /// there.
+    pub(super) fn is_all_or_nothing(&self) -> bool {
+        matches!(self.writer, Writer::InTransactions { .. })
+    }
+
+    /// Aborts the open transaction, if any. The next send begins a new one.
+    pub(super) async fn give_up(&mut self) -> Result<()> {
+        let Writer::InTransactions { producer, options, id } = &mut self.writer else { return Ok(()) };
+        let aborted = match producer.current() {
+            Some(mut transaction) => transaction.abort().await,
+            None => Ok(()),
+        };
+        match aborted {
+            Ok(()) => {}
+            Err(TransactionError::Retriable(error)) => return Err(error.into()),
+            Err(error) => {
+                tracing::warn!(id, %error, "recreating the thread's transactional producer");
+                *producer = options.clone().transactional(id.as_str()).await.map_err(plain)?;
+            }
+        }
+        self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Ok(())
+    }
+}
+
+/// Adds the offsets to the transaction and commits it. If the outcome is unknown, the caller restarts from
+/// the committed offsets.
+async fn end(
+    producer: &mut TransactionalProducer,
+    offsets: &HashMap<TopicPartition, OffsetAndMetadata>,
+    membership: &Membership,
+) -> Result<(), TransactionError> {
+    if producer.current().is_none() {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        producer.begin().await?;
+    }
+    let Some(mut transaction) = producer.current() else { return Ok(()) };
+    if !offsets.is_empty() {
+        let group = membership.metadata().await;
+        transaction.send_offsets(offsets.clone(), &group).await?;
+    }
+    transaction.commit().await
+}
+
+/// Returns whether restarting from the last commit may succeed: the cluster was unavailable or slow, or the
+/// transaction timed out.
+pub(super) fn is_transient(error: &Error) -> bool {
+    let Error::Client(error) = error else { return false };
+    let ended = |code| {
+        matches!(
+            code,
+            ErrorCode::PRODUCER_FENCED
+                | ErrorCode::INVALID_PRODUCER_EPOCH
+                | ErrorCode::INVALID_PRODUCER_ID_MAPPING
+                | ErrorCode::INVALID_TXN_STATE
+                | ErrorCode::TRANSACTION_ABORTABLE
+                | ErrorCode::UNKNOWN_PRODUCER_ID
+                | ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
+        )
+    };
+    error.retriable() || matches!(error, client::Error::TimedOut(_)) || error.code().is_some_and(ended)
+}

@@ -1,0 +1,121 @@
+//! Source and sink nodes, which deserialize and serialize records.
+
+use std::sync::Arc;
+
+use client::{Record, RecordHeader};
+
+use crate::dsl::consumed_and_produced::{Partitioner, Produced, TimestampExtractor, Untimed};
+use crate::error::BoxError;
+use crate::error_handler::{Stage, because};
+use crate::processor_node::{Context, Flow, Node, erase};
+use crate::serdes::{SerdeRef, from_bytes, to_bytes};
+use crate::task::{Input, Source};
+
+/// Reads records of a topic.
+pub(crate) struct TopicSource<K, V> {
+    pub(crate) keys: SerdeRef<K>,
+    pub(crate) values: SerdeRef<V>,
+    pub(crate) times: TimestampExtractor<K, V>,
+}
+
+impl<K, V> TopicSource<K, V> {
+    fn decode(&self, input: &Input) -> Result<(Option<K>, Option<V>), BoxError> {
+        let key = from_bytes(&*self.keys, &input.topic, input.key.as_ref());
+        let key = key.map_err(|error| because(format!("the key cannot be read: {error}")))?;
+        let value = from_bytes(&*self.values, &input.topic, input.value.as_ref());
+        let value = value.map_err(|error| because(format!("the value cannot be read: {error}")))?;
+        Ok((key, value))
+    }
+}
+
+impl<K: 'static, V: 'static> Source for TopicSource<K, V> {
+    fn timestamp(&self, input: &Input, partition_time: i64, now: i64) -> Result<i64, BoxError> {
+        // A deserialization error is reported later, when the record is processed.
+        let decoded = self.times.reads_data().then(|| self.decode(input).ok()).flatten();
+        let (key, value) = decoded.unwrap_or((None, None));
+        let (key, value) = (key.as_ref(), value.as_ref());
+        self.times.extract(&Untimed { key, value, timestamp: input.timestamp, partition_time, now })
+    }
+
+    fn read(&self, context: &mut Context<'_>, input: &Input, timestamp: i64) -> Result<(), BoxError> {
+        let (key, value) = match self.decode(input) {
+            Ok(decoded) => decoded,
+            Err(error) => return context.decide(Stage::Deserialization, error, &input.headers),
+        };
+        context.state.stream_time = context.state.stream_time.max(timestamp);
+        context.forward(&Flow {
+            key: erase(key.as_ref()),
+            value: erase(value.as_ref()),
+            old: None,
+            is_latest: true,
+            timestamp,
+            headers: &input.headers,
+        })
+    }
+}
+
+/// Chooses the topic of a record.
+pub(crate) type TopicName<K, V> = Arc<dyn Fn(Option<&K>, Option<&V>) -> Arc<str> + Send + Sync>;
+
+/// Writes records to a topic.
+pub(crate) struct TopicSink<K, V> {
+    topic: TopicName<K, V>,
+    keys: SerdeRef<K>,
+    values: SerdeRef<V>,
+    partitioner: Option<Partitioner<K, V>>,
+}
+
+impl<K, V> TopicSink<K, V> {
+    pub(crate) fn new(topic: TopicName<K, V>, produced: &Produced<K, V>) -> Self {
+        let Produced { keys, values, partitioner, .. } = produced;
+        Self { topic, keys: keys.clone(), values: values.clone(), partitioner: partitioner.clone() }
+    }
+}
+
+impl<K: 'static, V: 'static> Node for TopicSink<K, V> {
+    fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
+        let (key, value) = (flow.key::<K>(), flow.value::<V>());
+        if flow.timestamp < 0 {
+            return Err(because(format!(
+                "the record has the invalid (negative) timestamp {}",
+                flow.timestamp
+            )));
+        }
+        let topic = (self.topic)(key, value);
+        let count = || (context.state.partition_count)(&topic);
+        let key_bytes = to_bytes(&*self.keys, &topic, key)?;
+        let mut partition = match &self.partitioner {
+            Some(partitioner) => partitioner(key, value, count()?),
+            None => None,
+        };
+        if let (None, Some(bytes)) = (partition, &key_bytes) {
+            let routing = key.map(|key| self.keys.routing_key(key)).transpose()?.flatten();
+            let by = routing.as_deref().unwrap_or_else(|| self.keys.partitioned_by(bytes));
+            if routing.is_some() || by.len() < bytes.len() {
+                partition = Some(client::producer::partition_of_key(by, count()? as usize).0);
+            }
+        }
+        let value = to_bytes(&*self.values, &topic, value)?;
+        let record = outgoing(topic, partition, (key_bytes, value), flow.timestamp, flow.headers);
+        // Checked here, where the error handler still knows the input record and the transaction is intact.
+        client::producer::checked_size(&record, context.state.max_record_size)?;
+        context.state.outbox.push(record);
+        Ok(())
+    }
+}
+
+/// A record for a topic; without a partition the producer chooses.
+pub(crate) fn outgoing(
+    topic: Arc<str>,
+    partition: Option<i32>,
+    (key, value): (Option<bytes::Bytes>, Option<bytes::Bytes>),
+    timestamp: i64,
+    headers: &[RecordHeader],
+) -> Record {
+    let mut record = Record::new(topic).timestamp(timestamp);
+    if let Some(partition) = partition {
+        record = record.partition(partition);
+    }
+    (record.key, record.value, record.headers) = (key, value, headers.to_vec());
+    record
+}
