@@ -14,7 +14,6 @@ use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::functions::signature::{Signature, parse, resolve};
-#[cfg(test)]
 
 /// An instantiated aggregate function. `arguments` are the column values, without the trailing literals.
 pub(crate) trait Aggregate: Send + Sync {
