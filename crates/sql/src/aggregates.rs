@@ -1,12 +1,11 @@
-//! Aggregate functions and table functions.
+//! Aggregate functions.
 //!
 //! Invariant: an aggregate's state is a [`Value`], so a state store holds it like any row.
 
 mod collect;
-mod numbers;
-mod offsets;
-mod table_functions;
-mod top;
+mod earliest_latest;
+mod numeric;
+mod topk;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -15,9 +14,6 @@ use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::functions::signature::{Signature, parse, resolve};
-#[cfg(test)]
-pub(crate) use table_functions::TableFunction;
-pub(crate) use table_functions::{is_table_function, table_function, table_functions};
 
 /// An instantiated aggregate function. `arguments` are the column values, without the trailing literals.
 pub(crate) trait Aggregate: Send + Sync {
@@ -67,14 +63,14 @@ pub(crate) struct Definition {
     pub(crate) make: fn(&Made<'_>) -> Box<dyn Aggregate>,
 }
 
-const TABLES: &[&[Definition]] = &[collect::ALL, numbers::ALL, offsets::ALL, top::ALL];
+const TABLES: &[&[Definition]] = &[collect::ALL, numeric::ALL, earliest_latest::ALL, topk::ALL];
 
 fn known() -> &'static BTreeMap<&'static str, (&'static Definition, Vec<Signature>)> {
     static KNOWN: OnceLock<BTreeMap<&'static str, (&'static Definition, Vec<Signature>)>> = OnceLock::new();
     KNOWN.get_or_init(|| {
         let all = TABLES.iter().flat_map(|table| *table);
         #[cfg(test)]
-        let all = all.chain(crate::conformance::udfs::AGGREGATES);
+        let all = all.chain(crate::conformance_tests::udfs::AGGREGATES);
         all.map(|definition| (definition.name, (definition, parse(definition.signatures)))).collect()
     })
 }
@@ -95,7 +91,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Definition> {
 pub(crate) fn resolved(name: &str, kinds: &[Option<SqlType>]) -> Result<(Vec<SqlType>, SqlType)> {
     let (_, signatures) = &known()[name];
     if name == "TOPK" && kinds.len() > 2 {
-        return top::with_columns(kinds);
+        return topk::with_columns(kinds);
     }
     let (parameters, result) = resolve(name, signatures, kinds)?;
     let untyped = || Error::statement(format!("Function '{name}' needs a type for its NULL; CAST it"));
@@ -113,7 +109,7 @@ mod tests {
 
     /// Adds the values one by one, retracts the last, and checks all intermediate results.
     fn check(name: &str, kind: &str, literals: &[Value], values: &[Value], expect: &str) {
-        let kind = crate::text::parser::kind(kind).unwrap();
+        let kind = crate::syntax::parser::kind(kind).unwrap();
         let mut kinds = vec![Some(kind)];
         kinds.extend(literals.iter().map(|literal| {
             Some(if matches!(literal, Value::Boolean(_)) { SqlType::Boolean } else { SqlType::Integer })

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::{Compiled, Compiler, problem};
 use crate::aggregates;
 use crate::data::cast::{Cast, widen};
-use crate::data::function::UserFunction;
 use crate::data::types::SqlType;
+use crate::data::user_function::UserFunction;
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::functions::{self, Call, Nulls};
-use crate::text::expression::Expression;
+use crate::syntax::expression::Expression;
 
 impl Compiler<'_> {
     pub(super) fn user_call(
@@ -69,7 +69,7 @@ impl Compiler<'_> {
         if aggregates::is_aggregate(name) {
             return Err(Error::statement(format!("the aggregate function {name} is not allowed here")));
         }
-        if aggregates::is_table_function(name) {
+        if crate::table_functions::is_table_function(name) {
             return Err(Error::statement(format!("the table function {name} is allowed only in SELECT")));
         }
         let arguments = if arguments == [Expression::Star] { &[] } else { arguments };
