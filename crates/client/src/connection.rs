@@ -408,7 +408,7 @@ fn complete_request(shared: &Shared, frame: Bytes) -> Result<()> {
     let id = decode_response_header(pending.api_key, pending.version, &mut reader)?;
     if id != pending.correlation_id {
         let error =
-            Error::Corrupt(format!("the server answered {id} where {} was asked", pending.correlation_id));
+            Error::Corrupt(format!("response has correlation id {id}, expected {}", pending.correlation_id));
         let _ = pending.reply.send(Err(error.clone()));
         return Err(error);
     }

@@ -169,7 +169,7 @@ impl Admin {
         };
         let response = self.send_config_request("altering configs", resource_type, name, &request).await?;
         let row = response.responses.into_iter().next();
-        let row = row.ok_or_else(|| Error::Corrupt(format!("the server's answer does not name {name}")))?;
+        let row = row.ok_or_else(|| Error::Corrupt(format!("the response omits {name}")))?;
         Error::check(row.error_code, row.error_message)
     }
 
@@ -275,7 +275,7 @@ impl ConfigSource {
 
 fn entries(response: &DescribeConfigsResponse, name: &str) -> Result<Vec<ConfigEntry>> {
     let row = response.results.iter().find(|row| row.resource_name == name);
-    let row = row.ok_or_else(|| Error::Corrupt(format!("the server's answer does not name {name}")))?;
+    let row = row.ok_or_else(|| Error::Corrupt(format!("the response omits {name}")))?;
     Error::check(row.error_code, row.error_message.clone())?;
     Ok(row.configs.iter().map(entry).collect())
 }

@@ -308,7 +308,7 @@ fn delete_state(topic: &TopicName) -> DeleteTopicState {
 }
 
 fn missing_from_response(name: &str) -> Error {
-    Error::Corrupt(format!("the server's answer says nothing about {name}"))
+    Error::Corrupt(format!("the response omits {name}"))
 }
 
 fn nodes(ids: Vec<i32>) -> Vec<NodeId> {

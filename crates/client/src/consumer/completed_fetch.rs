@@ -141,7 +141,7 @@ impl CompletedFetch {
             if self.check_crcs && !batch.is_crc_valid() {
                 let base = batch.base_offset();
                 return Err(Error::Corrupt(format!(
-                    "Record batch at offset {base} is invalid, cause: its checksum is not that of its bytes"
+                    "Record batch at offset {base} is invalid, cause: its checksum does not match"
                 )));
             }
             self.current = Some(OpenBatch {

@@ -480,7 +480,7 @@ impl Fetcher {
         let bytes = records.to_bytes().map_err(|error| Error::Corrupt(error.to_string()))?;
         let (end, rest) = scan_batches(&bytes);
         let Some(end) = end else {
-            return rest.and(Err(Error::Corrupt("an answer holds no whole record batch".to_owned())));
+            return rest.and(Err(Error::Corrupt("a fetch response has no complete record batch".to_owned())));
         };
         let aborted = row.aborted_transactions.unwrap_or_default().into_iter();
         let aborted = aborted.map(|one| (ProducerId(one.producer_id), Offset(one.first_offset))).collect();

@@ -94,9 +94,7 @@ pub(super) fn batch_outcomes(
     let outcome_of = |batch: &ProducerBatch| {
         let key = (batch.partition.topic.to_string(), batch.partition.partition.0);
         let Some(row) = rows.remove(&key) else {
-            return BatchOutcome::Failed(Error::Corrupt(
-                "the server's answer does not name the partition".to_owned(),
-            ));
+            return BatchOutcome::Failed(Error::Corrupt("the response omits the partition".to_owned()));
         };
         let (leader, epoch) = (row.current_leader.leader_id, row.current_leader.leader_epoch);
         cluster.learn_leader(&batch.partition, NodeId(leader), LeaderEpoch(epoch), endpoint(leader));

@@ -1,7 +1,7 @@
 //! The records that one fetch acquired, and the outcome that the application has set for each.
 //!
-//! Invariant: every acquired offset is either held for the application or acknowledged on its behalf: as a
-//! gap if the log has no record there (test
+//! Invariant: given disjoint acquired ranges, as a correct broker sends them, every acquired offset is either
+//! held for the application or acknowledged on its behalf: as a gap if the log has no record there (test
 //! `only_acquired_records_are_delivered_and_missing_offsets_are_gaps`), and as released if the record could not be read (test `records_that_cannot_be_read_are_released`).
 
 use std::collections::BTreeMap;

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - A partition is assigned to at most one member, which subscribes to its topic (asserted in `assign`).
-//! - The result does not depend on the order of the members (checked by `check` in every assignor test).
+//! - The result does not depend on the order of the members, given that the coordinator keeps instance ids
+//!   unique. The tests' `check` compares the results for rotations of the members.
 
 mod sticky;
 
