@@ -39,8 +39,6 @@ mod syntax;
 mod table_functions;
 mod table_store;
 
-use self::{clock_and_random as chance, syntax as text};
-
 pub use ::formats::data::value::Value;
 pub use data::types::{Field, SqlType};
 pub use embedded_server::{Beside, STACK_BYTES, beside_node, beside_node_with, registry_on_demand};

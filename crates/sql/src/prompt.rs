@@ -32,9 +32,9 @@ use serde_json::{Value as Json, json};
 
 use crate::error::{Error, Result};
 use crate::http::Address;
-use crate::text::parser::{Parsed, statements};
-use crate::text::statement::{Show, Statement};
-use crate::text::variables::substitute;
+use crate::syntax::parser::{Parsed, statements};
+use crate::syntax::statement::{Show, Statement};
+use crate::syntax::variables::substitute;
 pub use shop::{shop, shop_until};
 
 /// What the command line asks for.

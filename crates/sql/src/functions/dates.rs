@@ -6,7 +6,7 @@ use super::{Call, Function, f};
 use crate::data::time::{DAY, Pattern};
 use crate::data::value::Value;
 use crate::data::zone::{UTC, Zone};
-use crate::text::expression::Unit;
+use crate::syntax::expression::Unit;
 
 const TO_TEXT: &str = "(BIGINT, STRING) -> STRING; (BIGINT, STRING, STRING) -> STRING";
 const FROM_TEXT: &str = "(STRING, STRING) -> BIGINT; (STRING, STRING, STRING) -> BIGINT";
@@ -104,14 +104,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
         time_moved(call, -1)
     }),
     f("UNIX_DATE", "() -> INT; (DATE) -> INT", "Days since 1970 of a date, or of today.", |call| {
-        let days = if call.has(0) { call.i64(0) } else { crate::chance::now().div_euclid(DAY) };
+        let days = if call.has(0) { call.i64(0) } else { crate::clock_and_random::now().div_euclid(DAY) };
         Ok(Value::Integer(days as i32))
     }),
     f(
         "UNIX_TIMESTAMP",
         "() -> BIGINT; (TIMESTAMP) -> BIGINT",
         "Milliseconds since 1970 of a timestamp, or of now.",
-        |call| Ok(Value::Bigint(if call.has(0) { call.i64(0) } else { crate::chance::now() })),
+        |call| Ok(Value::Bigint(if call.has(0) { call.i64(0) } else { crate::clock_and_random::now() })),
     ),
 ];
 

@@ -95,7 +95,7 @@ impl Hinter for Known {
 
 /// Whether the text is a command, or a statement with its end.
 fn is_complete(text: &str) -> bool {
-    use crate::text::lexer::{Token, tokens};
+    use crate::syntax::lexer::{Token, tokens};
     let text = text.trim();
     let first = text.to_lowercase();
     // An open string or comment needs more input. Any other mistake is reported when the statement runs.
