@@ -38,15 +38,15 @@ impl DateFormat {
         self.compiled.format(ms).unwrap_or_else(|| ms.to_string())
     }
 
-    /// Parses the start of a text to a timestamp, or returns `None` if it does not match. As in Java, the
-    /// parser is lenient: month 13 is January of the next year.
+    /// Parses the start of a text to a timestamp, or returns `None` if it does not match. Unlike in Java,
+    /// the date must exist: month 13 is not January of the next year.
     pub fn read(&self, text: &str) -> Option<i64> {
-        self.compiled.parse_lenient(text)
+        self.compiled.parse_prefix(text)
     }
 
-    /// Like [`Self::read`], but the pattern must match the whole text, and the date must exist.
+    /// Like [`Self::read`], but the pattern must match the whole text.
     pub fn read_whole(&self, text: &str) -> Option<i64> {
-        self.compiled.parse_strict(text)
+        self.compiled.parse_whole(text)
     }
 }
 
@@ -75,8 +75,7 @@ mod tests {
         let format = DateFormat::parse("yyyy-MM-dd HH:mmX").unwrap();
         assert_eq!(format.read("1970-01-01 02:00+02"), Some(0));
         assert_eq!(format.read("1969-12-31 19:00-05:00"), Some(0));
-        assert_eq!(format.read("1969-13-01 00:00Z"), Some(0));
-        assert_eq!(format.read_whole("1970-13-01 00:00Z"), None);
+        assert_eq!(format.read("1970-13-01 00:00Z"), None);
         assert_eq!(format.read("today"), None);
         assert_eq!(format.format(i64::MAX), i64::MAX.to_string());
         assert!(DateFormat::parse("yyyy-ww").is_err());

@@ -5,9 +5,9 @@
 
 mod found;
 mod iso;
-mod lenient;
 mod local;
 mod simple;
+mod simple_fields;
 mod syntax;
 mod write;
 

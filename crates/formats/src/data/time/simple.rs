@@ -1,6 +1,6 @@
 //! Patterns of Java's `SimpleDateFormat`, in UTC and the US locale.
 
-use super::lenient::LenientFields;
+use super::simple_fields::SimpleFields;
 use super::syntax::{self, Dialect, FieldReader, Part};
 use super::{DAY, write};
 use crate::data::calendar::Date;
@@ -31,21 +31,20 @@ impl SimplePattern {
         write::format(&self.0, Dialect::Simple, millis, &UTC).ok()
     }
 
-    /// Parses the start of a text leniently, which is Java's default: month 13 is January of the next year.
-    pub fn parse_lenient(&self, text: &str) -> Option<i64> {
+    /// Parses the start of a text, whose fields must be in range and agree with each other.
+    pub fn parse_prefix(&self, text: &str) -> Option<i64> {
         self.parse(text, false, century_start)
     }
 
-    /// Parses a whole text, whose fields must be in range and agree with each other. That includes a month or
-    /// day beside a week year (`YYYY-MM-dd`), which even Java's strict mode ignores.
-    pub fn parse_strict(&self, text: &str) -> Option<i64> {
+    /// Like [`Self::parse_prefix`], but the pattern must match the whole text.
+    pub fn parse_whole(&self, text: &str) -> Option<i64> {
         self.parse(text, true, century_start)
     }
 
-    fn parse(&self, text: &str, strict: bool, century_start: fn() -> i64) -> Option<i64> {
-        let mut fields = LenientFields::new();
-        fields.read_parts(&self.0, text).filter(|rest| !strict || rest.is_empty())?;
-        fields.resolve(century_start, strict)
+    fn parse(&self, text: &str, whole: bool, century_start: fn() -> i64) -> Option<i64> {
+        let mut fields = SimpleFields::new();
+        fields.read_parts(&self.0, text).filter(|rest| !whole || rest.is_empty())?;
+        fields.resolve(century_start)
     }
 }
 
@@ -60,27 +59,53 @@ fn century_start() -> i64 {
 mod tests {
     use super::*;
 
-    /// `testdata/SimpleDatePatterns.java` wrote the expected values.
+    /// 1583-01-01. Before it, Java's calendar is Julian.
+    const GREGORIAN: i64 = -12_212_553_600_000;
+
+    /// `testdata/SimpleDatePatterns.java` wrote the expected values. The next test has the deliberate differences.
     #[test]
     fn random_patterns_format_and_parse_as_in_java() {
-        let mut differences = Vec::new();
+        let (mut differences, mut parsed) = (Vec::new(), 0);
         let lines: Vec<_> = include_str!("../../../testdata/simple-date-patterns.txt").lines().collect();
         for line in &lines {
             let cells: Vec<_> = line.split('|').collect();
-            let pattern = SimplePattern::new(cells[0]).unwrap();
-            let parse = |strict| pattern.parse(cells[3], strict, || -725_000_000_000);
-            let found = (pattern.format(cells[1].parse().unwrap()), parse(false), parse(true));
+            let (pattern, instant) = (SimplePattern::new(cells[0]).unwrap(), cells[1].parse().unwrap());
+            let has = |letters: &str| letters.chars().any(|letter| pattern.has_field(letter));
+            if instant >= GREGORIAN && pattern.format(instant).as_deref() != Some(cells[2]) {
+                differences.push(format!("{line}: formatted as {:?}", pattern.format(instant)));
+            }
             // A date beyond the calendar's range is refused.
             let java = |cell: &str| cell.parse().ok().filter(|millis| Date::from_millis(*millis).is_some());
-            let has_ignored_field =
-                pattern.has_field('Y') && "MLdDWF".chars().any(|letter| pattern.has_field(letter));
-            let strict = java(cells[5]).filter(|_| found.2.is_some() || !has_ignored_field);
-            if found != (Some(cells[2].to_owned()), java(cells[4]), strict) {
-                differences.push(format!("{line} => {found:?}"));
+            let (lenient, strict) = (java(cells[4]), java(cells[5]));
+            let [prefix, whole] =
+                [false, true].map(|whole| pattern.parse(cells[3], whole, || -725_000_000_000));
+            let is_julian = [lenient, prefix].into_iter().flatten().any(|millis| millis < GREGORIAN);
+            if is_julian || has("Y") && has("MLdDWF") || has("XZz") && strict.is_none() {
+                continue;
+            }
+            parsed += usize::from(whole.is_some());
+            if whole != strict || prefix.is_some() && prefix != lenient {
+                differences.push(format!("{line}: parsed as {prefix:?} and {whole:?}"));
             }
         }
-        assert_eq!(SimplePattern::new("YYYY-MM-dd").unwrap().parse_strict("2029-05-01"), None);
-        assert_eq!(lines.len(), 800);
+        assert!(lines.len() == 800 && parsed > 200, "{parsed}");
         assert!(differences.is_empty(), "{}", differences.join("\n"));
+    }
+
+    #[test]
+    fn a_text_that_java_misreads_is_read_as_written_or_refused() {
+        for (pattern, text, expected) in [
+            ("YYYY-MM-dd", "1970-05-01", Some(120 * DAY)),
+            ("yyyy-MM-dd", "1970-13-01", None),
+            ("yyyy-MM-dd", "1970-02-30", None),
+            ("yyyy-MM-dd", "0001-01-01", Some(-719_162 * DAY)),
+            ("HH:mmX", "05:30+05:30", Some(0)),
+            ("HH:mmX", "05:30+05:3", None),
+            ("HH:mmZ", "00:00Z", Some(0)),
+            ("HH:mmXXX", "01:00+0100", Some(0)),
+            ("ss.SSS", "00.123456", None),
+        ] {
+            assert_eq!(SimplePattern::new(pattern).unwrap().parse_prefix(text), expected, "{pattern} {text}");
+        }
     }
 }

@@ -1,8 +1,10 @@
-//! Parses as `SimpleDateFormat` does: a value beyond its range carries into the next larger field, and of
-//! conflicting fields the last one wins, by the rules of `java.util.Calendar`.
+//! Reads the fields of a `SimpleDateFormat` text, and resolves them to a timestamp.
+//!
+//! The rules of `java.util.Calendar` choose a candidate, which is then refused unless every field agrees with
+//! it. So month 13 is an error, where Java would carry it into the next year.
 
 use super::DAY;
-use super::local::{GREGORIAN_START, LocalTime, MONTHS, WEEKDAYS, julian_month_start, weekday};
+use super::local::{LocalTime, MONTHS, WEEKDAYS, weekday};
 use super::syntax::{Dialect, FieldReader, strip_ignoring_case, strip_name};
 use super::write::UTC_LONG_NAME;
 use crate::data::calendar::Date;
@@ -13,7 +15,7 @@ const SYNONYMS: [&str; 5] = ["yY", "ML", "Eu", "Hk", "hK"];
 
 /// The fields of a text.
 #[derive(Clone)]
-pub(super) struct LenientFields {
+pub(super) struct SimpleFields {
     /// Pattern letters with values as in [`LocalTime::field`], in the order of the text.
     values: Vec<(char, i64)>,
     /// The UTC offset in seconds.
@@ -22,7 +24,7 @@ pub(super) struct LenientFields {
     is_short_year: bool,
 }
 
-impl FieldReader for LenientFields {
+impl FieldReader for SimpleFields {
     const DIALECT: Dialect = Dialect::Simple;
 
     fn read_field<'a>(&mut self, text: &'a str, letter: char, count: usize, fixed: bool) -> Option<&'a str> {
@@ -40,7 +42,7 @@ impl FieldReader for LenientFields {
             'E' => name(&WEEKDAYS, 0)?,
             'a' => name(&["AM", "PM"], 0)?,
             'X' | 'Z' | 'z' => {
-                let (offset, rest) = read_zone(trimmed, letter, count)?;
+                let (offset, rest) = read_zone(trimmed)?;
                 self.offset = offset;
                 return Some(rest);
             }
@@ -63,12 +65,8 @@ impl FieldReader for LenientFields {
     }
 }
 
-/// Returns the UTC offset in seconds, and the rest.
-fn read_zone(text: &str, letter: char, count: usize) -> Option<(i64, &str)> {
-    if letter == 'X' {
-        let minutes = [None, Some(""), Some(":")][count - 1];
-        return text.strip_prefix('Z').map(|rest| (0, rest)).or_else(|| read_offset(text, 2, minutes));
-    }
+/// Returns the UTC offset in seconds, and the rest. Every zone letter reads every form, with its minutes.
+fn read_zone(text: &str) -> Option<(i64, &str)> {
     if let Some(rest) = strip_ignoring_case(text, "GMT") {
         return if rest.starts_with(['+', '-']) { read_offset(rest, 1, Some(":")) } else { Some((0, rest)) };
     }
@@ -87,7 +85,11 @@ fn read_zone(text: &str, letter: char, count: usize) -> Option<(i64, &str)> {
         Some((seconds.into(), rest))
     };
     let long_name = || Some((0, strip_ignoring_case(text, UTC_LONG_NAME)?));
-    read_offset(text, 2, Some("")).or_else(long_name).or_else(|| named(3)).or_else(|| named(4))
+    let offset = [Some(":"), Some(""), None].into_iter().find_map(|minutes| read_offset(text, 2, minutes));
+    // Without this check, `+05:3` would read as five hours.
+    let is_whole = |(_, rest): &(i64, &str)| !matches!(rest.as_bytes(), [b':', b'0'..=b'9', ..]);
+    let zulu = || Some((0, text.strip_prefix('Z')?));
+    offset.filter(is_whole).or_else(long_name).or_else(|| named(3)).or_else(|| named(4)).or_else(zulu)
 }
 
 /// Reads a sign, at least `hour_digits` digits of hours and, if there is a separator, minutes.
@@ -105,14 +107,18 @@ fn read_offset<'a>(text: &'a str, hour_digits: usize, separator: Option<&str>) -
     Some(((hours * 60 + minutes) * if text.starts_with('-') { -60 } else { 60 }, rest))
 }
 
-impl LenientFields {
+impl SimpleFields {
     pub(super) fn new() -> Self {
         Self { values: Vec::with_capacity(8), offset: 0, is_short_year: false }
     }
 
     /// Returns the timestamp, or `None` if it is out of range. A two-digit year falls into the 100 years from
-    /// the timestamp `century_start`. If `strict`, every field must agree with the result.
-    pub(super) fn resolve(mut self, century_start: impl FnOnce() -> i64, strict: bool) -> Option<i64> {
+    /// the timestamp `century_start`. Every field must agree with the result.
+    pub(super) fn resolve(mut self, century_start: impl FnOnce() -> i64) -> Option<i64> {
+        // In `YYYY-MM-dd` the year is meant. Java takes a week year, and ignores the month and the day.
+        if self.position("w") == 0 && self.position("MLdDWF") > 0 {
+            self.values.iter_mut().filter(|(letter, _)| *letter == 'Y').for_each(|(letter, _)| *letter = 'y');
+        }
         if self.is_short_year {
             let (start, index) = (century_start(), self.position("yY") - 1);
             let first_year = Date::from_millis(start)?.year();
@@ -124,8 +130,8 @@ impl LenientFields {
         }
         let local = self.local()?;
         let time = LocalTime::new(local, Dialect::Simple)?;
-        let agrees = || self.values.iter().all(|(letter, value)| time.field(*letter) == *value);
-        (!strict || agrees()).then_some(local - self.offset * 1000)
+        let agrees = self.values.iter().all(|(letter, value)| time.field(*letter) == *value);
+        agrees.then_some(local - self.offset * 1000)
     }
 
     /// Returns the position, from 1, of the last field with one of the letters, or 0 if there is none.
@@ -159,9 +165,7 @@ impl LenientFields {
         let year = self.get("yY").unwrap_or(1970);
         // A week year is already signed.
         let year = if self.get("G") == Some(0) && !self.has_week_year() { 1 - year } else { year };
-        let gregorian = self.days(year, |year, month| Some(Date::new(year, month, 1)?.days()))?;
-        let is_gregorian = year >= 1582 && gregorian + time.div_euclid(DAY) >= GREGORIAN_START;
-        let days = if is_gregorian { gregorian } else { self.days(year, julian_month_start)? };
+        let days = self.days(year)?;
         Some(days * DAY + time)
     }
 
@@ -169,10 +173,11 @@ impl LenientFields {
         self.position("Y") > 0
     }
 
-    /// Returns the days since the epoch, in the calendar whose months begin at `month_start(year, month)`.
-    fn days(&self, year: i64, month_start: fn(i64, i64) -> Option<i64>) -> Option<i64> {
-        let start =
-            |month: i64| month_start(year + (month - 1).div_euclid(12), (month - 1).rem_euclid(12) + 1);
+    /// Returns the days since the epoch.
+    fn days(&self, year: i64) -> Option<i64> {
+        let start = |month: i64| {
+            Some(Date::new(year + (month - 1).div_euclid(12), (month - 1).rem_euclid(12) + 1, 1)?.days())
+        };
         let (month, day_of_week) = (self.get("ML").unwrap_or(1), self.get("Eu").unwrap_or(0));
         let in_week = |first: i64, week: i64| first - weekday(first) + 7 * (week - 1) + day_of_week;
         Some(match self.deciding_field() {
