@@ -16,17 +16,22 @@ pub mod dynamic;
 pub mod error;
 pub mod group;
 pub mod kinds;
-pub mod layers;
 pub mod listener;
 pub mod node;
+pub mod precedence;
 pub mod properties;
 pub mod reference;
-pub mod remote;
-pub mod security;
 pub mod tables;
+pub mod tiered_storage;
 pub mod topic;
+pub mod unsupported_security;
 pub mod value;
 pub mod zookeeper;
+
+// Earlier names of public modules.
+pub use self::precedence as layers;
+pub use self::tiered_storage as remote;
+pub use self::unsupported_security as security;
 
 pub use definition::{Definition, Table, Values};
 pub use error::ConfigError;

@@ -36,7 +36,7 @@ mod message_timestamp_router;
 mod predicate;
 mod regex_router;
 mod replace_field;
-mod schemas;
+mod schema_cache;
 mod set_schema_metadata;
 mod set_timestamp;
 /// Whether a value is a change event of Debezium, and not a heartbeat or a schema change.

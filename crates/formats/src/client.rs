@@ -10,7 +10,7 @@ use net::http::{Method, encode_segment};
 use schema::{Definition, Schema};
 use serde_json::{Value as Json, json};
 
-use crate::codec::prepared::Prepared;
+use crate::codec::wire_format::Prepared;
 use crate::{Error, Result};
 use transport::Transport;
 

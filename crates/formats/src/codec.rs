@@ -3,13 +3,16 @@
 pub mod adapt;
 pub mod avro;
 pub(crate) mod avro_json;
-mod expansion;
+mod expansion_limit;
 pub mod json;
 pub mod json_schema;
 pub(crate) mod json_validation;
-pub mod prepared;
 pub mod protobuf;
 pub(crate) mod protobuf_json;
+pub mod wire_format;
+
+// Earlier names of public modules.
+pub use self::wire_format as prepared;
 
 /// How Protobuf represents a null.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use crate::codec::json;
-use crate::codec::prepared::{infer, take_id};
+use crate::codec::wire_format::{infer, take_id};
 use crate::data::decimal::Decimal;
 use crate::data::types::SqlType;
 use crate::{Kind, RegisteredSchema, RegistryClient, Result, SchemaChoice};

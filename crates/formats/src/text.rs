@@ -7,7 +7,7 @@ use schema::Schema;
 use serde_json::Value as Json;
 
 use crate::codec::json_validation::Validator;
-use crate::codec::prepared::prefix;
+use crate::codec::wire_format::prefix;
 use crate::codec::{avro, avro_json, json, protobuf, protobuf_json};
 use crate::{RegisteredSchema, Result};
 

@@ -2,11 +2,10 @@
 //!
 //! The server side handles only bytes and frames. A [`session::Session`] interprets the frames, and this
 //! crate drives it over a socket; the simulator drives the same sessions without tokio. Only the outgoing
-//! side ([`peer`], [`connector`]) encodes Kafka messages itself.
+//! side ([`peer`], [`outgoing_handshake`]) encodes Kafka messages itself.
 
 pub mod clock;
 pub mod connection;
-pub mod connector;
 pub mod framing;
 #[cfg(feature = "http")]
 pub mod http;
@@ -17,6 +16,7 @@ mod kdc;
 pub mod listener;
 pub mod memory_permits;
 pub mod node_identity;
+pub mod outgoing_handshake;
 pub mod panics;
 pub mod peer;
 pub mod peer_driver;
@@ -30,5 +30,6 @@ pub mod transport;
 // Earlier names of public modules.
 pub use self::memory_permits as permits;
 pub use self::node_identity as identity;
+pub use self::outgoing_handshake as connector;
 pub use self::peer_driver as dial;
 pub use self::send_queue as send;

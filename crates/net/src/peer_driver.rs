@@ -11,7 +11,7 @@ use tokio::time::{sleep_until, timeout};
 
 use crate::clock::SystemClock;
 use crate::connection::{Closed, Limits, serve};
-use crate::connector::Connector;
+use crate::outgoing_handshake::Connector;
 use crate::peer::Peer;
 use crate::socket_options::SocketOptions;
 use crate::transport::{LOGIN_TIMEOUT_MS, tls_failure};

@@ -37,9 +37,9 @@ use std::process::ExitCode;
 use arguments::{Command, ServerArguments};
 use base::text::decode;
 #[cfg(feature = "services")]
-use services::alone;
+use services::standalone;
 #[cfg(not(feature = "services"))]
-use without_services::{alone, connect, demo, sql};
+use without_services::{connect, demo, sql, standalone};
 
 fn main() -> ExitCode {
     service::panics::abort_by_default();
@@ -76,9 +76,9 @@ fn run(command: Command) -> ExitCode {
         Command::Daemon(server) => exit_code(server_scripts::start_daemon(&server)),
         Command::Stop(filter) => exit_code(server_scripts::stop(&filter)),
         Command::PrintConfig(server) => exit_code(print_config(&server)),
-        Command::Registry(arguments) => exit_code(alone::registry(&arguments)),
+        Command::Registry(arguments) => exit_code(standalone::registry(&arguments)),
         Command::Connect { name, arguments } => connect::run(&name, &arguments),
-        Command::Commands(arguments) => commands::run(&arguments, alone::web),
+        Command::Commands(arguments) => commands::run(&arguments, standalone::web),
         Command::Sql(arguments) => sql::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Tool { name, arguments } => ExitCode::from(cli::run(&name, &arguments)),

@@ -7,28 +7,28 @@
 //! Invariants: a failed startup changes nothing on disk except for formatting, the clean shutdown marker and
 //! crash recovery. A graceful shutdown writes the clean shutdown marker in every log directory.
 
-mod admission;
 mod cleaner;
+mod connection_admission;
 mod coordinators;
-mod descriptors;
 mod fetchers;
+mod host_environment;
 mod http;
+mod inline_worker;
 mod listeners;
+mod log_dir_movers;
 mod log_dirs;
 pub mod logging;
-mod machine;
 mod metadata;
 mod metrics;
-mod movers;
+mod open_file_limit;
 mod random;
-mod remote;
-mod runner;
 mod scrubber;
 mod security;
 mod shards;
-mod shares;
-mod start;
-mod threads;
+mod share_groups;
+mod startup_shutdown;
+mod thread_wakers;
+mod tiered_storage;
 mod write_back;
 
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ use base::config::{NodeConfig, Properties, properties, unbuilt_security};
 use crate::arguments::ServerArguments;
 use crate::environment::{self, Deployment};
 use crate::services::{Plan, Services, take_prefixed};
-pub use start::Node;
+pub use startup_shutdown::Node;
 
 /// The settings with which a node starts.
 pub struct Settings {

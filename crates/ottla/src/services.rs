@@ -6,8 +6,6 @@
 
 #![cfg_attr(not(feature = "services"), expect(dead_code, reason = "the services use these helpers"))]
 
-#[cfg(feature = "services")]
-pub mod alone;
 mod balancer;
 #[cfg(feature = "services")]
 mod connect;
@@ -17,6 +15,8 @@ mod registry;
 mod routes;
 #[cfg(feature = "services")]
 mod sql;
+#[cfg(feature = "services")]
+pub mod standalone;
 #[cfg(feature = "services")]
 pub mod web;
 

@@ -43,7 +43,7 @@ fn command(arguments: &[String]) -> ExitCode {
             );
             Ok(true)
         }
-        [word, rest @ ..] if word == "server" => crate::services::alone::sql(rest).map(|()| true),
+        [word, rest @ ..] if word == "server" => crate::services::standalone::sql(rest).map(|()| true),
         arguments => ask(arguments),
     };
     match outcome {

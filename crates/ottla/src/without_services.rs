@@ -24,7 +24,7 @@ fn refuse(command: &str) -> Result<(), String> {
     Err(commands::needs_services(format_args!("ottla {command}")).message)
 }
 
-pub mod alone {
+pub mod standalone {
     pub fn registry(_: &[String]) -> Result<(), String> {
         super::refuse("registry")
     }

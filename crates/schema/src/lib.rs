@@ -3,11 +3,11 @@
 mod canonical;
 mod definition;
 mod error;
-pub mod protobuf;
 #[cfg(feature = "server")]
-mod server;
+mod error_conversions;
+pub mod protobuf;
 
 pub use definition::{Definition, Kind, Reference, Schema};
 pub use error::{Error, Result};
 #[cfg(feature = "server")]
-pub use server::CONTENT_TYPE;
+pub use error_conversions::CONTENT_TYPE;

@@ -3,8 +3,8 @@
 #[cfg(feature = "server")]
 mod acceptor;
 mod asn1;
-mod context;
 mod files;
+mod gss_tokens;
 mod initiator;
 
 use std::fmt;
@@ -17,7 +17,7 @@ use serde::Serialize;
 
 #[cfg(feature = "server")]
 pub(crate) use acceptor::Acceptor;
-pub(crate) use context::Context;
+pub(crate) use gss_tokens::Context;
 pub use initiator::{Initiator, Kdc, Ticket};
 
 use self::asn1::{integer, octets, read_integer, read_string, string};

@@ -9,21 +9,26 @@
 
 pub mod acl;
 mod binary;
+pub mod config_providers;
 mod der;
 pub mod jaas;
 #[cfg(feature = "kerberos")]
 pub mod kerberos;
 #[cfg(feature = "server")]
-pub mod mapping;
-#[cfg(feature = "server")]
 pub mod password_file;
 mod patterns;
 mod principal;
-pub mod providers;
+#[cfg(feature = "server")]
+pub mod principal_mapping;
 pub mod quota;
 pub mod sasl;
 mod settings;
 pub mod tls;
+
+// Earlier names of public modules.
+pub use self::config_providers as providers;
+#[cfg(feature = "server")]
+pub use self::principal_mapping as mapping;
 
 pub use principal::Principal;
 pub use settings::{Environment, Settings};

@@ -2,12 +2,12 @@
 
 mod certificate;
 mod jks;
+mod keystore;
 mod pem;
 #[cfg(feature = "pkcs12")]
 mod pkcs12;
 #[cfg(feature = "server")]
 mod server;
-mod store;
 mod verifier;
 
 #[cfg(not(feature = "pkcs12"))]
@@ -30,9 +30,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, CertificateError, ClientConfig, SupportedProtocolVersion};
 
 pub use certificate::Certificate;
+pub use keystore::Store;
 #[cfg(feature = "server")]
 pub use server::ServerTls;
-pub use store::Store;
 use verifier::Verifier;
 
 use crate::{Environment, Result, Settings, misconfigured};

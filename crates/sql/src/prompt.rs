@@ -31,7 +31,7 @@ use std::io::Write as _;
 use serde_json::{Value as Json, json};
 
 use crate::error::{Error, Result};
-use crate::http::Address;
+use crate::http_client::Address;
 use crate::syntax::parser::{Parsed, statements};
 use crate::syntax::statement::{Show, Statement};
 use crate::syntax::variables::substitute;
@@ -267,7 +267,7 @@ impl Prompt {
     async fn one(&mut self, statement: &Statement, text: &str) -> Result<()> {
         match statement {
             Statement::Set { name, value } => {
-                let warning = crate::settings::check::session(name, value)?;
+                let warning = crate::settings::property_validation::session(name, value)?;
                 self.properties.insert(name.clone(), value.clone());
                 outln!("{}", warning.unwrap_or_else(|| format!("'{name}' is '{value}' from now on.")));
             }

@@ -83,19 +83,18 @@ impl Options {
         options
             .properties
             .iter()
-            .filter_map(|(name, value)| crate::settings::check::server(name, value).transpose())
+            .filter_map(|(name, value)| crate::settings::property_validation::server(name, value).transpose())
             .collect()
     }
 
     /// Removes the TLS and SASL settings of Kafka clients, so that they are not shown.
     fn take_security(&mut self) -> Result<Security> {
         let mut security = Security::default();
-        for (name, value) in self
-            .properties
-            .extract_if(.., |(name, _)| Security::is_setting(crate::settings::check::bare(name)))
-        {
+        for (name, value) in self.properties.extract_if(.., |(name, _)| {
+            Security::is_setting(crate::settings::property_validation::bare(name))
+        }) {
             security
-                .set(crate::settings::check::bare(&name), &value)
+                .set(crate::settings::property_validation::bare(&name), &value)
                 .map_err(|error| Error::statement(error.to_string()))?;
         }
         Ok(security)

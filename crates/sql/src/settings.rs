@@ -1,7 +1,7 @@
 //! The properties of a session or server, and those of a WITH clause.
 
-pub(crate) mod check;
 pub(crate) mod limits;
+pub(crate) mod property_validation;
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ impl Properties {
     /// Overrides properties, whether they are spelled with `ksql.streams.` or without.
     pub(crate) fn overlay(&mut self, others: impl IntoIterator<Item = (String, String)>) {
         for (name, value) in others {
-            self.0.retain(|known, _| check::bare(known) != check::bare(&name));
+            self.0.retain(|known, _| property_validation::bare(known) != property_validation::bare(&name));
             self.0.insert(name, value);
         }
     }

@@ -20,11 +20,11 @@ use crate::batch::{Batch, BatchHeader, TimestampType};
 use crate::compress::{Compression, CompressionType, Compressors, Decompressors};
 
 mod records;
-mod refused;
+mod rejection;
 mod request;
 mod rewrite;
 
-pub use refused::{RecordError, Refused};
+pub use rejection::{RecordError, Refused};
 pub use request::only_batch;
 
 use records::Checks;

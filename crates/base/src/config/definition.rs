@@ -6,9 +6,9 @@ use super::error::ConfigError;
 use super::properties::Properties;
 use super::value::Value;
 
-mod check;
 #[cfg(test)]
 mod tests;
+mod validators;
 
 /// A table of configs: those of a broker, a topic, a group or a client metrics subscription.
 #[derive(Debug)]
@@ -196,7 +196,7 @@ impl Definition {
         let shown = if self.sensitive() { "[hidden]" } else { text };
         let mut value =
             Value::parse(self.kind, text).map_err(|why| ConfigError::invalid(self.name, shown, why))?;
-        check::run(self, &mut value)?;
+        validators::run(self, &mut value)?;
         Ok(value)
     }
 

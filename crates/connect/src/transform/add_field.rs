@@ -1,6 +1,6 @@
 //! `TimestampNowField`, `TopicNameToField` and `ExtractNestedField` of kafka-connect-transform-common. Each sets fields to one value.
 
-use super::schemas::{Rebuilt, with_fields};
+use super::schema_cache::{Rebuilt, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Schema, SchemaAndValue, SchemaRef, Struct, Value};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::regex_router::Rename;
-use super::schemas::Rebuilt;
+use super::schema_cache::Rebuilt;
 use super::{Part, Transform, is_envelope, require_struct};
 use crate::config::Importance::{High, Low};
 use crate::config::{Config, ConfigKey, Type, Validator};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 
 use super::extract_field::{DEFAULTS, or_default};
-use super::schemas::{Rebuilt, with_fields};
+use super::schema_cache::{Rebuilt, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Kind, Schema, SchemaRef, Struct, Value};

@@ -1,6 +1,6 @@
 //! `ChangeCase` and `ChangeTopicCase` of kafka-connect-transform-common, which convert names between naming conventions.
 
-use super::schemas::{Rebuilt, with_fields};
+use super::schema_cache::{Rebuilt, with_fields};
 use super::{Part, Transform, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Kind, Schema, SchemaAndValue, SchemaRef, Struct, Value};

@@ -1,6 +1,6 @@
 //! Confluent's `Drop`: sets the key or the value to null.
 
-use super::schemas::Rebuilt;
+use super::schema_cache::Rebuilt;
 use super::{Part, Transform};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::Value;

@@ -1,6 +1,6 @@
 //! `Flatten`: `{"a": {"b": 1}}` becomes `{"a.b": 1}`. Lists stay as they are.
 
-use super::schemas::{Rebuilt, with_fields};
+use super::schema_cache::{Rebuilt, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type};
 use crate::data::{Kind, Map, Schema, SchemaRef, Struct, Value};

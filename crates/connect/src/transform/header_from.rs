@@ -1,7 +1,7 @@
 //! `HeaderFrom`: moves or copies fields to headers.
 
 use super::extract_field::{DEFAULTS, or_default};
-use super::schemas::{Rebuilt, with_fields};
+use super::schema_cache::{Rebuilt, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{SchemaAndValue, Struct, Value};

@@ -1,6 +1,6 @@
 //! `HoistField`: wraps the key or value in a struct or map with one field.
 
-use super::schemas::Rebuilt;
+use super::schema_cache::Rebuilt;
 use super::{Part, Transform};
 use crate::config::{Config, ConfigKey, Importance, Type};
 use crate::data::{Schema, SchemaAndValue, Struct, Value};

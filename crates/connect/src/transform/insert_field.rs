@@ -1,6 +1,6 @@
 //! `InsertField`: inserts the record's topic, partition, offset or timestamp, or a static value, as fields.
 
-use super::schemas::{Rebuilt, with_fields};
+use super::schema_cache::{Rebuilt, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Schema, Struct, Value};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::extract_field::{DEFAULTS, or_default};
-use super::schemas::{Rebuilt, with_fields};
+use super::schema_cache::{Rebuilt, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type};
 use crate::data::{Struct, Value};

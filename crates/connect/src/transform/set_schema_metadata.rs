@@ -1,6 +1,6 @@
 //! `SetSchemaMetadata`: sets the schema's name or version.
 
-use super::schemas::Rebuilt;
+use super::schema_cache::Rebuilt;
 use super::{Part, Transform};
 use crate::config::{Config, ConfigKey, Importance, Type};
 use crate::data::{Kind, Schema, Struct, Value};

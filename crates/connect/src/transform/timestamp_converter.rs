@@ -2,7 +2,7 @@
 
 use super::date_format::DateFormat;
 use super::extract_field::{DEFAULTS, or_default};
-use super::schemas::{Rebuilt, with_fields};
+use super::schema_cache::{Rebuilt, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Schema, SchemaAndValue, SchemaRef, Struct, Value};

@@ -1,7 +1,7 @@
 //! `ValueToKey`: fields of the value become the key.
 
 use super::extract_field::{DEFAULTS, or_default};
-use super::schemas::Rebuilt;
+use super::schema_cache::Rebuilt;
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Schema, SchemaAndValue, Struct, Value};

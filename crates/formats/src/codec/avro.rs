@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 use num_bigint::BigInt;
 use serde_json::{Value as Json, json};
 
-use super::expansion::Expansion;
+use super::expansion_limit::Expansion;
 use crate::codec::json::read_value;
 use crate::data::decimal::Decimal;
 use crate::data::types::{Field, SqlType};

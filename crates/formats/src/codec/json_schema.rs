@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 
-use super::expansion::Expansion;
+use super::expansion_limit::Expansion;
 use crate::data::types::{Field, SqlType};
 
 const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";

@@ -12,7 +12,7 @@ use prost_reflect::{
     Value as Proto,
 };
 
-use super::expansion::Expansion;
+use super::expansion_limit::Expansion;
 use crate::codec::Nulls;
 use crate::data::decimal::Decimal;
 use crate::data::types::{Field, SqlType};

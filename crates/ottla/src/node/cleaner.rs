@@ -28,11 +28,11 @@ use storage::clean::{CleanError, CleanRound, CleanStats, Cleanable, Pace, dirtie
 
 use self::metrics::Round;
 
+mod io_throttle;
 mod metrics;
-mod pace;
 
+use self::io_throttle::Throttled;
 pub use self::metrics::CleanerMetrics;
-use self::pace::Throttled;
 
 /// The minimum delay before a scan: a log is announced before the broker's partition list contains it.
 const LOOK_AFTER: Duration = Duration::from_millis(10);

@@ -10,8 +10,8 @@ use broker::log_dirs::Workers;
 use broker::queue::Queue;
 use net::clock::SystemClock;
 
+use super::inline_worker::{Runner, Worker};
 use super::log_dirs::Threads;
-use super::runner::{Runner, Worker};
 
 /// The running coordinators.
 pub struct CoordinatorThread<M: Logged> {

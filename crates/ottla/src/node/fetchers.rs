@@ -11,7 +11,7 @@ use base::time::{MonoTime, Now};
 use net::clock::SystemClock;
 use node::{Fetcher, FetcherEvent, FetcherQueue, FetcherThreads};
 
-use super::runner::{Runner, Worker};
+use super::inline_worker::{Runner, Worker};
 
 /// The running fetchers.
 pub struct FetcherPool {

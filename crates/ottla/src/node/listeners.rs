@@ -13,7 +13,7 @@ use net::listener::{Connections, accept_paced, bind};
 use net::socket_options::SocketOptions;
 use tokio::net::TcpListener;
 
-use super::admission::Admission;
+use super::connection_admission::Admission;
 use super::security::NodeSecurity;
 
 /// A bound listener that does not accept connections yet.

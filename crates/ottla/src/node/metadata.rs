@@ -15,7 +15,7 @@ use net::clock::SystemClock;
 use node::Metadata;
 use tokio::sync::oneshot;
 
-use super::threads::Parking;
+use super::thread_wakers::Parking;
 use super::write_back::Syncs;
 
 /// The running thread.

@@ -3,19 +3,19 @@
 //! Invariant: a series that describes the cluster and not this node is reported by one node only, so that sums are right.
 
 mod clients;
-mod compatibility;
+mod exporter_names;
 mod groups;
 mod node;
 mod page;
-mod shares;
-mod tiers;
+mod share_groups;
+mod tiered_storage;
 mod topics;
 
 use base::config::Properties;
 use client::{ClientOptions, Secured};
 
 use super::http::Observed;
-use compatibility::Naming;
+use exporter_names::Naming;
 use page::Page;
 
 /// The options of the page, and what it keeps between scrapes.
@@ -49,7 +49,7 @@ pub async fn scrape(observed: Observed) -> String {
         let mut page = Page::default();
         node::add(&mut page, &observed);
         topics::add(&mut page, &observed.broker);
-        tiers::add(&mut page, &observed.broker, observed.clock.now());
+        tiered_storage::add(&mut page, &observed.broker, observed.clock.now());
         coordinated.add(&mut page, observed.clock.now().wall);
         clients::add(&mut page, &observed.broker.telemetry().pushed(observed.clock.mono()));
         observed.exporter.namings.iter().for_each(|naming| naming.add(&mut page, &observed.broker));

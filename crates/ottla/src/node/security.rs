@@ -3,9 +3,9 @@
 //! Invariant: a reload applies completely or not at all, and open connections are not affected.
 
 mod audit_log;
+mod credentials;
 mod files;
 mod http_users;
-mod loaded;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -21,9 +21,9 @@ use security::{Error, Result, Settings};
 use tokio::sync::Notify;
 
 use audit_log::AuditLog;
+pub use credentials::Loaded;
 use files::{ALLOWED_PATHS, Files};
 pub use http_users::client_settings;
-pub use loaded::Loaded;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest time between two requests for signing keys.

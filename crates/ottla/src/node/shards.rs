@@ -19,7 +19,7 @@ use net::clock::SystemClock;
 use storage::sync::{SyncJob, Synced};
 
 use super::cleaner::CleanerBell;
-use super::runner::{Runner, Worker};
+use super::inline_worker::{Runner, Worker};
 use super::write_back::{Leisure, Syncs};
 
 /// The maximum number of concurrent fsyncs per log directory.

@@ -13,11 +13,11 @@ use picky_krb::messages::{ApRep, ApRepInner, ApReq};
 use ring::digest::{SHA256, digest};
 
 use super::asn1::{decode, encode, has_flag, integer, present, read_integer, read_time};
-use super::context::{Context, REPLY_TOKEN, REQUEST_TOKEN, unwrap_token, wrap_token};
 use super::files::{Realms, load_keys};
+use super::gss_tokens::{Context, REPLY_TOKEN, REQUEST_TOKEN, unwrap_token, wrap_token};
 use super::{Key, Name, Usage, VERSION, decrypt_with_any, malformed};
 use crate::jaas::Module;
-use crate::mapping::KerberosRules;
+use crate::principal_mapping::KerberosRules;
 use crate::sasl::Login;
 use crate::{Environment, Principal, Result, Settings, rejected};
 

@@ -3,7 +3,7 @@
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rustls::pki_types::PrivateKeyDer;
 
-use super::store::{Store, WRONG_KEY_PASSWORD, WRONG_PASSWORD};
+use super::keystore::{Store, WRONG_KEY_PASSWORD, WRONG_PASSWORD};
 use crate::binary::Cursor;
 use crate::der::Der;
 use crate::{Result, misconfigured, secrets_match};

@@ -3,8 +3,8 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::pki_types::PrivateKeyDer;
 
+use super::keystore::Store;
 use super::pkcs12::decrypt_key;
-use super::store::Store;
 use crate::{Result, misconfigured};
 
 pub(super) const BEGIN: &str = "-----BEGIN ";

@@ -3,7 +3,7 @@
 use p12_keystore::Pkcs12Archive;
 use rustls::pki_types::PrivateKeyDer;
 
-use super::store::{Store, WRONG_KEY_PASSWORD, WRONG_PASSWORD};
+use super::keystore::{Store, WRONG_KEY_PASSWORD, WRONG_PASSWORD};
 use crate::der::{CONTEXT, OCTETS, OID, encode, integer, sequence};
 use crate::{Result, misconfigured};
 

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 
 use super::{Certificate, Verifier, explain, no_common_suite, own_key, provider, versions};
-use crate::mapping::SubjectRules;
+use crate::principal_mapping::SubjectRules;
 use crate::{Environment, Principal, Result, Settings, misconfigured};
 
 /// The TLS side of a listener.

@@ -19,7 +19,7 @@ use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity};
 use x509_parser::prelude::{X509Certificate, X509Version};
 
 use super::certificate::{self, Certificate, rfc2253};
-use super::store::Store;
+use super::keystore::Store;
 use crate::der::Der;
 use crate::{Environment, Settings, misconfigured, rejected};
 

@@ -27,8 +27,8 @@ use protocol::{DecodeError, EncodeError};
 use wire::compress::{Compression, CompressionType};
 use wire::output::Output;
 
+use crate::mpsc_queue::Queue;
 use crate::partition::PartitionHandle;
-use crate::queue::Queue;
 use crate::shard::{Outcome, Told};
 
 pub(crate) use batches::marker_batch;

@@ -11,7 +11,7 @@ use protocol::request::{Request, Response};
 use replication::acks::Acks;
 
 use crate::broker::Broker;
-use crate::queue::Queue;
+use crate::mpsc_queue::Queue;
 use crate::shard::{Append, Appender, OnWritten, Op};
 
 const WRITE_TIMEOUT_MS: i32 = 10_000;

@@ -33,8 +33,8 @@ use storage::log::Log;
 use storage::remote::{RemoteLog, RemotePartition, RemoteStart, RemoteStore, StoreError};
 
 use crate::broker::Broker;
+use crate::mpsc_queue::Queue;
 use crate::partition::{PartitionHandle, PartitionShared, TopicIdPartition};
-use crate::queue::Queue;
 use crate::shard::Op;
 use chunk_cache::Cache;
 pub use executor::TieringWorker;

@@ -34,7 +34,7 @@ use wire::output::Output;
 
 use crate::broker::Broker;
 use crate::coordinator_runtime::{self, CoordinatorQueue, Leading, Logged, OnEffect};
-use crate::queue::Queue;
+use crate::mpsc_queue::Queue;
 use crate::shard::Op;
 use state_client::StateCall;
 use worker::Message;

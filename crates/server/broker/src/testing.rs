@@ -16,7 +16,7 @@ use protocol::records::topic_record::TopicRecord;
 use crate::broker::{Broker, CoordinatorQueues};
 use crate::controller_channel::ControllerHandle;
 use crate::log_dirs::LogDirState;
-use crate::queue::Queue;
+use crate::mpsc_queue::Queue;
 
 /// Returns broker 1 with these log directories, an empty metadata image and no-op wakers.
 pub(crate) fn broker(dirs: &[Arc<LogDirState>]) -> Arc<Broker> {

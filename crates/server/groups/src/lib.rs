@@ -16,10 +16,10 @@ pub mod consumer;
 pub mod coordinator;
 pub mod describe;
 pub mod list;
-mod modern;
 pub mod offsets;
 pub mod request;
 pub mod share;
+mod share_streams_common;
 pub mod state;
 pub mod streams;
 #[cfg(test)]

@@ -29,8 +29,8 @@ use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatRespo
 
 use crate::consumer::Upkeep;
 use crate::coordinator::{Context, Decision, Timer};
-use crate::modern::GroupDraft;
 use crate::request::Reply;
+use crate::share_streams_common::GroupDraft;
 use crate::{GroupId, MemberId};
 pub use describe::{describe, initialized_partitions};
 pub(crate) use group::ShareGroup;

@@ -18,9 +18,9 @@ use protocol::records::group_metadata_value::GroupMetadataValue;
 use crate::GroupId;
 use crate::consumer::ConsumerGroup;
 use crate::list::GroupType;
-use crate::modern;
 use crate::offsets::Offsets;
 use crate::share::ShareGroup;
+use crate::share_streams_common;
 use crate::streams::StreamsGroup;
 
 /// The replayed groups and offsets of one partition. Cloning is O(1).
@@ -134,8 +134,8 @@ impl Hard for Groups {
                 if let Some(id) = ConsumerGroup::replay(&mut self.consumer, record) {
                     self.classic.remove(id);
                     self.forget_shadowed(id);
-                } else if let Some(id) = modern::replay(&mut self.share, record)
-                    .or_else(|| modern::replay(&mut self.streams, record))
+                } else if let Some(id) = share_streams_common::replay(&mut self.share, record)
+                    .or_else(|| share_streams_common::replay(&mut self.streams, record))
                 {
                     self.classic.remove(id);
                 }

@@ -32,8 +32,8 @@ use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatR
 use crate::classic::ClassicGroups;
 use crate::consumer::Upkeep;
 use crate::coordinator::{Context, Decision, Timer};
-use crate::modern::{GroupDraft, LEAVE_EPOCH};
 use crate::request::{Reply, Surroundings};
+use crate::share_streams_common::{GroupDraft, LEAVE_EPOCH};
 use crate::{GroupId, MemberId};
 pub use describe::describe;
 use group::MemberState;

@@ -25,7 +25,7 @@ use connect::config::{Config, ConfigKey, Importance, Type, Validator, Width};
 use connect::{Error, Result};
 
 use crate::common::jdbc_url::{Address, Login};
-use crate::common::moment::Zone;
+use crate::common::sql_datetime::Zone;
 use database::Database;
 
 pub(crate) use sink::PLUGIN as SINK;

@@ -16,7 +16,7 @@ mod mysql_cdc;
 mod postgres_cdc;
 mod prometheus;
 #[cfg(test)]
-mod reference;
+mod reference_docs;
 mod s3;
 mod syslog;
 

@@ -2,10 +2,10 @@
 //! offsets.
 //!
 //! ```text
-//! source.rs       copies records unchanged, by partition; creates remote topics and syncs their configs
-//! checkpoint.rs   translates group offsets to the remote topics
-//! heartbeat.rs    emits heartbeats, whose copies show that a replication flow works
-//! policy.rs       selects topics, and names their copies
+//! source.rs              copies records unchanged, by partition; creates and configures remote topics
+//! checkpoint.rs          translates group offsets to the remote topics
+//! heartbeat.rs           emits heartbeats, whose copies show that a replication flow works
+//! replication_policy.rs  selects topics, and names their copies
 //! ```
 //! The connectors run in a worker of the target cluster.
 //!
@@ -14,7 +14,7 @@
 mod checkpoint;
 mod heartbeat;
 mod offset_translation;
-mod policy;
+mod replication_policy;
 mod source;
 
 use std::time::Duration;
@@ -43,7 +43,7 @@ const KEYS: &[ConfigKey] = &[
     key("replication.policy.class", Type::String, "DefaultReplicationPolicy prefixes topic names with the cluster alias; IdentityReplicationPolicy keeps \
      them unchanged.")
         .default("org.apache.kafka.connect.mirror.DefaultReplicationPolicy")
-        .validator(Validator::Check(policy::check_class)),
+        .validator(Validator::Check(replication_policy::check_class)),
     key("replication.policy.separator", Type::String, "Separator between the cluster alias and the topic name.").default("."),
     key("enabled", Type::Boolean, "Whether the connector has tasks.").default("true"),
 ];

@@ -4,15 +4,14 @@
 //! snapshot.rs ── catalog.rs ───┐
 //!                              ├─► columns.rs ─► table.rs ─► envelope
 //! stream.rs ──── table_map.rs ─┘
-//!   statement.rs, cells.rs, json.rs
-//!   history.rs ◄─ ddl.rs, recovery.rs
+//!   statement.rs, row_values.rs, json.rs
+//!   schema_history.rs ◄─ ddl.rs, schema_recovery.rs
 //! ```
 //! With `binlog_row_metadata=FULL` the binlog describes the columns of each row as they were when it was written. Without it, the history does.
 //!
 //! Invariant: an offset is a binlog position between two transactions, and all changes before it have been returned.
 
 mod catalog;
-mod cells;
 mod code_page;
 mod columns;
 mod config;
@@ -21,11 +20,12 @@ mod cursor;
 mod ddl;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
-mod history;
 mod json;
 mod position;
 mod query_event;
-mod recovery;
+mod row_values;
+mod schema_history;
+mod schema_recovery;
 mod snapshot;
 mod source;
 mod statement;

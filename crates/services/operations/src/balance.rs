@@ -4,10 +4,10 @@
 //!
 //! Invariant: a replica is removed only by a reassignment, which the controller completes after the new replicas are in sync.
 
+mod cluster_layout;
 mod continuous;
 mod execute;
 mod plan;
-mod survey;
 mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,10 +19,10 @@ use client::admin::{Admin, ConfigChange, ResourceType};
 use serde_json::{Value as Json, json};
 
 use crate::{Error, ErrorKind, Result};
+use cluster_layout::{CORDONED, Survey};
 pub use continuous::Balancer;
 pub use execute::{Progress, cancel};
 use plan::{Layout, Role};
-use survey::{CORDONED, Survey};
 
 /// The default limit of each broker's replication traffic for moves, in bytes per second.
 pub const DEFAULT_THROTTLE: u64 = 50 << 20;
@@ -154,7 +154,7 @@ pub async fn decommission(
     set_cordon(admin, brokers, ConfigChange::Set("*".to_owned())).await?;
     plan.execute(admin, throttle, &mut report).await?;
     // A topic may have been created between the plan and the cordon.
-    while !survey::replicas_on(admin, brokers).await?.is_empty() {
+    while !cluster_layout::replicas_on(admin, brokers).await?.is_empty() {
         Plan::new(admin, &goal, Duration::ZERO).await?.execute(admin, throttle, &mut report).await?;
     }
     // A cordon would outlive the registration, and apply to the next broker with this id.
@@ -167,7 +167,7 @@ pub async fn decommission(
             _ => {}
         }
     }
-    match survey::replicas_on(admin, brokers).await?.first() {
+    match cluster_layout::replicas_on(admin, brokers).await?.first() {
         None => Ok(()),
         Some(partition) => Err(Error::new(
             ErrorKind::Conflict,

@@ -9,21 +9,25 @@ pub mod balance;
 pub mod cluster;
 #[cfg(feature = "services")]
 pub mod connectors;
+pub mod dead_letter_redrive;
 mod error;
 pub mod groups;
 #[cfg(feature = "services")]
 pub mod lineage;
+pub mod offset_snapshot;
 #[cfg(feature = "services")]
 pub mod queries;
-pub mod queues;
 pub mod records;
 #[cfg(feature = "services")]
 pub mod schemas;
 mod session;
-pub mod snapshot;
 pub mod tiers;
 pub mod time;
 pub mod topics;
+
+// Earlier names of public modules.
+pub use self::dead_letter_redrive as queues;
+pub use self::offset_snapshot as snapshot;
 
 pub use error::{Error, ErrorKind, Result, needs_services};
 pub use session::{Service, Session, Target, resolve_providers, take_flag};

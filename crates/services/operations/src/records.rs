@@ -30,7 +30,7 @@ pub use scan::{Query, Scan, Start};
 use without_services::{filter, registry};
 pub use write::{Writer, replay};
 
-use crate::snapshot::Topic;
+use crate::offset_snapshot::Topic;
 use crate::{Error, ErrorKind, Result, Session};
 
 /// Parses a list of partitions such as `0,2`.

@@ -1,11 +1,11 @@
 //! Tiered storage from outside the broker: its object store, the state of each partition, and the backup and restore of a cluster.
 
 mod backup;
+mod backup_format;
 mod compacted;
 mod configs;
 mod inventory;
 mod restore;
-mod saved;
 mod store;
 
 use std::collections::BTreeMap;

@@ -2,9 +2,12 @@
 
 pub mod http;
 pub mod metrics;
-pub mod objects;
+pub mod object_stores;
 pub mod streamed;
 pub mod supervisor;
 pub mod topic_log;
+
+// Earlier names of public modules.
+pub use self::object_stores as objects;
 
 pub use net::panics;

@@ -11,7 +11,7 @@ use service::http::Method;
 
 use super::cases::Case;
 use super::run::{Failure, World, check_schema};
-use crate::http::Address;
+use crate::http_client::Address;
 use crate::settings::With;
 use crate::syntax::statement::Statement;
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value as Json, json};
 
 use super::table;
-use crate::http::Address;
+use crate::http_client::Address;
 
 const BEGIN: &str = "\
 CREATE STREAM shop_invoices (id STRING KEY, store STRING, amount DECIMAL(10, 2), sold BIGINT)

@@ -11,7 +11,7 @@ use crate::catalog::Source;
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::formats::Codec;
-use crate::json_sampling;
+use crate::json_column_inference;
 use crate::processing_errors::Problems;
 use crate::pull_plan::Scan;
 use crate::schema::Role;
@@ -71,7 +71,7 @@ impl Decoder {
         let Place { partition, offset, .. } = record.place;
         let topic = &self.source.topic;
         if self.source.is_sampled
-            && let Some(reason) = json_sampling::misfit(&self.source, record.value, read.is_err())
+            && let Some(reason) = json_column_inference::misfit(&self.source, record.value, read.is_err())
         {
             return Err(Error::statement(format!(
                 "The record at {topic}-{partition} offset {offset} does not fit the columns that were inferred from other \

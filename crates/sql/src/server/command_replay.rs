@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::statement_inputs::{Facts, Subjects};
-use super::table_shards::peers::Announcement;
+use super::table_shards::membership::Announcement;
 use crate::engine::{Effect, Engine};
 use crate::error::{Error, Result};
 use crate::formats::schema_registry::SchemasRef;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use registry::{Journal, JournalOptions, Shared};
 
 use super::command_replay::{Entry, Outcome, State};
-use super::table_shards::peers::Announcement;
+use super::table_shards::membership::Announcement;
 use super::{Options, unreachable};
 use crate::error::{Error, Result};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use service::http::Access;
 use tokio::net::TcpListener;
 
-use super::table_shards::peers::{PAGE_PATH, STATUS_PATH};
+use super::table_shards::membership::{PAGE_PATH, STATUS_PATH};
 use super::{Server, postgres};
 use crate::error::{Error, Result};
 

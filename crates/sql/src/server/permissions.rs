@@ -11,7 +11,7 @@ use super::{Server, topics};
 use crate::catalog::Source;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::settings::check::bare;
+use crate::settings::property_validation::bare;
 use crate::syntax::statement::{Assert, Query, Settings, Show, Statement};
 
 /// Why a statement does not run.

@@ -235,7 +235,7 @@ impl Runner {
 /// Returns whether a property is for the SQL layer and not for `streams`.
 fn is_own(name: &str) -> bool {
     name.starts_with("ksql.") && !name.starts_with("ksql.streams.")
-        || matches!(crate::settings::check::bare(name), "auto.offset.reset" | "application.id")
+        || matches!(crate::settings::property_validation::bare(name), "auto.offset.reset" | "application.id")
 }
 
 /// Implements `auto.offset.reset=latest` by committing the current end offsets for a new query, so that it misses no record that

@@ -14,7 +14,7 @@ use axum::routing::{get, post};
 use service::http::{Caller, Denied, Operation};
 
 use super::Server;
-use super::table_shards::peers::{PAGE_PATH, STATUS_PATH};
+use super::table_shards::membership::{PAGE_PATH, STATUS_PATH};
 
 pub(super) fn router(server: Server) -> Router {
     Router::new()

@@ -13,7 +13,7 @@ use super::{
 use crate::engine::{Effect, Engine};
 use crate::error::{Error, Result};
 use crate::functions::user_defined::Function;
-use crate::settings::check;
+use crate::settings::property_validation;
 use crate::syntax::statement::Statement;
 
 /// A client's session state. Each request supplies its own.
@@ -33,16 +33,19 @@ impl Session {
     pub(super) fn apply(&mut self, statement: &Statement) -> Result<Option<String>> {
         let (Statement::Set { name, .. } | Statement::Unset(name)) = statement else { return Ok(None) };
         let value = if let Statement::Set { value, .. } = statement { Some(value) } else { None };
-        let warning = value.map(|value| check::session(name, value)).transpose()?.flatten();
-        self.properties.retain(|known, _| check::bare(known) != check::bare(name));
+        let warning = value.map(|value| property_validation::session(name, value)).transpose()?.flatten();
+        self.properties
+            .retain(|known, _| property_validation::bare(known) != property_validation::bare(name));
         self.properties.extend(value.map(|value| (name.clone(), value.clone())));
         Ok(warning)
     }
 
     /// Validates the properties, and logs and returns a warning for each that has no effect.
     pub(super) fn warnings(&self) -> Result<Vec<String>> {
-        let warnings =
-            self.properties.iter().filter_map(|(name, value)| check::session(name, value).transpose());
+        let warnings = self
+            .properties
+            .iter()
+            .filter_map(|(name, value)| property_validation::session(name, value).transpose());
         warnings.map(|warning| warning.inspect(|warning| tracing::warn!("{warning}"))).collect()
     }
 }
@@ -106,7 +109,7 @@ impl Server {
         }
         self.authorize(statement, session)?;
         if let Statement::AlterSystem { name, value } = statement {
-            warnings.extend(check::session(name, value)?);
+            warnings.extend(property_validation::session(name, value)?);
         }
         match statement {
             Statement::Set { .. } | Statement::Unset(_) => warnings.extend(session.apply(statement)?),

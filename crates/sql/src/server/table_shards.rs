@@ -7,7 +7,7 @@
 //! opened.
 
 mod follower;
-pub(super) mod peers;
+pub(super) mod membership;
 mod placement;
 mod replica;
 
@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use follower::Followers;
-use peers::{Peers, Status};
+use membership::{Peers, Status};
 pub(super) use placement::{SHARDS, key_prefix, shard_of};
 use registry::Shared;
 use replica::Replica;

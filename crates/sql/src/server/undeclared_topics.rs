@@ -13,7 +13,7 @@ use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::formats::Format;
 use crate::formats::schema_registry::subject;
-use crate::json_sampling;
+use crate::json_column_inference;
 use crate::schema::is_pseudo;
 use crate::syntax::statement::{Constraint, Create, Element, Kind, Query, Setting};
 
@@ -108,7 +108,7 @@ fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) 
             data.iter().all(|bytes| std::str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0')));
         Field { name: name.to_owned(), kind: if is_text { SqlType::String } else { SqlType::Bytes } }
     };
-    let mut inferred = json_sampling::columns(&values);
+    let mut inferred = json_column_inference::columns(&values);
     inferred.retain(|field| !is_pseudo(&field.name));
     let (value_format, columns) = match registered(false, &values) {
         Some(format) => (format, Vec::new()),

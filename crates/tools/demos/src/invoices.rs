@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 use client::Record;
 
-use super::cast::{Cast, Scene, Setup};
+use super::group_processes::{Cast, Scene, Setup};
 use super::latencies::now_us;
 use super::member::Work;
 use super::numbers::{self, mix};

@@ -10,10 +10,11 @@
 //! Invariant: the exit code is 0 only if the results match those computed from the seed and every scripted
 //! kill took place.
 
-mod board;
-mod cast;
 mod cluster;
+mod connect_cluster;
 mod delivery;
+mod group_processes;
+mod group_view;
 mod host;
 mod invoices;
 mod jobs;
@@ -29,7 +30,6 @@ mod ports;
 mod process;
 mod rides;
 mod spam;
-mod stage;
 
 use std::pin::Pin;
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use client::Record;
 
-use super::cast::{Cast, Scene, Setup};
+use super::group_processes::{Cast, Scene, Setup};
 use super::latencies::now_us;
 use super::member::Work;
 use super::{BOOTSTRAP, Common, NODES, QUIET, SEED, count, numbers};

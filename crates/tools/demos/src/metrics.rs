@@ -18,8 +18,8 @@ use terminal::console::Console;
 use terminal::failure::Result;
 use terminal::flags::{Arguments, Flags, value};
 
+use super::connect_cluster::{PATIENCE, Stage, cannot};
 use super::numbers::mix;
-use super::stage::{PATIENCE, Stage, cannot};
 use super::{KEEP, QUIET, SEED, count, directory};
 
 pub(super) const FLAGS: Flags = Flags::of(&[

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::stage::{PATIENCE, Stage, cannot};
+use super::connect_cluster::{PATIENCE, Stage, cannot};
 use super::{QUIET, SEED, count, directory};
 use table::Table;
 use terminal::console::Console;

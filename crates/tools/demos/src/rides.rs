@@ -17,7 +17,7 @@ use client::Record;
 use client::producer::partition_of_key;
 use tokio::time::MissedTickBehavior;
 
-use super::cast::{Cast, Scene, Setup};
+use super::group_processes::{Cast, Scene, Setup};
 use super::latencies::{Latencies, now_us};
 use super::member::Work;
 use super::numbers::{from_line, mix};

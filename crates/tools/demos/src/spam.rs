@@ -24,8 +24,8 @@ use indicatif::ProgressBar;
 use streams::Streams;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-use super::cast::{configuration, configure_node};
 use super::delivery::deliver;
+use super::group_processes::{configuration, configure_node};
 use super::latencies::{Latencies, now_us};
 use super::process::{Process, Said, Who};
 use super::{BOOTSTRAP, Common, MEMBER, NODE, QUIET, SEED, count};

@@ -3,6 +3,8 @@
 //! The hidden modules are shared by `cli` and `commands`, and are not public API.
 
 #[doc(hidden)]
+pub mod bootstrap_check;
+#[doc(hidden)]
 pub mod configuration;
 pub mod console;
 pub mod failure;
@@ -10,9 +12,11 @@ pub mod flags;
 pub mod hints;
 mod lines;
 pub mod progress;
-#[doc(hidden)]
-pub mod reach;
 pub mod runtime;
 pub mod time;
 #[doc(hidden)]
 pub mod tool;
+
+// Earlier names of public modules.
+#[doc(hidden)]
+pub use self::bootstrap_check as reach;

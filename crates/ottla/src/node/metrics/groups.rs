@@ -212,7 +212,7 @@ impl Coordinated {
             family.add([state.into()], count);
         }
         self.add_lag(page, now);
-        super::shares::add(page, &self.shares);
+        super::share_groups::add(page, &self.shares);
         let family =
             page.gauge("ottla_transactions", "Transactional ids that this node coordinates", &["state"]);
         for (state, count) in tally(self.transactions.iter().map(|(state, _)| *state)) {

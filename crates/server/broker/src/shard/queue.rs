@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use super::Op;
+use crate::mpsc_queue::Queue;
 use crate::partition::Slot;
-use crate::queue::Queue;
 
 /// A shard's queue and its table of free slots.
 pub struct ShardQueue {

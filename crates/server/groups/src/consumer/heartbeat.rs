@@ -17,8 +17,8 @@ use crate::MemberId;
 use crate::assign::Assignor;
 use crate::classic::ClassicGroups;
 use crate::coordinator::{Context, Decision};
-use crate::modern::is_blank;
 use crate::request::{Client, Reply, Surroundings};
+use crate::share_streams_common::is_blank;
 
 /// The first version in which the client generates its member id (KIP-1082).
 const CLIENT_MEMBER_ID_FROM: i16 = 1;

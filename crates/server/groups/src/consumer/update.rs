@@ -141,7 +141,7 @@ impl<'a> GroupUpdate<'a> {
 
     fn may_assign(&self) -> bool {
         let interval_ms = Settings::of(self.context, &self.id).assignment_interval_ms;
-        crate::modern::may_assign(self.context, self.group.assignment_time_ms, interval_ms)
+        crate::share_streams_common::may_assign(self.context, self.group.assignment_time_ms, interval_ms)
     }
 
     /// Reconciles a member one step towards its target assignment. `owned` is what its request reports.

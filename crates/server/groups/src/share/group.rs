@@ -29,7 +29,7 @@ use protocol::records::share_group_target_assignment_metadata_value::ShareGroupT
 
 use super::Partitions;
 use crate::list::GroupState;
-use crate::modern::{Membership, RecordEffect, ReplayedGroup};
+use crate::share_streams_common::{Membership, RecordEffect, ReplayedGroup};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ShareGroup {

@@ -12,7 +12,7 @@ use super::{Partitions, ShareReply, assign};
 use crate::MemberId;
 use crate::consumer::Upkeep;
 use crate::coordinator::{Context, Timer};
-use crate::modern::{GroupDraft, LEAVE_EPOCH, check_epoch, is_blank, may_assign, require};
+use crate::share_streams_common::{GroupDraft, LEAVE_EPOCH, check_epoch, is_blank, may_assign, require};
 use crate::topic_hash::metadata_hash;
 
 /// The heartbeat interval while an assignment is about to follow, so that a new member does not wait a whole

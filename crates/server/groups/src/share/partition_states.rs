@@ -8,7 +8,7 @@ use base::refusal::Refusal;
 use super::group::{PartitionStates, ShareGroup, states_record};
 use super::{Initialization, Partitions, check_empty};
 use crate::consumer::Upkeep;
-use crate::modern::GroupDraft;
+use crate::share_streams_common::GroupDraft;
 
 impl GroupDraft<'_, ShareGroup> {
     /// Starts to initialize these partitions, unless another initialization is in flight.

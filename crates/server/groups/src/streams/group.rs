@@ -23,7 +23,7 @@ use protocol::records::streams_group_topology_key::StreamsGroupTopologyKey;
 use protocol::records::streams_group_topology_value::StreamsGroupTopologyValue;
 
 use crate::list::GroupState;
-use crate::modern::{Membership, RecordEffect, ReplayedGroup};
+use crate::share_streams_common::{Membership, RecordEffect, ReplayedGroup};
 
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 

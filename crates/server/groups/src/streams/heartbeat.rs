@@ -17,7 +17,7 @@ use super::{Settings, StreamsReply, StreamsTimer, request};
 use crate::MemberId;
 use crate::consumer::Upkeep;
 use crate::coordinator::Timer;
-use crate::modern::{GroupDraft, check_epoch, may_assign, require};
+use crate::share_streams_common::{GroupDraft, check_epoch, may_assign, require};
 use crate::topic_hash::metadata_hash;
 
 const STALE_TOPOLOGY: i8 = 0;

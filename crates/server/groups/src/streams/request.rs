@@ -11,8 +11,8 @@ use protocol::records::streams_group_topology_value::{
 };
 
 use super::group::{Tasks, Topology, sorted, task_set};
-use crate::modern::{is_blank, require};
 use crate::request::Client;
+use crate::share_streams_common::{is_blank, require};
 
 /// The member epoch with which a static member leaves temporarily.
 const STATIC_LEAVE_EPOCH: i32 = -2;

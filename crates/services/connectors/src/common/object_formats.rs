@@ -13,7 +13,7 @@ use flate2::write::GzEncoder;
 use super::avro_file::{self, Codec};
 use super::parquet_file::{self, ColumnCodec};
 
-pub(crate) const SEPARATOR: ConfigKey = crate::common::keys::key(
+pub(crate) const SEPARATOR: ConfigKey = crate::common::config_keys::key(
     "format.bytearray.separator",
     Type::String,
     "What follows each value in ByteArrayFormat; \\n, \\r and \\t are escapes. If unset, it is a line feed.",

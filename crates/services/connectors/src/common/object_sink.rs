@@ -24,7 +24,7 @@ use connect::{
 use object_store::TagSet;
 
 use super::avro_file;
-use super::keys::{joined, key};
+use super::config_keys::{joined, key};
 use super::object_formats::{self, Body, Format};
 use super::object_storage::{self, Store};
 use keys_and_headers::Companions;

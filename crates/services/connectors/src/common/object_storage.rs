@@ -13,7 +13,7 @@ use object_store::aws::AmazonS3Builder;
 use object_store::path::Path as Key;
 use object_store::{GetOptions, ObjectMeta, ObjectStore, PutOptions, TagSet};
 
-use super::keys::key;
+use super::config_keys::key;
 
 /// The settings that name a store.
 pub(crate) const KEYS: &[ConfigKey] = &[

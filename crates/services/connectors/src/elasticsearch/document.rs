@@ -7,7 +7,7 @@ use connect::{Error, Result, Schema, Value};
 use formats::codec::json::{compact, members};
 use serde_json::{Value as Json, json};
 
-use crate::common::moment;
+use crate::common::sql_datetime;
 
 #[derive(Clone, Copy)]
 pub(super) struct Style {
@@ -94,7 +94,7 @@ fn write(text: &mut String, value: &Value, style: Style) -> Result<()> {
             return Err(Error::data(format!("a document cannot hold {value}")));
         }
         Value::Decimal(number) => number.to_plain_string(),
-        Value::Date(days) if style.iso_dates => format!("\"{}\"", moment::write_date((*days).into())),
+        Value::Date(days) if style.iso_dates => format!("\"{}\"", sql_datetime::write_date((*days).into())),
         Value::Date(number) | Value::Time(number) => number.to_string(),
         Value::Timestamp(number) => number.to_string(),
         other => other.to_string(),

@@ -15,7 +15,7 @@ use service::http::{Method, StatusCode, encode_segment};
 
 use super::http_client::Server;
 use super::{document, http_client};
-use crate::common::keys::key;
+use crate::common::config_keys::key;
 
 const KEYS: &[ConfigKey] = &[
     key("connection.url", Type::List, "The URLs of the cluster's nodes. The next one is used when a request fails."),

@@ -4,7 +4,7 @@ use connect::config::{Config, ConfigKey, Type, Validation, Validator};
 use connect::{Plugin, Result, Tasks};
 
 use super::webhdfs::{self, WebHdfs};
-use crate::common::keys::{joined, key};
+use crate::common::config_keys::{joined, key};
 use crate::common::object_formats::Format;
 use crate::common::object_sink::{Backend, FILES, FORMATS, ObjectSink, ObjectSinkTask};
 use crate::common::object_storage::Store;

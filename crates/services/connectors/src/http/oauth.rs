@@ -9,8 +9,8 @@ use connect::{Error, Result};
 use service::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use service::http::{Client, Method, StatusCode, encode_segment};
 
+use crate::common::config_keys::key;
 use crate::common::http::{Answer, Http};
-use crate::common::keys::key;
 
 pub(super) const KEYS: &[ConfigKey] = &[
     key("oauth2.token.url", Type::String, "The token endpoint.").default(""),

@@ -7,7 +7,7 @@ use client::{Admin, Producer, ProducerOptions, Record, Secured};
 use connect::config::{Config, ConfigKey, Type, Validator};
 use connect::{Error, Result, SinkRecord};
 
-use crate::common::keys::key;
+use crate::common::config_keys::key;
 
 const FORMATS: Validator = Validator::OneOfAnyCase(&["json", "string"]);
 

@@ -18,8 +18,8 @@ use service::http::{Method, StatusCode};
 use super::oauth::OAuth;
 use super::reporter::Reporter;
 use super::{oauth, reporter};
+use crate::common::config_keys::{joined, key};
 use crate::common::http::{Answer, Http};
-use crate::common::keys::{joined, key};
 use crate::common::tls::{self, Trust};
 
 const KEYS: &[ConfigKey] = joined!(REQUESTS, oauth::KEYS, reporter::KEYS);

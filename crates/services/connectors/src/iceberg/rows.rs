@@ -4,8 +4,8 @@ use connect::data::{Decimal, Kind, Logical};
 use connect::{Error, Result, SchemaRef, Struct, Value};
 
 use super::types::UNSUPPORTED;
-use crate::common::moment::{self, Zone};
 use crate::common::parquet_file::{ICEBERG_TYPE, fitted};
+use crate::common::sql_datetime::{self, Zone};
 
 /// The year 10000 in milliseconds. A larger number has another unit.
 const MILLIS_MAX: i64 = 253_402_300_800_000;
@@ -58,10 +58,10 @@ impl Converter {
             (Kind::Int64, _) if let Some(kind) = own(ICEBERG_TYPE) => match (kind, value) {
                 ("time", Value::Time(millis)) => Some(i64::from(*millis) * 1000),
                 ("time", Value::String(text)) => {
-                    moment::read_time(text).filter(|micros| (0..86_400_000_000).contains(micros))
+                    sql_datetime::read_time(text).filter(|micros| (0..86_400_000_000).contains(micros))
                 }
                 ("time", _) => None,
-                (_, Value::String(text)) => moment::read_timestamp(text, Zone::default())
+                (_, Value::String(text)) => sql_datetime::read_timestamp(text, Zone::default())
                     .filter(|_| text.as_bytes().get(4) == Some(&b'-')),
                 (_, Value::Timestamp(millis) | Value::Int64(millis)) => {
                     (-MILLIS_MAX..MILLIS_MAX).contains(millis).then(|| millis * 1000)
@@ -70,7 +70,9 @@ impl Converter {
             }
             .map(Value::Int64),
             (Kind::Int32, Value::String(text)) if column.logical() == Some(Logical::Date) => {
-                moment::read_date(text).filter(|_| text.as_bytes().get(4) == Some(&b'-')).map(Value::Date)
+                sql_datetime::read_date(text)
+                    .filter(|_| text.as_bytes().get(4) == Some(&b'-'))
+                    .map(Value::Date)
             }
             (Kind::Int32, Value::Date(days)) if column.logical().is_some() => Some(Value::Date(*days)),
             (Kind::Int32, _) => value

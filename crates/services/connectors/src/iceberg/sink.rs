@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::catalog::Catalog;
 use super::table::Table;
 use super::{catalog, partition};
-use crate::common::keys::key;
+use crate::common::config_keys::key;
 
 const KEYS: &[ConfigKey] = &[
     key("iceberg.catalog.uri", Type::String, "The URL of the REST catalog."),

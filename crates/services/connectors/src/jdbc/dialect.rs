@@ -4,7 +4,7 @@ use connect::data::{Kind, Logical};
 use connect::{Error, Result, Schema};
 
 use super::database::{Changes, InsertMode, TableId, Target};
-use crate::common::moment::{self, Zone};
+use crate::common::sql_datetime::{self, Zone};
 
 /// A SQL dialect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,9 +55,9 @@ impl Writing {
     pub(crate) fn moment(&self, micros: i64) -> String {
         match self.dialect {
             // The offset is ignored in a comparison with a column that has no time zone.
-            Dialect::PostgreSql => format!("'{}'", moment::write_timestamp(micros, self.zone, true)),
-            Dialect::MySql => format!("'{}'", moment::write_timestamp(micros, self.zone, false)),
-            Dialect::Sqlite => moment::to_ms(micros).to_string(),
+            Dialect::PostgreSql => format!("'{}'", sql_datetime::write_timestamp(micros, self.zone, true)),
+            Dialect::MySql => format!("'{}'", sql_datetime::write_timestamp(micros, self.zone, false)),
+            Dialect::Sqlite => sql_datetime::to_ms(micros).to_string(),
         }
     }
 
@@ -152,9 +152,9 @@ impl Writing {
     pub(crate) fn text(&self, value: &connect::Value) -> String {
         use connect::Value;
         match value {
-            Value::Date(days) => moment::write_date((*days).into()),
-            Value::Time(ms) => moment::write_time(i64::from(*ms) * 1000),
-            Value::Timestamp(ms) => moment::write_timestamp(ms.saturating_mul(1000), self.zone, false),
+            Value::Date(days) => sql_datetime::write_date((*days).into()),
+            Value::Time(ms) => sql_datetime::write_time(i64::from(*ms) * 1000),
+            Value::Timestamp(ms) => sql_datetime::write_timestamp(ms.saturating_mul(1000), self.zone, false),
             // An unconstrained column pads its numbers with zeros.
             Value::Decimal(number) if number.scale > 30 => number.normalized().to_plain_string(),
             Value::Decimal(number) => number.to_plain_string(),

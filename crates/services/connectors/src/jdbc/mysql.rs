@@ -18,7 +18,7 @@ use super::dialect::{Dialect, Writing};
 use super::types::{ColumnType, Reading};
 use crate::common::jdbc_url::Address;
 use crate::common::jdbc_url::Login;
-use crate::common::moment::{self, Zone};
+use crate::common::sql_datetime::{self, Zone};
 
 pub(crate) struct MySql {
     /// Locked while a result set is read.
@@ -201,7 +201,7 @@ impl Database for MySql {
         let now: std::result::Result<Option<String>, _> =
             self.conn.lock().await.query_first("SELECT CAST(UTC_TIMESTAMP(6) AS CHAR)").await;
         let now = now.map_err(|error| failed("read the current time", &error))?.unwrap_or_default();
-        moment::read_timestamp(&now, Zone::default())
+        sql_datetime::read_timestamp(&now, Zone::default())
             .ok_or_else(|| Error::fatal(format!("the database returned an invalid current time: {now}")))
     }
 
@@ -348,7 +348,9 @@ fn read_row(
         })
     });
     let moment = moments.iter().find_map(|index| match &row[*index] {
-        Sql::Bytes(bytes) => moment::read_timestamp(std::str::from_utf8(bytes).ok()?, zone(&columns[*index])),
+        Sql::Bytes(bytes) => {
+            sql_datetime::read_timestamp(std::str::from_utf8(bytes).ok()?, zone(&columns[*index]))
+        }
         _ => None,
     });
     Row::new(values, moment)
@@ -368,14 +370,14 @@ async fn write_one(
             Value::String(text)
                 if is_instant || column.kind.starts_with("datetime") && text.ends_with('Z') =>
             {
-                moment::read_timestamp(text, writing.zone)
+                sql_datetime::read_timestamp(text, writing.zone)
             }
             _ => None,
         };
         let zone = if is_instant { session_zone } else { writing.zone };
         micros.map_or_else(
             || parameter(value, writing),
-            |micros| moment::write_timestamp(micros, zone, false).into(),
+            |micros| sql_datetime::write_timestamp(micros, zone, false).into(),
         )
     };
     let parameters = |row: &[Value]| row.iter().zip(&changes.columns).map(convert).collect::<Vec<_>>();

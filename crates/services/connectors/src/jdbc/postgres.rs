@@ -16,8 +16,8 @@ use super::dialect::{Dialect, Writing};
 use super::types::{ColumnType, Reading};
 use crate::common::jdbc_url::Address;
 use crate::common::jdbc_url::Login;
-use crate::common::moment::{self, Zone};
 use crate::common::postgres::{failed, numeric_limits, open};
+use crate::common::sql_datetime::{self, Zone};
 
 pub(crate) struct PostgreSql {
     client: Client,
@@ -221,7 +221,8 @@ fn read_row<'a>(
     };
     let values = texts.clone().zip(columns).map(value);
     let moment = |index: &usize| texts.clone().nth(*index).flatten();
-    let moment = moments.iter().find_map(moment).and_then(|text| moment::read_timestamp(text, reading.zone));
+    let moment =
+        moments.iter().find_map(moment).and_then(|text| sql_datetime::read_timestamp(text, reading.zone));
     Row::new(values, moment)
 }
 

@@ -15,7 +15,7 @@ use super::database::{
 use super::dialect::{Dialect, Writing};
 use super::types::{ColumnType, Reading, moment_value};
 use crate::common::jdbc_url::Address;
-use crate::common::moment::{self, Zone};
+use crate::common::sql_datetime::{self, Zone};
 
 pub(crate) struct Sqlite {
     /// Locked while a result set is read.
@@ -210,7 +210,7 @@ fn read_moment(cell: ValueRef<'_>, zone: Zone) -> Option<i64> {
     match cell {
         ValueRef::Integer(ms) => Some(ms.saturating_mul(1000)),
         ValueRef::Real(ms) => Some((ms * 1000.0) as i64),
-        ValueRef::Text(text) => moment::read_timestamp(std::str::from_utf8(text).ok()?, zone),
+        ValueRef::Text(text) => sql_datetime::read_timestamp(std::str::from_utf8(text).ok()?, zone),
         _ => None,
     }
 }

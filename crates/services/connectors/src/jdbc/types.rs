@@ -7,9 +7,9 @@ use connect::data::Decimal;
 use connect::{Error, Result, Schema, Value};
 
 use crate::common::hex::read_hex;
-use crate::common::moment::{self, Zone};
 use crate::common::postgres::split_array;
 use crate::common::schema_inference::SCALE_WITHOUT_LIMIT;
+use crate::common::sql_datetime::{self, Zone};
 
 /// The type of a column.
 #[derive(Clone, Debug, PartialEq)]
@@ -184,12 +184,14 @@ impl ColumnType {
                     }
                 }
             }
-            Self::Date => Value::Date(moment::read_date(text)?),
+            Self::Date => Value::Date(sql_datetime::read_date(text)?),
             Self::Time if text.trim_start_matches('-').contains(['+', '-']) => {
-                Value::Time(i32::try_from(moment::read_zoned_time(text)? / 1000).ok()?)
+                Value::Time(i32::try_from(sql_datetime::read_zoned_time(text)? / 1000).ok()?)
             }
-            Self::Time => Value::Time(i32::try_from(moment::read_time(text)? / 1000).ok()?),
-            Self::Timestamp => moment_value(moment::read_timestamp(text, reading.zone)?, reading.granularity),
+            Self::Time => Value::Time(i32::try_from(sql_datetime::read_time(text)? / 1000).ok()?),
+            Self::Timestamp => {
+                moment_value(sql_datetime::read_timestamp(text, reading.zone)?, reading.granularity)
+            }
             Self::Array(of) => {
                 let read = |element: Option<String>| match element {
                     Some(element) => of.read_text(&element, reading),
@@ -204,13 +206,13 @@ impl ColumnType {
 /// Converts a timestamp according to `timestamp.granularity`.
 pub(crate) fn moment_value(micros: i64, granularity: Granularity) -> Value {
     match granularity {
-        Granularity::Logical => Value::Timestamp(moment::to_ms(micros)),
+        Granularity::Logical => Value::Timestamp(sql_datetime::to_ms(micros)),
         Granularity::Count(unit, as_text) => {
             let count = micros.saturating_mul(1000 / unit);
             if as_text { Value::String(count.to_string()) } else { Value::Int64(count) }
         }
         Granularity::Iso => {
-            Value::String(moment::write_timestamp(micros, Zone::default(), false).replacen(' ', "T", 1))
+            Value::String(sql_datetime::write_timestamp(micros, Zone::default(), false).replacen(' ', "T", 1))
         }
     }
 }

@@ -18,7 +18,7 @@ use formats::regex::Regex;
 use tokio::time::Instant;
 
 use super::offset_translation::unread_timestamps;
-use super::policy::{Policy, patterns};
+use super::replication_policy::{Policy, patterns};
 use super::{admin, create_compacted, interval, key, prefixed};
 use crate::common::client_options::apply;
 

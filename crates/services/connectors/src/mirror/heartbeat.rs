@@ -10,7 +10,7 @@ use connect::{
 };
 use tokio::time::Instant;
 
-use super::policy::HEARTBEATS;
+use super::replication_policy::HEARTBEATS;
 use super::{create_compacted, key, prefixed};
 
 const KEYS: &[ConfigKey] = &[

@@ -13,7 +13,7 @@ use connect::{
     SchemaAndValue, SchemaRef, SourceRecord, SourceTask, SourceTaskContext, Tasks, Value, async_trait,
 };
 
-use super::policy::{Policy, patterns};
+use super::replication_policy::{Policy, patterns};
 use super::{admin, interval, key};
 use crate::common::client_options::apply;
 

@@ -2,7 +2,7 @@
 
 use connect::config::{ConfigKey, Type, Validator};
 
-use crate::common::keys::key;
+use crate::common::config_keys::key;
 
 pub(super) const CONNECTION: &[ConfigKey] = &[
     key("mqtt.server.uri", Type::List, "The brokers, tried in turn: tcp://host:1883 or ssl://host:8883."),

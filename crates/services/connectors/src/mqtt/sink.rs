@@ -11,7 +11,7 @@ use connect::{
 };
 
 use super::protocol::{self, PAYLOAD_MAX, Session};
-use crate::common::keys::{joined, key};
+use crate::common::config_keys::{joined, key};
 
 const PUBLISHING: &[ConfigKey] = &[
     key("mqtt.qos", Type::Int, "The quality of service: 0 for at most once, 1 or 2 for at least once.")

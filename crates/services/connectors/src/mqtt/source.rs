@@ -13,7 +13,7 @@ use connect::{
 use super::config::CONNECTION;
 use super::protocol;
 use super::protocol::{Message, Session};
-use crate::common::keys::{joined, key};
+use crate::common::config_keys::{joined, key};
 
 const KEYS: &[ConfigKey] = joined!(SUBSCRIPTION, CONNECTION);
 

@@ -4,7 +4,7 @@ use connect::{Error, Result};
 
 use super::columns::{Column, Type};
 use super::connection::{Connection, TextRow, text};
-use super::history::{ColumnDefinition, TableDefinition};
+use super::schema_history::{ColumnDefinition, TableDefinition};
 use super::table_map::Charsets;
 
 pub(super) fn quote(name: &str) -> String {

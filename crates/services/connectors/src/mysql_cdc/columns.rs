@@ -10,8 +10,8 @@ use formats::data::calendar::Date;
 
 use super::cursor::Cursor;
 use crate::common::cdc::types::{Decimals, POINT};
-use crate::common::moment::{self, Zone};
 use crate::common::random::uuid;
+use crate::common::sql_datetime::{self, Zone};
 
 const DAY_MICROS: i64 = 86_400_000_000;
 
@@ -201,11 +201,12 @@ impl Column {
             }
             (Type::Year, Cell::Text(digits)) => Value::Int32(text(digits)?.parse().map_err(|_| invalid())?),
             (Type::Time, Cell::Text(time)) => {
-                return self.value(&Cell::Micros(moment::read_time(text(time)?).ok_or_else(invalid)?), modes);
+                return self
+                    .value(&Cell::Micros(sql_datetime::read_time(text(time)?).ok_or_else(invalid)?), modes);
             }
             (Type::Date | Type::DateTime(_) | Type::Timestamp, Cell::Text(time)) => {
                 return self.value(
-                    &moment::read_timestamp(text(time)?, Zone::default())
+                    &sql_datetime::read_timestamp(text(time)?, Zone::default())
                         .map_or(Cell::InvalidDate, Cell::Micros),
                     modes,
                 );
@@ -257,13 +258,14 @@ impl Column {
             (Type::Time, true) => {
                 return Err(Error::data(format!(
                     "{} is not a time of day, which time.precision.mode=connect requires",
-                    moment::write_time(micros)
+                    sql_datetime::write_time(micros)
                 )));
             }
             (Type::DateTime(_), true) => Value::Timestamp(millis),
             (Type::DateTime(..=3), false) => Value::Int64(millis),
             (Type::Timestamp, _) => {
-                (moment::write_timestamp(micros, Zone::default(), false).replacen(' ', "T", 1) + "Z").into()
+                (sql_datetime::write_timestamp(micros, Zone::default(), false).replacen(' ', "T", 1) + "Z")
+                    .into()
             }
             _ => Value::Int64(micros),
         })

@@ -14,7 +14,7 @@ use crate::common::cdc::include_exclude::Selection;
 use crate::common::cdc::offsets::SERVER;
 use crate::common::cdc::signal;
 use crate::common::cdc::types::Decimals;
-use crate::common::keys::joined;
+use crate::common::config_keys::joined;
 use crate::common::tls::{self, Trust};
 
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "sys", "performance_schema", "information_schema"];

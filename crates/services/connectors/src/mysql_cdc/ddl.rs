@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::history::{ColumnDefinition, Definitions, TableDefinition, TableName};
+use super::schema_history::{ColumnDefinition, Definitions, TableDefinition, TableName};
 use super::statement::{Token, skip, table_name, tokens, without_settings};
 
 const BINARY_TYPES: &[&str] = &[

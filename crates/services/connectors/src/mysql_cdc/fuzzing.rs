@@ -1,10 +1,10 @@
 //! The entry point of the `mysql_binlog` fuzz target.
 
-use super::cells::read_row;
 use super::columns::Modes;
 use super::cursor::Cursor;
-use super::history::Definitions;
 use super::query_event::QueryEvent;
+use super::row_values::read_row;
+use super::schema_history::Definitions;
 use super::table_map::{Charsets, TableMap};
 use super::{ddl, statement};
 use crate::common::cdc::types::Decimals;

@@ -5,8 +5,8 @@ use std::fmt::Write;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use super::cells;
 use super::cursor::Cursor;
+use super::row_values;
 use super::table_map::code;
 
 /// The server allows 100 levels.
@@ -87,7 +87,7 @@ fn write_opaque(text: &mut String, kind: u8, bytes: &[u8]) -> Option<()> {
     let mut input = Cursor(bytes);
     if kind == code::DECIMAL {
         let (precision, scale) = (input.byte()?, input.byte()?);
-        return text.write_str(&cells::decimal(&mut input, precision, scale)?).ok();
+        return text.write_str(&row_values::decimal(&mut input, precision, scale)?).ok();
     }
     if !matches!(kind, code::DATE | code::OLD_TIME | code::OLD_DATETIME | code::OLD_TIMESTAMP) {
         return write!(text, "\"base64:type{kind}:{}\"", BASE64.encode(bytes)).ok();

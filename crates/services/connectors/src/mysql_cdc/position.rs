@@ -7,8 +7,8 @@ use connect::{Error, OffsetMap, Result};
 
 use super::config::Settings;
 use super::connection::{Connection, text};
-use super::history::History;
-use super::recovery;
+use super::schema_history::History;
+use super::schema_recovery;
 
 /// The size of a binlog file's header.
 pub(super) const FIRST_EVENT: u32 = 4;
@@ -72,7 +72,7 @@ impl Position {
             return Ok(());
         }
         let mut history = self.history.clone().unwrap_or_default();
-        Box::pin(recovery::complete(&mut history, self, settings)).await?;
+        Box::pin(schema_recovery::complete(&mut history, self, settings)).await?;
         self.history = Some(history);
         Ok(())
     }

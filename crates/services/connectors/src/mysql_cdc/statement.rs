@@ -1,6 +1,6 @@
 //! Classifies the SQL statements of the binlog by their first words.
 
-use super::history::TableName;
+use super::schema_history::TableName;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Statement {

@@ -13,13 +13,13 @@ use connect::{ConnectRecord, Error, Result, SchemaAndValue, SourceRecord, Source
 use tokio::time::{Instant, timeout_at};
 
 use super::catalog;
-use super::cells::read_row;
 use super::code_page::CodePage;
 use super::config::Settings;
 use super::connection::{Connection, SILENCE_MAX};
 use super::cursor::Cursor;
-use super::history::History;
 use super::position::Position;
+use super::row_values::read_row;
+use super::schema_history::History;
 use super::snapshot::Snapshot;
 use super::table::Origin;
 use super::table_map::Charsets;

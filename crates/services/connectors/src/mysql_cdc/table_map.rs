@@ -4,10 +4,10 @@ use std::collections::HashMap;
 
 use connect::{Error, Result};
 
-use super::cells::Encoding;
 use super::columns::{Column, Type, decode};
 use super::cursor::Cursor;
-use super::history::{ColumnDefinition, TableDefinition};
+use super::row_values::Encoding;
+use super::schema_history::{ColumnDefinition, TableDefinition};
 
 /// The protocol's type codes.
 pub(super) mod code {

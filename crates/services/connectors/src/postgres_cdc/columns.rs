@@ -5,8 +5,8 @@ use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
 
 use crate::common::cdc::types::{Decimals, POINT, named};
 use crate::common::hex::read_hex;
-use crate::common::moment::{self, Zone};
 use crate::common::postgres::split_array;
+use crate::common::sql_datetime::{self, Zone};
 
 /// `time.precision.mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -249,7 +249,7 @@ fn variable(number: &Decimal) -> Value {
 
 impl Reader {
     fn read(&self, text: &str) -> Option<Value> {
-        let moment = || moment::read_timestamp(text, Zone::default());
+        let moment = || sql_datetime::read_timestamp(text, Zone::default());
         Some(match self {
             Self::Boolean => Value::Boolean(text == "t"),
             Self::Int16 => Value::Int16(text.parse().ok()?),
@@ -267,21 +267,25 @@ impl Reader {
             Self::Decimal(scale) => Value::Decimal(text.parse::<Decimal>().ok()?.rescaled(*scale)?),
             Self::VariableScale => variable(&text.parse().ok()?),
             Self::Money(of) => of.read(&text.replace(['$', ','], ""))?,
-            Self::Date => Value::Int32(moment::read_date(text)?),
-            Self::ConnectDate => Value::Date(moment::read_date(text)?),
-            Self::TimeMs => Value::Int32(i32::try_from(moment::read_time(text)? / 1000).ok()?),
-            Self::TimeMicros => Value::Int64(moment::read_time(text)?),
-            Self::ConnectTime => Value::Time(i32::try_from(moment::read_time(text)? / 1000).ok()?),
-            Self::MomentMs | Self::MomentMicros if text == "infinity" => Value::Int64(moment::INFINITY_MS),
+            Self::Date => Value::Int32(sql_datetime::read_date(text)?),
+            Self::ConnectDate => Value::Date(sql_datetime::read_date(text)?),
+            Self::TimeMs => Value::Int32(i32::try_from(sql_datetime::read_time(text)? / 1000).ok()?),
+            Self::TimeMicros => Value::Int64(sql_datetime::read_time(text)?),
+            Self::ConnectTime => Value::Time(i32::try_from(sql_datetime::read_time(text)? / 1000).ok()?),
+            Self::MomentMs | Self::MomentMicros if text == "infinity" => {
+                Value::Int64(sql_datetime::INFINITY_MS)
+            }
             Self::MomentMs | Self::MomentMicros if text == "-infinity" => {
                 Value::Int64(-9_223_372_036_832_400_000)
             }
-            Self::MomentMs => Value::Int64(moment::to_ms(moment()?)),
+            Self::MomentMs => Value::Int64(sql_datetime::to_ms(moment()?)),
             Self::MomentMicros => Value::Int64(moment()?),
-            Self::ConnectMoment => Value::Timestamp(moment::to_ms(moment()?)),
+            Self::ConnectMoment => Value::Timestamp(sql_datetime::to_ms(moment()?)),
             Self::ZonedMoment(_) if text.ends_with("infinity") => Value::from(text),
-            Self::ZonedMoment(digits) => Value::String(moment::write_instant(moment()?, *digits)),
-            Self::ZonedTime => Value::String(moment::write_time(moment::read_zoned_time(text)?) + "Z"),
+            Self::ZonedMoment(digits) => Value::String(sql_datetime::write_instant(moment()?, *digits)),
+            Self::ZonedTime => {
+                Value::String(sql_datetime::write_time(sql_datetime::read_zoned_time(text)?) + "Z")
+            }
             Self::Duration => Value::Int64(read_duration(text)?),
             Self::Bit => Value::Boolean(text == "1"),
             Self::Bits => {

@@ -11,8 +11,8 @@ use crate::common::cdc::heartbeat::{self, Heartbeat};
 use crate::common::cdc::include_exclude::Selection;
 use crate::common::cdc::signal;
 use crate::common::cdc::types::Decimals;
+use crate::common::config_keys::joined;
 use crate::common::jdbc_url::{Address, Login};
-use crate::common::keys::joined;
 
 const POSTGRES: &str = "Postgres";
 const EVENTS: &str = "Events";

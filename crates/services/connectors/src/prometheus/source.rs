@@ -13,7 +13,7 @@ use service::http::{self, Client, Url};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::common::keys::key;
+use crate::common::config_keys::key;
 
 const RESPONSE_MAX: usize = 128 << 20;
 

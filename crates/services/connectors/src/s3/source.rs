@@ -20,7 +20,7 @@ use connect::{
     SourceTaskContext, Tasks, async_trait,
 };
 
-use crate::common::keys::{joined, key};
+use crate::common::config_keys::{joined, key};
 use crate::common::object_formats;
 use crate::common::object_storage::{self, Store};
 use object_selection::{Routed, Routes};
@@ -42,8 +42,8 @@ const OWN_KEYS: &[ConfigKey] = &[
     key("behavior.on.error", Type::String, "Whether an unreadable object stops the task (fail), or the rest of it is skipped with an error in the log.")
         .default("fail")
         .validator(Validator::OneOfAnyCase(&["fail", "log", "ignore"])),
-    crate::common::keys::TASK_INDEX,
-    crate::common::keys::TASK_COUNT,
+    crate::common::config_keys::TASK_INDEX,
+    crate::common::config_keys::TASK_COUNT,
 ];
 
 const KEYS: &[ConfigKey] = joined!(object_storage::KEYS, OWN_KEYS);

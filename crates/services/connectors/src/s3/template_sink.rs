@@ -3,7 +3,7 @@
 //! Invariant: an offset is committed only after all objects with earlier records are stored.
 
 mod config;
-mod name;
+mod file_name_template;
 mod output_format;
 #[cfg(test)]
 mod tests;
@@ -22,7 +22,7 @@ use indexmap::IndexMap;
 
 use crate::common::object_formats::Body;
 use crate::common::object_storage::Store;
-use name::Template;
+use file_name_template::Template;
 use output_format::Layout;
 
 pub(crate) const PLUGIN: Plugin = Plugin {

@@ -7,7 +7,7 @@ use connect::data::Map;
 use connect::{ConnectRecord, Result, Schema, SchemaRef, Struct, Value};
 use formats::data::calendar::Date;
 
-use crate::common::moment::{self, Zone};
+use crate::common::sql_datetime::{self, Zone};
 
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
@@ -96,8 +96,8 @@ pub(super) fn record(
 fn iso_time(text: &str, zone: Zone) -> Option<i64> {
     text.get(10..11)
         .filter(|separator| *separator == "T")
-        .and_then(|_| moment::read_timestamp(text, zone))
-        .map(moment::to_ms)
+        .and_then(|_| sql_datetime::read_timestamp(text, zone))
+        .map(sql_datetime::to_ms)
 }
 
 /// `1 TIMESTAMP HOST APP PROCESS ID DATA TEXT`, with `-` for what is absent.
@@ -158,7 +158,8 @@ fn rfc3164(text: &str, now: i64, zone: Zone) -> Message<'_> {
         let year = Date::from_millis(now)?.year();
         // The year is the one that brings the time nearest to now.
         let times = (year - 1..=year + 1).filter_map(|year| {
-            moment::read_timestamp(&format!("{year}-{month}-{day} {clock}"), zone).map(moment::to_ms)
+            sql_datetime::read_timestamp(&format!("{year}-{month}-{day} {clock}"), zone)
+                .map(sql_datetime::to_ms)
         });
         Some((times.min_by_key(|time| time.abs_diff(now))?, text.get(15..)?.strip_prefix(' ')?))
     };

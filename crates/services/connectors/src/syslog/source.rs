@@ -17,8 +17,8 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use super::message;
-use crate::common::keys::key;
-use crate::common::moment::Zone;
+use crate::common::config_keys::key;
+use crate::common::sql_datetime::Zone;
 use crate::common::tls::{self, Socket};
 
 /// A longer message over TCP is split into several records.

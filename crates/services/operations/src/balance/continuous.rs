@@ -7,7 +7,7 @@ use base::config::Properties;
 use base::ids::NodeId;
 use client::admin::Admin;
 
-use super::{DEFAULT_THROTTLE, Goal, Plan, parse_rate, survey};
+use super::{DEFAULT_THROTTLE, Goal, Plan, cluster_layout, parse_rate};
 use crate::{Error, Result, take_flag};
 
 const MAX_SAMPLE: Duration = Duration::from_secs(30);
@@ -68,7 +68,7 @@ impl Balancer {
         let up: BTreeSet<NodeId> =
             admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
         let down: BTreeSet<NodeId> =
-            survey::registered(admin).await?.into_iter().filter(|id| !up.contains(id)).collect();
+            cluster_layout::registered(admin).await?.into_iter().filter(|id| !up.contains(id)).collect();
         self.down_since.retain(|id, _| down.contains(id));
         down.iter().for_each(|id| _ = self.down_since.entry(*id).or_insert_with(Instant::now));
         if up.first() != Some(&own)

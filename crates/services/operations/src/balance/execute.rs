@@ -10,7 +10,7 @@ use client::TopicPartition;
 use client::admin::{Admin, ElectionType};
 use tokio::time::{sleep, timeout};
 
-use super::{survey, throttle};
+use super::{cluster_layout, throttle};
 use crate::{Error, ErrorKind, Result};
 
 /// The replicas that one broker copies at a time.
@@ -185,7 +185,7 @@ impl Run<'_> {
         let ended = |one: &Move| !listed.contains_key(&one.partition);
         let topics: BTreeSet<Arc<str>> =
             self.in_flight.iter().filter(|one| ended(one)).map(|one| one.partition.topic.clone()).collect();
-        let described = survey::describe(self.admin, Some(topics.into_iter().collect())).await?;
+        let described = cluster_layout::describe(self.admin, Some(topics.into_iter().collect())).await?;
         let is_done = |one: &mut Move| {
             ended(one) && described.get(&one.partition).is_none_or(|row| row.replicas == one.to)
         };
@@ -231,7 +231,8 @@ impl Run<'_> {
         let destinations: BTreeSet<NodeId> = self.in_flight.iter().flat_map(Move::added).collect();
         let mut bytes = self.finished_bytes;
         for id in destinations.intersection(&up) {
-            let Ok(Ok(sizes)) = timeout(PROGRESS_INTERVAL, survey::sizes_on(self.admin, *id)).await else {
+            let Ok(Ok(sizes)) = timeout(PROGRESS_INTERVAL, cluster_layout::sizes_on(self.admin, *id)).await
+            else {
                 continue;
             };
             let moves = self.in_flight.iter().filter(|one| one.added().any(|added| added == *id));
@@ -279,7 +280,7 @@ async fn elect_preferred_leaders(admin: &Admin) -> Result<()> {
     admin.elect_leaders(ElectionType::Preferred, None).await?;
     let since = Instant::now();
     loop {
-        let mut described = survey::describe(admin, None).await?;
+        let mut described = cluster_layout::describe(admin, None).await?;
         described.retain(|_, row| {
             row.replicas.first().is_some_and(|first| row.leader != Some(*first) && row.isr.contains(first))
         });

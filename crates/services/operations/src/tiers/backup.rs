@@ -10,8 +10,8 @@ use client::admin::{ConfigEntry, ConfigSource, GroupType, OffsetSpec, ResourceTy
 use client::{Admin, TopicPartition};
 use storage::remote::{RemoteStore, StoreError};
 
+use super::backup_format::{Cluster, Configs, Folder, Group, Partition, Topic};
 use super::compacted::Place;
-use super::saved::{Cluster, Configs, Folder, Group, Partition, Topic};
 use super::store::ObjectStorage;
 use super::{configs, describe, incarnation, value};
 use crate::{Error, ErrorKind, Result, Session, access, time};

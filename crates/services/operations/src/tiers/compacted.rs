@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use storage::remote::{RemoteStore, StoreError};
 use wire::crc::crc32c;
 
-use super::saved::{Folder, Partition, Piece};
+use super::backup_format::{Folder, Partition, Piece};
 use crate::records::{Reader, Span, Writer, export};
 use crate::{Error, Result, Session};
 

@@ -2,8 +2,8 @@
 
 use client::admin::{ConfigChange, ConfigEntry};
 
+use super::backup_format::Configs;
 use super::inventory::Extent;
-use super::saved::Configs;
 
 /// Lets a compacted topic take its saved records with their timestamps. No operator chooses these limits, so they also show that a
 /// restore was interrupted.

@@ -12,7 +12,7 @@ use storage::remote::{
     StoreError,
 };
 
-use super::saved::Folder;
+use super::backup_format::Folder;
 
 /// Requests in flight.
 const CONCURRENCY: usize = 32;

@@ -12,9 +12,9 @@ use client::{Admin, Offset, TopicPartition};
 use serde_json::{Value as Json, json};
 use storage::remote::StoreError;
 
+use super::backup_format::{Cluster, Configs, Folder, Group, Topic};
 use super::compacted::Place;
 use super::inventory::{Extent, Inventory};
-use super::saved::{Cluster, Configs, Folder, Group, Topic};
 use super::store::ObjectStorage;
 use super::{configs, describe, incarnation, status_of};
 use crate::records::Writer;

@@ -10,7 +10,7 @@ use service::http::Method;
 use super::super::Server;
 use super::entity;
 use crate::error::{Error, Result};
-use crate::http::Address;
+use crate::http_client::Address;
 use crate::syntax::statement::{Setting, Settings};
 
 /// The timeout of a request to a Connect worker.

@@ -67,7 +67,7 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
             let own = properties.0.iter().map(|(name, value)| (name, value, "SERVER"));
             let given = session.properties.iter().map(|(name, value)| (name, value, "SESSION"));
             let one = |(name, value, level): (&String, &String, _)| {
-                let is_secret = crate::settings::check::is_security(name)
+                let is_secret = crate::settings::property_validation::is_security(name)
                     || name.contains("password")
                     || (name.ends_with(".url") && value.contains('@'));
                 json!({"name": name, "scope": "KSQL", "value": if is_secret { "[hidden]" } else { value }, "editable": true, "level": level})

@@ -13,7 +13,7 @@ use client::{
 };
 
 use super::Tool;
-use super::console_consumers::{self as common, Printer};
+use super::console_consumer_common::{self as common, Printer};
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, random_group, told_to_end};
 use crate::console::Console;
 use crate::failure::{Result, failed, usage};

@@ -8,7 +8,7 @@ use client::share::{AcknowledgeType, AcknowledgementMode};
 use client::{Secured, ShareConsumer, ShareConsumerOptions};
 
 use super::Tool;
-use super::console_consumers::{self as common, Printer};
+use super::console_consumer_common::{self as common, Printer};
 use super::exceptions::printed;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, told_to_end};
 use crate::console::Console;

@@ -4,8 +4,8 @@
 
 mod decode;
 mod index;
+mod producer_snapshot;
 mod segment;
-mod snapshot;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -93,7 +93,7 @@ fn dump(file: &str, arguments: &Arguments, report: &mut Report, console: &mut Co
             index::dump_times(path, base_offset(path)?, check, report, console)
         }
         Some("txnindex") => index::dump_transactions(path, console),
-        Some("snapshot") => snapshot::dump(path, console),
+        Some("snapshot") => producer_snapshot::dump(path, console),
         _ => {
             console.error(format_args!("Ignoring unknown file {file}"));
             Ok(())

@@ -8,8 +8,8 @@ use client::{Secured, ShareConsumer, ShareConsumerOptions};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::Tool;
-use super::console_consumers::{COMMAND_PROPERTY, TOPIC};
-use super::consumer_perf::{self as common, Read, Settings, rate};
+use super::console_consumer_common::{COMMAND_PROPERTY, TOPIC};
+use super::perf_test_common::{self as common, Read, Settings, rate};
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on};
 use crate::console::Console;
 use crate::failure::{Failure, Result, usage};

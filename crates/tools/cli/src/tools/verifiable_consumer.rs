@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::Tool;
-use super::events::{event, record_event, say};
 use super::exceptions::printed;
+use super::verifiable_events::{event, record_event, say};
 use crate::configuration::{apply, block_on, properties, say_replaced, told_to_end};
 use crate::console::Console;
 use crate::failure::{Result, failed};

@@ -8,8 +8,8 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::Tool;
-use super::events::{event, say};
 use super::exceptions::class;
+use super::verifiable_events::{event, say};
 use crate::configuration::{apply, block_on, properties, say_replaced, told_to_end};
 use crate::console::Console;
 use crate::failure::{Result, failed};

@@ -2,7 +2,7 @@
 
 use connect::config::{Config, ConfigKey, Type, Validator};
 
-use crate::common::keys::key;
+use crate::common::config_keys::key;
 
 const MODES: Validator = Validator::OneOfAnyCase(&["none", "avro", "avro_unicode"]);
 

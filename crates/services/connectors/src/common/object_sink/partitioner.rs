@@ -7,7 +7,7 @@ use connect::config::Config;
 use connect::transform::DateFormat;
 use connect::{Error, Result, SinkRecord, Value};
 
-use crate::common::moment::{self, Zone};
+use crate::common::sql_datetime::{self, Zone};
 
 enum Folders {
     Partition,
@@ -111,7 +111,7 @@ impl Layout {
         let folder = match &self.folders {
             Folders::Partition => format!("partition={}", record.origin.partition),
             Folders::Time(format, zone) => {
-                let local = moment::local_ms(time, *zone);
+                let local = sql_datetime::local_ms(time, *zone);
                 format
                     .format(local.saturating_sub(local.rem_euclid(self.duration)))
                     .replace('/', &self.folder)
@@ -162,9 +162,10 @@ fn field<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
 fn time_of(value: &Value) -> Option<i64> {
     match value {
         Value::Timestamp(ms) => Some(*ms),
-        Value::String(text) => {
-            text.parse().ok().or_else(|| Some(moment::to_ms(moment::read_timestamp(text, Zone::default())?)))
-        }
+        Value::String(text) => text
+            .parse()
+            .ok()
+            .or_else(|| Some(sql_datetime::to_ms(sql_datetime::read_timestamp(text, Zone::default())?))),
         other => other.as_i64(),
     }
 }

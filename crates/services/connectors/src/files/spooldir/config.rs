@@ -11,8 +11,8 @@ use encoding_rs::Encoding;
 use serde_json::Value as Json;
 
 use super::directory::Directory;
-use crate::common::keys::{joined, key};
-use crate::common::moment::Zone;
+use crate::common::config_keys::{joined, key};
+use crate::common::sql_datetime::Zone;
 
 const FILES: &[ConfigKey] = &[
     key("topic", Type::String, "The topic to write to.").validator(Validator::NonEmpty),
@@ -36,8 +36,8 @@ const FILES: &[ConfigKey] = &[
         .validator(Validator::OneOfAnyCase(&["PROCESS_TIME", "FILE_TIME", "FIELD"])),
     key("batch.size", Type::Int, "Maximum number of records per batch.").default("1000").validator(Validator::AtLeast(1)),
     key("empty.poll.wait.ms", Type::Long, "Interval between checks for new files.").default("500").validator(Validator::Between(1, 60_000)),
-    crate::common::keys::TASK_INDEX,
-    crate::common::keys::TASK_COUNT,
+    crate::common::config_keys::TASK_INDEX,
+    crate::common::config_keys::TASK_COUNT,
 ];
 
 const CHARSET: &[ConfigKey] = &[key(

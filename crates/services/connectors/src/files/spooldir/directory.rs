@@ -12,7 +12,7 @@ use connect::data::Headers;
 use connect::{Config, Error, OffsetMap, Result, Schema, SchemaAndValue, Value};
 use formats::regex::Regex;
 
-use crate::common::moment;
+use crate::common::sql_datetime;
 
 #[derive(Clone)]
 pub(super) struct SpoolFile {
@@ -201,7 +201,7 @@ impl Directory {
             "MOVEBYDATE" => self
                 .move_into(
                     file,
-                    &self.finished.join(moment::write_date(file.modified.div_euclid(86_400_000))),
+                    &self.finished.join(sql_datetime::write_date(file.modified.div_euclid(86_400_000))),
                 )
                 .map(drop),
             "DELETE" => fs::remove_file(&file.path).map_err(failed("delete", &file.path)),

@@ -5,7 +5,7 @@ use connect::{Error, Result, Schema, SchemaAndValue, SchemaRef, Struct, Value};
 use super::file_readers::{Content, Item};
 use super::rows::{DAY_MS, parse};
 use crate::common::file_decoding::Text;
-use crate::common::moment::Zone;
+use crate::common::sql_datetime::Zone;
 
 pub(super) struct Elf {
     text: Text,

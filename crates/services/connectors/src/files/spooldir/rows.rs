@@ -11,7 +11,7 @@ use indexmap::IndexSet;
 
 use super::config::{Kind, Settings};
 use super::file_readers::{Content, Item};
-use crate::common::moment::{self, Zone};
+use crate::common::sql_datetime::{self, Zone};
 
 /// More fields than this mean that the keys of a file's objects are data.
 const FIELDS_MAX: usize = 10_000;
@@ -188,10 +188,9 @@ pub(super) fn parse(
         };
         // A year of two digits means another order of day, month and year.
         let is_iso = trimmed.as_bytes().get(4) == Some(&b'-');
-        formats
-            .iter()
-            .find_map(read)
-            .or_else(|| moment::read_timestamp(trimmed, zone).filter(|_| is_iso).map(moment::to_ms))
+        formats.iter().find_map(read).or_else(|| {
+            sql_datetime::read_timestamp(trimmed, zone).filter(|_| is_iso).map(sql_datetime::to_ms)
+        })
     };
     let value = match (schema.logical(), &schema.kind) {
         (Some(Logical::Decimal(scale)), _) => {
@@ -203,7 +202,7 @@ pub(super) fn parse(
         }
         (Some(Logical::Time), _) => {
             let plain = || {
-                moment::read_time(trimmed)
+                sql_datetime::read_time(trimmed)
                     .filter(|time| !trimmed.contains([' ', '+', '-']) && *time < 1000 * DAY_MS)
                     .map(|time| time / 1000)
             };

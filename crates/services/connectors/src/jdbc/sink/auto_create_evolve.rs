@@ -8,7 +8,7 @@ use connect::data::{Kind, Logical};
 use connect::{Error, Result};
 
 use super::fields_and_primary_key::Form;
-use crate::common::moment::Zone;
+use crate::common::sql_datetime::Zone;
 use crate::jdbc::database::{Database, TableColumn, TableId, Target};
 use crate::jdbc::dialect::{Dialect, NewColumn, Writing};
 

@@ -5,7 +5,7 @@ use connect::data::Decimal;
 use connect::{Schema, SchemaRef, Value};
 
 use super::rounding_check::Digits;
-use crate::common::moment::{self, Zone};
+use crate::common::sql_datetime::{self, Zone};
 use crate::jdbc::dialect::{Dialect, Writing};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,14 +66,16 @@ impl Meaning {
     pub(super) fn apply(self, value: &mut Value, writing: &Writing) {
         let sqlite = writing.dialect == Dialect::Sqlite;
         let moment = |micros: i64| match writing.dialect {
-            Dialect::Sqlite => Value::Timestamp(moment::to_ms(micros)),
+            Dialect::Sqlite => Value::Timestamp(sql_datetime::to_ms(micros)),
             // Columns without a time zone ignore the offset.
-            dialect => {
-                Value::String(moment::write_timestamp(micros, writing.zone, dialect == Dialect::PostgreSql))
-            }
+            dialect => Value::String(sql_datetime::write_timestamp(
+                micros,
+                writing.zone,
+                dialect == Dialect::PostgreSql,
+            )),
         };
         let meant = match (self, &*value) {
-            (Self::Duration, Value::Int64(micros)) => Value::String(moment::write_time(*micros)),
+            (Self::Duration, Value::Int64(micros)) => Value::String(sql_datetime::write_time(*micros)),
             (Self::Day, Value::Int32(days)) => Value::Date(*days),
             (Self::Time(unit), value) if sqlite => {
                 let ms =
@@ -81,11 +83,11 @@ impl Meaning {
                 ms.map_or_else(|| value.clone(), Value::Time)
             }
             (Self::Time(unit), Value::Int32(_) | Value::Int64(_)) => {
-                Value::String(moment::write_time(value.as_i64().unwrap_or(0).saturating_mul(unit)))
+                Value::String(sql_datetime::write_time(value.as_i64().unwrap_or(0).saturating_mul(unit)))
             }
             (Self::Moment(unit), Value::Int64(count)) => moment(count.saturating_mul(unit)),
             (Self::ZonedMoment, Value::String(text)) => {
-                moment::read_timestamp(text, Zone::default()).map_or_else(|| value.clone(), moment)
+                sql_datetime::read_timestamp(text, Zone::default()).map_or_else(|| value.clone(), moment)
             }
             (Self::VariableScale, number) => match (number.field("scale"), number.field("value")) {
                 (Some(Value::Int32(scale)), Some(Value::Bytes(digits))) => {

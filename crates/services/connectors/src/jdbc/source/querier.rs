@@ -121,7 +121,7 @@ impl Querier {
         // Fall back to the legacy source partition, which has only the table's name and no `protocol`.
         let stored = context.offset(&partition).or_else(|| context.offset(&old?));
         if database.compares_in_utc(&base, &moments).await? {
-            writing.zone = crate::common::moment::Zone::default();
+            writing.zone = crate::common::sql_datetime::Zone::default();
         }
         let position = match stored.filter(|offset| !offset.is_empty()) {
             Some(stored) => Position::read(&stored),

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use connect::{Error, Result};
 
 use super::{Stream, malformed};
-use crate::mysql_cdc::cells::Encoding;
 use crate::mysql_cdc::code_page::CodePage;
 use crate::mysql_cdc::columns::{Column, Type};
 use crate::mysql_cdc::connection::Connection;
-use crate::mysql_cdc::history::{History, TableDefinition};
+use crate::mysql_cdc::row_values::Encoding;
+use crate::mysql_cdc::schema_history::{History, TableDefinition};
 use crate::mysql_cdc::table::Table;
 use crate::mysql_cdc::table_map::{HASH_COLUMN, TableMap};
-use crate::mysql_cdc::{catalog, recovery};
+use crate::mysql_cdc::{catalog, schema_recovery};
 
 /// A captured table, as the binlog described it last.
 pub(super) struct Mapped {
@@ -50,7 +50,7 @@ impl Stream {
         };
         if fitting(history).is_none() {
             history.edit().tables.insert((map.database.to_owned(), map.name.to_owned()), None);
-            recovery::complete(history, &self.committed, &self.settings).await?;
+            schema_recovery::complete(history, &self.committed, &self.settings).await?;
         }
         fitting(history).ok_or_else(|| {
             Error::fatal(format!(

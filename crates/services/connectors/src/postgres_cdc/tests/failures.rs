@@ -149,7 +149,7 @@ fn mutated_messages_and_dates_do_not_panic() {
         accepted += usize::from(crate::postgres_cdc::pgoutput::read(&random.mutated(&messages)).is_ok());
         let text =
             random.mutated_text(&["2024-02-29 23:59:59.123456+05:30", "0044-03-15 BC", "Thu, 1 Feb 24 1 PM"]);
-        crate::common::moment::read_timestamp(&text, Default::default());
+        crate::common::sql_datetime::read_timestamp(&text, Default::default());
         if let Ok(format) = connect::transform::DateFormat::parse(&random.mutated_text(&[
             "yyyy-MM-dd HH:mm:ss.SSSXXX",
             "EEE, d MMM yy h a",

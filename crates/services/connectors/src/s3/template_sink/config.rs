@@ -3,7 +3,7 @@
 use connect::config::{Config, ConfigKey, Properties, Type, Validator};
 use connect::{Error, Result};
 
-use crate::common::keys::{joined, key};
+use crate::common::config_keys::{joined, key};
 use crate::common::object_storage::{self, Encryption, Store};
 
 const CURRENT: &[ConfigKey] = &[

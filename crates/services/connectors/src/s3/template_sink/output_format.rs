@@ -8,9 +8,9 @@ use connect::converter::AvroEncoder;
 use connect::{Config, Error, Result, Schema, SchemaAndValue, SchemaRef, SinkRecord, Struct, Value};
 
 use crate::common::avro_file::Codec;
-use crate::common::moment;
 use crate::common::object_formats::{Body, Entry, Format, gzip};
 use crate::common::parquet_file::ColumnCodec;
+use crate::common::sql_datetime;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -123,7 +123,7 @@ impl Layout {
                 |time| {
                     format!(
                         "\"{}\"",
-                        moment::write_instant(
+                        sql_datetime::write_instant(
                             time.saturating_mul(1000),
                             if time % 1000 == 0 { 0 } else { 3 }
                         )

@@ -1,6 +1,7 @@
-//! Offsets of groups in lines of comma-separated values, as `--export` prints them and [`wanted_offsets`] reads them.
+//! Offsets of groups in lines of comma-separated values, as `--export` prints them and
+//! [`reset_offsets_file`] reads them.
 //!
-//! [`wanted_offsets`]: crate::tools::wanted_offsets
+//! [`reset_offsets_file`]: crate::tools::reset_offsets_file
 
 use base::ids::Offset;
 use client::TopicPartition;

@@ -15,8 +15,8 @@ use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::Arguments;
 use crate::time;
 use crate::tools::hash_order::walked_partitions;
+use crate::tools::reset_offsets_file::{self, Wanted};
 use crate::tools::table::{Width, table};
-use crate::tools::wanted_offsets::{self, Wanted};
 
 /// The mutually exclusive flags that select the target offset.
 pub(super) const SCENARIOS: [&str; 8] = [
@@ -253,7 +253,7 @@ impl Reset<'_> {
                 self.at_time(partitions, time::now_ms().saturating_sub(age_ms), console).await
             }
             Scenario::FromFile(file) => {
-                let mut wanted = wanted_offsets::read(file)?;
+                let mut wanted = reset_offsets_file::read(file)?;
                 if let Some(one) = wanted.iter().find(|one| one.group.is_none() && !is_single(self.arguments))
                 {
                     return failed(format!(

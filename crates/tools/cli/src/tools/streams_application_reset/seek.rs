@@ -11,7 +11,7 @@ use crate::failure::{Failure, Result, failed};
 use crate::flags::Arguments;
 use crate::time;
 use crate::tools::hash_order::walked_partitions;
-use crate::tools::wanted_offsets;
+use crate::tools::reset_offsets_file;
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 
@@ -72,7 +72,7 @@ impl Reset<'_> {
             return self.at_time(partitions, time::now_ms().saturating_sub(age_ms), console).await;
         }
         if let Some(file) = arguments.get("from-file") {
-            let wanted = wanted_offsets::read(file).inspect_err(|_| {
+            let wanted = reset_offsets_file::read(file).inspect_err(|_| {
                 console.error(format_args!("ERROR: Resetting offsets failed."));
             })?;
             let wanted: BTreeMap<_, _> = wanted.into_iter().map(|one| (one.partition, one.offset)).collect();

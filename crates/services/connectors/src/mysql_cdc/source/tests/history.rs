@@ -1,7 +1,7 @@
 //! Servers whose binlogs have no column names.
 
 use super::*;
-use crate::mysql_cdc::history::History;
+use crate::mysql_cdc::schema_history::History;
 use crate::mysql_cdc::{catalog, ddl};
 
 /// Each statement is followed by a comparison with the server's catalog.

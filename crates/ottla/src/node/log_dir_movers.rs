@@ -12,7 +12,7 @@ use broker::moves::Turn;
 use net::clock::SystemClock;
 use replication::throttle::Throttle;
 
-use super::threads::Parking;
+use super::thread_wakers::Parking;
 
 /// The most bytes copied from one replica before moving on to the next.
 const TURN_BYTES: usize = 1 << 20;

@@ -13,7 +13,7 @@ use net::clock::SystemClock;
 use share::coordinator::ShareCoordinator;
 
 use super::coordinators::CoordinatorThread;
-use super::runner::{Runner, Worker};
+use super::inline_worker::{Runner, Worker};
 
 /// The running share coordinators and share worker.
 pub struct ShareThreads {

@@ -21,8 +21,8 @@ use terminal::{progress, time};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 
-use super::board::Board;
 use super::delivery::deliver;
+use super::group_view::Board;
 use super::latencies::Latencies;
 use super::member::{CLASSIC, CONSUMER};
 use super::process::{Process, Said, Who};

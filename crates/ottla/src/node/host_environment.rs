@@ -28,11 +28,11 @@ use super::coordinators::CoordinatorThread;
 use super::fetchers::FetcherPool;
 use super::log_dirs::{self, Threads};
 use super::random::SystemRandom;
-use super::remote::RemoteThreads;
 use super::security::NodeSecurity;
 use super::shards::ShardThreads;
-use super::shares::ShareThreads;
-use super::threads::Parking;
+use super::share_groups::ShareThreads;
+use super::thread_wakers::Parking;
+use super::tiered_storage::RemoteThreads;
 use super::write_back::Syncs;
 
 /// The maximum size of a response from another node, such as a Fetch or FetchSnapshot response.

@@ -18,7 +18,7 @@ use base::time::{MonoTime, Now};
 use broker::queue::Queue;
 use net::clock::SystemClock;
 
-use super::threads::Parking;
+use super::thread_wakers::Parking;
 
 /// How many times a submitter drains the queue before it hands over to the dedicated thread.
 const TURNS: usize = 16;

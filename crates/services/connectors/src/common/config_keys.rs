@@ -29,6 +29,6 @@ pub(crate) const fn concat<const N: usize>(tables: &[&[ConfigKey]]) -> [ConfigKe
 
 /// A table that consists of other tables.
 macro_rules! joined {
-    ($($table:expr),+) => { &$crate::common::keys::concat::<{ 0 $(+ $table.len())+ }>(&[$($table),+]) };
+    ($($table:expr),+) => { &$crate::common::config_keys::concat::<{ 0 $(+ $table.len())+ }>(&[$($table),+]) };
 }
 pub(crate) use joined;

@@ -26,19 +26,19 @@ use transactions::TransactionCoordinator;
 use super::Settings;
 use super::cleaner::{CleanerMetrics, CleanerThreads};
 use super::coordinators::CoordinatorThread;
-use super::descriptors::Budget;
+use super::host_environment::Machine;
 use super::http::{self, Observed};
 use super::listeners::{self, Bound, Service};
+use super::log_dir_movers::MoverThreads;
 use super::log_dirs::{self, Threads};
 use super::logging;
-use super::machine::Machine;
 use super::metadata::MetadataThread;
-use super::movers::MoverThreads;
-use super::remote::RemoteThreads;
+use super::open_file_limit::Budget;
 use super::scrubber::ScrubberThread;
 use super::security::NodeSecurity;
 use super::shards::ShardThreads;
-use super::shares::ShareThreads;
+use super::share_groups::ShareThreads;
+use super::tiered_storage::RemoteThreads;
 use crate::services::Context;
 
 /// The default address of `/metrics` and `/healthz`. It is not an error if this port is in use.

@@ -15,7 +15,7 @@ use operations::tiers::{Backup, ObjectStorage};
 use operations::{Session, Target};
 use tokio::runtime::Runtime;
 
-use super::threads::Parking;
+use super::thread_wakers::Parking;
 
 /// Tiered storage on this machine.
 pub struct RemoteThreads {

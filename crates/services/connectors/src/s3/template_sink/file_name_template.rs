@@ -3,7 +3,7 @@
 use connect::transform::DateFormat;
 use connect::{Config, Error, Result, SinkRecord};
 
-use crate::common::moment::{self, Zone};
+use crate::common::sql_datetime::{self, Zone};
 
 /// S3's limit.
 const NAME_MAX: usize = 1024;
@@ -107,7 +107,7 @@ impl Template {
         } else {
             Some(jiff::Timestamp::now().as_millisecond())
         };
-        Ok(moment::local_ms(time.ok_or_else(|| Error::data("the record has no timestamp"))?, self.zone))
+        Ok(sql_datetime::local_ms(time.ok_or_else(|| Error::data("the record has no timestamp"))?, self.zone))
     }
 
     /// Without `start_offset`, it returns what all objects of the record's group have in common.

@@ -11,8 +11,8 @@ use super::catalog::{self, Listed, literal};
 use super::config::Settings;
 use super::connection::{Connection, split_row, text};
 use super::ddl::Mentions;
-use super::history::{History, TableName};
 use super::position::{FIRST_EVENT, Position};
+use super::schema_history::{History, TableName};
 use super::statement::{Statement, classify, tokens};
 
 /// Adds the captured tables that `history` lacks at `position`, as far as the catalog describes them.

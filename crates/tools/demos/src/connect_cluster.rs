@@ -11,7 +11,7 @@ use terminal::failure::{Failure, Result, failed};
 use terminal::progress;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::cast::{configuration, configure_node};
+use super::group_processes::{configuration, configure_node};
 use super::ports::free_address;
 use super::process::{Process, Said, Who};
 use super::{NODE, WORKER};
