@@ -4,6 +4,8 @@
 //! allows. Every read, with or without TLS, passes the allowance check in `Socket::poll_read`. The `ottla`
 //! test `ten_thousand_stalled_logins_cost_little_and_time_out` checks the resulting memory use.
 
+mod unauthenticated_limits;
+
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,29 +16,15 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::io::poll_read_buf;
 use tokio_util::sync::PollSemaphore;
 
-/// The timeout of the TLS handshake, and separately of the SASL exchange.
-pub const LOGIN_TIMEOUT_MS: i64 = 10_000;
-/// Bytes that any connection may send before it has authenticated. A TLS handshake with SCRAM fits.
-const LOGIN_BYTES_FREE: usize = 4096;
-/// How many connections at a time may exceed `LOGIN_BYTES_FREE`, for a certificate chain or a large token.
-const LARGE_LOGINS: usize = 64;
+use self::unauthenticated_limits::{Allowance, LOGIN_BYTES_FREE};
+pub use self::unauthenticated_limits::{LOGIN_TIMEOUT_MS, LoginBudget};
+
 /// rustls reads 4 KiB at a time, so ciphertext is buffered to save system calls.
 const READ_BUFFER: usize = 60 * 1024;
-
-/// Bounds the memory of all unauthenticated connections of a listener.
-#[derive(Clone, Debug)]
-pub struct LoginBudget(Arc<Semaphore>);
-
-impl Default for LoginBudget {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(LARGE_LOGINS)))
-    }
-}
 
 /// A TCP connection, with or without TLS.
 pub struct Transport(Layer);
@@ -51,12 +39,6 @@ struct Socket {
     allowance: Option<Box<Allowance>>,
     /// Present under TLS. Holds no memory while the connection is idle.
     buffer: Option<BytesMut>,
-}
-
-struct Allowance {
-    free: usize,
-    large: PollSemaphore,
-    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl From<TcpStream> for Transport {

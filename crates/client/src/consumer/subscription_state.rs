@@ -9,6 +9,8 @@
 //! response that was requested under another version, so no record fetched before a seek is returned after it
 //! (test `a_seek_drops_what_was_fetched_ahead`).
 
+mod records_before_errors;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -270,56 +272,6 @@ impl SubscriptionState {
             }
         }
         plan
-    }
-
-    /// Returns up to `max_records` buffered records, rotating through the partitions so that none starves. A
-    /// partition's error is returned only if no record has been collected before it.
-    pub(super) fn take(&mut self, max_records: usize) -> Result<Vec<ConsumerRecord>> {
-        let mut records = Vec::new();
-        let order: Vec<TopicPartition> = match &self.last {
-            None => self.partitions.keys().cloned().collect(),
-            Some(last) => {
-                use std::ops::Bound::{Excluded, Included, Unbounded};
-                let after = self.partitions.range((Excluded(last.clone()), Unbounded));
-                let before = self.partitions.range((Unbounded, Included(last.clone())));
-                after.chain(before).map(|(partition, _)| partition.clone()).collect()
-            }
-        };
-        for partition in order {
-            let assigned = self.partitions.get_mut(&partition).expect("the key was just read from this map");
-            if assigned.paused {
-                continue;
-            }
-            while records.len() < max_records {
-                match assigned.next(&partition, &mut self.decompressors) {
-                    Ok(Some(record)) => records.push(record),
-                    Ok(None) => break,
-                    Err(error) => {
-                        assigned.error = Some(error.at(&partition, assigned.offset()));
-                        break;
-                    }
-                }
-            }
-            if records.is_empty() {
-                if let Some(error) = &assigned.error {
-                    // The next poll serves the other partitions before it returns this error again.
-                    self.last = Some(partition);
-                    return Err(error.clone());
-                }
-                if assigned.position == Position::Missing {
-                    return Err(no_position(&partition));
-                }
-            } else {
-                self.last = Some(partition);
-            }
-            if records.len() >= max_records {
-                break;
-            }
-        }
-        match &self.subscription_error {
-            Some(error) if records.is_empty() => Err(error.clone()),
-            _ => Ok(records),
-        }
     }
 }
 

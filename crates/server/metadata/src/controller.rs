@@ -16,6 +16,7 @@ pub mod delegation_tokens;
 pub mod elect_leaders;
 mod partition_leader_election;
 mod producer_ids;
+mod reassignment_completion;
 pub mod reassignments;
 pub mod replica_placement;
 pub mod request;

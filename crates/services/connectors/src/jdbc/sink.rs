@@ -11,13 +11,14 @@ mod auto_create_evolve;
 mod batch;
 mod debezium_types;
 mod fields_and_primary_key;
+mod rejected_record_isolation;
 mod rounding_check;
 
 use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Importance, Properties, Type, Validation, Validator, Width};
 use connect::{
-    Connector, Error, ErrorKind, OffsetChanges, Plugin, Result, SinkRecord, SinkTask, SinkTaskContext, Tasks,
+    Connector, Error, OffsetChanges, Plugin, Result, SinkRecord, SinkTask, SinkTaskContext, Tasks,
     async_trait,
 };
 
@@ -220,31 +221,6 @@ impl SinkTask for JdbcSinkTask {
 }
 
 impl JdbcSinkTask {
-    /// Writes records in one transaction. After a data error it writes the halves in order, down to the record at fault.
-    async fn write(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let mut parts = vec![records];
-        while let Some(part) = parts.pop() {
-            match (self.attempt(part).await, part) {
-                (Ok(()), _) => {}
-                (Err(error), _) if error.kind() != ErrorKind::Data => return Err(error),
-                (Err(error), [record]) => {
-                    self.context
-                        .report(record, error.within(format!("{}@{}", record.origin, record.offset)))
-                        .await?;
-                }
-                (Err(_), _) => {
-                    let (first, second) = part.split_at(part.len() / 2);
-                    parts.extend([second, first]);
-                    continue;
-                }
-            }
-            for last in part.chunk_by(|a, b| a.origin == b.origin).filter_map(<[_]>::last) {
-                self.context.written(last);
-            }
-        }
-        Ok(())
-    }
-
     async fn attempt(&mut self, records: &[SinkRecord]) -> Result<()> {
         let database = match &mut self.database {
             Some(database) => database,

@@ -1,0 +1,32 @@
+//! Finds the record that the database rejects by bisecting its batch, reports it, and writes the others.
+
+use connect::{ErrorKind, Result, SinkRecord};
+
+use super::JdbcSinkTask;
+
+impl JdbcSinkTask {
+    /// Writes records in one transaction. After a data error it writes the halves in order, down to the record at fault.
+    pub(super) async fn write(&mut self, records: &[SinkRecord]) -> Result<()> {
+        let mut parts = vec![records];
+        while let Some(part) = parts.pop() {
+            match (self.attempt(part).await, part) {
+                (Ok(()), _) => {}
+                (Err(error), _) if error.kind() != ErrorKind::Data => return Err(error),
+                (Err(error), [record]) => {
+                    self.context
+                        .report(record, error.within(format!("{}@{}", record.origin, record.offset)))
+                        .await?;
+                }
+                (Err(_), _) => {
+                    let (first, second) = part.split_at(part.len() / 2);
+                    parts.extend([second, first]);
+                    continue;
+                }
+            }
+            for last in part.chunk_by(|a, b| a.origin == b.origin).filter_map(<[_]>::last) {
+                self.context.written(last);
+            }
+        }
+        Ok(())
+    }
+}
