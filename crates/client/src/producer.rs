@@ -5,8 +5,10 @@
 //!   ▲ waits for buffer memory                                         │
 //!   └────────────── batch completes, memory is released ◄─────────────┘
 //! ```
-//! Invariant: incomplete records never hold more than `buffer_memory` bytes, except that a single larger
-//! record is admitted alone. A semaphore with one permit per byte enforces this.
+//! Invariant: the estimated uncompressed sizes of the records in incomplete batches total at most
+//! `buffer_memory`, except that a larger record is admitted alone and a split batch releases all its memory
+//! with its last half. Spare batch capacity is not counted. A semaphore with one permit per byte enforces
+//! this; no test measures the total.
 
 mod accumulator;
 mod batch;

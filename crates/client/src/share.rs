@@ -5,10 +5,11 @@
 //!                    ▲ assignment
 //!                  membership task ──► the group's coordinator
 //! ```
-//! Invariant: records are acquired only on behalf of a poll, and an acknowledgement is reported as successful
-//! only after the partition's leader has confirmed it (test
-//! `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch`). A record without that
-//! confirmation may be delivered again.
+//! Invariant: only a poll that finds no records permits a fetch, though the fetch may be sent, and acquire
+//! records, after that poll has returned. An acknowledgement is reported as successful only after the leader
+//! has confirmed it; otherwise the record may be delivered again. The test
+//! `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch` checks both, but not a poll
+//! that times out or is cancelled.
 //!
 //! ```no_run
 //! use client::share::{AcknowledgeType, AcknowledgementMode, ShareConsumer};
@@ -110,7 +111,7 @@ impl Shared {
     }
 }
 
-/// Stops fetching when a poll returns or is cancelled.
+/// Stops repeated fetching when a poll returns or is cancelled. One more round of fetches may still start.
 struct PollGuard<'a>(&'a Shared);
 
 impl Drop for PollGuard<'_> {

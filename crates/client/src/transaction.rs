@@ -20,8 +20,9 @@
 //! `transaction.version` 2, the default in new clusters since Apache Kafka 4.0.
 //!
 //! Invariant: a transaction commits only after every record sent in it is acknowledged. A commit flushes the
-//! producer, and fails if any record of the transaction failed (test `only_complete_transactions_commit`, in
-//! the `streams` crate).
+//! producer, and fails if any record of the transaction failed. The `streams` test
+//! `only_complete_transactions_commit` covers a record that `send` rejects, not one whose delivery fails
+//! later.
 
 mod offsets;
 mod state;

@@ -1,10 +1,11 @@
 //! The task that drives one socket and its session: reads frames, passes them to the session and writes its
 //! output.
 //!
-//! Invariant (backpressure): nothing is read while the session accepts no frames, a memory permit is
-//! unavailable, or `SEND_QUEUE_LIMIT` bytes of responses are queued. TCP flow control therefore stalls a
-//! client that sends without reading, and its memory use is bounded. `read` is the only reader and checks all
-//! three first.
+//! Invariant (backpressure): nothing is read while the session accepts no frames, `SEND_QUEUE_LIMIT` bytes of
+//! responses are queued, or a partly read large frame waits for its memory permit (none is needed before a
+//! login). TCP flow control therefore stalls a client that sends without reading, although responses to
+//! requests already dispatched may exceed the limit. `read` is the only reader and checks all three first; no
+//! unit test covers it.
 
 use std::io;
 use std::pin::{Pin, pin};

@@ -3,11 +3,11 @@
 //! ```text
 //! | size: i32 | header and body: size bytes | size: i32 | …
 //! ```
-//! Invariant: no memory is allocated for a frame before its size is validated (test
-//! `impossible_sizes_are_refused_before_memory_is_taken`). The caller takes a large frame's memory permit
-//! before it calls `read`. `read` gives a large frame a buffer with room for all of it and the next size
-//! prefix, so that it is not reallocated. Before a login, `read_incrementally` grows the buffer only as bytes
-//! arrive.
+//! Invariant: no allocation is sized by a frame's size prefix before [`Framing::next`] has validated it. The
+//! test `impossible_sizes_are_refused_before_memory_is_taken` checks the errors, not the allocations. A
+//! caller with a memory pool takes a large frame's permit before it calls `read`, which gives that frame a
+//! buffer with room for all of it and the next size prefix, so that it is not reallocated. Before a login,
+//! `read_incrementally` grows the buffer only as bytes arrive.
 
 use std::cell::Cell;
 

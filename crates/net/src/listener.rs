@@ -1,11 +1,11 @@
 //! Listening sockets: the accept loop, connection limits and eviction of idle connections.
 //!
-//! Invariants:
+//! Invariants (the tests check the admission decisions, not the accept loop):
 //! - While the node or a listener is at `max.connections`, its accept loop holds one connection unserved and
 //!   accepts no more. The protected listener is exempt from the node's limit (tests
 //!   `admission_waits_until_a_connection_closes` and
 //!   `listeners_have_own_limits_and_the_protected_one_may_exceed_the_nodes`).
-//! - A connection from an address at its per-IP limit is closed before any byte is read (test
+//! - Otherwise, a connection from an address at its per-IP limit is closed before any byte is read (test
 //!   `connections_are_counted_in_all_and_per_address`).
 
 use std::collections::{BTreeMap, HashMap};

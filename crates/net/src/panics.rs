@@ -1,7 +1,8 @@
 //! Decides what a panic ends: a request, a query or task, a service, or the process.
 //!
-//! Invariant: after [`abort_by_default`], a panic unwinds only where code has opted in, which the broker
-//! never does (test `a_thread_that_has_not_opted_in_aborts_the_process`).
+//! Invariant: after [`abort_by_default`], a panic unwinds only where code has opted in. The broker's request
+//! and replication threads do not; its tiered storage I/O threads and the services do. The test
+//! `a_thread_that_has_not_opted_in_aborts_the_process` checks the default, not who opts in.
 #![expect(clippy::disallowed_methods, reason = "failpoints are files, and the test starts a process")]
 
 use std::cell::RefCell;

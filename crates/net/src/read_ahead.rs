@@ -8,9 +8,10 @@
 //!  file   … | sent | chunk | prefetched, up to WINDOW_MAX |        for sequential readers
 //!                                                         ^ until
 //! ```
-//! Invariant: a network thread sends only cached pages, unless the kernel evicts one between the check and
-//! the send (test `a_cold_range_is_cached_once_it_is_ready`). Recently written data is cached, so it costs
-//! one check and no state (test `cached_data_is_ready_without_a_window`).
+//! Invariant: a network thread sends a chunk only after it was loaded or its sampled pages were found cached
+//! (test `a_cold_range_is_cached_once_it_is_ready`). The send can still block if another page is cold, one is
+//! evicted meanwhile, or the file system cannot tell. Recently written data is cached, so it costs one check
+//! and no state (test `cached_data_is_ready_without_a_window`).
 
 use std::io::IoSliceMut;
 use std::os::fd::BorrowedFd;

@@ -1,8 +1,9 @@
 //! A TCP connection, with or without TLS.
 //!
-//! Invariant: until it has authenticated, an accepted connection is read only as far as the [`LoginBudget`]
-//! allows. Every read, with or without TLS, passes the allowance check in `Socket::poll_read`. The `ottla`
-//! test `ten_thousand_stalled_logins_cost_little_and_time_out` checks the resulting memory use.
+//! Invariant: from [`Transport::accept`] until [`Transport::finish_login`], at most `LOGIN_BYTES_FREE` bytes
+//! are read unless the connection holds a permit of the [`LoginBudget`]; then the caller's frame limit bounds
+//! its memory. `Socket::poll_read` enforces it, with or without TLS. The `ottla` test
+//! `ten_thousand_stalled_logins_cost_little_and_time_out` checks the resulting memory use.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

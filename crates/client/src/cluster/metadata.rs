@@ -1,8 +1,10 @@
 //! Immutable snapshots of cluster metadata: brokers, topics and partition leaders.
 //!
-//! Invariant: while a topic keeps its ID, a cached partition's leader epoch never decreases (KIP-320), so a
-//! lagging broker's response cannot undo a newer one (tests `a_leader_epoch_never_goes_back` and
-//! `a_leader_hint_is_applied_only_with_a_newer_epoch`).
+//! Invariant: while a partition stays cached under one topic ID, its leader epoch never decreases (KIP-320),
+//! so a lagging broker cannot restore a former leader (tests `a_leader_epoch_never_goes_back` and
+//! `a_leader_hint_is_applied_only_with_a_newer_epoch`). A response that lists the topic without the
+//! partition, as with a topic error, or under another ID discards the cached epoch; these tests cover neither
+//! case.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

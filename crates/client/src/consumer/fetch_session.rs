@@ -5,9 +5,10 @@
 //! id 7, epoch 1: changed and forgotten partitions ──► only partitions with new data
 //! id 7, epoch 2: …
 //! ```
-//! Invariant: `session_partitions` equals the broker's session state once the broker has handled the last
-//! request built (test `incremental_fetches_send_only_changes`). After any failure the next request is a full
-//! one (test `a_session_that_is_gone_begins_anew`).
+//! Invariant: in an open session, `session_partitions` equals the broker's session state once the last
+//! request built has succeeded (test `incremental_fetches_send_only_changes`, which checks only the
+//! requests). After a failed request or a top-level error, but not a partition error, the next request is a
+//! full one (test `a_session_that_is_gone_begins_anew`).
 
 use std::collections::BTreeMap;
 

@@ -4,8 +4,9 @@
 //! Consumer ──subscribe, poll──► member (state machine, either protocol) ◄──► driver task ──► coordinator
 //!          ──commit───────────► commit task, in order ─────────────────────────────────────► coordinator
 //! ```
-//! Invariant: the application's assignment changes only inside `poll`, `unsubscribe` and `close`. The member
-//! only queues rebalance events (test `an_eager_member_gives_up_everything_before_it_joins_again`).
+//! Invariant: a subscribed consumer's assignment changes only inside `poll`, `unsubscribe` and `close`,
+//! because the member has no access to it and only queues rebalance events. The test
+//! `an_eager_member_gives_up_everything_before_it_joins_again` checks only the member's side.
 
 mod assignor;
 mod classic;

@@ -5,9 +5,9 @@
 //!                │ buffered records   │ next fetch
 //! ──────────────▼────────────────────▼──────────► offsets
 //! ```
-//! Invariant: every seek changes the partition's `version` (asserted in `seek`). The fetcher discards a
-//! response that was requested under another version, so no record fetched before a seek is returned after it
-//! (test `a_seek_drops_what_was_fetched_ahead`).
+//! Invariant: no record fetched before a seek is returned after it. A seek discards the buffered records and
+//! changes the partition's `version` (asserted in `seek`; test `a_seek_drops_what_was_fetched_ahead`). The
+//! fetcher discards a response that was requested under another version, which that test does not cover.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

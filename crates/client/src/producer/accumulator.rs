@@ -6,9 +6,10 @@
 //! drain ◄── [ retried, retried, closed, … ]                retries are reinserted in batch ID order
 //! ```
 //! Invariants:
-//! - Batch IDs increase in creation order, and each queue is sorted by ID (asserted in `reenqueue`).
-//! - A batch is retried only when no earlier batch of its partition is in flight, so retries preserve order
-//!   (test `retries_keep_the_order`).
+//! - Each queue is sorted by batch ID, which follows append order (debug assertion in
+//!   `PartitionQueue::reenqueue`).
+//! - A batch is retried only when no earlier batch of its partition is in flight, so retries are sent in
+//!   order (test `retries_keep_the_order`). Without idempotence, a later batch may be appended first.
 //! - Sequence numbers are assigned in batch ID order (asserted in `SequenceTracker::assign_sequence`).
 
 mod idempotence;

@@ -1,8 +1,8 @@
 //! A producer batch: the records for one partition that are sent, retried and acknowledged together.
 //!
-//! Invariant: after its first send, a batch's bytes change only in producer ID, epoch, base sequence and CRC,
-//! so the broker can deduplicate a retry (test
-//! `a_retry_has_the_same_bytes_and_a_new_stamp_a_valid_checksum`).
+//! Invariant: a retry is byte-identical, so the broker can deduplicate it, unless an epoch bump or a new
+//! producer ID has rewritten the producer ID, epoch, base sequence and CRC (test
+//! `a_retry_has_the_same_bytes_and_a_new_stamp_a_valid_checksum`). A split creates new batches.
 
 use std::fmt;
 use std::sync::Arc;

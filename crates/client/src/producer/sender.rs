@@ -1,8 +1,9 @@
 //! The producer's background task: drains the accumulator, sends Produce requests and handles the responses.
 //!
-//! Invariant: requests to one leader are written in drain order, because only this task enqueues them on the
-//! connection. Spawned tasks only wait for the responses. The test
-//! `every_record_is_appended_once_and_in_order` checks the order under faults.
+//! Invariant: requests on one connection are written in drain order, because only this task enqueues them.
+//! Spawned tasks only wait for the responses. A request on a failed connection may still be handled after
+//! those on its replacement. The test `every_record_is_appended_once_and_in_order` checks only the resulting
+//! log order, with idempotence and under faults.
 
 use std::collections::HashMap;
 use std::sync::Arc;

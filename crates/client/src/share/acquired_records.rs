@@ -1,8 +1,10 @@
 //! The records that one fetch acquired, and the outcome that the application has set for each.
 //!
-//! Invariant: given disjoint acquired ranges, as a correct broker sends them, every acquired offset is either
-//! held for the application or acknowledged on its behalf: as a gap if the log has no record there (test
-//! `only_acquired_records_are_delivered_and_missing_offsets_are_gaps`), and as released if the record could not be read (test `records_that_cannot_be_read_are_released`).
+//! Invariant: given valid, disjoint acquired ranges, `Decoder::decode` either holds each acquired offset for
+//! the application or prepares its acknowledgement: a gap if the batches read have no data record there (test
+//! `only_acquired_records_are_delivered_and_missing_offsets_are_gaps`), and a release if it lies beyond what
+//! could be read (test `records_that_cannot_be_read_are_released`). A [`Delivery`] that expires or loses its
+//! session sends neither.
 
 use std::collections::BTreeMap;
 

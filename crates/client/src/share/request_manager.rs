@@ -1,8 +1,10 @@
 //! Decides which request goes to which leader, and applies the responses. No I/O.
 //!
-//! Invariant: a fetch is sent only while the application holds no records and none are buffered for it (test
-//! `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch`). Acknowledgements therefore
-//! never queue behind a fetch that waits for data.
+//! Invariant: a fetch is sent only while the application holds no records and none are buffered for it.
+//! Acknowledgements therefore never queue behind a fetch that waits for data, although piggybacked ones get
+//! their result only with its response. The test
+//! `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch` covers held records, not
+//! buffered ones.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Authentication and authorization: the principal behind a request, and the operations it may perform.
 //!
-//! Invariant: with an authorizer, only super users are served until the node has loaded the cluster's ACLs.
-//! `BrokerSession::admit` and the Envelope handler enforce it, and [`Rights`] denies everything until then.
+//! Invariant: with an authorizer, only super users are served until the node has loaded the cluster's ACLs,
+//! except for ApiVersions and the SASL exchange. `BrokerSession::admit` and the Envelope handler enforce it,
+//! and [`Rights`] denies other users everything until then. No unit test covers it.
 
 mod acl_checks;
 pub(crate) mod audit;

@@ -4,9 +4,10 @@
 //! ```text
 //!  a follower catches up or lags ─► pending ─► in flight ─► new metadata, or a rejection ─► shard
 //! ```
-//! Invariant: a change is retried if its response is lost or comes from a controller with stale metadata,
-//! because the active controller may have committed it. The stale controller case is checked by the test
-//! `only_a_stale_controller_causes_a_retry`.
+//! Invariant: unless a newer change for the partition is pending, a change is retried if the request fails as
+//! a whole or the partition gets NOT_CONTROLLER, because the active controller may have committed it. No
+//! other partition error is retried. The test `only_a_stale_controller_causes_a_retry` covers partition
+//! errors, not a failed request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

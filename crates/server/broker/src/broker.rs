@@ -1,9 +1,10 @@
 //! The state that all connections of a node share: the metadata image, the hosted partitions, the fetch
 //! sessions, and the handles to the controller and the coordinators.
 //!
-//! Invariant: only [`crate::replica_manager`] changes the image and the partition table, in this order: a
-//! topic's logs are created before the image lists it, and are removed after the image no longer does.
-//! [`crate::replica_manager`] describes the exception and the test.
+//! Invariant: on a node with the broker role, only [`crate::replica_manager`] changes the image and the
+//! partition table, in this order: a replica's log is created before the image assigns it here, unless the
+//! creation fails, and is removed after the image no longer does. [`crate::replica_manager`] describes the
+//! exception for a recreated topic, and the tests.
 
 mod directories;
 mod endpoints;

@@ -1,8 +1,9 @@
 //! Collects the results of a Produce request's partitions, which shards complete on their own threads.
 //!
-//! Invariant: each partition is completed exactly once, by a validation error, its shard or the timeout. The
-//! response is sent when the last one is. `PendingProduce::finish_if_complete` asserts that none is pending
-//! then.
+//! Invariant: a partition keeps its first result, from a validation error, its shard or the timeout
+//! (`acks=all` only); a batch that timed out may still be committed. The response is sent only when none is
+//! pending, which `PendingProduce::finish_if_complete` asserts in debug builds. No unit test covers
+//! partitions that complete concurrently.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,10 +1,10 @@
 //! Looks up a partition's offset by timestamp, or a special offset such as earliest or latest, for
 //! ListOffsets and for tiered storage.
 //!
-//! Invariants: the latest offset and the result of a search respect the request's isolation level, and the
-//! latest offset that a consumer sees never decreases across leader changes (KIP-207). The high watermark
-//! bound and the leader change are checked by the test
-//! `new_leader_returns_offset_not_available_until_its_high_watermark_catches_up`.
+//! Invariants: for a consumer, the latest offset and the result of a search respect the isolation level, and
+//! the latest offset never decreases across clean leader elections (KIP-207).
+//! The test `new_leader_returns_offset_not_available_until_its_high_watermark_catches_up` checks the high
+//! watermark bound and the leader change, but not `read_committed`.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset, PartitionIndex};

@@ -4,10 +4,10 @@
 //! ```text
 //!  publish(image, delta):  create new logs ─► publish the image ─► release and rename deleted logs
 //! ```
-//! Invariant: a topic's logs are created before clients see it, so the first Produce after CreateTopics finds
-//! its partition. A deleted topic's logs are released only after clients no longer see it, unless a new topic
-//! in the same update takes its name. That case is checked by the test
-//! `topic_recreated_in_one_update_gets_a_new_log`, and the order by the simulator tests in `seeds.rs`.
+//! Invariant: a topic's logs are created before this broker's clients see it, so a Produce that follows finds
+//! its partition, unless the log could not be created. A deleted topic's logs are released only after clients
+//! no longer see it, unless a new topic in the same update takes its name. The test
+//! `topic_recreated_in_one_update_gets_a_new_log` checks that last case; no test checks the order.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

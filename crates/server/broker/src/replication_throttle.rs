@@ -1,7 +1,8 @@
 //! Replication throttling during partition reassignments (KIP-73).
 //!
-//! Invariant: an ISR member is never throttled. The follower side is checked by the `ottla` test
-//! `an_in_sync_follower_is_not_throttled`.
+//! Invariant: a replica that is in the ISR in this broker's metadata is not throttled, although a fetch delay
+//! that began before it joined still runs out. The `ottla` test `an_in_sync_follower_is_not_throttled` checks
+//! the follower side; no test checks the leader side.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -7,8 +7,9 @@
 //! ```
 //! It has no thread or clock: the caller supplies the operations and the time, and executes the [`Effects`].
 //! Wake-ups are among them, so a connection sees all replies of a run at once. Invariant: a partition has at
-//! most one fsync in flight. `HostedReplica::settle` starts one only while its `syncing` flag is clear, and
-//! the log asserts it when it creates the job.
+//! most one fsync job in the sync pool; a truncation or a directory swap may also fsync on the shard's
+//! thread. `HostedReplica::settle` starts a job only while its `syncing` flag is clear, and the log returns
+//! none while one is in flight.
 
 mod appender;
 mod queue;

@@ -2,9 +2,10 @@
 //! SyncGroup (KIP-62, KIP-345, KIP-394, KIP-429).
 //!
 //! Rebalance state is in memory only and is lost when the coordinator moves. The log holds each group's last
-//! completed generation. Invariant: a group is in memory if it has received a JoinGroup or its record has
-//! members; any other group is Empty and fully described by its record. The tests in `tests/recovery.rs`
-//! check it across failovers and failed appends.
+//! completed generation. Invariant: on the active coordinator, a group that is not in memory is Empty and
+//! fully described by its record. `ClassicGroups::load` and `ClassicGroups::restore` load every record that
+//! has members. Nothing asserts it; `tests/recovery.rs` checks the responses after failovers and failed
+//! appends.
 
 mod group;
 mod join_group;

@@ -8,9 +8,10 @@
 //! A group is fully defined by its records ([`ConsumerGroup`]), so a new coordinator continues where the old
 //! one stopped. Only timers and [`Upkeep`] are not persisted.
 //!
-//! Invariants: a partition is not assigned to a member until its previous owner has revoked it. The group
-//! epoch never decreases, nor does a member's epoch until it leaves or rejoins. The test
-//! `a_partition_belongs_to_one_member_whatever_fails` checks both.
+//! Invariants: a partition is not assigned to a member until its previous owner has revoked it, left or been
+//! fenced; an upgrade takes the classic assignments unchecked. The committed group epoch never decreases
+//! until the group is deleted or downgraded, nor does a member's epoch until it leaves or rejoins. The test
+//! `a_partition_belongs_to_one_member_whatever_fails` checks both, without static or classic members.
 
 pub(crate) mod classic_members;
 mod describe;

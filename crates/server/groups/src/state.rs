@@ -71,7 +71,7 @@ impl Groups {
         self.streams.remove(id);
     }
 
-    /// Applies consecutive OffsetCommit records of one topic. `first` is the stamp of the first.
+    /// Applies consecutive OffsetCommit records of one topic. `first` is the log position of the first.
     fn commit(&mut self, first: Stamp, commits: &[GroupRecord]) {
         let Some(GroupRecord::OffsetCommit(key, _)) = commits.first() else { return };
         let offsets = commits.iter().filter_map(|record| match record {
@@ -96,7 +96,7 @@ impl Groups {
 
 impl Groups {
     /// Applies or discards the offsets that a producer committed in its transaction. `end` is the producer's
-    /// id, or the stamp of its marker.
+    /// id, or the [`Stamp`] of its transaction marker.
     pub fn end_transaction(&mut self, end: impl Into<base::ids::ProducerId>, committed: bool) {
         self.offsets.end_transaction(end.into(), committed);
     }

@@ -4,8 +4,10 @@
 //! ```text
 //!  heartbeat ─► topology and metadata ─► tasks ─► group epoch ─► target assignment ─► reconciliation
 //! ```
-//! Invariants: a task is active in at most one member; a process has a task in at most one role. The test
-//! `no_task_is_ever_active_twice_and_the_group_converges` checks both.
+//! Invariants: a task is active in at most one member; a process has a task in at most one role, except that
+//! a member that changes its process id keeps its tasks until it revokes them. A fenced member's tasks are
+//! free at once. The test `no_task_is_ever_active_twice_and_the_group_converges` checks both across joins,
+//! leaves and failovers, but not timeouts or failed appends.
 
 mod assign;
 mod configured_topology;

@@ -207,7 +207,7 @@ impl<S: Soft> Shard<S> {
         self.apply(epoch, now, None, decision, out);
     }
 
-    /// Gives up leadership: fails all pending requests and rolls back to the committed state.
+    /// Resigns as leader: fails all pending requests and rolls back to the committed state.
     pub fn resigned(&mut self, out: &mut Vec<Output<S>>) {
         if self.leading.take().is_none() {
             return;

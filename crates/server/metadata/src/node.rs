@@ -8,11 +8,13 @@
 //! It has no thread and no clock, so the `ottla` binary and the simulator run the same code.
 //!
 //! Invariants:
-//! - A reply is sent only after the image with its changes is published, and only committed records are
-//!   published. Tested by `a_reply_waits_for_the_sync_and_comes_after_its_image` and
+//! - The controller's reply is sent only after the image with its changes is published. A failed append, a
+//!   loss of leadership and AddRaftVoter with `ack_when_committed=false` do not wait. Tested by
+//!   `a_reply_waits_for_the_sync_and_comes_after_its_image`.
+//! - Only committed metadata records are published; `kraft.version` applies on append. Tested by
 //!   `uncommitted_records_are_never_published`.
-//! - The first published image includes everything known to be committed. Tested by
-//!   `the_first_image_after_a_restart_has_all_committed_records`.
+//! - The first published image includes everything known to be committed, except an open metadata
+//!   transaction. Tested by `the_first_image_after_a_restart_has_all_committed_records`.
 
 #[cfg(test)]
 mod apache_interop_tests;

@@ -8,9 +8,10 @@
 //! It has no thread of its own. The runtime calls [`Metadata::run`] when it is woken or at
 //! [`Metadata::next_timeout`], and executes the fsync that [`Metadata::take_sync`] returns.
 //!
-//! Invariant: the local controller's reply is sent only after the image with its changes is published.
-//! Effects are executed in order, and the `metadata` crate tests that order in
-//! `a_reply_waits_for_the_sync_and_comes_after_its_image`.
+//! Invariant: the local controller's reply is sent only after the image with its changes is published; a
+//! failed append, a loss of leadership and AddRaftVoter with `ack_when_committed=false` do not wait.
+//! [`Metadata::run`] executes the effects in order, and the `metadata` crate tests the order in which they
+//! are returned, in `a_reply_waits_for_the_sync_and_comes_after_its_image`.
 
 use std::collections::HashMap;
 use std::sync::Arc;

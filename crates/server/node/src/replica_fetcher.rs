@@ -5,12 +5,12 @@
 //!  metadata update ─► Fetch to each leader ─► response ─► shards append or truncate ─► next Fetch …
 //! ```
 //! Invariants, asserted in `ReplicaFetcher::run` and `ReplicaFetcher::on_completion`:
-//! - Each leader has at most one Fetch in flight, and gets the next only after the shards have applied the
-//!   whole previous response.
-//! - After a leader change, a partition is not fetched from the new leader until its shard has applied the
-//!   old leader's response, so that the fetch offset is the true log end offset.
-//! - After a truncation, the checkpoint files are rewritten before the next Fetch. A stale checkpoint would
-//!   cover the offsets that are appended again.
+//! - A fetcher has at most one Fetch in flight per leader, and sends the next only after the shards have
+//!   applied or rejected the whole previous response.
+//! - After a leader change, a partition is not fetched while its shard is applying the old leader's response,
+//!   so that the fetch offset is the true log end offset (a debug assertion). A late response is discarded.
+//! - After a truncation, the checkpoint files are rewritten before this fetcher's next Fetch, unless that
+//!   write fails. A stale checkpoint would cover the offsets that are appended again.
 
 mod fetch_session;
 

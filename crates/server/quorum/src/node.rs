@@ -10,15 +10,15 @@
 //! Each role has a file in `role`; the voting rules are in `vote`.
 //!
 //! Invariants:
-//! - A new epoch or vote is persisted before any request or response depends on it: [`Effect::WriteState`]
-//!   comes first. Tested by `the_first_start_bumps_the_epoch_and_writes_the_voters` and
-//!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected`.
-//! - The epoch only increases. Asserted in `advance_epoch`.
-//! - The high watermark never decreases, and counts each log only up to its fsynced offset. Apache Kafka
-//!   counts the leader's log end offset before the fsync, so a single-voter quorum can lose acknowledged
-//!   records. Tested by `nothing_is_committed_before_it_is_durable`.
-//! - An epoch has at most one leader, and committed records are never lost. Tested by
-//!   `node::simulation_tests`.
+//! - A new epoch or vote is persisted before any request or response depends on it, if the caller executes
+//!   [`Effect::WriteState`] first. `the_first_start_bumps_the_epoch_and_writes_the_voters` and
+//!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected` test the effects, not the caller.
+//! - The epoch only increases: `advance_epoch` asserts it, and `start_election` adds one.
+//! - The high watermark never decreases, but a restart forgets it. The leader counts each log only up to
+//!   its fsynced offset. Apache Kafka counts the leader's log end offset before the fsync, so a single-voter
+//!   quorum can lose acknowledged records. `nothing_is_committed_before_it_is_durable` tests a sole voter.
+//! - An epoch has at most one leader, and committed records are never lost, unless a voter loses fsynced
+//!   data. Tested by `node::simulation_tests`, without snapshots.
 //!
 //! Usage: call [`Quorum::start`] once. Then call [`Quorum::tick`] at [`Quorum::next_timeout`], call
 //! [`Quorum::next_question`] until it returns `None`, and pass each response to [`Quorum::on_answer`] and

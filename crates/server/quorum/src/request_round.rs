@@ -1,6 +1,7 @@
 //! A round of requests: one to each of several voters, retried with backoff until it gets a response.
 //!
-//! Invariant: each voter has at most one request in flight, and each response counts once. Tested by
+//! Invariant: a round awaits at most one request per voter, and each response counts at most once. A request
+//! that timed out may still reach the voter, but its response is ignored. Tested by
 //! `each_request_is_retried_until_it_gets_a_response`.
 
 use std::collections::BTreeMap;

@@ -1,8 +1,9 @@
 //! Handles inbound Vote, BeginQuorumEpoch and EndQuorumEpoch requests.
 //!
 //! Invariants:
-//! - A replica votes for at most one candidate per epoch, and persists the vote before responding. Tested by
-//!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected`.
+//! - A replica votes for at most one candidate per epoch, unless it loses its `quorum-state` file, and
+//!   persists the vote before responding. `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected`
+//!   tests it, except that the caller writes before it responds.
 //! - Leader completeness: a vote goes only to a candidate whose log is at least as up to date as the voter's.
 //!   A majority has every committed record, so every leader has it too (Raft, section 5.4.1). Tested by
 //!   `node::simulation_tests`.

@@ -4,9 +4,10 @@
 //!  add ─► check ApiVersions ─► check caught up ─► append VotersRecord (takes effect) ─► commit ─► respond
 //!  remove, update ──────────────────────────────► append VotersRecord …
 //! ```
-//! Invariant: a change starts only after the previous one and a record of the current epoch are committed, so
-//! that the old and the new majority always overlap. `check_change_allowed` enforces it, `append_voters`
-//! asserts that no change is pending, and `node::simulation_tests` changes voters under faults.
+//! Invariant: a requested change starts only after the previous one and a record of the current epoch are
+//! committed, so that the old and the new majority always overlap. A new leader updates its own entry without
+//! waiting, which adds or removes no voter. `check_change_allowed` enforces it, `append_voters` asserts that
+//! no change is pending, and `node::simulation_tests` adds and removes voters under faults.
 
 use base::error_code::ErrorCode;
 use base::ids::Offset;

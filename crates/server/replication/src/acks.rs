@@ -7,8 +7,10 @@
 //!   1   | log end offset   | fsynced offset
 //!  all  | high watermark   | high watermark, to which the leader contributes its fsynced offset
 //! ```
-//! Invariant: with `flush.messages=1`, an acknowledged record is fsynced on the leader, for both `acks=1` and
-//! `acks=all`. Tested by `each_acks_level_waits_for_its_offset`.
+//! Invariant: a record that the leader appends under `flush.messages=1` is fsynced there before it is
+//! acknowledged, for both `acks=1` and `acks=all`. A duplicate below the high watermark needs no further
+//! fsync for `acks=all`. `each_acks_level_waits_for_its_offset` tests only the choice of offset, not the
+//! wait.
 
 use base::ids::Offset;
 

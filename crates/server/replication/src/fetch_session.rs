@@ -8,9 +8,11 @@
 //!  (id, -1)      full fetch; closes the session
 //!  (id, n > 0)   incremental fetch; n must be the session's next epoch
 //! ```
-//! Invariant: a session caches the high watermark and log start offset last sent for each partition, so a
-//! partition is omitted from a response only if nothing changed. Tested by
-//! `an_incremental_response_has_only_changed_partitions`.
+//! Invariant: a partition that was read is omitted from an incremental response only if it has no records,
+//! error, diverging epoch or preferred read replica, and the same high watermark and log start offset as last
+//! sent. The last stable offset is not compared. Tested by
+//! `an_incremental_response_has_only_changed_partitions`, except for the log start offset. A follower's
+//! session reads only the partitions that are listed or marked in its [`News`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

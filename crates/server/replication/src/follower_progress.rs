@@ -6,8 +6,11 @@
 //! ```
 //! The maximal ISR is the ISR plus the replicas whose addition is pending.
 //!
-//! Invariant: a follower's log end offset is unknown until its first fetch in the current leader epoch, and
-//! until then it holds back the high watermark. Tested by `the_high_watermark_is_the_minimum_over_the_isr`.
+//! Invariant: a follower's log end offset is unknown until a fetch is recorded in the current leader epoch,
+//! and until then it holds back the high watermark if it is in the maximal ISR. A [`Fetched`] has no leader
+//! epoch, so one that was validated just before an epoch change counts in the new epoch. Tested by
+//! `the_high_watermark_is_the_minimum_over_the_isr`, except that the caller starts each epoch with a new
+//! [`Followers`].
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
 //! The replication throttle: limits throttled replicas to a rate in bytes per second. Each transfer incurs a
 //! debt, which is paid off at that rate before the next may start.
 //!
-//! Invariant: throughput exceeds the rate by at most the responses in flight, whose size is known only on
-//! arrival. Tested by `the_debt_is_paid_off_before_the_next_transfer`.
+//! Invariant: throughput exceeds the rate by at most the transfers in flight, whose size is known only on
+//! arrival, if the caller checks before each one. A follower's first fetch of a partition in a leader epoch
+//! ignores the debt. `the_debt_is_paid_off_before_the_next_transfer` tests only the arithmetic.
 
 use base::time::{MonoTime, Now};
 

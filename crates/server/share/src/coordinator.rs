@@ -143,7 +143,7 @@ impl ShareCoordinator {
                 state_epoch != -1 && stored.state.state_epoch > state_epoch,
                 ErrorCode::FENCED_STATE_EPOCH,
             )?;
-            // A duplicate that arrives after consumers have started must not erase their progress.
+            // A duplicate without a start offset must not erase the progress that consumers have made since.
             if stored.state.state_epoch == state_epoch && start_offset == NO_START_OFFSET {
                 return Ok(None);
             }

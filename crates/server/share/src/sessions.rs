@@ -1,8 +1,8 @@
 //! Share sessions: the partitions that each member fetches from this broker.
 //!
-//! Invariant: a session belongs to the connection that opened it, and ends with that connection. The caller
-//! removes the sessions that [`Sessions::of_connection`] returns, and [`Sessions::remove`] asserts that this
-//! index is complete.
+//! Invariant: a session ends no later than the connection that opened it, though other connections may use
+//! it. The caller removes the sessions that [`Sessions::of_connection`] returns, and in debug builds
+//! [`Sessions::remove`] asserts that the session was in this index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

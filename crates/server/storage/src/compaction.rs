@@ -12,8 +12,9 @@
 //!
 //! Invariants:
 //! - Records keep their offsets (`compaction_changes_no_keys_last_value`).
-//! - For each group, a crash leaves either the old segments or the new one, and the first dirty offset is
-//!   checkpointed only after the renames below it are durable (`every_crash_state_keeps_the_last_values`).
+//! - For each group, a crash leaves the old segments or the new one; old segments above the new one's last
+//!   batch may remain beside it. This assumes that a directory's changes become durable in order. The first
+//!   dirty offset advances only after the renames are durable (`every_crash_state_keeps_the_last_values`).
 //! - A log that was truncated or closed during the job rejects its output
 //!   (`a_swap_is_rejected_after_the_log_changed`, `a_closed_log_ends_its_compaction`).
 

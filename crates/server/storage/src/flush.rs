@@ -8,8 +8,8 @@
 //! Invariant: a job advances `durable_end` only over bytes that were written before the job was created, in
 //! files whose directory entries are durable. Checked by `crashes_leave_a_prefix_and_all_that_was_durable`
 //! and `a_new_segments_directory_entry_is_synced`. Without a job, recovery takes `durable_end` from the clean
-//! shutdown marker or the recovery point, a truncation lowers it, and a full truncation sets it to the empty
-//! log's end.
+//! shutdown marker, the recovery point or a higher log start offset, a truncation lowers it, and a full
+//! truncation sets it to the empty log's end.
 
 use std::io;
 use std::path::PathBuf;

@@ -9,8 +9,9 @@
 //! Invariants:
 //! - Offsets, the high watermark, the producer state and existing readers carry over
 //!   (`a_move_preserves_offsets_producers_and_readers`).
-//! - A directory without a suffix holds all durable records. A crash leaves the old one, the new one, or both
-//!   (`every_crash_state_has_the_replica_with_all_that_was_durable`).
+//! - A crash leaves the old directory, the new one or both without a suffix, and the longer log holds all
+//!   durable records (`every_crash_state_has_the_replica_with_all_that_was_durable`). A failed rename or
+//!   directory fsync can also leave both; the one that is not in use then falls behind.
 
 use std::path::Path;
 

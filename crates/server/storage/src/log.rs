@@ -9,9 +9,11 @@
 //!
 //! Invariants:
 //! - Readers see only written batches (`staged_batches_are_written_and_become_visible_together`).
-//! - Everything below `durable_end` is fsynced (`crashes_leave_a_prefix_and_all_that_was_durable`).
-//! - After a failed write or fsync the log accepts no appends, because the kernel may have dropped the dirty
-//!   pages and a retry would hide that (`a_failed_write_or_sync_is_final`).
+//! - Local records from the log start offset up to `durable_end` are fsynced, provided that the caller
+//!   checkpoints after a truncation (`crashes_leave_a_prefix_and_all_that_was_durable`).
+//! - After a failed segment write or sync job the log accepts no appends, because the kernel may have dropped
+//!   the dirty pages and a retry would hide that (`a_failed_write_or_sync_is_final`). Some other I/O errors,
+//!   such as those of [`Log::advance_log_start`], are only returned.
 
 use std::path::Path;
 use std::path::PathBuf;

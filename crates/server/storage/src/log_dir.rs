@@ -8,9 +8,9 @@
 //! write_checkpoints  periodically
 //! stop               after closing every log: write the checkpoints ─► write the marker
 //! ```
-//! Invariant: the marker is written only after every log is closed and has its producer snapshot, and is
-//! removed before a log is opened. `open_log` asserts that it was removed, and
-//! `every_crash_state_opens_with_all_that_was_durable` checks the shutdown order.
+//! Invariant: the marker is removed before a log is opened, which `open_log` asserts. It is written only
+//! after every open log is closed, and so fsynced with its producer state. `stop` relies on its caller for
+//! that; `every_crash_state_opens_with_all_that_was_durable` checks that this order is crash-safe.
 
 use std::io;
 use std::path::{Path, PathBuf};

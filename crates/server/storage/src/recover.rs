@@ -12,10 +12,11 @@
 //!                     producer snapshot and replay the batches after it
 //! ```
 //! Invariants:
-//! - The part of a segment that recovery scans holds only complete batches with increasing offsets
+//! - A segment that is recovered in full holds only complete batches with valid CRCs and increasing offsets
 //!   (`a_torn_tail_is_truncated_at_every_byte`, `a_damaged_segment_ends_the_log`).
-//! - Segments below the recovery point were fsynced before it was checkpointed, and are verified only if
-//!   their indexes fail the sanity check (`recovery_starts_at_the_recovery_point`).
+//! - Segments below the recovery point were fsynced before it was checkpointed, and are trusted
+//!   (`recovery_starts_at_the_recovery_point`). They are verified only if their indexes fail the sanity
+//!   check, the leader epoch checkpoint is corrupt, or the active segment's tail cannot be parsed.
 
 use std::io;
 use std::sync::Arc;

@@ -8,9 +8,10 @@
 //! Invariants:
 //! - Only records below the last stable offset are uploaded
 //!   (`an_abort_is_found_in_a_later_segment_of_either_tier`).
-//! - A local segment at or above the log start offset is deleted only when remote segments of this log's
-//!   leader epoch lineage cover it (`records_and_timestamps_are_found_in_both_tiers`,
-//!   `records_that_an_unclean_election_removed_are_not_read`).
+//! - Retention deletes local records at or above the log start offset only when remote segments of this log's
+//!   leader epoch lineage cover them. `records_and_timestamps_are_found_in_both_tiers` checks that it waits
+//!   for the upload; `records_that_an_unclean_election_removed_are_not_read` checks the lineage only for
+//!   reads.
 
 mod indexes;
 mod lineage;

@@ -13,10 +13,11 @@
 //! | normal crash residue | none: the next startup recovers it |
 //!
 //! Invariants:
-//! - No valid data before a corruption is lost, and all removed data is backed up first
-//!   (`every_planted_corruption_is_repaired`).
-//! - An interrupted repair leaves no clean shutdown marker, so the next startup recovers the directory and
-//!   another repair can finish (`an_interrupted_repair_can_be_resumed`).
+//! - A log keeps its valid data before a corruption, unless its whole directory is moved away. Removed data
+//!   is backed up first (`every_planted_corruption_is_repaired` checks only the corrupted file's backup).
+//! - The clean shutdown marker is absent from the first change to the last; no test checks that. Another
+//!   repair can finish an interrupted one (`an_interrupted_repair_can_be_resumed`). A startup may not,
+//!   because it trusts the segments below the recovery point.
 
 mod identity;
 mod run;

@@ -3,8 +3,9 @@
 //! A segment is removed from the readers' view, then renamed with `.deleted`, and unlinked after
 //! `file.delete.delay.ms`, so that in-flight reads can finish.
 //!
-//! Invariant: only segments below the high watermark are deleted, which `delete_segments` asserts. It deletes
-//! the oldest first, and rolls before it deletes the active segment.
+//! Invariant: retention deletes only segments below the high watermark, oldest first, and rolls before it
+//! deletes the active segment. `delete_segments` asserts the bound; for a tiered log, `count_below_log_start`
+//! and `plan_retention` enforce it without an assertion.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -6,8 +6,10 @@
 //! verify::segment    every batch's CRC, offsets and records
 //! verify::indexes    the index entries, compared with the batches during the same scan
 //! ```
-//! Invariant: crash residue that recovery handles without loss is distinguished from corruption. Checked by
-//! `crash_residue_is_not_corruption` and `every_planted_corruption_is_found`.
+//! Invariant: after a clean shutdown, an invalid batch is corruption (`every_planted_corruption_is_found`).
+//! After a crash, it is residue if it reaches the end of the last segment or only zeros follow
+//! (`crash_residue_is_not_corruption`). So corruption there can pass as residue, and other unflushed data
+//! that a power loss tore is reported as corruption.
 
 mod indexes;
 mod log_dir;

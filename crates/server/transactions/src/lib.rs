@@ -14,8 +14,9 @@
 //!   (`unwritten_markers_are_retried_also_after_a_failover`).
 //! - No marker is sent before that record is committed
 //!   (`no_marker_is_sent_before_the_prepare_record_is_committed`).
-//! - The id's next transaction begins only after all markers are written (asserted in
-//!   `Transaction::with_partitions`, and when the Complete record is built).
+//! - The id's next transaction begins only after all markers are written, except to partitions that are
+//!   deleted or have an old message format (asserted in `Transaction::with_partitions`, and when the Complete
+//!   record is built).
 
 pub mod coordinator;
 pub mod record;

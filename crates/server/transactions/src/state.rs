@@ -5,8 +5,9 @@
 //!    ▲         ▲  └──► PrepareAbort ──► CompleteAbort ──┤
 //!    └─────────┴────────────────────────────────────────┘
 //! ```
-//! Invariant: replay is deterministic. It depends on the records alone, not on the node or the feature level.
-//! The test `a_record_survives_encoding_and_replay` checks both record versions.
+//! Invariant: replay is deterministic: it reads only the records, not the node's settings or the feature
+//! level. No test compares two replays. `a_record_survives_encoding_and_replay` checks that value version 1
+//! restores a transaction exactly; version 0 omits `previous_id`, `next_id` and `version`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

@@ -7,9 +7,10 @@
 //!    └── unknown member, illegal generation, ◄────┘
 //!        poll timeout
 //! ```
-//! Invariant: a rebalance starts only after the application has revoked what the protocol requires: all
-//! partitions if eager, and those of unsubscribed topics if cooperative (KIP-429). Tests:
-//! `an_eager_member_gives_up_everything_before_it_joins_again` and
+//! Invariant: the first JoinGroup of a rebalance is sent only after the application has revoked what the
+//! protocol requires: all partitions if eager, and those of unsubscribed topics if cooperative (KIP-429). A
+//! retried JoinGroup revokes nothing, so it may report partitions of a topic unsubscribed since as owned.
+//! Tests, neither with a retry: `an_eager_member_gives_up_everything_before_it_joins_again` and
 //! `a_cooperative_member_keeps_what_it_has_until_others_need_it`.
 
 mod responses;

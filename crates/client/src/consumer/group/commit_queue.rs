@@ -1,7 +1,8 @@
 //! The task that sends a consumer's offset commits, one at a time.
 //!
-//! Invariant: commits reach the coordinator in the order of the application's calls, so the last one wins
-//! (test `commits_are_ordered_and_keep_their_metadata`).
+//! Invariant: commits are sent in call order, each after the previous one has completed, retries included.
+//! The last one therefore wins, except that a request that timed out or lost its connection may still be
+//! applied later. The test `commits_are_ordered_and_keep_their_metadata` covers no retry or timeout.
 
 use std::sync::Arc;
 

@@ -9,9 +9,10 @@
 //! target assignment ──► application revokes and assigns ──► owned, acknowledged immediately
 //! ```
 //! Invariants:
-//! - A heartbeat reports as owned every partition that the application has or is being assigned, so the
-//!   coordinator never reassigns one that is still consumed (test
-//!   `a_target_that_changes_on_the_way_is_reached_in_steps`).
+//! - The owned partitions last reported include all that the application has or is being assigned, so the
+//!   coordinator reassigns none that is still consumed (test
+//!   `a_target_that_changes_on_the_way_is_reached_in_steps`). A member that is fenced, fails or times out
+//!   loses its partitions before the application learns of it in the next `poll`.
 //! - Every new target is acknowledged with the owned partitions, even if they are unchanged (test
 //!   `a_target_is_answered_even_when_it_changes_nothing`).
 

@@ -7,7 +7,8 @@
 //!           ◄─── rebalance events, failure, status                          on_result ◄── ActionResult
 //! ```
 //! Invariant: every [`Action`] except `Wait` and `Backoff` gets exactly one [`ActionResult`] before the next
-//! call to `next`. The loop in `MembershipDriver::run` is the only caller of both.
+//! call to `next`. The loop in `MembershipDriver::run`, the only caller of both outside tests, enforces this;
+//! no assertion or test checks it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! The task that performs a member's actions: coordinator requests, metadata lookups and waits.
 //!
-//! Invariant: at most one membership request is in flight, because `run` awaits each action. A leaving member
-//! abandons its in-flight request, since a JoinGroup response can take minutes.
+//! Invariant: the driver awaits at most one membership request, because `run` performs one action at a time;
+//! no assertion checks this. A member with a leave request to send abandons the awaited one, since a
+//! JoinGroup response can take minutes, so the coordinator may have both in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

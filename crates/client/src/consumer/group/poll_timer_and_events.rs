@@ -4,8 +4,10 @@
 //! ```text
 //! member: revoke, lose, assign ──► event queue ──► poll runs the events in order ──► member continues
 //! ```
-//! Invariant: `partitions` is the application's assignment once the queue is empty. Each method that changes
-//! it also queues the matching event (test `a_target_that_changes_on_the_way_is_reached_in_steps`).
+//! Invariant: `partitions` is a subscribed consumer's assignment once the queue is empty. Each method that
+//! changes it queues the matching event, except `forget`, before which the consumer clears its own
+//! assignment. The test `a_target_that_changes_on_the_way_is_reached_in_steps` checks only the `Revoke` and
+//! `Assign` events, not that `poll` applies them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

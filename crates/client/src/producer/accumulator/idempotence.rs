@@ -9,8 +9,9 @@
 //! - A new batch is sent only while `window` is shorter than the number of batches that a broker retains per
 //!   producer (test `retries_stay_within_the_brokers_five_retained_batches`).
 //!
-//! The broker therefore deduplicates every retry, and an out-of-order error for the oldest batch means that
-//! there is a sequence gap before it.
+//! The broker therefore deduplicates a retry, unless it has lost the producer's state or an epoch bump has
+//! reassigned the batch's sequence numbers. An out-of-order error for the oldest batch is taken as a sequence
+//! gap before it, unless a later batch was acknowledged.
 
 use std::collections::VecDeque;
 

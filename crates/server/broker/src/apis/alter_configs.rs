@@ -5,7 +5,8 @@
 //!  resources ─► duplicates, null values ─► broker configs: valid here? ─► controller ─► results in order
 //!                     └─ rejected ─────────────────┴─ rejected, or applied (loggers) ─────►┘
 //! ```
-//! Invariant: the response has one result per resource, in request order. Asserted in `merge_results`.
+//! Invariant: the response has one result per resource, in request order, provided that the controller's
+//! does: `merge_results` matches by position, and asserts only the number of local results.
 
 pub mod incremental;
 mod preprocess;

@@ -1,7 +1,7 @@
 //! The table of hosted partitions, and the errors for partitions that cannot be served here.
 //!
 //! Invariant: a partition is inserted only while absent, so its log has one owner. Asserted in
-//! `insert_partition`.
+//! `insert_partition`, in debug builds only.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};

@@ -1,8 +1,9 @@
 //! An LRU cache of downloaded chunks and indexes.
 //!
 //! Invariant: after each eviction pass, the size exceeds the limit only by parts that are pinned for a
-//! waiting read. A pin lasts at most [`PIN_MS`]. The pin and its expiry are checked by the test
-//! `the_least_recently_used_part_is_evicted_unless_a_read_waits_for_it`.
+//! waiting read. A pin expires [`PIN_MS`] after the read's last attempt. The test
+//! `the_least_recently_used_part_is_evicted_unless_a_read_waits_for_it` checks a pin and its expiry, but
+//! never exceeds the limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,9 +1,10 @@
 //! Deletes remote segments: `DeleteStarted` is recorded first, so that no reader finds a segment without its
 //! objects.
 //!
-//! Invariant: a partition's leader deletes only segments that are below its log start offset or covered by
-//! other uploaded segments. An unfinished upload may have finished on a former leader meanwhile, and replicas
-//! may rely on it. Checked by the simulator test `tiered_topics_keep_their_records`.
+//! Invariant: while a topic is tiered, a deletion starts only for a segment below the log start offset, or an
+//! unfinished upload that other uploaded segments cover. An uncovered one may have finished on a former
+//! leader, and replicas may rely on it. The simulator test `tiered_topics_keep_their_records` checks that the
+//! store has every record between the log start offset and a replica's local log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -2,8 +2,9 @@
 //! that lost records, and deletes orphaned objects.
 //!
 //! Invariant: a complete segment that is not in the catalog is deleted only below the log start offset,
-//! because it may be the only copy. Checked by the `ottla` test
-//! `a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept`.
+//! because it may be the only copy. `sweep` enforces it. The `ottla` test
+//! `a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept` covers only segments that
+//! return to the catalog and an incomplete orphan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,10 @@
 //! Chooses the log directory for a new log.
 //!
-//! Invariant: no log is created if an older one may be in an offline directory, unless AlterReplicaLogDirs
-//! named a directory for it. Checked by the test
-//! `only_new_partitions_are_created_while_a_directory_is_offline`.
+//! Invariant: while a directory is offline, a log is created only for a partition that was assigned to this
+//! broker after startup, or for which AlterReplicaLogDirs named a directory. Any other log may be in the
+//! offline directory, and an empty one would hide it. The test
+//! `only_new_partitions_are_created_while_a_directory_is_offline` checks this, except for
+//! AlterReplicaLogDirs.
 
 use base::ids::{DirectoryId, PartitionIndex, TopicId};
 use storage::file_names::TopicPartition;
@@ -10,9 +12,10 @@ use storage::file_names::TopicPartition;
 use super::Hosting;
 
 impl Hosting {
-    /// Returns whether a partition was assigned to this broker while it was running, and so has no log here.
-    /// For any other partition the metadata cannot rule out a log in an offline directory, because directory
-    /// assignments are reported after the log is created.
+    /// Returns whether a partition was assigned to this broker while it was running, and so has no log here,
+    /// except one that an earlier assignment left in an offline directory. For any other partition the
+    /// metadata cannot rule out a current log there, because directory assignments are reported after the log
+    /// is created.
     pub(super) fn is_new(&self, topic: TopicId, index: PartitionIndex) -> bool {
         let before = self.broker.image();
         let known = before.topic_by_id(topic).and_then(|topic| topic.partition(index));

@@ -1,8 +1,9 @@
 //! Removes replicas from this node: releases the log, renames its directory immediately, and deletes the
 //! files later.
 //!
-//! Invariant: a log's checkpoint entries are dropped before another log of the same name is created. Checked
-//! by the test `topic_recreated_in_one_update_gets_a_new_log`.
+//! Invariant: a deleted log's checkpoint entries are dropped before another log of the same name is created,
+//! which would inherit them at a restart. The exception is the first metadata update, which drops them at its
+//! end. The test `topic_recreated_in_one_update_gets_a_new_log` checks a later update.
 
 use std::path::PathBuf;
 

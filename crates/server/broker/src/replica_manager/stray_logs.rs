@@ -1,7 +1,7 @@
 //! Matches the logs found at startup to the topics in the first metadata update.
 //!
-//! Invariant: after that update, each of them is hosted or has been renamed as stray or deleted. Asserted in
-//! [`Hosting::publish`].
+//! Invariant: after that update, each of them is hosted or has been renamed as stray or deleted, unless its
+//! directory is offline or the rename failed. [`Hosting::publish`] asserts only that none is left unclaimed.
 
 use std::collections::BTreeSet;
 

@@ -5,8 +5,10 @@
 //!  batch ─► the producer has an open transaction here ───────────────────────────► staged
 //!      └──► it has none: verify ─► its later batches queue behind it ─► result: staged or rejected
 //! ```
-//! Invariant: a producer's batches are staged in arrival order, and none after the marker that ended its
-//! transaction. Checked by the simulator test `transactions_keep_their_promises`.
+//! Invariant: a producer's transactional batches are staged in arrival order, and none whose transaction ends
+//! during its verification. Before transaction version 2, verification can be disabled, and a delayed batch
+//! can join the producer's next transaction. The simulator test `transactions_keep_their_promises` checks
+//! only the outcomes of transactions.
 
 use std::collections::{HashMap, VecDeque};
 

@@ -1,7 +1,9 @@
 //! Writes rejected and exhausted records to a group's dead-letter topic (KIP-1191).
 //!
-//! Invariant: a record is archived only after its dead letter is committed. Dead letters are therefore
-//! written at least once. Checked by the simulator test `share_groups_keep_their_promises`.
+//! Invariant: while the group has a dead-letter topic, a rejected or exhausted record is archived only after
+//! its dead letter is committed. Dead letters are therefore written at least once, unless the log start
+//! offset passes the record first. The simulator test `share_groups_keep_their_promises` checks that every
+//! record ends accepted or in that topic.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,8 +1,10 @@
 //! One share partition in the worker: loads its state, stores its changes, and writes its dead letters.
 //!
-//! Invariants: at most one state write is in flight, and later changes share the next one; nothing is
-//! delivered before the start offset is stored. `Delivery::flush` and `Delivery::deliverable` enforce them,
-//! and the simulator test `share_groups_keep_their_promises` checks the resulting deliveries.
+//! Invariants: a `Delivery` waits for at most one state write, and later changes share the next one; nothing
+//! is delivered before the start offset is stored, if state is persisted at all. `Delivery::flush` and
+//! `Delivery::deliverable` enforce them, and the simulator test `share_groups_keep_their_promises` checks
+//! only the resulting deliveries. An attempt that timed out may still reach the coordinator after a later
+//! write.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

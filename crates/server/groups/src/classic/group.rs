@@ -7,9 +7,9 @@
 //!    └────────┘   └─────────────────┴──────────────────┘
 //!  no member left    a member joins, leaves or changes its metadata
 //! ```
-//! Invariant: a generation that starts here has members, and its leader is one of them. `next_generation`
-//! asserts it. A group that is loaded from a record with members is Stable with the record's leader, which is
-//! not checked.
+//! Invariant: a group enters Completing only with a leader that is a member and has rejoined.
+//! `next_generation` asserts it in debug builds. The transition to Empty also bumps the generation, and a
+//! group loaded from a record with members is Stable with the record's leader, which is not checked.
 
 use std::collections::BTreeSet;
 

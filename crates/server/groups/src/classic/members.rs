@@ -1,8 +1,8 @@
 //! The members of a classic group, in join order.
 //!
-//! Invariants: all members support a common protocol, which JoinGroup validation ensures (test
-//! `every_state_has_its_responses`). The protocol and join counters, which save a scan per request, agree
-//! with the members (asserted at the end of each join phase).
+//! Invariants: all members support a common protocol, which JoinGroup validation ensures
+//! (`every_state_has_its_responses` tests it for new members only). The protocol and join counters, which
+//! save a scan per request, agree with the members (`take_joins` asserts it in debug builds).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -6,9 +6,10 @@
 //!     ▲                                             ▼
 //!     └── all released ◄── Unreleased ◄── other members still own part of its target
 //! ```
-//! Invariant: a member gets a partition only when no other member owns it, and moves to the assignment epoch
-//! only after it has revoked every partition outside its target. The test
-//! `a_partition_belongs_to_one_member_whatever_fails` checks it.
+//! Invariant: a member gets a partition only when no other member owns it or is revoking it, and moves to the
+//! assignment epoch only after it has reported every partition outside its target as revoked. The first part
+//! is asserted in `GroupUpdate::reconcile` in debug builds, and tested by
+//! `a_partition_belongs_to_one_member_whatever_fails`, which does not check the second.
 
 use base::uuid::Uuid;
 use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;

@@ -1,8 +1,9 @@
 //! AlterPartition (56): a partition's leader shrinks or expands the ISR (KIP-497, KIP-903).
 //!
 //! Invariant: a change applies only if the request has the current leader epoch and partition epoch, so a
-//! stale leader cannot change the ISR. Tested by
-//! `alter_partition_requires_the_current_leader_and_partition_epochs`.
+//! stale leader cannot change the ISR. A partition that is listed twice is checked both times against the
+//! state before the request. `alter_partition_requires_the_current_leader_and_partition_epochs` tests the
+//! error codes.
 
 use std::collections::BTreeSet;
 

@@ -2,10 +2,11 @@
 //! snapshots. Committed records are published as on the leader.
 //!
 //! Invariants:
-//! - A record that cannot be decoded is not appended, so that the log stays readable and an upgraded binary
-//!   fetches the record again. Tested by `an_undecodable_record_is_not_appended`.
-//! - The published image never goes backwards. Tested by
-//!   `no_topic_seems_deleted_during_truncation_or_voter_changes`.
+//! - A fetched record that cannot be decoded is not appended, so that the log stays readable and an upgraded
+//!   binary fetches the record again. A snapshot's metadata records are decoded only after it is stored.
+//!   Tested by `an_undecodable_record_is_not_appended`.
+//! - The offset of the published image never decreases. `Hosting::publish` asserts it on a broker, and
+//!   `no_topic_seems_deleted_during_truncation_or_voter_changes` checks that no delta deletes a topic.
 
 use base::ids::{LeaderEpoch, Offset};
 use base::time::Now;

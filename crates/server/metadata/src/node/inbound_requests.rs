@@ -1,7 +1,8 @@
 //! Serves the Raft requests of other replicas: Fetch, FetchSnapshot and the election RPCs.
 //!
-//! Invariant: a Fetch is delayed only while it has no new records and no higher high watermark, and for at
-//! most its `max_wait_ms`. Tested by `a_fetch_is_delayed_until_new_records_or_its_deadline`.
+//! Invariant: a Fetch is delayed only while it has no new records and no higher high watermark than it
+//! reports, and for at most its `max_wait_ms`. `a_fetch_is_delayed_until_new_records_or_its_deadline` tests
+//! new records and the deadline, but not the high watermark.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};

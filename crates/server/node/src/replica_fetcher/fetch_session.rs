@@ -6,10 +6,11 @@
 //!       ▲                                           │ session error, or no response
 //!       └────────────────── (id, 0) full ◄──────────┘
 //! ```
-//! Invariant: either a partition is marked for the next request, or the leader has its current fetch
-//! position. A partition that is removed and added again is forgotten in one request and listed in the next:
-//! otherwise the leader would keep its cached state, and not resend data that the follower discarded. Tested
-//! by `only_changed_partitions_are_listed`.
+//! Invariant: the leader has the current fetch offset of each partition in the session, or the partition is
+//! marked, or the next request is full. The caller does the marking, which no test here covers. A partition
+//! that is removed and added again is forgotten in one incremental request and listed in the next: otherwise
+//! the leader would not resend data that the follower discarded. `only_changed_partitions_are_listed` tests
+//! what each request lists.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
 //! The candidate role: increments the epoch and requests votes.
 //!
-//! Invariant: the candidate's vote for itself is persisted before it sends any Vote request. `transition_to`
-//! asserts the vote, and `the_first_start_bumps_the_epoch_and_writes_the_voters` tests that it is written
-//! first.
+//! Invariant: the candidate's vote for itself is persisted before it sends any Vote request, because the
+//! caller executes effects before it asks for requests. `transition_to` asserts the vote in memory.
+//! `the_first_start_bumps_the_epoch_and_writes_the_voters` tests that it is the first effect, but with a sole
+//! voter, which sends no request.
 
 use base::ids::LeaderEpoch;
 use base::time::{MonoTime, Now};

@@ -6,11 +6,12 @@
 //!         └─► snapshot id ─► FetchSnapshot … ─► install ────► Fetch …
 //! ```
 //! Invariants:
-//! - At most one fetch is in flight. Asserted in `next_fetch`.
+//! - At most one fetch is awaited; a role change abandons it. Asserted in `next_fetch`.
 //! - A controller fetches only when its whole log is fsynced, because the leader counts the fetch offset
 //!   toward the high watermark. Asserted in `next_fetch`.
-//! - The log is never truncated below the high watermark: a diverging epoch that ends below it is a fatal
-//!   error. Tested by `node::simulation_tests`.
+//! - The log is not truncated below the high watermark, if the leader has every committed record. Tested by
+//!   `node::simulation_tests`. A diverging epoch that ends below the known high watermark is a fatal error,
+//!   which no unit test covers; the truncation offset, which can be lower, is not checked.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};

@@ -1,8 +1,8 @@
 //! The prospective role: requests pre-votes, so that a voter that is partitioned from the leader does not
 //! disrupt the quorum (KIP-996).
 //!
-//! Invariant: starting a pre-vote changes neither the epoch nor the persisted vote. Tested by
-//! `a_pre_vote_changes_no_persistent_state`.
+//! Invariant: starting a pre-vote changes neither the epoch nor the persisted vote, except that a sole voter
+//! goes straight to an election. `a_pre_vote_changes_no_persistent_state` tests the case with other voters.
 
 use base::time::{MonoTime, Now};
 
@@ -29,7 +29,8 @@ impl Quorum {
         self.transition_to(Role::Prospective(Prospective { round, deadline }), now, effects);
     }
 
-    /// Counts the pre-votes. Starts an election on a majority, and gives up once a majority is impossible.
+    /// Counts the pre-votes. Starts an election on a majority, and leaves the prospective role once a
+    /// majority is impossible.
     pub(crate) fn count_pre_votes(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Prospective(role) = &self.role else { return };
         let (granted, rejected) =

@@ -1,8 +1,9 @@
 //! The resigned role: a former leader sends EndQuorumEpoch, so that the other voters elect a successor
 //! without waiting for the fetch timeout.
 //!
-//! Invariant: nothing more is appended in the resigned epoch. Every append asserts the leader role, and
-//! `transition_to` asserts that only a candidate enters it.
+//! Invariant: a resigned leader appends nothing more in its epoch. Control batches assert the leader role,
+//! and `Quorum::appended` does so in debug builds. `transition_to` asserts that only a candidate, which has a
+//! new epoch, becomes the leader.
 
 use base::ids::LeaderEpoch;
 use base::time::{MonoTime, Now};

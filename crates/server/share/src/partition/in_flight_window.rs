@@ -1,7 +1,8 @@
 //! The states of the offsets in flight, as spans of offsets with equal state.
 //!
-//! Invariants: the spans cover `start..end` without gaps; the indexes and counts agree with them. They are
-//! asserted when a span changes, and for each update.
+//! Invariants: the spans cover `start..end` without gaps; the indexes and counts agree with them. `set`
+//! asserts that it leaves no gap. Debug builds also check each index change, and the coverage and counts for
+//! each update.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -6,7 +6,8 @@
 //! As in Kafka, only key digests are stored. A collision would let one key's record delete another's, so this
 //! uses SHA-256 where Kafka uses MD5. The table uses open addressing and never removes entries.
 //!
-//! Invariant: at least one slot is free, so that every probe terminates. Asserted in `put_all`.
+//! Invariant: a table that has slots keeps one free, so that every probe terminates. `limit` enforces it, and
+//! `put_all` asserts it on entry.
 
 use std::hint::black_box;
 

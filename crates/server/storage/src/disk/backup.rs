@@ -5,8 +5,9 @@
 //! /data/t-0/000.log      truncated to 400 bytes  ->  <kept>/t-0/000.log.from-400     the tail
 //! /data/t-0/000.index    overwritten             ->  <kept>/t-0/000.index            the whole file
 //! ```
-//! Invariant: the backup is fsynced before the change is made. Files created through this wrapper are not
-//! backed up. `every_planted_corruption_is_repaired` checks the backups' content.
+//! Invariant: a backup and its directory are fsynced before the change is made. That directory's ancestors
+//! are not, so a power loss can still lose it. Files created through this wrapper are not backed up.
+//! `every_planted_corruption_is_repaired` checks the corrupted file's backup; no test checks durability.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};

@@ -3,8 +3,9 @@
 //! An untiered log never reopens below its first segment. A tiered one does, and the periodic checkpoint may
 //! be older than the deletion of records that were never uploaded: the log would start with a hole.
 //!
-//! Invariant: the file is current before a local segment or a remote object is deleted. Checked by
-//! `a_crash_does_not_reopen_a_log_below_records_that_were_deleted_without_an_upload`.
+//! Invariant: the file is current before retention deletes a local segment, and before retention or
+//! DeleteRecords publishes a higher log start offset. A truncation does not update it. The test
+//! `a_crash_does_not_reopen_a_log_below_records_that_were_deleted_without_an_upload` covers local deletion.
 
 use base::ids::Offset;
 

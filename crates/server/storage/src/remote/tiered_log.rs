@@ -1,9 +1,9 @@
 //! The local side of a tiered log: a log start below the first segment, and a start after the remote
 //! segments.
 //!
-//! Invariant: unless its file was damaged or removed, a durable producer snapshot exists at the first local
-//! segment's base offset. Without it, a transaction that began in a remote segment and was aborted in a local
-//! one would be indexed from the wrong offset. Checked by
+//! Invariant: while the log starts below its first local segment, a durable producer snapshot exists at that
+//! segment's base offset, unless its file was damaged or removed. Without it, a transaction that began in a
+//! remote segment and was aborted in a local one would be indexed from the wrong offset. Checked by
 //! `the_start_and_an_open_transaction_survive_a_power_loss_and_a_move`.
 
 use std::io::IoSlice;

@@ -1,8 +1,9 @@
 //! InitProducerId: assigns a producer id and epoch, and fences the previous holder of the transactional id.
 //!
 //! The producer id and epoch in the request (KIP-360) distinguish a producer that recovers from an error from
-//! one that was fenced. Invariant: two producer instances never get the same id and epoch; a request without
-//! an id and epoch always gets a new pair. `init_producer_id` asserts that.
+//! one that was fenced. Invariant: InitProducerId never gives two producer instances the same id and epoch,
+//! provided that the caller allocates unique ids. `init_producer_id` asserts only that a request without an
+//! id and epoch gets a pair other than the current one.
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId};

@@ -103,7 +103,7 @@ impl Balance<'_> {
     /// Moves partitions away from overloaded members. Returns false if none moved.
     fn improve(&mut self) -> bool {
         let mut order: Vec<usize> = (0..self.members.len()).collect();
-        // On a tie the later member gives up a partition, because remainders go to the first members.
+        // On a tie the later member loses a partition, because remainders go to the first members.
         order.sort_by_key(|index| std::cmp::Reverse((self.assignments[*index].len(), *index)));
         let mut moved = false;
         for from in order {

@@ -1,9 +1,11 @@
 //! The follower side of a replica: appends the leader's batches unchanged, or truncates the log where it
 //! diverges from the leader's.
 //!
-//! Invariant: the replica fetcher is notified only when the log holds everything below its next fetch offset;
-//! with `flush.messages=1`, after the fsync. The leader treats that offset as an acknowledgement. Checked by
-//! the simulator test `clusters_keep_their_promises`.
+//! Invariant: with `flush.messages=1`, the replica fetcher is notified of an append only after the fsync,
+//! because the leader treats the next fetch offset as an acknowledgement. A stale leader epoch, a storage
+//! error and a partition listed twice notify it at once, and a former leader's first fetch does not wait.
+//! `notify_fetcher` enforces it; the simulator test `clusters_keep_their_promises` checks only that the ISR
+//! has each acknowledged record.
 
 use std::sync::atomic::Ordering;
 

@@ -1,8 +1,9 @@
 //! Keeps a replica's entry in the [`storage::inventory`] current.
 //!
-//! Invariant: the entry claims more than the log holds only if files were lost, and covers every record
-//! before that record is acknowledged. A sole replica is exempt: its entry stays empty. Checked by the
-//! `ottla` test `a_leader_with_a_shortened_segment_is_not_elected`.
+//! Invariant: the entry covers every record before that record is acknowledged, and claims more than the log
+//! holds only after a loss of files or of power. It is lowered while segments are deleted or truncated, and a
+//! sole replica's stays empty. `HostedReplica::settle` writes it before it acknowledges. The `ottla` test
+//! `a_leader_with_a_shortened_segment_is_not_elected` checks only that a loss is detected.
 
 use base::ids::Offset;
 use base::time::{MonoTime, Now};

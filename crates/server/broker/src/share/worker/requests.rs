@@ -3,8 +3,9 @@
 //! ```text
 //!  check the session ─► apply acknowledgements ─► wait until they are stored ─► wait for records ─► respond
 //! ```
-//! Invariant: an acknowledgement is confirmed only after the share coordinator has committed it. Checked by
-//! the simulator test `share_groups_keep_their_promises`.
+//! Invariant: an accept, release or reject succeeds only after the share coordinator has committed it. One
+//! that times out may still be committed later, and a renewal is never persisted. The simulator test
+//! `share_groups_keep_their_promises` checks that later deliveries respect the successful ones.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
