@@ -93,6 +93,11 @@ impl PendingProduce {
             fill(response);
             debug_assert!(!is_pending(response), "a result is an offset or an error");
             state.remaining -= 1;
+            // Only the last partition may finish: a second caller would take an empty response, and could
+            // send it first.
+            if state.remaining > 0 {
+                return;
+            }
         }
         self.finish_if_complete(effects);
     }
