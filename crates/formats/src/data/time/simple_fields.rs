@@ -42,7 +42,7 @@ impl FieldReader for SimpleFields {
             'E' => name(&WEEKDAYS, 0)?,
             'a' => name(&["AM", "PM"], 0)?,
             'X' | 'Z' | 'z' => {
-                let (offset, rest) = read_zone(trimmed)?;
+                let (offset, rest) = read_zone(trimmed, fixed && (letter, count) == ('X', 1))?;
                 self.offset = offset;
                 return Some(rest);
             }
@@ -66,7 +66,7 @@ impl FieldReader for SimpleFields {
 }
 
 /// Returns the UTC offset in seconds, and the rest. Every zone letter reads every form, with its minutes.
-fn read_zone(text: &str) -> Option<(i64, &str)> {
+fn read_zone(text: &str, is_before_digits: bool) -> Option<(i64, &str)> {
     if let Some(rest) = strip_ignoring_case(text, "GMT") {
         return if rest.starts_with(['+', '-']) { read_offset(rest, 1, Some(":")) } else { Some((0, rest)) };
     }
@@ -85,11 +85,14 @@ fn read_zone(text: &str) -> Option<(i64, &str)> {
         Some((seconds.into(), rest))
     };
     let long_name = || Some((0, strip_ignoring_case(text, UTC_LONG_NAME)?));
-    let offset = [Some(":"), Some(""), None].into_iter().find_map(|minutes| read_offset(text, 2, minutes));
+    // A single `X` has no minutes, so adjacent digits belong to the next field.
+    let separators: &[&str] = if is_before_digits { &[":"] } else { &[":", ""] };
+    let offset = separators.iter().find_map(|separator| read_offset(text, 2, Some(separator)));
     // Without this check, `+05:3` would read as five hours.
     let is_whole = |(_, rest): &(i64, &str)| !matches!(rest.as_bytes(), [b':', b'0'..=b'9', ..]);
+    let offset = offset.or_else(|| read_offset(text, 2, None).filter(is_whole));
     let zulu = || Some((0, text.strip_prefix('Z')?));
-    offset.filter(is_whole).or_else(long_name).or_else(|| named(3)).or_else(|| named(4)).or_else(zulu)
+    offset.or_else(long_name).or_else(|| named(3)).or_else(|| named(4)).or_else(zulu)
 }
 
 /// Reads a sign, at least `hour_digits` digits of hours and, if there is a separator, minutes.
