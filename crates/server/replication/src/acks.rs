@@ -8,9 +8,9 @@
 //!  all  | high watermark   | high watermark, to which the leader contributes its fsynced offset
 //! ```
 //! Invariant: a record that the leader appends under `flush.messages=1` is fsynced there before it is
-//! acknowledged, for both `acks=1` and `acks=all`. A duplicate below the high watermark needs no further
-//! fsync for `acks=all`. `each_acks_level_waits_for_its_offset` tests only the choice of offset, not the
-//! wait.
+//! acknowledged, for both `acks=1` and `acks=all`, unless `flush.messages` is raised meanwhile. A duplicate
+//! below the high watermark needs no further fsync for `acks=all`. `each_acks_level_waits_for_its_offset`
+//! tests only the choice of offset, not the wait.
 
 use base::ids::Offset;
 

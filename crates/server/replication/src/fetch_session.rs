@@ -11,8 +11,9 @@
 //! Invariant: a partition that was read is omitted from an incremental response only if it has no records,
 //! error, diverging epoch or preferred read replica, and the same high watermark and log start offset as last
 //! sent. The last stable offset is not compared. Tested by
-//! `an_incremental_response_has_only_changed_partitions`, except for the log start offset. A follower's
-//! session reads only the partitions that are listed or marked in its [`News`].
+//! `an_incremental_response_has_only_changed_partitions`, for records and the high watermark. A follower's
+//! session that uses topic ids reads only the partitions that are listed or marked in its [`News`], unless its
+//! broker epoch changed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

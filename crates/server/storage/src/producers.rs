@@ -7,9 +7,10 @@
 //! appended. Any other batch of a known producer must have the next sequence number, or 0 with a higher
 //! producer epoch.
 //!
-//! Invariant: the state reflects the batches below `end`, including staged ones, except that idle producers
-//! expire. A snapshot keeps only each producer's last batch and omits `unreplicated`. Without a snapshot,
-//! replay misses deleted batches, and a clean startup assumes no producers.
+//! Invariant: the state reflects the batches below `end`, including staged ones (which have offsets but are
+//! not written yet), except that idle producers expire. A snapshot keeps only each producer's last batch and
+//! omits `unreplicated`; earlier duplicates are then found by scanning the log. Without a snapshot, replay
+//! misses deleted batches, and a clean startup assumes no producers.
 //! `buffered_index_entries_are_rebuilt` and `periodic_snapshots_bound_the_replay` compare recovered with live
 //! state, without transactions.
 
