@@ -167,7 +167,7 @@ fn a_voter_set_that_cannot_elect_a_leader_is_rejected() {
         assert!(error.to_string().contains(expect), "{error}");
     };
     check(&[], "has no voter");
-    check(&[voter(2, 9093)], "node 1 is no voter");
+    check(&[voter(2, 9093)], "node 1 is not a voter");
     let other = Voter { key: ReplicaKey::new(NodeId(1), DirectoryId(Uuid::from_u128(7))), ..voter(1, 9093) };
     check(&[other], "knows its voter 1 with the directory");
 }

@@ -67,7 +67,7 @@ fn a_snapshot_without_a_footer_is_rejected() {
     check(BOOTSTRAP[..footer].to_vec(), "no footer");
     check(BOOTSTRAP[..BOOTSTRAP.len() - 1].to_vec(), "ends early");
     check(BOOTSTRAP[83..].to_vec(), "begin with a header");
-    check([BOOTSTRAP, BOOTSTRAP].concat(), "follows the footer");
+    check([BOOTSTRAP, BOOTSTRAP].concat(), "follow the footer");
     let mut damaged = BOOTSTRAP.to_vec();
     damaged[150] ^= 1;
     check(damaged, "CRC mismatch");
