@@ -172,8 +172,11 @@ def record() -> None:
             registry()
         with serving(8083, "connect", "in.json", "out.json"):
             connect()
-        with serving(8088, "sql", killed=True):
+        with serving(8088, "sql"):
             sql()
+            # Its queries were at-least-once, and would repeat what they had not committed.
+            time.sleep(10)
+        with serving(9092, killed=True):
             broker()
             transactions()
         return
