@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use client::acl::AclIndex;
+use client::admin::acl::AclIndex;
 use client::{Consumer, Producer, Record, Secured};
 use formats::{Definition, Kind, RegistryClient, SchemaChoice, SchemaSerde};
 use streams::{Serde, Streams, StreamsBuilder};

@@ -100,12 +100,14 @@ async fn two_queries_cannot_share_an_internal_topic() {
     let Some(node) = Node::start_without_sql().await else { return };
     let root = tempfile::tempdir().unwrap();
     let (server, _) = server_below(&node, root.path()).await;
-    let table = "CREATE TABLE t (k STRING PRIMARY KEY, m INT) WITH (kafka_topic='t', value_format='JSON', partitions=2);";
-    server.execute(table).await;
-    // The table's store is named after its alias.
-    let join = |id: &str, alias: &str| {
+    for table in ["C", "B-C"] {
+        let with = format!("kafka_topic='{table}', value_format='JSON', partitions=2");
+        server.execute(&format!("CREATE TABLE `{table}` (k STRING PRIMARY KEY, m INT) WITH ({with});")).await;
+    }
+    // A joined table's store is named after the table.
+    let join = |id: &str, table: &str| {
         format!(
-            "INSERT INTO u WITH (QUERY_ID='{id}') SELECT s.k AS k, m AS n FROM s JOIN t `{alias}` ON s.k = `{alias}`.k;"
+            "INSERT INTO u WITH (QUERY_ID='{id}') SELECT s.k AS k, m AS n FROM s JOIN `{table}` t ON s.k = t.k;"
         )
     };
     server.execute(&join("A-B", "C")).await;
