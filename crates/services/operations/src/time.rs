@@ -1,18 +1,18 @@
 //! Times as users write them.
 
-use formats::data::calendar::{self, Date};
-use jiff::civil;
+use jiff::tz::Offset;
+use jiff::{Timestamp, civil};
 
 use crate::{Error, Result};
 
 /// Milliseconds since the epoch.
 pub fn now_ms() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
+    Timestamp::now().as_millisecond()
 }
 
-/// Formats a timestamp in UTC, or as its number if it is beyond the calendar.
+/// Formats a timestamp in UTC, or as its number if it is beyond the year 9999.
 pub fn format(ms: i64) -> String {
-    Date::from_millis(ms).map_or_else(|| ms.to_string(), |date| format!("{date}T{}Z", calendar::clock(ms, 3)))
+    Timestamp::from_millisecond(ms).map_or_else(|_| ms.to_string(), |time| format!("{time:.3}"))
 }
 
 /// Parses milliseconds since the epoch, an ISO 8601 date or time (UTC unless it has an offset), or an age such as `15m`.
@@ -28,10 +28,11 @@ pub fn parse(text: &str) -> Result<i64> {
         let time = ["%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%dT%H:%M"]
             .into_iter()
             .find_map(|form| civil::DateTime::strptime(form, &text).ok());
-        time.or_else(|| Some(civil::Date::strptime("%Y-%m-%d", &text).ok()?.into())).map(calendar::to_millis)
+        let time = time.or_else(|| Some(civil::Date::strptime("%Y-%m-%d", &text).ok()?.into()))?;
+        Some(Offset::UTC.to_timestamp(time).ok()?.as_millisecond())
     };
     age.or_else(|| text.parse().ok())
-        .or_else(|| calendar::parse_with_offset(&text))
+        .or_else(|| Some(text.parse::<Timestamp>().ok()?.as_millisecond()))
         .or_else(local)
         // Negative timestamps have special meanings in ListOffsets.
         .map(|ms| ms.max(0))
@@ -55,5 +56,7 @@ mod tests {
         }
         assert!((now_ms() - 900_000 - parse("15m").unwrap()).abs() < 60_000);
         assert!(parse("yesterday").is_err());
+        assert_eq!(format(86_400_000), "1970-01-02T00:00:00.000Z");
+        assert_eq!(format(i64::MAX), i64::MAX.to_string());
     }
 }
