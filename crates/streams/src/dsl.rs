@@ -15,6 +15,7 @@ pub(crate) mod processor_api;
 pub(crate) mod repartition;
 pub(crate) mod session_windows;
 pub(crate) mod sliding_windows;
+mod store_request;
 pub(crate) mod stream;
 pub(crate) mod stream_stream_join;
 pub(crate) mod stream_table_join;

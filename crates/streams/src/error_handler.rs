@@ -57,12 +57,20 @@ type Handler = Arc<dyn Fn(&Failed<'_>) -> OnError + Send + Sync>;
 pub(crate) struct Errors {
     pub(crate) handler: Option<Handler>,
     pub(crate) dead_letter_topic: Option<Arc<str>>,
+    /// The largest record that the producer and the dead-letter topic accept.
+    pub(crate) dead_letter_limit: Option<usize>,
 }
 
 impl Errors {
     /// Calls the handler. Without one every error is fatal, as in Kafka Streams.
     pub(crate) fn decide(&self, failed: &Failed<'_>) -> OnError {
         self.handler.as_ref().map_or(OnError::Fail, |handler| handler(failed))
+    }
+
+    /// Returns the record for the dead-letter topic, if there is one.
+    pub(crate) fn dead_letter(&self, failed: &Failed<'_>) -> Option<Record> {
+        let letter = dead_letter(self.dead_letter_topic.as_ref()?, failed);
+        Some(shortened(letter, self.dead_letter_limit.unwrap_or(usize::MAX)))
     }
 }
 
@@ -73,7 +81,7 @@ impl fmt::Debug for Errors {
 }
 
 /// Returns the original record with Kafka's dead-letter headers (KIP-1034).
-pub(crate) fn dead_letter(topic: &Arc<str>, failed: &Failed<'_>) -> Record {
+fn dead_letter(topic: &Arc<str>, failed: &Failed<'_>) -> Record {
     let mut record = Record::new(topic.clone());
     record.key = failed.key.cloned();
     record.value = failed.value.cloned();
@@ -91,6 +99,36 @@ pub(crate) fn dead_letter(topic: &Arc<str>, failed: &Failed<'_>) -> Record {
         record = record.header(&format!("__streams.errors.{name}"), value);
     }
     record
+}
+
+/// The header of a shortened dead letter. Its value is the size before, in bytes.
+const TRUNCATED: &str = "__streams.errors.truncated";
+
+/// Truncates the largest fields of a dead letter until it fits into `limit` bytes.
+fn shortened(mut letter: Record, limit: usize) -> Record {
+    /// A field of this size is kept whole, so that the letter still locates the original record.
+    const FIELD_MIN: usize = 32;
+    let size = |letter: &Record| client::producer::checked_size(letter, usize::MAX).unwrap_or(usize::MAX);
+    let original = size(&letter);
+    if original <= limit {
+        return letter;
+    }
+    letter = letter.header(TRUNCATED, original.to_string());
+    let mut excess = size(&letter) - limit;
+    let headers = letter.headers.iter_mut().map(|header| &mut header.value);
+    let mut fields: Vec<_> =
+        [&mut letter.key, &mut letter.value].into_iter().chain(headers).flatten().collect();
+    fields.sort_by_key(|field| std::cmp::Reverse(field.len()));
+    for field in fields {
+        let cut = excess.min(field.len().saturating_sub(FIELD_MIN));
+        field.truncate(field.len() - cut);
+        excess -= cut;
+    }
+    if excess > 0 {
+        // The original has too many small headers.
+        letter.headers.retain(|header| header.key.starts_with(b"__streams.errors."));
+    }
+    letter
 }
 
 fn causes(error: &(dyn std::error::Error + Send + Sync)) -> String {

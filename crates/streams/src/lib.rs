@@ -42,6 +42,8 @@ mod test_driver;
 mod topology;
 mod window_definitions;
 
+pub use bytes::Bytes;
+pub use client;
 pub use client::RecordHeader;
 
 pub use self::dsl::aggregate::KGroupedStream;
@@ -63,8 +65,8 @@ pub use self::dsl::time_windows::{IntoWindowed, TimeWindowedKStream};
 pub use self::error::{BoxError, Error, RecordPlace, Result};
 pub use self::error_handler::{Failed, OnError, Stage};
 pub use self::runtime::{
-    DefaultStore, Metric, OutputOrder, ReadOnlyKeyValueStore, ReadOnlyWindowStore, Streams, StreamsOptions,
-    StreamsState,
+    DefaultStore, Metric, OutputOrder, Owner, ReadOnlyKeyValueStore, ReadOnlyWindowStore, Streams,
+    StreamsOptions, StreamsState,
 };
 pub use self::serdes::{
     DefaultSerde, Json, Plain, Serde, SerdeRef, session_windowed_serde, time_windowed_serde,

@@ -10,7 +10,7 @@ use std::any::Any;
 use client::RecordHeader;
 
 use crate::error::{BoxError, Error, RecordPlace};
-use crate::error_handler::{Failed, OnError, Stage, dead_letter};
+use crate::error_handler::{Failed, OnError, Stage};
 use crate::task::{Plan, State};
 
 /// A record passed between nodes. For a table it is a change, and `old` is the key's previous value.
@@ -92,10 +92,14 @@ pub(crate) trait Node: Send {
         Ok(())
     }
 
-    /// Forwards the pending results that are ready. Before a commit `all` is set, and it waits for all of
-    /// them.
-    fn settle(&mut self, _context: &mut Context<'_>, _all: bool) -> Result<(), BoxError> {
+    /// Called before a commit, to forward cached records.
+    fn flush(&mut self, _context: &mut Context<'_>) -> Result<(), BoxError> {
         Ok(())
+    }
+
+    /// Returns how many calls an async operator may have in flight, or `None` for any other node.
+    fn concurrency(&self) -> Option<usize> {
+        None
     }
 
     /// Called when the task is closed.
@@ -206,7 +210,7 @@ impl Context<'_> {
             error: &*error,
         };
         let response = self.state.errors.decide(&failed);
-        let letter = self.state.errors.dead_letter_topic.as_ref().map(|topic| dead_letter(topic, &failed));
+        let letter = self.state.errors.dead_letter(&failed);
         self.state.outbox.extend(letter);
         match response {
             OnError::Continue => {
@@ -220,6 +224,14 @@ impl Context<'_> {
                 source: error,
             })),
         }
+    }
+
+    /// Advances the stream time of a store to a record's timestamp, and returns it.
+    pub(crate) fn advance_time(&mut self, store: usize, timestamp: i64) -> i64 {
+        self.state.stores[store]
+            .time()
+            .expect("an operator that depends on time has such a store")
+            .advance(timestamp)
     }
 
     /// Drops a record whose window is closed.

@@ -3,7 +3,8 @@
 //! ```text
 //! Streams ──► stream_thread ──► membership (task assignment) ──► restore (changelogs) ──► tasks
 //!    │              └──► consumer, producer, commits
-//!    └──────► global_tables (one consumer for all of them)
+//!    ├──────► global_tables (one consumer for all of them)
+//!    └──────► topic_watch (topic ids and partition counts)
 //! ```
 //! Invariant: input offsets are committed only after all resulting output and changelog records are
 //! acknowledged. After a crash, records may be reprocessed but none is lost; with exactly-once, each takes
@@ -14,21 +15,24 @@ mod commit_metadata;
 mod config;
 mod event_time_order;
 mod global_tables;
+mod held_changelogs;
 #[cfg(feature = "http")]
 mod http_queries;
 mod interactive_queries;
+mod key_owner;
 mod membership;
 mod metrics;
 mod process_id;
 mod producer;
 mod repartition_in_flight;
 mod restore;
+mod state_file;
 mod stream_thread;
 mod task_and_topic_layout;
 mod task_idling;
 mod topic_creation;
+mod topic_watch;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,6 +48,7 @@ pub use config::{DefaultStore, OutputOrder, StreamsOptions};
 use global_tables::GlobalReader;
 use interactive_queries::Instance;
 pub use interactive_queries::{ReadOnlyKeyValueStore, ReadOnlyWindowStore};
+pub use key_owner::Owner;
 pub use metrics::Metric;
 use metrics::Metrics;
 use process_id::Process;
@@ -52,7 +57,7 @@ use stream_thread::Worker;
 /// The lifecycle state of an application instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamsState {
-    /// Tasks are being assigned, or their state is being restored.
+    /// Tasks are being assigned or restored, or their work is being repeated after it was aborted.
     Rebalancing,
     /// Records are processed.
     Running,
@@ -74,8 +79,11 @@ pub(crate) struct Shared {
     pub(crate) process: Process,
     /// The topics that tasks read.
     pub(crate) sources: Vec<String>,
-    /// The `application.server` addresses of all instances.
-    pub(crate) servers: std::sync::Mutex<BTreeSet<String>>,
+    pub(crate) cluster_id: Option<String>,
+    /// The tasks and topics as last described. It signals a change of the tasks' partitions.
+    pub(crate) layout: watch::Sender<Arc<task_and_topic_layout::Layout>>,
+    /// The instances of the last assignment.
+    pub(crate) hosts: std::sync::Mutex<assignor::Hosts>,
     pub(crate) stop: watch::Sender<bool>,
     failed: AtomicBool,
     /// The first fatal error, until it is returned to the caller.
@@ -85,6 +93,11 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn application_id(&self) -> &str {
         &self.options.application_id
+    }
+
+    /// Waits until the application is to stop.
+    pub(crate) async fn stopped(&self) {
+        let _ = self.stop.subscribe().wait_for(|stop| *stop).await;
     }
 
     /// Stops the application. Only the first error is kept.
@@ -108,7 +121,10 @@ impl Shared {
 /// lines.map_values(|line| line.to_uppercase()).to("loud-lines");
 ///
 /// let streams = Streams::builder("shout", "127.0.0.1:9092").start(builder.build()?).await?;
-/// tokio::signal::ctrl_c().await?;
+/// tokio::select! {
+///     failure = streams.wait() => failure?,
+///     signal = tokio::signal::ctrl_c() => signal?,
+/// }
 /// streams.close().await?;
 /// # Ok(())
 /// # }
@@ -132,7 +148,6 @@ impl Streams {
         StreamsOptions::new(application_id, bootstrap_servers)
     }
 
-    #[cfg_attr(not(feature = "http"), expect(unused_mut, reason = "the listener sets its port"))]
     pub(crate) async fn start(mut options: StreamsOptions, topology: Topology) -> Result<Self> {
         #[cfg(not(feature = "http"))]
         if options.server.is_some() {
@@ -143,33 +158,42 @@ impl Streams {
         #[cfg(feature = "http")]
         let listener = http_queries::listen(&mut options).await?;
         let cluster = options.connect().await?;
-        let admin = Admin::of(cluster);
-        let layout = topic_creation::ensure(&admin, &topology, &options).await?;
-        let globals = global_tables::stores(&topology, &options.application_id);
+        let admin = Admin::of(cluster.clone());
+        let topics = topic_creation::describe(&admin, &topology, &options.application_id).await?;
+        let layout = Arc::new(topic_creation::ensure(&admin, &topology, &options, topics).await?);
+        topic_creation::report_orphans(&admin, &topology, &options.application_id).await?;
+        if let Some(topic) = &options.errors.dead_letter_topic {
+            options.errors.dead_letter_limit =
+                Some(topic_creation::record_limit(&admin, &options, topic).await?);
+        }
+        let globals = global_tables::stores(&topology, &options).await?;
         let (stop, _) = watch::channel(false);
         let groups = layout.subtopologies.iter().filter(|group| !group.is_global);
+        let threads = if groups.clone().next().is_none() { 0 } else { options.threads };
         let sources = groups.flat_map(|group| group.sources.iter().cloned());
-        let threads = if layout.tasks.is_empty() { 0 } else { options.threads };
         let shared = Arc::new(Shared {
-            metrics: Metrics::new(&topology),
+            metrics: Metrics::new(&topology, threads),
             process: Process::of(&options.application_dir()),
             sources: sources.collect(),
             admin,
             globals,
             options,
             topology,
-            servers: std::sync::Mutex::default(),
+            cluster_id: cluster.ask_metadata(Some(&[]), false).await?.cluster_id,
+            layout: watch::Sender::new(layout.clone()),
+            hosts: std::sync::Mutex::default(),
             stop,
             failed: AtomicBool::new(false),
             failure: std::sync::Mutex::default(),
         });
-        if !layout.global.is_empty() {
-            let reader = GlobalReader::restored(&shared, &layout.global).await?;
-            tokio::spawn(reader.run(shared.clone()));
-        }
         let (done, ended) = watch::channel(0);
         let instance = Instance { shared, threads: Vec::new() };
         let mut started = Self { instance, threads: Vec::new(), ended };
+        let shared = started.shared();
+        tokio::spawn(topic_watch::run(shared.clone()));
+        if !layout.global.is_empty() {
+            tokio::spawn(GlobalReader::restored(shared, &layout.global).await?.run(shared.clone()));
+        }
         for number in 1..=threads {
             let (queries, asked) = tokio::sync::mpsc::unbounded_channel();
             let worker = Worker::new(started.shared().clone(), number, asked).await?;
@@ -218,7 +242,10 @@ impl Streams {
     pub async fn wait(&self) -> Result<()> {
         let mut ended = self.ended.clone();
         let threads = self.threads.len();
+        self.shared().stopped().await;
         let _ = ended.wait_for(|ended| *ended >= threads).await;
+        global_tables::close(self.shared());
+        self.shared().process.release();
         let failed = self.shared().failure.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
         failed.map_or(Ok(()), Err)
     }

@@ -58,6 +58,11 @@ pub type SerdeRef<T> = Arc<dyn Serde<T>>;
 
 /// A type with a default serde. [`json_serde!`](crate::json_serde) implements it for any type that supports
 /// serde.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no default serde",
+    note = "for JSON, derive `Serialize` and `Deserialize` and call `streams::json_serde!({Self})`; \
+            for another format, implement `Serde` and `DefaultSerde`"
+)]
 pub trait DefaultSerde: Sized + 'static {
     /// Returns the default serde.
     fn default_serde() -> SerdeRef<Self>;
@@ -177,11 +182,35 @@ plain! {
     i64: |number| copy(&number.to_be_bytes()), |bytes| Ok(i64::from_be_bytes(array(bytes)?));
     i32: |number| copy(&number.to_be_bytes()), |bytes| Ok(i32::from_be_bytes(array(bytes)?));
     i16: |number| copy(&number.to_be_bytes()), |bytes| Ok(i16::from_be_bytes(array(bytes)?));
+    u64: |number| copy(&number.to_be_bytes()), |bytes| Ok(u64::from_be_bytes(array(bytes)?));
+    u32: |number| copy(&number.to_be_bytes()), |bytes| Ok(u32::from_be_bytes(array(bytes)?));
+    u16: |number| copy(&number.to_be_bytes()), |bytes| Ok(u16::from_be_bytes(array(bytes)?));
+    usize: |number| copy(&(*number as u64).to_be_bytes()), |bytes| Ok(u64::from_be_bytes(array(bytes)?).try_into()?);
     f64: |number| copy(&number.to_be_bytes()), |bytes| Ok(f64::from_be_bytes(array(bytes)?));
     f32: |number| copy(&number.to_be_bytes()), |bytes| Ok(f32::from_be_bytes(array(bytes)?));
     bool: |truth| copy(&[u8::from(*truth)]), |bytes| Ok(array::<1>(bytes)? != [0]);
     (): |()| Bytes::new(), |_| Ok(());
 }
+
+/// Lists are JSON arrays. `Vec<u8>` is raw bytes.
+impl<T: DefaultSerde + Serialize + DeserializeOwned> DefaultSerde for Vec<T> {
+    fn default_serde() -> SerdeRef<Self> {
+        Arc::new(Json)
+    }
+}
+
+macro_rules! tuples {
+    ($(($($field:ident),+))+) => {$(
+        /// Tuples are JSON arrays.
+        impl<$($field: Serialize + DeserializeOwned + 'static),+> DefaultSerde for ($($field,)+) {
+            fn default_serde() -> SerdeRef<Self> {
+                Arc::new(Json)
+            }
+        }
+    )+};
+}
+
+tuples! { (A, B) (A, B, C) (A, B, C, D) (A, B, C, D, E) (A, B, C, D, E, F) }
 
 /// The serde of `Option<V>`, which exposes nulls to the application as `None`.
 struct Nullable<T>(SerdeRef<T>);
@@ -295,6 +324,11 @@ mod tests {
         check(-1_i32, &[255; 4]);
         check(1.5_f64, &[0x3f, 0xf8, 0, 0, 0, 0, 0, 0]);
         check(true, &[1]);
+        check(u64::MAX, &[255; 8]);
+        check(258_usize, &[0, 0, 0, 0, 0, 0, 1, 2]);
+        check(vec![1_u8, 2], &[1, 2]);
+        check(vec!["a".to_owned()], br#"["a"]"#);
+        check(("a".to_owned(), 1_i64), br#"["a",1]"#);
         let window = Window { start: 5, end: i64::MAX };
         check(Windowed { key: "k".to_owned(), window }, b"k\0\0\0\0\0\0\0\x05");
     }

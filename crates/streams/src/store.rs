@@ -10,7 +10,9 @@
 pub(crate) mod disk;
 pub(crate) mod engine;
 pub(crate) mod key_value;
+mod segments;
 pub(crate) mod session;
+mod stream_time;
 pub(crate) mod time_ordered_buffer;
 pub(crate) mod versioned;
 pub(crate) mod window;
@@ -27,6 +29,7 @@ use crate::window_definitions::ms;
 use engine::Engine;
 use key_value::KeyValueStore;
 use session::SessionStore;
+use stream_time::StreamTime;
 use time_ordered_buffer::{SuppressBuffer, WaitingBuffer};
 use versioned::VersionedStore;
 use window::WindowStore;
@@ -40,6 +43,25 @@ pub(crate) enum Layout {
     Session { retention: i64, by_time: bool },
     Suppress,
     Waiting { grace: i64 },
+}
+
+impl Layout {
+    /// Describes the arrangement of the engine's keys. A state file can be read only with the same one.
+    pub(crate) fn key_format(&self) -> String {
+        match *self {
+            Self::KeyValue | Self::Suppress | Self::Waiting { .. } => "key-value".to_owned(),
+            Self::Versioned { .. } => "versioned".to_owned(),
+            Self::Window { retention, duplicates, by_time } => {
+                format!(
+                    "window segment={} duplicates={duplicates} index={by_time}",
+                    segments::length(retention)
+                )
+            }
+            Self::Session { retention, by_time } => {
+                format!("session segment={} index={by_time}", segments::length(retention))
+            }
+        }
+    }
 }
 
 /// The storage engine of a store.
@@ -137,6 +159,8 @@ pub(crate) struct Log {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: i32,
     pub(crate) enabled: bool,
+    /// Whether the topic restores the store. A source topic can, although the store does not write it.
+    pub(crate) is_restored: bool,
 }
 
 impl Log {
@@ -184,19 +208,54 @@ macro_rules! as_kind {
 }
 
 impl StateStore {
-    pub(crate) fn new(spec: &StoreSpec, log: Log, engine: Box<dyn Engine>) -> Self {
-        match spec.layout {
+    pub(crate) fn new(spec: &StoreSpec, log: Log, engine: Box<dyn Engine>) -> Result<Self> {
+        let failed = |source| Error::store(&spec.name, source);
+        Ok(match spec.layout {
             Layout::KeyValue => Self::KeyValue(KeyValueStore::new(log, engine)),
-            Layout::Versioned { history } => Self::Versioned(VersionedStore::new(log, engine, history)),
+            Layout::Versioned { history } => {
+                Self::Versioned(VersionedStore::new(log, engine, history).map_err(failed)?)
+            }
             Layout::Window { retention, duplicates, by_time } => {
-                Self::Window(WindowStore::new(log, engine, retention, duplicates, by_time))
+                Self::Window(WindowStore::new(log, engine, retention, duplicates, by_time).map_err(failed)?)
             }
             Layout::Session { retention, by_time } => {
-                Self::Session(SessionStore::new(log, engine, retention, by_time))
+                Self::Session(SessionStore::new(log, engine, retention, by_time).map_err(failed)?)
             }
             Layout::Suppress => Self::Suppress(SuppressBuffer::new(log)),
             Layout::Waiting { grace } => Self::Waiting(WaitingBuffer::new(log, grace)),
+        })
+    }
+
+    /// Creates an empty in-memory store.
+    pub(crate) fn in_memory(spec: &StoreSpec, log: Log) -> Self {
+        Self::new(spec, log, Box::new(engine::Memory::default())).expect("reading an empty map cannot fail")
+    }
+
+    /// Returns the store's stream time, unless nothing in it depends on time.
+    pub(crate) fn time(&mut self) -> Option<&mut StreamTime> {
+        match self {
+            Self::KeyValue(_) => None,
+            Self::Versioned(store) => Some(&mut store.time),
+            Self::Window(store) => Some(&mut store.time),
+            Self::Session(store) => Some(&mut store.time),
+            Self::Suppress(store) => Some(&mut store.time),
+            Self::Waiting(store) => Some(&mut store.time),
         }
+    }
+
+    /// Advances the stream time to the highest restored timestamp, but not beyond `limit`. For state whose stream
+    /// time was not committed, as that of Kafka Streams and of earlier releases.
+    pub(crate) fn derive_time(&mut self, limit: i64) -> Result<()> {
+        let highest = match self {
+            Self::Window(store) => {
+                store.highest_timestamp().map_err(|source| Error::store(&store.log.store, source))?
+            }
+            _ => -1,
+        };
+        if let Some(time) = self.time() {
+            time.advance(highest.max(time.latest).min(limit));
+        }
+        Ok(())
     }
 
     as_kind! {
@@ -256,25 +315,19 @@ impl StateStore {
 
     /// Persists an on-disk store, with the changelog offset that it reflects.
     pub(crate) fn commit(&mut self, offset: i64) -> Result<()> {
-        let noted = match self {
-            Self::Window(store) => store.note(),
-            Self::Session(store) => store.note(),
-            Self::Versioned(store) => store.note(),
+        let saved = match self {
+            Self::Window(store) => store.save_time(),
+            Self::Session(store) => store.time.save(&mut *store.engine, 0),
+            Self::Versioned(store) => store.time.save(&mut *store.engine, 0),
             Self::KeyValue(_) | Self::Suppress(_) | Self::Waiting(_) => Ok(()),
         };
-        let committed = noted.and_then(|()| self.engine().map_or(Ok(()), |engine| engine.commit(offset)));
+        let committed = saved.and_then(|()| self.engine().map_or(Ok(()), |engine| engine.commit(offset)));
         committed.map_err(|source| Error::store(&self.log().store, source))
     }
 
     /// Returns the checkpointed changelog offset, from which restoration resumes.
     pub(crate) fn committed(&mut self) -> Option<i64> {
         self.engine().and_then(|engine| engine.committed())
-    }
-
-    /// Deletes all entries. Used when the checkpointed offset is no longer in the changelog.
-    pub(crate) fn clear(&mut self) -> Result<()> {
-        let cleared = self.engine().map_or(Ok(()), |engine| engine.delete_range(&[], None));
-        cleared.map_err(|source| Error::store(&self.log().store, source))
     }
 }
 

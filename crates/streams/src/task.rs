@@ -5,8 +5,11 @@
 //! add ──► queue per input partition ──► lowest head timestamp ──► source ──► nodes ──► outbox
 //! ```
 //! Invariant: a record's output and changelog records are in the outbox before the next record is processed,
-//! unless an operator buffers them.
+//! unless an operator buffers them or the task has async operators (`pipeline.rs`).
 
+mod async_call;
+mod pipeline;
+mod pipeline_plan;
 mod punctuation;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,7 +20,10 @@ use bytes::Bytes;
 use client::{Record, RecordHeader};
 use serde::{Deserialize, Serialize};
 
-use crate::dsl::stream_stream_join::JoinTimes;
+pub(crate) use self::async_call::{Call, Data, Executor};
+use self::pipeline::Pipeline;
+pub(crate) use self::pipeline::{Limits, Order, Step};
+use crate::dsl::stream_stream_join::OldestUnmatched;
 use crate::error::{BoxError, Error, Result};
 use crate::error_handler::Errors;
 use crate::processor_node::{Context, Flow, Node};
@@ -66,6 +72,16 @@ pub(crate) struct Plan {
     pub(crate) children: Vec<Vec<usize>>,
     pub(crate) is_sink: Vec<bool>,
     pub(crate) sources: Vec<Option<Arc<dyn Source>>>,
+    pub(crate) resources: Vec<Vec<Resource>>,
+}
+
+/// What a node reads or writes, so that the order of its records matters.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Resource {
+    Node(usize),
+    Store(String),
+    /// `None` if the topic is chosen per record.
+    Topic(Option<String>),
 }
 
 /// The record that is being processed, as it was read.
@@ -77,11 +93,20 @@ pub(crate) struct Current {
     pub(crate) timestamp: i64,
     pub(crate) key: Option<Bytes>,
     pub(crate) value: Option<Bytes>,
+    pub(crate) order: Order,
 }
 
 impl Current {
     fn none() -> Self {
-        Self { topic: "".into(), partition: -1, offset: -1, timestamp: -1, key: None, value: None }
+        Self {
+            topic: "".into(),
+            partition: -1,
+            offset: -1,
+            timestamp: -1,
+            key: None,
+            value: None,
+            order: Order::NONE,
+        }
     }
 }
 
@@ -124,19 +149,17 @@ pub(crate) struct State {
     pub(crate) partition_count: PartitionCount,
     /// The producer's `max.request.size`.
     pub(crate) max_record_size: usize,
-    /// The interval between scans for unmatched records of outer joins.
-    pub(crate) emit_interval: i64,
     /// Records dropped from closed windows since the last report.
     pub(crate) late: u64,
     /// The time up to which final results were emitted, by store. It is committed with the offsets.
     pub(crate) closed: BTreeMap<Arc<str>, i64>,
-    /// The time tracking of each stream-stream join, by name.
-    pub(crate) joins: BTreeMap<Arc<str>, JoinTimes>,
+    /// By the name of the stream-stream join.
+    pub(crate) joins: BTreeMap<Arc<str>, OldestUnmatched>,
     pub(crate) commit_requested: bool,
     /// The size of the record cache in front of each stream of a table's changes.
     pub(crate) output_cache_bytes: usize,
-    /// The runtime for async operators, and the notification of a completed future. If `None`, they block.
-    pub(crate) elsewhere: Option<(tokio::runtime::Handle, Arc<tokio::sync::Notify>)>,
+    pub(crate) executor: Executor,
+    pub(crate) pipeline: Pipeline,
 }
 
 impl State {
@@ -154,13 +177,13 @@ impl State {
             errors: Errors::default(),
             partition_count: Arc::new(|_| Ok(1)),
             max_record_size: usize::MAX,
-            emit_interval: 1000,
             late: 0,
             closed: BTreeMap::new(),
             joins: BTreeMap::new(),
             commit_requested: false,
             output_cache_bytes: 0,
-            elsewhere: None,
+            executor: Executor::default(),
+            pipeline: Pipeline::default(),
         }
     }
 }
@@ -173,8 +196,17 @@ struct Queue {
     /// The next record, with its time.
     head: Option<(i64, Input)>,
     partition_time: i64,
-    /// The offset after the last processed or skipped record.
-    consumed: Option<i64>,
+    /// The offset after the records that were added.
+    end: i64,
+}
+
+/// Where an input resumes after a restart.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Position {
+    /// The offset of the first record that has had no effect.
+    pub(crate) offset: i64,
+    /// The highest timestamp before that record.
+    pub(crate) partition_time: i64,
 }
 
 /// The record that [`Task::process`] takes next.
@@ -208,7 +240,7 @@ impl Task {
             waiting: VecDeque::new(),
             head: None,
             partition_time: -1,
-            consumed: None,
+            end: -1,
         };
         let queues = inputs.into_iter().map(queue).collect();
         Self { plan, nodes, state, queues, ready: Ready::default() }
@@ -224,19 +256,18 @@ impl Task {
                 started.map_err(|error| self.fatal(error))?;
             }
         }
+        self.skip_committed_punctuations();
         Ok(())
     }
 
-    /// Forwards the completed results of async operators. With `all`, waits for every in-flight record.
-    pub(crate) fn settle(&mut self, all: bool) -> Result<()> {
+    /// Forwards the cached records. Nodes are in topological order, so one pass empties every cache.
+    pub(crate) fn flush(&mut self) -> Result<()> {
         let flow = nothing(self.state.now);
-        // Nodes are in topological order, so results forwarded here are drained by later nodes in the same
-        // pass.
+        self.state.record = Current::none();
         for index in 0..self.nodes.len() {
             if self.nodes[index].is_some() {
-                let settled =
-                    self.context(index).enter(index, &flow, |node, context| node.settle(context, all));
-                settled.map_err(|error| self.fatal(error))?;
+                let flushed = self.context(index).enter(index, &flow, |node, context| node.flush(context));
+                flushed.map_err(|error| self.fatal(error))?;
             }
         }
         Ok(())
@@ -260,6 +291,7 @@ impl Task {
         let Some(place) = place else {
             return Err(Error::Topology(format!("no source reads topic {}", input.topic)));
         };
+        self.queues[place].end = input.offset + 1;
         self.queues[place].waiting.push_back(input);
         if self.queues[place].head.is_none() {
             self.lift(place)?;
@@ -271,7 +303,7 @@ impl Task {
     fn lift(&mut self, place: usize) -> Result<()> {
         while let Some(input) = self.queues[place].waiting.pop_front() {
             let queue = &self.queues[place];
-            let source = self.plan.sources[queue.source].clone().expect("a queue belongs to a source");
+            let source = self.plan.sources[queue.source].as_ref().expect("a queue belongs to a source");
             let node = queue.source;
             let timestamp = source.timestamp(&input, queue.partition_time, self.state.now);
             let timestamp = match timestamp {
@@ -294,7 +326,6 @@ impl Task {
             if timestamp < 0 {
                 self.state.record = current(&input, timestamp);
                 self.context(node).drop_record("its timestamp is negative");
-                self.queues[place].consumed = Some(input.offset + 1);
                 continue;
             }
             self.queues[place].head = Some((timestamp, input));
@@ -311,46 +342,53 @@ impl Task {
 
     /// Processes the head record with the lowest timestamp. Returns `false` if there is none.
     pub(crate) fn process(&mut self, now: i64) -> Result<bool> {
+        debug_assert!(!self.is_pipelined(), "a pipelined task admits its records");
         self.state.now = now;
-        let Some(place) = self.ready.pop() else { return Ok(false) };
-        let queue = &mut self.queues[place];
-        let (timestamp, input) = queue.head.take().expect("a queue that is ready has a head");
-        queue.partition_time = queue.partition_time.max(timestamp);
-        let node = queue.source;
-        self.lift(place)?;
+        let Some((place, _, timestamp, input)) = self.take_head()? else { return Ok(false) };
         self.state.record = current(&input, timestamp);
-        let source = self.plan.sources[node].clone().expect("a queue belongs to a source");
-        let read = source.read(&mut self.context(node), &input, timestamp);
-        read.map_err(|error| self.fatal(error))?;
-        self.queues[place].consumed = Some(input.offset + 1);
+        self.read(self.queues[place].source, &input)?;
         self.punctuate(PunctuationType::StreamTime, self.state.stream_time)?;
         Ok(true)
     }
 
-    /// Returns the next offset and partition time of each input partition that has an offset to commit.
-    pub(crate) fn consumed(&self) -> impl Iterator<Item = (&Arc<str>, i32, i64, i64)> {
-        let told = |queue: &Queue| Some((queue.consumed?, queue.partition_time));
-        self.queues.iter().filter_map(move |queue| {
-            told(queue).map(|(consumed, time)| (&queue.topic, queue.partition, consumed, time))
+    /// Removes the oldest head record. Returns its queue, the partition time before it, and its timestamp.
+    fn take_head(&mut self) -> Result<Option<(usize, i64, i64, Input)>> {
+        let Some(place) = self.ready.pop() else { return Ok(None) };
+        let queue = &mut self.queues[place];
+        let (timestamp, input) = queue.head.take().expect("a queue that is ready has a head");
+        let before = queue.partition_time;
+        queue.partition_time = before.max(timestamp);
+        self.lift(place)?;
+        Ok(Some((place, before, timestamp, input)))
+    }
+
+    /// Passes the current record to its source node.
+    fn read(&mut self, node: usize, input: &Input) -> Result<()> {
+        let source = self.plan.sources[node].as_ref().expect("a queue belongs to a source");
+        let timestamp = self.state.record.timestamp;
+        let mut context = Context { plan: &self.plan, nodes: &mut self.nodes, state: &mut self.state, node };
+        source.read(&mut context, input, timestamp).map_err(|error| self.fatal(error))
+    }
+
+    /// Returns the position of the n-th input. It can be committed when the task [is drained](Self::is_drained).
+    pub(crate) fn position(&self, input: usize) -> Position {
+        let queue = &self.queues[input];
+        self.state.pipeline.first_position(input).unwrap_or(Position {
+            offset: queue.head.as_ref().map_or(queue.end, |(_, head)| head.offset),
+            partition_time: queue.partition_time,
         })
     }
 
-    /// Restores the partition time that was committed with the offset.
-    pub(crate) fn resume(&mut self, topic: &str, partition: i32, time: i64) {
-        let mut queues = self.queues.iter_mut();
-        if let Some(queue) = queues.find(|queue| queue.partition == partition && &*queue.topic == topic) {
-            queue.partition_time = time;
-            self.state.stream_time = self.state.stream_time.max(time);
-        }
+    /// Starts the n-th input at its committed position.
+    pub(crate) fn resume(&mut self, input: usize, position: Position) {
+        (self.queues[input].end, self.queues[input].partition_time) =
+            (position.offset, position.partition_time);
+        self.state.stream_time = self.state.stream_time.max(position.partition_time);
     }
 
-    /// Sets the offset that is committed for an input until its first record is processed.
-    pub(crate) fn start_at(&mut self, topic: &str, partition: i32, offset: i64) {
-        for queue in
-            self.queues.iter_mut().filter(|queue| queue.partition == partition && &*queue.topic == topic)
-        {
-            queue.consumed = Some(offset);
-        }
+    /// Notes that the n-th input has no further records before this offset, only transaction markers or gaps.
+    pub(crate) fn skip_to(&mut self, input: usize, offset: i64) {
+        self.queues[input].end = offset;
     }
 
     /// The offsets that the queue of the n-th input spans, unless it is empty.
@@ -394,6 +432,7 @@ fn current(input: &Input, timestamp: i64) -> Current {
         timestamp,
         key: input.key.clone(),
         value: input.value.clone(),
+        order: Order::NONE,
     }
 }
 

@@ -12,9 +12,8 @@ use bytes::Bytes;
 use client::{Record, RecordHeader};
 
 use crate::error::{Error, Result};
-use crate::error_handler::{Errors, Failed, OnError};
+use crate::error_handler::{Failed, OnError};
 use crate::serdes::{DefaultSerde, SerdeRef, from_bytes};
-use crate::store::engine::Memory;
 use crate::store::{Log, StateStore, StoreSpec};
 use crate::task::{Input, Task, TaskId};
 use crate::topology::{Globals, Topics, Topology, matches};
@@ -153,8 +152,6 @@ impl TestDriver {
         };
         let (mut task, mut global) = (make(&own)?, make(&global)?);
         for task in [&mut task, &mut global] {
-            task.state.emit_interval = 0;
-
             task.start(0)?;
         }
         let (output, offsets) = Default::default();
@@ -171,8 +168,7 @@ impl TestDriver {
 
     /// Sets the dead-letter topic for records that fail.
     pub fn dead_letter_topic(mut self, topic: &str) -> Self {
-        let handler = self.task.state.errors.handler.clone();
-        self.task.state.errors = Errors { handler, dead_letter_topic: Some(topic.into()) };
+        self.task.state.errors.dead_letter_topic = Some(topic.into());
         self
     }
 
@@ -358,6 +354,7 @@ fn open(topology: &Topology, spec: &StoreSpec) -> StateStore {
         topic: topology.changelog_name(APPLICATION_ID, &spec.name).into(),
         partition: 0,
         enabled: topology.is_logged(&spec.name),
+        is_restored: spec.logged,
     };
-    StateStore::new(spec, log, Box::new(Memory::default()))
+    StateStore::in_memory(spec, log)
 }

@@ -18,7 +18,7 @@ use regex_lite::Regex;
 use crate::error::{Error, Result};
 use crate::processor_node::Node;
 use crate::store::{StateStore, StoreSpec};
-use crate::task::{Plan, Source, State, Task, TaskId};
+use crate::task::{Plan, Resource, Source, State, Task, TaskId};
 pub(crate) use subtopologies::Subtopology;
 
 /// Instantiates a node for a task.
@@ -304,6 +304,7 @@ impl Topology {
             names: nodes.iter().map(|node| self.nodes[*node].name.clone()).collect(),
             children: vec![Vec::new(); nodes.len()],
             is_sink: Vec::new(),
+            resources: Vec::new(),
             sources: Vec::new(),
         };
         let setup = Setup { topology: self, application_id, stores: &names, globals, node: "" };
@@ -314,6 +315,11 @@ impl Topology {
                 plan.children[place[parent]].push(new);
             }
             plan.is_sink.push(matches!(spec.kind, Kind::Sink { .. }));
+            let written = match &spec.kind {
+                Kind::Sink { topic, .. } => Some(Resource::Topic(topic.clone())),
+                _ => None,
+            };
+            plan.resources.push(spec.stores.iter().cloned().map(Resource::Store).chain(written).collect());
             let setup = Setup { node: &spec.name, ..setup };
             let (node, source) = match &spec.kind {
                 Kind::Source { topics, source, .. } => {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::graph::{Graph, GraphNode, Place, stores};
 use super::repartition::through_topic;
+use super::store_request::StoreUse;
 use super::stream::{KStream, rekey};
 use super::table::{KTable, TableNode, View};
 use super::table_source::{TableSource, view_of};
@@ -138,7 +139,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
     /// Converts the stream to a table: each record is an update of its key.
     pub fn to_table(&self) -> KTable<K, V> {
         let next = &self.place.next;
-        let materialized = next.materialized.clone().unwrap_or_default();
+        let materialized = next.store(StoreUse::Table).unwrap_or_default();
         let mut graph = self.place.graph.lock();
         let name = graph.name(next.name.as_deref(), "KSTREAM-TOTABLE-");
         let store = graph.store_name(&materialized, "KSTREAM-TOTABLE-");
@@ -187,7 +188,7 @@ impl<K, V> KGroupedStream<K, V> {
     /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(&self, materialized: impl Into<Materialized>) -> Self {
         let mut next = self.clone();
-        next.place.next.materialized = Some(materialized.into());
+        next.place.request_store(materialized.into());
         next
     }
 }
@@ -201,7 +202,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
 
     /// Skips a name index, as Kafka Streams does when `count` is materialized without a store name.
     pub(crate) fn burn_number_of_count(&self) {
-        if self.place.next.materialized.as_ref().is_some_and(|materialized| materialized.name.is_none()) {
+        if self.place.next.materialized.as_ref().is_some_and(|request| request.options.name.is_none()) {
             self.place.graph.lock().generate("");
         }
     }
@@ -224,7 +225,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
     }
 
     fn fold<A: DefaultSerde>(&self, prefix: &str, fold: Fold<K, V, A>) -> KTable<K, A> {
-        let materialized = self.place.next.materialized.clone().unwrap_or_default();
+        let materialized = self.place.next.store(StoreUse::Table).unwrap_or_default();
         let mut graph = self.place.graph.lock();
         let store = graph.store_name(&materialized, prefix);
         let name = graph.name(self.place.next.name.as_deref(), prefix);

@@ -10,6 +10,7 @@ use super::consumed_and_produced::Consumed;
 use super::global_table::GlobalKTable;
 use super::graph::{GraphNode, Next, Place, Role, Shared};
 use super::processor_api::StoreBuilder;
+use super::store_request::StoreUse;
 use super::stream::KStream;
 use super::table::KTable;
 use super::table_source::TableSource;
@@ -157,8 +158,8 @@ impl StreamsBuilder {
         consumed: Consumed<K, V>,
         materialized: impl Into<Materialized>,
     ) -> KTable<K, V> {
-        let materialized = materialized.into();
         let mut graph = self.graph.lock();
+        let materialized = graph.request_store(materialized.into()).apply(StoreUse::Table);
         let store = graph.store_name(&materialized, &format!("{topic}-"));
         let source_name = graph.name_part(consumed.name.as_deref(), "-source", SOURCE);
         let name = graph.name(consumed.name.as_deref(), TABLE_SOURCE);
@@ -202,8 +203,8 @@ impl StreamsBuilder {
         consumed: Consumed<K, V>,
         materialized: impl Into<Materialized>,
     ) -> GlobalKTable<K, V> {
-        let materialized = materialized.into().without_logging();
         let mut graph = self.graph.lock();
+        let materialized = graph.request_store(materialized.into()).apply(StoreUse::Table).without_logging();
         if materialized.history.is_some() {
             graph.problem("GlobalTables cannot be versioned.".to_owned());
         }

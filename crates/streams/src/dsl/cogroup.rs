@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::aggregate::{Aggregate, ChangeValue, Fold, KGroupedStream};
 use super::graph::{Graph, GraphNode, Next, Place, Shared, no_stores, stores};
+use super::store_request::StoreUse;
 use super::stream::pass_through;
 use super::table::{KTable, TableNode};
 use super::table_store::TableSpec;
@@ -106,14 +107,14 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> CogroupedKStream<K, A> {
 
     /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(mut self, materialized: impl Into<Materialized>) -> Self {
-        self.next.materialized = Some(materialized.into());
+        self.next.materialized = Some(self.graph.lock().request_store(materialized.into()));
         self
     }
 
     /// Aggregates the streams per key, starting from `initial`.
     pub fn aggregate(&self, initial: impl Fn() -> A + Send + Sync + 'static) -> KTable<K, A> {
         let initial: Initial<A> = Arc::new(initial);
-        let materialized = self.next.materialized.clone().unwrap_or_default();
+        let materialized = self.next.store(StoreUse::Table).unwrap_or_default();
         let store = self.graph.lock().store_name(&materialized, AGGREGATE);
         let spec = TableSpec::new(store, &materialized, self.keys.clone(), A::default_serde());
         let table = Arc::new(Aggregate { spec, sends_old_values: Arc::default() });
@@ -176,9 +177,9 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> TimeWindowedCogroupedKStream<K, A
     pub fn aggregate(&self, initial: impl Fn() -> A + Send + Sync + 'static) -> KTable<Windowed<K>, A> {
         let initial: Initial<A> = Arc::new(initial);
         let TimeWindows { size, grace, .. } = self.windows;
-        let materialized: Materialized = self.streams.next.materialized.clone().unwrap_or_default();
-        let store = self.streams.graph.lock().store_name(&materialized, AGGREGATE);
         let retention = size.saturating_add(grace);
+        let materialized = self.streams.next.store(StoreUse::Windows { retention }).unwrap_or_default();
+        let store = self.streams.graph.lock().store_name(&materialized, AGGREGATE);
         let keys = self.streams.keys.clone();
         let table =
             WindowTable::of_store(store, &materialized, retention, EmitStrategy::OnWindowUpdate, keys);

@@ -15,6 +15,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::consumed_and_produced::{Produced, TimestampExtractor};
 use super::graph::{GraphNode, Placement, Role, no_stores, stores};
+use super::store_request::StoreUse;
 use super::table::{KTable, OpenView};
 use super::table_source::TableSource;
 use crate::error::BoxError;
@@ -200,7 +201,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let resolve =
             part("-subscription-response-resolver", "FK-JOIN-SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-");
         let result = part("-result", "FK-JOIN-OUTPUT-");
-        let materialized = next.materialized.clone().unwrap_or_default();
+        let materialized = next.store(StoreUse::Table).unwrap_or_default();
         let result_store = graph.store_name(&materialized, "KTABLE-FK-JOIN-OUTPUT-");
         graph.add_internal_topic(&topic);
         graph.add_internal_topic(&response_topic);

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::store_request::{StoreRequest, StoreUse};
 use crate::error::{Error, Result};
 use crate::store::{Materialized, StoreSpec};
 use crate::topology::{Make, Topology};
@@ -138,6 +139,7 @@ pub(crate) struct Graph {
     internal_topics: Vec<String>,
     /// Invalid DSL calls. `build` fails with the first.
     problems: Vec<String>,
+    store_requests: Vec<Arc<StoreRequest>>,
 }
 
 impl Graph {
@@ -151,6 +153,7 @@ impl Graph {
             copartitioned: Vec::new(),
             internal_topics: Vec::new(),
             problems: Vec::new(),
+            store_requests: Vec::new(),
         }
     }
 
@@ -218,6 +221,13 @@ impl Graph {
         self.problems.push(text);
     }
 
+    /// Registers store options, so that `build` can check that they took effect.
+    pub(super) fn request_store(&mut self, options: Materialized) -> Arc<StoreRequest> {
+        let request = Arc::new(StoreRequest::new(options));
+        self.store_requests.push(request.clone());
+        request
+    }
+
     /// Returns the grace period of the windows upstream of a node.
     pub(crate) fn window_grace(&self, node: usize, below: &str) -> Result<i64, String> {
         let one = &self.nodes[node];
@@ -239,6 +249,7 @@ impl Graph {
         if let Some(problem) = self.problems.first() {
             return Err(Error::Topology(problem.clone()));
         }
+        self.store_requests.iter().try_for_each(|request| request.check())?;
         let mut graph = self.clone();
         graph.merge_sources()?;
         if optimized {
@@ -372,7 +383,14 @@ impl Shared {
 #[derive(Clone, Default)]
 pub(crate) struct Next {
     pub(crate) name: Option<String>,
-    pub(crate) materialized: Option<Materialized>,
+    pub(super) materialized: Option<Arc<StoreRequest>>,
+}
+
+impl Next {
+    /// Returns the store options for an operator with this kind of store.
+    pub(super) fn store(&self, kind: StoreUse) -> Option<Materialized> {
+        self.materialized.as_ref().map(|request| request.apply(kind))
+    }
 }
 
 /// The graph node to which a stream or table attaches its next operator.
@@ -389,6 +407,11 @@ pub(crate) struct Place {
 impl Place {
     pub(crate) fn at(&self, node: usize, name: String) -> Self {
         Self { graph: self.graph.clone(), node, name, sources: self.sources.clone(), next: Next::default() }
+    }
+
+    /// Sets the store options of the next operator.
+    pub(super) fn request_store(&mut self, options: Materialized) {
+        self.next.materialized = Some(self.graph.lock().request_store(options));
     }
 
     /// Adds a stateless processor as a child of this node.

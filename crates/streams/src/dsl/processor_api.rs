@@ -212,7 +212,8 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
 
     /// Returns the task's stream time: the highest record timestamp so far, or -1 before the first record.
     pub fn stream_time(&self) -> i64 {
-        self.context.state.stream_time
+        // Later records may have been read while this one waited for an async call.
+        self.context.state.stream_time.min(self.context.state.record.order.stream_time)
     }
 
     /// Returns the wall-clock time.
@@ -350,7 +351,8 @@ impl<K: DefaultSerde, V: DefaultSerde> WindowStore<'_, K, V> {
         found.into_iter().map(read).collect()
     }
 
-    /// Sets the value of a key's window; `None` deletes it.
+    /// Sets the value of a key's window; `None` deletes it. A write to an expired window is counted as a dropped
+    /// record.
     ///
     /// # Errors
     /// Fails on a storage or serde error.
@@ -360,7 +362,10 @@ impl<K: DefaultSerde, V: DefaultSerde> WindowStore<'_, K, V> {
         let state = &mut *self.context.state;
         let timestamp = state.record.timestamp;
         let store = state.stores[self.store].window();
-        store.put(&mut state.outbox, &key, value, start, timestamp).map(drop)
+        if !store.put(&mut state.outbox, &key, value, start, timestamp)? {
+            self.context.drop_record("its window is older than the store's retention");
+        }
+        Ok(())
     }
 }
 

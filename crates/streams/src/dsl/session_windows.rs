@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::aggregate::{Fold, KGroupedStream};
 use super::graph::{GraphNode, stores};
+use super::store_request::StoreUse;
 use super::table::{Getter, KTable, TableNode, View};
 use super::time_windows::{Closing, IntoWindowed, WindowSpec};
 use crate::error::{BoxError, Error, Result};
@@ -59,7 +60,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
 
     /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(mut self, materialized: impl Into<Materialized>) -> Self {
-        self.stream.place.next.materialized = Some(materialized.into());
+        self.stream.place.request_store(materialized.into());
         self
     }
 
@@ -108,7 +109,8 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         merge: Merge<K, A>,
     ) -> KTable<Windowed<K>, A> {
         let place = &self.stream.place;
-        let materialized = place.next.materialized.clone().unwrap_or_default();
+        let retention = self.windows.gap.saturating_add(self.windows.grace);
+        let materialized = place.next.store(StoreUse::Windows { retention }).unwrap_or_default();
         let mut graph = place.graph.lock();
         let store = graph.store_name(&materialized, prefix);
         let name = graph.name(place.next.name.as_deref(), prefix);
@@ -117,7 +119,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         let make = table.make(self.windows, self.emit, fold, merge);
         let mut node = GraphNode::processor(&name, make, stores(vec![table.spec.store.clone()]), Vec::new());
         node.is_versioned = Some(false);
-        node.grace = Some(self.windows.gap.saturating_add(self.windows.grace));
+        node.grace = Some(retention);
         let place = self.stream.add(&mut graph, &table.spec.store.name, node);
         drop(graph);
         let keys = Arc::new(SessionWindowed(self.stream.keys.clone()));
@@ -223,7 +225,6 @@ impl<K: Clone + 'static, A: 'static> SessionTable<K, A> {
                 merge: merge.clone(),
                 sends_old_values: old.load(Ordering::Relaxed),
                 closing: (emit == EmitStrategy::OnWindowClose).then(|| Closing::new(&spec.store.name)),
-                stream_time: -1,
             };
             Ok(step(move |context, flow| aggregator.process(context, flow)))
         })
@@ -237,7 +238,6 @@ struct Aggregator<K, V, A> {
     merge: Merge<K, A>,
     sends_old_values: bool,
     closing: Option<Closing>,
-    stream_time: i64,
 }
 
 impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
@@ -251,8 +251,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             return Ok(());
         }
         let (time, gap) = (flow.timestamp, self.windows.gap);
-        self.stream_time = self.stream_time.max(time);
-        let close_time = self.stream_time - self.windows.grace - gap;
+        let close_time = context.advance_time(self.store.store, time) - self.windows.grace - gap;
         self.close(context, flow, close_time)?;
         let bytes = self.store.keys.serialize(&self.store.topic, key)?;
         let near = context.state.stores[self.store.store].session().find(&bytes, time - gap, time + gap)?;

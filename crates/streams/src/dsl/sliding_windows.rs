@@ -62,7 +62,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SlidingWindowedKStream<K, V> {
 
     /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(mut self, materialized: impl Into<Materialized>) -> Self {
-        self.stream.place.next.materialized = Some(materialized.into());
+        self.stream.place.request_store(materialized.into());
         self
     }
 
@@ -106,7 +106,6 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SlidingWindowedKStream<K, V> {
                 fold: fold.clone(),
                 sends_old_values: old.load(Ordering::Relaxed),
                 closing: (emit == EmitStrategy::OnWindowClose).then(|| Closing::new(&spec.store.name)),
-                stream_time: -1,
             };
             Ok(step(move |context, flow| aggregator.process(context, flow)))
         })
@@ -119,7 +118,6 @@ struct Aggregator<K, V, A> {
     fold: Fold<K, V, A>,
     sends_old_values: bool,
     closing: Option<Closing>,
-    stream_time: i64,
 }
 
 /// The input record, with the data needed to update its windows.
@@ -137,9 +135,8 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             context.drop_record("it has no key or no value");
             return Ok(());
         };
-        self.stream_time = self.stream_time.max(flow.timestamp);
         let (difference, time) = (self.windows.difference, flow.timestamp);
-        let close_time = self.stream_time - self.windows.grace;
+        let close_time = self.store.stream_time(context).max(time) - self.windows.grace;
         if time.saturating_add(difference) < close_time {
             context.drop_late_record("its windows are closed");
             return Ok(());
@@ -147,6 +144,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         let arrival = Arrival { flow, key, bytes: self.store.key(key)?, value, close_time };
         if time < difference {
             // Kafka Streams does not emit final results after an early record.
+            self.store.advance_time(context, time);
             return self.process_early(context, &arrival);
         }
         if let Some(closing) = &self.closing {
@@ -154,6 +152,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             let last = close_time - difference - 1;
             closing.emit(context, flow, &self.store, close_time, (first, last), difference)?;
         }
+        self.store.advance_time(context, time);
         self.process_in_windows(context, &arrival)
     }
 
@@ -273,7 +272,9 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         newest: i64,
     ) -> Result<(), BoxError> {
         let start = arrival.flow.timestamp + 1;
-        self.store.put(context, &arrival.bytes, Some(aggregate), start, newest)?;
+        if !self.store.put(context, &arrival.bytes, Some(aggregate), start, newest)? {
+            return Ok(());
+        }
         self.forward(context, arrival, start, aggregate, None, newest)
     }
 
@@ -295,7 +296,9 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         let old = before.as_ref().filter(|_| self.sends_old_values).map(|old| self.store.copy(old));
         let old = old.transpose()?;
         let new = self.fold.add(arrival.key, Some(arrival.value), before);
-        self.store.put(context, &arrival.bytes, Some(&new), start, newest)?;
+        if !self.store.put(context, &arrival.bytes, Some(&new), start, newest)? {
+            return Ok(());
+        }
         self.forward(context, arrival, start, &new, old.as_ref(), newest)
     }
 

@@ -70,7 +70,7 @@ impl<K, V> KStream<K, V> {
     /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(&self, materialized: impl Into<Materialized>) -> Self {
         let mut next = self.clone();
-        next.place.next.materialized = Some(materialized.into());
+        next.place.request_store(materialized.into());
         next
     }
 }

@@ -14,6 +14,7 @@ use bytes::{Buf, BufMut, Bytes};
 use client::Record;
 
 use super::graph::{GraphNode, Role, stores};
+use super::store_request::StoreUse;
 use super::stream::{KStream, pass_through};
 use super::time_windows::{TypedWindows, WindowSpec};
 use crate::error::BoxError;
@@ -95,7 +96,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let (this_name, other_name) = (side_name(0), side_name(1));
         let name = graph.name_part(given, "-merge", "KSTREAM-MERGE-");
 
-        let materialized = next.materialized.clone().unwrap_or_default();
+        let materialized = next.store(StoreUse::Join).unwrap_or_default();
         let base = materialized.name.as_deref();
         let store = |side: usize| {
             let name = base.map_or(generated[side].clone(), |base| format!("{base}{}", suffixes[side]));
@@ -130,6 +131,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
             is_left: true,
             keeps: keeps.0,
             join: join.clone(),
+            own: left_spec.store.name.clone(),
             other: right_spec.clone(),
             waiting: waiting.clone(),
             id: id.clone(),
@@ -139,6 +141,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
             is_left: false,
             keeps: keeps.1,
             join: reversed,
+            own: right_spec.store.name.clone(),
             other: left_spec.clone(),
             waiting: waiting.clone(),
             id,
@@ -214,26 +217,15 @@ fn remember<K: 'static, V: 'static>(spec: &WindowSpec<K, V>) -> Make {
             context.forward(flow)?;
             let Some(key) = flow.key::<K>() else { return Ok(()) };
             let key = store.key(key)?;
-            store.put(context, &key, flow.value::<V>(), flow.timestamp, flow.timestamp)
+            store.put(context, &key, flow.value::<V>(), flow.timestamp, flow.timestamp).map(drop)
         }))
     })
 }
 
-/// Time tracking shared by both sides of a join, kept in the task's state.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct JoinTimes {
-    stream_time: i64,
-    /// A lower bound on the timestamp of the oldest unmatched record.
-    oldest: i64,
-    /// The wall-clock time of the next scan for expired unmatched records.
-    next: i64,
-}
-
-impl Default for JoinTimes {
-    fn default() -> Self {
-        Self { stream_time: -1, oldest: i64::MAX, next: 0 }
-    }
-}
+/// A lower bound on the timestamps of a join's unmatched records, for the right and the left side. It starts at 0, so
+/// the first scan finds the restored records.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct OldestUnmatched([i64; 2]);
 
 /// The outer-join store, which holds records that are still unmatched.
 struct Waiting<K, L, R> {
@@ -260,6 +252,8 @@ struct Side<K, T, O, J, L, R> {
     is_left: bool,
     keeps: bool,
     join: Join<T, O, J>,
+    /// The name of the store with this side's records.
+    own: String,
     other: WindowSpec<K, O>,
     waiting: Option<Waiting<K, L, R>>,
     id: Arc<str>,
@@ -277,6 +271,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Sid
 
 struct Joiner<K, T, O, J, L, R> {
     side: Arc<Side<K, T, O, J, L, R>>,
+    own: usize,
     other: TypedWindows<K, O>,
     /// The index of the outer-join store, and the topic name passed to serdes.
     waiting: Option<(usize, Arc<str>)>,
@@ -294,14 +289,14 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         });
         let JoinWindows { before, after, .. } = side.windows;
         let (before, after) = if side.is_left { (before, after) } else { (after, before) };
-        Ok(Self { other, waiting: waiting.transpose()?, before, after, side })
+        Ok(Self { own: setup.store(&side.own)?, other, waiting: waiting.transpose()?, before, after, side })
     }
 
     fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
         let time = flow.timestamp;
-        let times = context.state.joins.entry(self.side.id.clone()).or_default();
-        times.stream_time = times.stream_time.max(time);
-        let stream_time = times.stream_time;
+        // Both sides advance both stores, so the join has one stream time.
+        let stream_time = context.advance_time(self.own, time);
+        let stream_time = self.other.advance_time(context, stream_time);
         let (key, value) = match (flow.key::<K>(), flow.value::<T>()) {
             (Some(key), Some(value)) => (key, value),
             (None, Some(value)) if self.side.keeps => {
@@ -314,7 +309,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
             }
         };
         if time == stream_time {
-            self.give_up_waiting(context, flow)?;
+            self.emit_unmatched(context, flow, stream_time)?;
         }
         let bytes = self.other.key(key)?;
         let (from, to) = (time.saturating_sub(self.before).max(0), time.saturating_add(self.after).max(0));
@@ -334,8 +329,9 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
             let alone = (self.side.join)(Some(value), None);
             return context.forward(&flow.with_value(Some(&alone)));
         }
-        let times = context.state.joins.entry(self.side.id.clone()).or_default();
-        times.oldest = times.oldest.min(time);
+        let oldest = &mut context.state.joins.entry(self.side.id.clone()).or_default().0;
+        let oldest = &mut oldest[usize::from(self.side.is_left)];
+        *oldest = time.min(*oldest);
         self.wait(context, &bytes, value, time)
     }
 
@@ -369,37 +365,34 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
     }
 
     /// Emits the unmatched records whose join window has closed.
-    fn give_up_waiting(&self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
+    fn emit_unmatched(
+        &self,
+        context: &mut Context<'_>,
+        flow: &Flow<'_>,
+        stream_time: i64,
+    ) -> Result<(), BoxError> {
         let Some((index, topic)) = &self.waiting else { return Ok(()) };
-        let (now, interval) = (context.state.now, context.state.emit_interval);
-        let times = context.state.joins.entry(self.side.id.clone()).or_default();
         let JoinWindows { before, after, grace, .. } = self.side.windows;
-        let is_open = |oldest: i64, wait: i64, stream_time: i64| {
-            oldest.saturating_add(wait).saturating_add(grace) >= stream_time
-        };
-        if is_open(times.oldest, self.after, times.stream_time) || now < times.next {
-            return Ok(());
-        }
-        times.next = now + interval;
-        times.oldest = i64::MAX;
-        let (mut oldest, stream_time) = (i64::MAX, times.stream_time);
-        let (mut left_open, mut right_open) = (false, false);
-        let mut alone = Vec::new();
+        let oldest = &mut context.state.joins.entry(self.side.id.clone()).or_default().0;
         let store = context.state.stores[*index].key_value();
-        store.scan(&[], None, Order::Ascending, &mut |place, values| {
-            let (time, is_left, _) = parts(place);
-            oldest = time;
-            if left_open && right_open {
-                return false;
+        let mut alone = Vec::new();
+        for ((is_left, wait), oldest) in [(false, before), (true, after)].into_iter().zip(oldest) {
+            let open_from = stream_time.saturating_sub(wait).saturating_sub(grace);
+            if *oldest >= open_from {
+                continue;
             }
-            if is_open(time, if is_left { after } else { before }, stream_time) {
-                *(if is_left { &mut left_open } else { &mut right_open }) = true;
-            } else {
-                alone.push((place.clone(), values.clone()));
-            }
-            true
-        })?;
-        context.state.joins.entry(self.side.id.clone()).or_default().oldest = oldest;
+            let from = std::mem::replace(oldest, i64::MAX).to_be_bytes();
+            store.scan(&from, None, Order::Ascending, &mut |place, values| {
+                let (time, side, _) = parts(place);
+                if time >= open_from {
+                    *oldest = time;
+                } else if side == is_left {
+                    alone.push((place.clone(), values.clone()));
+                }
+                time < open_from
+            })?;
+        }
+        alone.sort_unstable();
         for (place, values) in alone {
             let (time, is_left, key) = parts(&place);
             let waiting = self.side.waiting.as_ref().expect("a left or outer join has an outer-join store");
@@ -497,14 +490,13 @@ fn self_join<K: 'static, V: 'static, R: 'static, J: 'static>(
     Arc::new(move |setup| {
         let (store, join) = (spec.open(setup)?, join.clone());
         let retention = windows.size().saturating_add(windows.grace);
-        let mut stream_time = -1;
         Ok(step(move |context, flow| {
             let (Some(key), Some(value)) = (flow.key::<K>(), flow.value::<V>()) else {
                 context.drop_record("it has no key or no value");
                 return Ok(());
             };
             let time = flow.timestamp;
-            stream_time = time.max(stream_time);
+            let stream_time = store.advance_time(context, time);
             // Both sides are one stream, so their types are the same.
             fn as_right<V: 'static, R: 'static>(value: &V) -> Option<&R> {
                 (value as &dyn std::any::Any).downcast_ref()

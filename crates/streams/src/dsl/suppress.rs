@@ -146,13 +146,12 @@ fn make<K: 'static, V: 'static>(
     Arc::new(move |setup| {
         let (store, topic) = (setup.store(&name)?, setup.changelog(&name));
         let (keys, values) = (keys.clone(), values.clone());
-        let mut stream_time = -1;
         Ok(step(move |context, flow| {
             let Some(key) = flow.key::<K>() else {
                 context.drop_record("it has no key");
                 return Ok(());
             };
-            stream_time = flow.timestamp.max(stream_time);
+            let stream_time = context.advance_time(store, flow.timestamp);
             let record = &context.state.record;
             let cause = Cause {
                 timestamp: flow.timestamp,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::graph::{GraphNode, Place, Role, no_stores, stores};
+use super::store_request::StoreUse;
 use super::stream::KStream;
 use super::table_source::view_of;
 use super::table_store::TableSpec;
@@ -82,7 +83,7 @@ impl<K, V> KTable<K, V> {
     /// Materializes the next operator's result in a state store. A named store can be queried.
     pub fn materialized(&self, materialized: impl Into<Materialized>) -> Self {
         let mut next = self.clone();
-        next.place.next.materialized = Some(materialized.into());
+        next.place.request_store(materialized.into());
         next
     }
 }
@@ -129,10 +130,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let next = &self.place.next;
         let mut graph = self.place.graph.lock();
         // Kafka Streams consumes a name index here for a store that it does not create.
-        let named = next
-            .materialized
-            .as_ref()
-            .map(|materialized| (graph.store_name(materialized, prefix), materialized));
+        let materialized = next.store(StoreUse::Table);
+        let named =
+            materialized.as_ref().map(|materialized| (graph.store_name(materialized, prefix), materialized));
         let named = named.filter(|(_, materialized)| materialized.name.is_some());
         let spec = named.map(|(store, materialized)| {
             TableSpec::new(store, materialized, self.keys.clone(), values.clone())
@@ -155,7 +155,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             let knows_versions = table.knows_versions.clone();
             node.role = Role::Versioned(Arc::new(move |_| knows_versions.store(true, Ordering::Relaxed)));
         }
-        node.is_versioned = next.materialized.as_ref().map(|materialized| materialized.history.is_some());
+        node.is_versioned = materialized.as_ref().map(|materialized| materialized.history.is_some());
         let node = graph.add_below(&[self.place.node], node);
         drop(graph);
         KTable::new(self.place.at(node, name), table, self.keys.clone(), values)

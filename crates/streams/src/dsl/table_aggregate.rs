@@ -15,6 +15,7 @@ use bytes::{BufMut, Bytes};
 
 use super::aggregate::{AddValue, Aggregate, ChangeValue};
 use super::graph::{Graph, GraphNode, Place, Role, stores};
+use super::store_request::StoreUse;
 use super::table::KTable;
 use super::table_store::TableSpec;
 use crate::error::BoxError;
@@ -125,7 +126,7 @@ impl<K, V> KGroupedTable<K, V> {
     /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(&self, materialized: impl Into<Materialized>) -> Self {
         let mut next = self.clone();
-        next.place.next.materialized = Some(materialized.into());
+        next.place.request_store(materialized.into());
         next
     }
 }
@@ -187,7 +188,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
     }
 
     fn fold<A: DefaultSerde>(&self, prefix: &str, balance: Balance<K, V, A>) -> KTable<K, A> {
-        let materialized = self.place.next.materialized.clone().unwrap_or_default();
+        let materialized = self.place.next.store(StoreUse::Table).unwrap_or_default();
         let mut graph = self.place.graph.lock();
         let store = graph.store_name(&materialized, "KTABLE-AGGREGATE-");
         let given = self.place.next.name.as_deref();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::graph::{GraphNode, Role};
+use super::store_request::StoreUse;
 use super::table::{Getter, KTable, OpenView, TableNode, View};
 use super::table_source::view_of;
 use super::table_store::TableSpec;
@@ -65,7 +66,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let next = &self.place.next;
         let sources = self.place.copartition(&other.place);
         let mut graph = self.place.graph.lock();
-        let spec = next.materialized.as_ref().map(|materialized| {
+        let materialized = next.store(StoreUse::Table);
+        let spec = materialized.as_ref().map(|materialized| {
             let store = graph.store_name(materialized, "KTABLE-MERGE-");
             TableSpec::new(store, materialized, self.keys.clone(), J::default_serde())
         });
@@ -108,7 +110,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             left.stores.iter().try_for_each(|store| topology.connect(&other_name, store))
         };
         let mut node = GraphNode::new(&name, Arc::new(write));
-        node.is_versioned = Some(next.materialized.as_ref().is_some_and(|one| one.history.is_some()));
+        node.is_versioned = Some(materialized.as_ref().is_some_and(|one| one.history.is_some()));
         node.role = Role::Versioned(Arc::new(move |parent| {
             for (name, knows) in [&left_name, &right_name].into_iter().zip(&versions) {
                 if name == parent {

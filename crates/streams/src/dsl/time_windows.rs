@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::aggregate::{Fold, KGroupedStream};
 use super::graph::{GraphNode, stores};
+use super::store_request::StoreUse;
 use super::table::{Getter, KTable, TableNode, View};
 use crate::error::{BoxError, Error, Result};
 use crate::processor_node::{Context, Flow, step};
@@ -70,7 +71,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> TimeWindowedKStream<K, V> {
 
     /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(mut self, materialized: impl Into<Materialized>) -> Self {
-        self.stream.place.next.materialized = Some(materialized.into());
+        self.stream.place.request_store(materialized.into());
         self
     }
 
@@ -119,17 +120,10 @@ impl<K: DefaultSerde, A: DefaultSerde> WindowTable<K, A> {
         retention: i64,
         emit: EmitStrategy,
     ) -> Self {
-        let materialized = stream.place.next.materialized.clone().unwrap_or_default();
+        let materialized = stream.place.next.store(StoreUse::Windows { retention }).unwrap_or_default();
         let mut graph = stream.place.graph.lock();
         let store = graph.store_name(&materialized, prefix);
         let name = graph.name(stream.place.next.name.as_deref(), prefix);
-        if materialized.retention.is_some_and(|kept| kept < retention) {
-            let kept = materialized.retention.unwrap_or_default();
-            graph.problem(format!(
-                "The retention period of the window store {store} must be no smaller than its window size plus the grace \
-                 period. Got [{kept}] where [{retention}] are needed."
-            ));
-        }
         drop(graph);
         Self { name, ..Self::of_store(store, &materialized, retention, emit, stream.keys.clone()) }
     }
@@ -236,6 +230,16 @@ impl<K, A> TypedWindows<K, A> {
         self.keys.serialize(&self.topic, key)
     }
 
+    /// Returns the stream time that the store shares with its operators.
+    pub(crate) fn stream_time(&self, context: &mut Context<'_>) -> i64 {
+        context.advance_time(self.store, -1)
+    }
+
+    /// Advances the stream time to a record's timestamp, and returns it.
+    pub(crate) fn advance_time(&self, context: &mut Context<'_>, timestamp: i64) -> i64 {
+        context.advance_time(self.store, timestamp)
+    }
+
     /// Clones a value by serializing and deserializing it.
     pub(crate) fn copy(&self, value: &A) -> Result<A, BoxError> {
         self.value(&self.values.serialize(&self.topic, value)?)
@@ -287,6 +291,7 @@ impl<K, A> TypedWindows<K, A> {
         found.into_iter().map(read).collect()
     }
 
+    /// Writes a window. Returns `false` if the store refuses it; the caller must then not forward the value.
     pub(crate) fn put(
         &self,
         context: &mut Context<'_>,
@@ -294,14 +299,15 @@ impl<K, A> TypedWindows<K, A> {
         value: Option<&A>,
         start: i64,
         timestamp: i64,
-    ) -> Result<(), BoxError> {
+    ) -> Result<bool, BoxError> {
         let value = to_bytes(&*self.values, &self.topic, value)?;
         let store = context.state.stores[self.store].window();
         let put = store.put(&mut context.state.outbox, key, value, start, timestamp);
-        if !put.map_err(|source| self.failed(source))? {
+        let is_stored = put.map_err(|source| self.failed(source))?;
+        if !is_stored {
             context.drop_record("its window is older than the store's retention");
         }
-        Ok(())
+        Ok(is_stored)
     }
 }
 
@@ -316,7 +322,6 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
         let (store, fold) = (spec.open(setup)?, fold.clone());
         let sends_old_values = old.load(Ordering::Relaxed);
         let closing = (emit == EmitStrategy::OnWindowClose).then(|| Closing::new(&spec.store.name));
-        let mut stream_time = -1;
         Ok(step(move |context, flow| {
             let Some(key) = flow.key::<K>() else {
                 context.drop_record("it has no key");
@@ -327,13 +332,13 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
                 context.drop_record("it has no value");
                 return Ok(());
             }
-            stream_time = flow.timestamp.max(stream_time);
-            let close_time = stream_time - windows.grace;
+            let close_time = store.stream_time(context).max(flow.timestamp) - windows.grace;
             if let Some(closing) = &closing {
                 let last = close_time - windows.size;
                 let first = |closed: i64| (closed - windows.size).max(0) + 1;
                 closing.emit(context, flow, &store, close_time, (first, last), windows.size)?;
             }
+            store.advance_time(context, flow.timestamp);
             let bytes = store.key(key)?;
             for window in windows.windows_for(flow.timestamp) {
                 if window.end <= close_time {
@@ -346,8 +351,7 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
                 let old =
                     before.as_ref().filter(|_| sends_old_values).map(|old| store.copy(old)).transpose()?;
                 let new = fold.add(key, value, before);
-                store.put(context, &bytes, Some(&new), window.start, timestamp)?;
-                if closing.is_none() {
+                if store.put(context, &bytes, Some(&new), window.start, timestamp)? && closing.is_none() {
                     let windowed = Windowed { key: key.clone(), window };
                     let change = flow.with_key(Some(&windowed)).with_change(Some(&new), old.as_ref());
                     context.forward(&change.at(timestamp))?;
@@ -360,8 +364,8 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
 
 /// Emits the final result of each window when it closes.
 ///
-/// Callers emit before they store the record that closes the windows: storing it advances the store's retention, which could
-/// delete them. For the same reason emission is not throttled.
+/// Callers emit before they advance the stream time to the record that closes the windows, because the store's retention
+/// could then hide them. For the same reason emission is not throttled.
 pub(crate) struct Closing {
     store: Arc<str>,
 }

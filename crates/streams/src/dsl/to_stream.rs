@@ -50,7 +50,7 @@ impl<K: 'static, V: 'static> Node for ToStream<K, V> {
         self.evict(context, limit)
     }
 
-    fn settle(&mut self, context: &mut Context<'_>, all: bool) -> Result<(), BoxError> {
-        if all { self.evict(context, 0) } else { Ok(()) }
+    fn flush(&mut self, context: &mut Context<'_>) -> Result<(), BoxError> {
+        self.evict(context, 0)
     }
 }

@@ -35,6 +35,34 @@ pub(crate) struct Share {
     /// The total number of tasks in the group's assignment.
     #[serde(default)]
     pub(crate) tasks: usize,
+    /// Empty if the leader runs an earlier release.
+    #[serde(default)]
+    pub(crate) hosts: Hosts,
+}
+
+/// The instances of an application, by process id.
+pub(crate) type Hosts = BTreeMap<String, Host>;
+
+/// An instance, with the active tasks of all its threads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Host {
+    pub(crate) server: Option<String>,
+    pub(crate) active: BTreeSet<TaskId>,
+}
+
+/// Groups the `stateful` tasks of an assignment by instance.
+pub(crate) fn hosts(
+    members: &BTreeMap<String, Info>,
+    shares: &BTreeMap<String, Share>,
+    stateful: &BTreeSet<TaskId>,
+) -> Hosts {
+    let mut hosts = Hosts::new();
+    for (id, info) in members {
+        let host = hosts.entry(info.process.clone()).or_default();
+        host.server.clone_from(&info.server);
+        host.active.extend(shares[id].active.intersection(stateful));
+    }
+    hosts
 }
 
 /// Assigns the tasks. Each `stateful` task also gets `copies` standbys, in other processes.

@@ -1,68 +1,138 @@
-//! The offset commit metadata that lets a task resume with its partition time and window close times. The
-//! format is Kafka Streams', so either library can take over from the other.
+//! The offset commit metadata, with which a task resumes as if it had not stopped. The format is Kafka Streams', so
+//! either library can take over from the other.
 //!
 //! ```text
-//! base64( version u8 = 2 | partition time i64 | count u32 | (length u32 | store | close time i64) … )
+//! base64( version u8 = 2 | partition time i64 | count u32 | (length u32 | name | value i64) … )
+//!
+//! STORE    the time up to which final results were emitted
+//! ~tHASH   the stream time of a store
+//! ~cHASH   1: the changelog of a store is not empty
 //! ```
+//! Kafka Streams has only the first kind of entry, and ignores the others. They name a store by a hash, because brokers
+//! limit the metadata to 4 KiB.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Buf, BufMut};
+use client::{OffsetAndMetadata, TopicPartition};
 
 const VERSION: u8 = 2;
 
-/// Times that were committed with an offset.
+/// The default of `offset.metadata.max.bytes`.
+const LENGTH_MAX: usize = 4096;
+
+const STREAM_TIME: &str = "~t";
+const HAS_CHANGELOG: &str = "~c";
+
+/// The committed offsets of a group.
+pub(crate) type Committed = HashMap<TopicPartition, OffsetAndMetadata>;
+
+/// What was committed with an offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Times {
-    /// The partition time: the highest timestamp seen in the partition.
-    pub(crate) partition: i64,
-    /// The time up to which final results were emitted, by store.
-    pub(crate) closed: BTreeMap<Arc<str>, i64>,
+pub(crate) struct CommitMetadata {
+    /// The highest timestamp seen in the partition.
+    pub(crate) partition_time: i64,
+    entries: BTreeMap<Arc<str>, i64>,
 }
 
-impl Default for Times {
+impl Default for CommitMetadata {
     fn default() -> Self {
-        Self { partition: -1, closed: BTreeMap::new() }
+        Self::with_close_times(BTreeMap::new())
     }
 }
 
-impl Times {
-    pub(crate) fn encode(&self) -> String {
-        let mut bytes = vec![VERSION];
-        bytes.put_i64(self.partition);
-        if !self.closed.is_empty() {
-            bytes.put_u32(self.closed.len() as u32);
+fn entry_name(kind: &str, store: &str) -> Arc<str> {
+    let [a, b, c, d, ..] = crate::murmur3::hash128(store.as_bytes());
+    format!("{kind}{:08x}", u32::from_be_bytes([a, b, c, d])).into()
+}
+
+impl CommitMetadata {
+    pub(crate) fn with_close_times(entries: BTreeMap<Arc<str>, i64>) -> Self {
+        Self { partition_time: -1, entries }
+    }
+
+    /// Merges the metadata of a task's inputs. Every value only grows, so the highest is the latest.
+    pub(crate) fn of_task(inputs: &[TopicPartition], committed: &Committed) -> Self {
+        let mut merged = Self::default();
+        for one in
+            inputs.iter().filter_map(|input| committed.get(input)).map(|one| Self::decode(&one.metadata))
+        {
+            merged.partition_time = merged.partition_time.max(one.partition_time);
+            for (name, value) in one.entries {
+                merged.entries.entry(name).and_modify(|known| *known = value.max(*known)).or_insert(value);
+            }
         }
-        for (store, time) in &self.closed {
-            bytes.put_u32(store.len() as u32);
-            bytes.put_slice(store.as_bytes());
-            bytes.put_i64(*time);
+        merged
+    }
+
+    pub(crate) fn close_times(&self) -> BTreeMap<Arc<str>, i64> {
+        let of_stores = self.entries.iter().filter(|(name, _)| !name.starts_with('~'));
+        of_stores.map(|(name, time)| (name.clone(), *time)).collect()
+    }
+
+    pub(crate) fn stream_time(&self, store: &str) -> Option<i64> {
+        self.entries.get(&entry_name(STREAM_TIME, store)).copied()
+    }
+
+    pub(crate) fn set_stream_time(&mut self, store: &str, time: i64) {
+        self.entries.insert(entry_name(STREAM_TIME, store), time);
+    }
+
+    pub(crate) fn has_changelog(&self, store: &str) -> bool {
+        self.entries.contains_key(&entry_name(HAS_CHANGELOG, store))
+    }
+
+    pub(crate) fn set_has_changelog(&mut self, store: &str) {
+        self.entries.insert(entry_name(HAS_CHANGELOG, store), 1);
+    }
+
+    /// Encodes the metadata. A task with too many stores omits the entries that only detect a deleted changelog.
+    pub(crate) fn encode(&self) -> String {
+        let all = self.encode_entries(|_| true);
+        if all.len() <= LENGTH_MAX {
+            all
+        } else {
+            self.encode_entries(|name| !name.starts_with(HAS_CHANGELOG))
+        }
+    }
+
+    fn encode_entries(&self, is_wanted: impl Fn(&str) -> bool) -> String {
+        let entries: Vec<_> = self.entries.iter().filter(|(name, _)| is_wanted(name)).collect();
+        let mut bytes = vec![VERSION];
+        bytes.put_i64(self.partition_time);
+        if !entries.is_empty() {
+            bytes.put_u32(entries.len() as u32);
+        }
+        for (name, value) in entries {
+            bytes.put_u32(name.len() as u32);
+            bytes.put_slice(name.as_bytes());
+            bytes.put_i64(*value);
         }
         BASE64_STANDARD.encode(bytes)
     }
 
-    /// Decodes the metadata. Returns the default if it is malformed.
+    /// Decodes the metadata. Returns the default if another tool has committed the offset.
     pub(crate) fn decode(text: &str) -> Self {
         let bytes = BASE64_STANDARD.decode(text).unwrap_or_default();
         decode(&bytes).unwrap_or_default()
     }
 }
 
-fn decode(mut bytes: &[u8]) -> Option<Times> {
-    let version = bytes.try_get_u8().ok()?;
-    let mut times = Times { partition: bytes.try_get_i64().ok()?, closed: BTreeMap::new() };
+fn decode(mut bytes: &[u8]) -> Option<CommitMetadata> {
+    let version = bytes.try_get_u8().ok().filter(|version| (1..=VERSION).contains(version))?;
+    let mut metadata = CommitMetadata { partition_time: bytes.try_get_i64().ok()?, entries: BTreeMap::new() };
     if version == VERSION && !bytes.is_empty() {
         for _ in 0..bytes.try_get_u32().ok()? {
             let length = bytes.try_get_u32().ok()? as usize;
-            let (store, rest) = bytes.split_at_checked(length)?;
+            let (name, rest) = bytes.split_at_checked(length)?;
             bytes = rest;
-            times.closed.insert(std::str::from_utf8(store).ok()?.into(), bytes.try_get_i64().ok()?);
+            metadata.entries.insert(std::str::from_utf8(name).ok()?.into(), bytes.try_get_i64().ok()?);
         }
     }
-    Some(times)
+    Some(metadata)
 }
 
 #[cfg(test)]
@@ -71,13 +141,19 @@ mod tests {
 
     #[test]
     fn times_have_kafkas_form() {
-        let none = Times { partition: 1000, closed: BTreeMap::new() };
+        let none = CommitMetadata { partition_time: 1000, entries: BTreeMap::new() };
         assert_eq!(none.encode(), "AgAAAAAAAAPo");
-        assert_eq!(Times::decode("AgAAAAAAAAPo"), none);
-        let times = Times { partition: 7, closed: [("store".into(), 5)].into() };
-        assert_eq!(Times::decode(&times.encode()), times);
+        assert_eq!(CommitMetadata::decode("AgAAAAAAAAPo"), none);
+        let mut times = CommitMetadata { partition_time: 7, entries: [("store".into(), 5)].into() };
+        times.set_stream_time("store", 9);
+        let decoded = CommitMetadata::decode(&times.encode());
+        assert_eq!(decoded, times);
+        assert_eq!(
+            (decoded.stream_time("store"), decoded.close_times()),
+            (Some(9), [("store".into(), 5)].into())
+        );
         for broken in ["", "?", "Ag==", "AgAAAAAAAAPoAAAA"] {
-            assert_eq!(Times::decode(broken), Times::default(), "{broken}");
+            assert_eq!(CommitMetadata::decode(broken), CommitMetadata::default(), "{broken}");
         }
     }
 }

@@ -68,8 +68,10 @@ pub struct StreamsOptions {
     pub(crate) task_colocation: bool,
     pub(crate) replication_factor: Option<i16>,
     pub(crate) max_task_idle: Option<Duration>,
-    /// The interval between scans for unmatched records of outer joins, in milliseconds.
-    pub(crate) emit_interval: i64,
+    /// `None` uses `max.poll.interval.ms`.
+    async_timeout: Option<Duration>,
+    /// How long work may be aborted and repeated without a commit (`task.timeout.ms`).
+    pub(crate) task_timeout: Duration,
     pub(crate) on_late: Arc<dyn Fn(u64) + Send + Sync>,
     pub(crate) buffered_records: usize,
     pub(crate) purge_interval: Duration,
@@ -123,7 +125,8 @@ impl StreamsOptions {
             task_colocation: false,
             replication_factor: None,
             max_task_idle: Some(Duration::ZERO),
-            emit_interval: 1000,
+            async_timeout: None,
+            task_timeout: Duration::from_secs(300),
             on_late: Arc::new(drop),
             buffered_records: 1000,
             purge_interval: Duration::from_secs(30),
@@ -210,6 +213,33 @@ impl StreamsOptions {
 
     pub(crate) fn application_dir(&self) -> PathBuf {
         self.state_dir.join(self.state_subdirectory.as_ref().unwrap_or(&self.application_id))
+    }
+
+    /// Deletes the application's local state, which the next start restores from the changelogs. Stores without a
+    /// changelog start empty.
+    ///
+    /// # Errors
+    /// [`Error::Config`] if an instance is running with this state directory, or if a file cannot be deleted.
+    pub fn clean_up(&self) -> Result<()> {
+        let folder = self.application_dir();
+        super::state_file::clean_up(&folder).map_err(|error| {
+            let cause = match error.kind() {
+                std::io::ErrorKind::WouldBlock => "an instance is running".to_owned(),
+                _ => error.to_string(),
+            };
+            Error::Config(format!("cannot clean up {}: {cause}", folder.display()))
+        })
+    }
+
+    /// Sets the time after which a call of an async operator fails (`async.call.timeout.ms`). The default is
+    /// `max.poll.interval.ms`.
+    pub fn async_timeout(mut self, timeout: Duration) -> Self {
+        self.async_timeout = Some(timeout);
+        self
+    }
+
+    pub(crate) fn call_timeout(&self) -> Result<Duration> {
+        Ok(self.async_timeout.unwrap_or(self.consumer()?.group.max_poll_interval))
     }
 
     /// Sets the default store type (`default.dsl.store`).
@@ -313,10 +343,10 @@ impl StreamsOptions {
                     if value == "-1" { None } else { Some(Duration::from_millis(number()?)) };
             }
             // Final results are emitted at once, which satisfies any interval.
-            "__emit.interval.ms.kstreams.windowed.aggregation__" => _ = number()?,
-            "__emit.interval.ms.kstreams.outer.join.spurious.results.fix__" => {
-                self.emit_interval = number()?.min(u32::MAX.into()) as i64
-            }
+            "__emit.interval.ms.kstreams.windowed.aggregation__"
+            | "__emit.interval.ms.kstreams.outer.join.spurious.results.fix__" => _ = number()?,
+            "async.call.timeout.ms" => self.async_timeout = Some(Duration::from_millis(number()?)),
+            "task.timeout.ms" => self.task_timeout = Duration::from_millis(number()?),
             "buffered.records.per.partition" => self.buffered_records = number()? as usize,
             "statestore.cache.max.bytes" | "cache.max.bytes.buffering" => {
                 self.cache_bytes = number()? as usize

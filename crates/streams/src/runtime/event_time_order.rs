@@ -23,6 +23,13 @@ pub(super) struct Stage {
     pub(super) needs_one_thread: bool,
 }
 
+impl Stage {
+    /// Returns how many of the stage's tasks are merged with each other.
+    pub(super) fn merged_tasks(&self) -> usize {
+        if self.is_merged { usize::MAX } else { 1 }
+    }
+}
+
 /// Returns the stages, with writers before their readers.
 pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
     let reach: Vec<_> = all.iter().map(|one| downstream(all, one)).collect();

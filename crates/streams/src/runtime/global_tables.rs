@@ -1,28 +1,53 @@
 //! Maintains the global tables. One consumer serves all threads, and catches up before the first task starts.
 
-use std::sync::{Arc, RwLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use base::ids::Offset;
 use client::{AutoOffsetReset, Consumer, TopicPartition};
 
 use super::Shared;
+use super::config::StreamsOptions;
+use super::state_file::{self, Origin};
 use crate::error::{Error, Result};
-use crate::store::engine::Memory;
-use crate::store::{Log, StateStore};
+use crate::store::{Kind, Log, StateStore};
 use crate::task::{Input, Task, TaskId};
 use crate::topology::{Globals, Topics, Topology};
 
-/// Creates the empty global stores.
-pub(crate) fn stores(topology: &Topology, application_id: &str) -> Globals {
-    let groups = topology.subtopologies(application_id, &[]).into_iter().filter(|group| group.is_global);
-    let specs = groups.flat_map(|group| group.stores);
-    let open = |spec: crate::store::StoreSpec| {
-        let topic = topology.changelog_name(application_id, &spec.name).into();
-        let log = Log { store: spec.name.as_str().into(), topic, partition: 0, enabled: false };
-        let store = StateStore::new(&spec, log, Box::new(Memory::default()));
-        (spec.name, Arc::new(RwLock::new(store)))
-    };
-    specs.map(open).collect()
+const POLL: Duration = Duration::from_millis(100);
+
+/// Creates the empty global stores. They are in memory unless they ask for the disk.
+pub(crate) async fn stores(topology: &Topology, options: &StreamsOptions) -> Result<Globals> {
+    let groups =
+        topology.subtopologies(&options.application_id, &[]).into_iter().filter(|group| group.is_global);
+    let mut globals = Globals::new();
+    for spec in groups.flat_map(|group| group.stores) {
+        let topic = topology.changelog_name(&options.application_id, &spec.name).into();
+        let log =
+            Log { store: spec.name.as_str().into(), topic, partition: 0, enabled: false, is_restored: true };
+        let store = if spec.kind == Kind::Disk {
+            // The file is never checkpointed, so it opens empty.
+            let origin =
+                Origin { cluster: None, topics: BTreeMap::new(), key_format: spec.layout.key_format() };
+            let folder = options.application_dir().join(state_file::GLOBAL);
+            StateStore::new(&spec, log, Box::new(state_file::open(&folder, &spec, &origin, true).await?))?
+        } else {
+            StateStore::in_memory(&spec, log)
+        };
+        globals.insert(spec.name, Arc::new(RwLock::new(store)));
+    }
+    Ok(globals)
+}
+
+/// Frees the stores and closes their files. Query handles may outlive the application.
+pub(crate) fn close(shared: &Shared) {
+    for (name, store) in &shared.globals {
+        let mut store = store.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(spec) = shared.topology.store(name) {
+            *store = StateStore::in_memory(spec, store.log().clone());
+        }
+    }
 }
 
 pub(crate) struct GlobalReader {
@@ -35,56 +60,82 @@ impl GlobalReader {
     pub(crate) async fn restored(shared: &Shared, partitions: &[TopicPartition]) -> Result<Self> {
         let options =
             shared.options.consumer()?.map(|options| options.auto_offset_reset(AutoOffsetReset::Earliest));
-        let mut consumer = options.build().await?;
-        let ends = consumer.end_offsets(partitions).await?;
-        consumer.assign(partitions.iter().cloned())?;
-        let (topology, id) = (&shared.topology, shared.application_id());
-        let groups = topology.subtopologies(id, &[]).into_iter().filter(|group| group.is_global);
-        let nodes: Vec<usize> = groups.flat_map(|group| group.nodes).collect();
-        let inputs = |topics: &Topics| {
-            let Topics::Names(names) = topics else { return Vec::new() };
-            let read =
-                partitions.iter().filter(|partition| names.iter().any(|name| **name == *partition.topic));
-            read.map(|partition| (partition.topic.clone(), partition.partition.0)).collect()
-        };
-        let none = |spec: &crate::store::StoreSpec| {
-            Err(Error::store(&spec.name, "a global table cannot use a task's store"))
-        };
-        let mut task = topology.task(
-            TaskId { subtopology: 0, partition: 0 },
-            &nodes,
-            id,
-            &shared.globals,
-            inputs,
-            none,
-        )?;
-        task.state.errors.handler.clone_from(&shared.options.errors.handler);
-        let mut reader = Self { consumer, task };
-        for (partition, end) in ends {
-            while reader.consumer.position(&partition).await? < end {
-                reader.read(Duration::from_millis(100)).await?;
-            }
-        }
+        let mut reader = Self { consumer: options.build().await?, task: task(shared, partitions)? };
+        reader.consumer.assign(partitions.iter().cloned())?;
+        reader.catch_up(shared).await?;
         Ok(reader)
     }
 
-    async fn read(&mut self, wait: Duration) -> Result<()> {
-        for record in self.consumer.poll(wait).await? {
-            self.task.add(input(record))?;
+    /// Reads to the end offsets in timestamp order: after partitions were added, a key has rows in two of them.
+    async fn catch_up(&mut self, shared: &Shared) -> Result<()> {
+        let inputs: Vec<_> = self
+            .task
+            .waiting()
+            .map(|(topic, partition, _)| TopicPartition::new(topic.clone(), partition))
+            .collect();
+        let ends = self.consumer.end_offsets(&inputs).await?;
+        loop {
+            let mut behind = Vec::new();
+            for (index, input) in inputs.iter().enumerate() {
+                if self.consumer.position(input).await? < ends.get(input).copied().unwrap_or(Offset(0)) {
+                    behind.push(index);
+                }
+            }
+            while behind.iter().all(|index| self.task.buffered_offsets(*index).is_some())
+                && self.task.process(0)?
+            {}
+            self.consumer.resume(&inputs)?;
+            if behind.is_empty() {
+                return Ok(());
+            }
+            let buffered = inputs.iter().zip(self.task.waiting());
+            let full = buffered.filter(|(_, (_, _, records))| *records > shared.options.buffered_records);
+            self.consumer.pause(&full.map(|(input, _)| input.clone()).collect::<Vec<_>>())?;
+            self.poll().await?;
         }
-        while self.task.process(0)? {}
-        self.task.state.outbox.clear();
-        Ok(())
+    }
+
+    async fn poll(&mut self) -> Result<()> {
+        self.consumer.poll(POLL).await?.into_iter().try_for_each(|record| self.task.add(input(record)))
     }
 
     /// Keeps the tables up to date until the application stops.
     pub(crate) async fn run(mut self, shared: Arc<Shared>) {
-        while !*shared.stop.borrow() {
-            if let Err(error) = self.read(Duration::from_millis(100)).await {
-                return shared.fail(error);
-            }
+        tokio::select! {
+            Err(error) = self.follow(&shared) => shared.fail(error),
+            () = shared.stopped() => {}
         }
     }
+
+    async fn follow(&mut self, shared: &Shared) -> Result<()> {
+        loop {
+            let layout = shared.layout.borrow().clone();
+            if layout.global.len() > self.task.waiting().count() {
+                self.task = task(shared, &layout.global)?;
+                self.consumer.assign(layout.global.iter().cloned())?;
+            }
+            self.poll().await?;
+            while self.task.process(0)? {}
+        }
+    }
+}
+
+fn task(shared: &Shared, partitions: &[TopicPartition]) -> Result<Task> {
+    let (topology, application) = (&shared.topology, shared.application_id());
+    let groups = topology.subtopologies(application, &[]).into_iter().filter(|group| group.is_global);
+    let nodes: Vec<usize> = groups.flat_map(|group| group.nodes).collect();
+    let inputs = |topics: &Topics| {
+        let Topics::Names(names) = topics else { return Vec::new() };
+        let read = partitions.iter().filter(|partition| names.iter().any(|name| **name == *partition.topic));
+        read.map(|partition| (partition.topic.clone(), partition.partition.0)).collect()
+    };
+    let none = |spec: &crate::store::StoreSpec| {
+        Err(Error::store(&spec.name, "a global table cannot use a task's store"))
+    };
+    let id = TaskId { subtopology: 0, partition: 0 };
+    let mut task = topology.task(id, &nodes, application, &shared.globals, inputs, none)?;
+    task.state.errors.handler.clone_from(&shared.options.errors.handler);
+    Ok(task)
 }
 
 pub(crate) fn input(record: client::ConsumerRecord) -> Input {

@@ -3,17 +3,18 @@
 //! ```text
 //! GET /stores/NAME/KEY            {"key":"be","value":2}, or 404
 //! GET /stores/NAME/KEY?from&to    [{"key":"be","start":0,"value":2}, …] from a window store
-//! GET /stores/NAME                all entries
+//! GET /stores/NAME?from&to        all entries
 //! ```
 //! The receiving instance forwards the query to the others with `instance=1`, which restricts it to local
 //! state.
 //!
 //! Invariant: a key is reported as absent only if every instance responded and none was rebalancing.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Path, Query, State};
@@ -30,6 +31,7 @@ use tokio::net::TcpListener;
 
 use super::config::StreamsOptions;
 use super::interactive_queries::Instance;
+use super::key_owner::owners;
 use crate::error::{Error, Result};
 use crate::serdes::DefaultSerde;
 use crate::store::Layout;
@@ -69,7 +71,9 @@ where
                     found.iter().map(|(start, value)| entry(&key, *start, value)).collect()
                 }
                 None => {
-                    store.all().await?.iter().map(|(key, start, value)| entry(key, *start, value)).collect()
+                    let all = store.all().await?;
+                    let within = all.iter().filter(|(_, start, _)| starts.contains(start));
+                    within.map(|(key, start, value)| entry(key, *start, value)).collect()
                 }
             })
         })
@@ -173,6 +177,14 @@ async fn find(
         Error::Config(text) => Refusal(StatusCode::BAD_REQUEST, text),
         error => Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
+    let has_windows =
+        shared.topology.store(store).is_some_and(|spec| matches!(spec.layout, Layout::Window { .. }));
+    if !has_windows && (wanted.from, wanted.to) != (0, forever()) {
+        return Err(Refusal(
+            StatusCode::BAD_REQUEST,
+            format!("{store} has no windows, so `from` and `to` do not apply"),
+        ));
+    }
     let mut found =
         show(instance.clone(), key.map(str::to_owned), wanted.from..=wanted.to).await.map_err(failed)?;
     if key.is_some() && !found.is_empty() || shared.globals.contains_key(store) {
@@ -185,11 +197,22 @@ async fn find(
     if wanted.instance.is_some() {
         return Ok(found);
     }
-    let others = shared.servers.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let own = shared.options.server.as_deref();
+    let unavailable = |text: String| Refusal(StatusCode::SERVICE_UNAVAILABLE, text);
+    let mut others = BTreeSet::new();
+    for owner in owners(shared, store).map_err(|error| unavailable(error.to_string()))? {
+        let unreachable = || {
+            unavailable(format!(
+                "the instance with partition {} of {store} has no application.server",
+                owner.partition
+            ))
+        };
+        if !owner.is_local {
+            others.insert(owner.server.clone().ok_or_else(unreachable)?);
+        }
+    }
     let key = key.map(|key| format!("/{}", escape(key))).unwrap_or_default();
     let path = format!("/stores/{}{key}?instance=1&from={}&to={}", escape(store), wanted.from, wanted.to);
-    for other in others.iter().filter(|other| own != Some(other.as_str())) {
+    for other in &others {
         let answer = tokio::time::timeout(PATIENCE, ask(other, &path)).await;
         let away = |why: String| {
             Refusal(

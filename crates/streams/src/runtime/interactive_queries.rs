@@ -4,12 +4,14 @@
 //! partly processed record.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
+use super::key_owner::{Owner, owners};
 use super::{Shared, Streams};
 use crate::error::{BoxError, Error, Result};
 use crate::serdes::{DefaultSerde, SerdeRef};
@@ -38,11 +40,27 @@ pub(crate) struct Instance {
 
 /// This instance's partitions of a store, read-only. They change with each rebalance.
 struct Local<'a, K, V> {
-    instance: &'a Instance,
+    instance: Instance,
+    /// Handles do not borrow the application. The lifetime remains for programs that name it.
+    lifetime: PhantomData<&'a ()>,
     name: String,
     topic: String,
     keys: SerdeRef<K>,
     values: SerdeRef<V>,
+}
+
+impl<K, V> Clone for Local<'_, K, V> {
+    fn clone(&self) -> Self {
+        let (instance, name, topic) = (self.instance.clone(), self.name.clone(), self.topic.clone());
+        Self {
+            instance,
+            lifetime: PhantomData,
+            name,
+            topic,
+            keys: self.keys.clone(),
+            values: self.values.clone(),
+        }
+    }
 }
 
 type Entries<P> = Vec<(P, Bytes)>;
@@ -64,16 +82,28 @@ impl<K: DefaultSerde, V: DefaultSerde> Local<'_, K, V> {
         self.values.deserialize(&self.topic, bytes).map_err(|error| self.failed(error))
     }
 
+    fn owner(&self, key: &K) -> Result<Owner> {
+        let (mut owners, bytes) = (owners(&self.instance.shared, &self.name)?, self.key(key)?);
+        let routing = self.keys.routing_key(key).map_err(|error| self.failed(error))?;
+        let by = routing.as_deref().unwrap_or_else(|| self.keys.partitioned_by(&bytes));
+        Ok(owners.swap_remove(client::producer::partition_of_key(by, owners.len()).0 as usize))
+    }
+
     /// Runs the query on each task's store, or on the global store.
     async fn ask<P: Send + 'static>(
         &self,
         look: impl Fn(&mut StateStore) -> Result<Entries<P>, BoxError> + Clone + Send + 'static,
     ) -> Result<Entries<P>> {
+        let stopped = || Error::Config("the application has stopped".to_owned());
         let mut all = Entries::new();
         if let Some(global) = self.instance.shared.globals.get(&self.name) {
             let mut global = global.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+            if *self.instance.shared.stop.borrow() {
+                return Err(stopped());
+            }
             return look(&mut global).map_err(|error| self.failed(error));
         }
+        let mut answers = Vec::new();
         for thread in &self.instance.threads {
             let (answer, answered) = oneshot::channel();
             let look = look.clone();
@@ -81,9 +111,11 @@ impl<K: DefaultSerde, V: DefaultSerde> Local<'_, K, V> {
                 let found: Result<Vec<Entries<P>>, BoxError> = stores.into_iter().map(look).collect();
                 let _ = answer.send(found);
             };
-            let stopped = || Error::Config("the application has stopped".to_owned());
             let question = Question { store: self.name.clone(), ask: Box::new(ask) };
             thread.send(question).map_err(|_| stopped())?;
+            answers.push(answered);
+        }
+        for answered in answers {
             let found = answered.await.map_err(|_| stopped())?;
             all.extend(found.map_err(|error| self.failed(error))?.into_iter().flatten());
         }
@@ -96,7 +128,7 @@ impl Instance {
         &self,
         name: &str,
         fits: impl Fn(&Layout) -> bool,
-    ) -> Result<Local<'_, K, V>> {
+    ) -> Result<Local<'static, K, V>> {
         let topology = &self.shared.topology;
         match topology.store(name) {
             Some(spec) if fits(&spec.layout) => {}
@@ -105,13 +137,20 @@ impl Instance {
         }
         let topic = topology.changelog_name(self.shared.application_id(), name);
         let (keys, values) = (K::default_serde(), V::default_serde());
-        Ok(Local { instance: self, name: name.to_owned(), topic, keys, values })
+        Ok(Local {
+            instance: self.clone(),
+            lifetime: PhantomData,
+            name: name.to_owned(),
+            topic,
+            keys,
+            values,
+        })
     }
 
     pub(crate) fn key_value_store<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
-    ) -> Result<ReadOnlyKeyValueStore<'_, K, V>> {
+    ) -> Result<ReadOnlyKeyValueStore<'static, K, V>> {
         let fits = |layout: &Layout| matches!(layout, Layout::KeyValue | Layout::Versioned { .. });
         self.local(name, fits).map(ReadOnlyKeyValueStore)
     }
@@ -119,31 +158,31 @@ impl Instance {
     pub(crate) fn window_store<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
-    ) -> Result<ReadOnlyWindowStore<'_, K, V>> {
+    ) -> Result<ReadOnlyWindowStore<'static, K, V>> {
         self.local(name, |layout| matches!(layout, Layout::Window { .. })).map(ReadOnlyWindowStore)
     }
 }
 
 impl Streams {
-    /// Returns a read-only view of the named key-value store.
+    /// Returns a read-only view of the named key-value store. It can be cloned, and moved to another task.
     ///
     /// # Errors
     /// [`Error::Topology`] if the store does not exist or is windowed.
     pub fn key_value_store<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
-    ) -> Result<ReadOnlyKeyValueStore<'_, K, V>> {
+    ) -> Result<ReadOnlyKeyValueStore<'static, K, V>> {
         self.instance.key_value_store(name)
     }
 
-    /// Returns a read-only view of the named window store.
+    /// Returns a read-only view of the named window store. It can be cloned, and moved to another task.
     ///
     /// # Errors
     /// [`Error::Topology`] if the store does not exist or is not a window store.
     pub fn window_store<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
-    ) -> Result<ReadOnlyWindowStore<'_, K, V>> {
+    ) -> Result<ReadOnlyWindowStore<'static, K, V>> {
         self.instance.window_store(name)
     }
 }
@@ -153,6 +192,18 @@ pub struct ReadOnlyKeyValueStore<'a, K, V>(Local<'a, K, V>);
 
 /// A read-only view of this instance's partitions of a window store.
 pub struct ReadOnlyWindowStore<'a, K, V>(Local<'a, K, V>);
+
+impl<K, V> Clone for ReadOnlyKeyValueStore<'_, K, V> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<K, V> Clone for ReadOnlyWindowStore<'_, K, V> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
 
 impl<K, V> fmt::Debug for ReadOnlyKeyValueStore<'_, K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -167,7 +218,23 @@ impl<K, V> fmt::Debug for ReadOnlyWindowStore<'_, K, V> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> ReadOnlyKeyValueStore<'_, K, V> {
-    /// Returns the latest value of a key, or `None` if it is absent or hosted by another instance.
+    /// Returns the instance that hosts a key, if its records were partitioned as Kafka's Java producer does.
+    ///
+    /// # Errors
+    /// [`Error::Store`] before the first assignment, or if the key cannot be serialized.
+    pub fn owner(&self, key: &K) -> Result<Owner> {
+        self.0.owner(key)
+    }
+
+    /// Returns the instance that hosts each partition, for keys that another partitioner has placed.
+    ///
+    /// # Errors
+    /// [`Error::Store`] before the first assignment.
+    pub fn owners(&self) -> Result<Vec<Owner>> {
+        owners(&self.0.instance.shared, &self.0.name)
+    }
+
+    /// Returns the latest value of a key, or `None` if it is absent or another instance is its [`owner`](Self::owner).
     ///
     /// # Errors
     /// [`Error::Store`] when the store cannot be read; [`Error::Config`] when the application has stopped.
@@ -199,6 +266,22 @@ impl<K: DefaultSerde, V: DefaultSerde> ReadOnlyKeyValueStore<'_, K, V> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> ReadOnlyWindowStore<'_, K, V> {
+    /// Returns the instance that hosts a key, as [`ReadOnlyKeyValueStore::owner`] does.
+    ///
+    /// # Errors
+    /// Those of [`ReadOnlyKeyValueStore::owner`].
+    pub fn owner(&self, key: &K) -> Result<Owner> {
+        self.0.owner(key)
+    }
+
+    /// Returns the instance that hosts each partition.
+    ///
+    /// # Errors
+    /// Those of [`ReadOnlyKeyValueStore::owners`].
+    pub fn owners(&self) -> Result<Vec<Owner>> {
+        owners(&self.0.instance.shared, &self.0.name)
+    }
+
     /// Returns the start and value of the key's windows that start in this range of milliseconds, oldest
     /// first.
     ///

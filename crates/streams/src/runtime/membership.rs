@@ -27,9 +27,9 @@ use wire::output::Output;
 use wire::reader::Reader;
 
 use super::Shared;
-use super::assignor::{Info, Share, assign, assign_colocated};
+use super::assignor::{Info, Share, assign, assign_colocated, hosts};
 use super::task_and_topic_layout::Layout;
-use super::topic_creation;
+use super::topic_watch;
 use crate::error::{Error, Result};
 use crate::task::TaskId;
 
@@ -37,9 +37,6 @@ const PROTOCOL: &str = "ottla-streams";
 
 /// The version of the subscription and assignment that this library writes.
 const VERSION: i16 = 1;
-
-/// A thread that does not poll for this long loses its membership (`max.poll.interval.ms`).
-const POLL_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 /// How long to wait for members with another protocol to expire. Exceeds their default session timeout.
 const STRANGERS_GO_WITHIN: Duration = Duration::from_secs(60);
@@ -54,11 +51,43 @@ pub(crate) enum Standing {
     Lost = 2,
 }
 
+/// What a thread shares with its heartbeats.
+struct Liveness {
+    member: Mutex<GroupMember>,
+    standing: AtomicU8,
+    polled: std::sync::Mutex<Instant>,
+}
+
+impl Liveness {
+    fn standing(&self) -> Standing {
+        match self.standing.load(Ordering::Relaxed) {
+            0 => Standing::Member,
+            1 => Standing::Rebalancing,
+            _ => Standing::Lost,
+        }
+    }
+
+    /// Only a join improves the standing.
+    fn degrade(&self, standing: Standing) {
+        self.standing.fetch_max(standing as u8, Ordering::Relaxed);
+    }
+
+    /// Returns whether an error means a rebalance or fencing, and updates the standing if so.
+    fn is_over(&self, error: &client::Error) -> bool {
+        self.degrade(match error.code() {
+            // The rebalance is waiting for this member, which commits before it rejoins.
+            Some(ErrorCode::REBALANCE_IN_PROGRESS) => Standing::Rebalancing,
+            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => Standing::Lost,
+            _ => return false,
+        });
+        true
+    }
+}
+
 pub(crate) struct Membership {
-    member: Arc<Mutex<GroupMember>>,
-    standing: Arc<AtomicU8>,
-    polled: Arc<std::sync::Mutex<Instant>>,
+    liveness: Arc<Liveness>,
     heartbeats: AbortHandle,
+    commit_timeout: Duration,
 }
 
 impl Drop for Membership {
@@ -68,43 +97,44 @@ impl Drop for Membership {
 }
 
 impl Membership {
-    pub(crate) fn new(shared: &Shared, thread: usize, cluster: Cluster) -> Self {
+    pub(crate) fn new(shared: &Arc<Shared>, thread: usize, cluster: Cluster) -> Result<Self> {
+        let (poll_interval, commit_timeout) =
+            (shared.options.consumer()?.group.max_poll_interval, cluster.options().api_timeout);
         let options = MembershipOptions {
             group_id: shared.application_id().to_owned(),
             protocol_type: "consumer".to_owned(),
             session_timeout: shared.options.session_timeout,
-            rebalance_timeout: Duration::from_secs(60),
+            rebalance_timeout: poll_interval,
         };
         let instance_id = shared.options.instance_id.as_ref().map(|id| format!("{id}-{thread}"));
-        let member = Arc::new(Mutex::new(GroupMember::new(cluster, options).with_instance_id(instance_id)));
-        let standing = Arc::new(AtomicU8::new(Standing::Rebalancing as u8));
-        let polled = Arc::new(std::sync::Mutex::new(Instant::now()));
-        let beats = beat(shared.options.beats_every(), member.clone(), standing.clone(), polled.clone());
-        Self { member, standing, polled, heartbeats: tokio::spawn(beats).abort_handle() }
+        let liveness = Arc::new(Liveness {
+            member: Mutex::new(GroupMember::new(cluster, options).with_instance_id(instance_id)),
+            standing: AtomicU8::new(Standing::Rebalancing as u8),
+            polled: std::sync::Mutex::new(Instant::now()),
+        });
+        let heartbeats =
+            tokio::spawn(beat(shared.clone(), thread, liveness.clone(), poll_interval)).abort_handle();
+        Ok(Self { liveness, heartbeats, commit_timeout })
     }
 
     pub(crate) fn standing(&self) -> Standing {
-        match self.standing.load(Ordering::Relaxed) {
-            0 => Standing::Member,
-            1 => Standing::Rebalancing,
-            _ => Standing::Lost,
-        }
+        self.liveness.standing()
     }
 
     /// Requests a rebalance in the next iteration of the thread's loop.
     pub(crate) fn rejoin(&self) {
-        self.standing.store(Standing::Rebalancing as u8, Ordering::Relaxed);
+        self.liveness.degrade(Standing::Rebalancing);
     }
 
     /// Records a poll, which resets the `max.poll.interval.ms` timer.
     pub(crate) fn came_back(&self) {
-        *self.polled.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Instant::now();
+        *self.liveness.polled.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Instant::now();
     }
 
     /// Joins the group and returns this thread's assignment. The group leader computes the assignment and
     /// creates missing internal topics.
-    pub(crate) async fn join(&self, shared: &Shared, info: &Info) -> Result<(Share, Layout)> {
-        let mut member = self.member.lock().await;
+    pub(crate) async fn join(&self, shared: &Shared, info: &Info) -> Result<(Share, Arc<Layout>)> {
+        let mut member = self.liveness.member.lock().await;
         let began = Instant::now();
         let mut may_inherit = shared.options.instance_id.is_some() && member.id().is_empty();
         loop {
@@ -116,7 +146,7 @@ impl Membership {
                     member.leave().await?;
                 }
                 Ok(joined) => {
-                    self.standing.store(Standing::Member as u8, Ordering::Relaxed);
+                    self.liveness.standing.store(Standing::Member as u8, Ordering::Relaxed);
                     self.came_back();
                     return Ok(joined);
                 }
@@ -139,9 +169,6 @@ impl Membership {
                 },
                 Err(error) => return Err(error),
             }
-            if *shared.stop.borrow() {
-                return Ok((Share::default(), Layout::default()));
-            }
         }
     }
 
@@ -150,14 +177,14 @@ impl Membership {
         member: &mut GroupMember,
         shared: &Shared,
         info: &Info,
-    ) -> Result<(Share, Layout)> {
+    ) -> Result<(Share, Arc<Layout>)> {
         let subscription = ConsumerProtocolSubscription {
             topics: shared.sources.clone(),
             user_data: Some(json(info)),
             ..Default::default()
         };
         let joined = member.join(&[(PROTOCOL, encode(&subscription)?)]).await?;
-        let layout = topic_creation::ensure(&shared.admin, &shared.topology, &shared.options).await?;
+        let layout = topic_watch::refresh(shared).await?;
         let mut decided = Vec::new();
         if joined.leader == member.id() {
             let mut members = BTreeMap::new();
@@ -183,8 +210,8 @@ impl Membership {
         &self,
         offsets: &HashMap<TopicPartition, OffsetAndMetadata>,
     ) -> client::error::Result<()> {
-        let member = self.member.lock().await;
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let member = self.liveness.member.lock().await;
+        let deadline = Instant::now() + self.commit_timeout;
         loop {
             let committed = member.commit_offsets(offsets).await;
             let Err(error) = committed else { return Ok(()) };
@@ -198,48 +225,49 @@ impl Membership {
 
     /// Returns the group metadata for transactional offset commits.
     pub(crate) async fn metadata(&self) -> GroupMetadata {
-        self.member.lock().await.metadata()
+        self.liveness.member.lock().await.metadata()
     }
 
     /// Returns whether a commit failed because of a rebalance or fencing, and updates [`Standing`] if so.
     pub(crate) fn is_over(&self, error: &client::Error) -> bool {
-        let standing = match error.code() {
-            // The rebalance is waiting for this member, which commits before it rejoins.
-            Some(ErrorCode::REBALANCE_IN_PROGRESS) => Standing::Rebalancing,
-            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => Standing::Lost,
-            _ => return false,
-        };
-        self.standing.store(standing as u8, Ordering::Relaxed);
-        true
+        self.liveness.is_over(error)
     }
 
     pub(crate) async fn leave(&self) {
         self.heartbeats.abort();
-        if let Err(error) = self.member.lock().await.leave().await {
+        if let Err(error) = self.liveness.member.lock().await.leave().await {
             tracing::debug!(%error, "leaving the group");
         }
     }
 }
 
-async fn beat(
-    interval: Duration,
-    member: Arc<Mutex<GroupMember>>,
-    standing: Arc<AtomicU8>,
-    polled: Arc<std::sync::Mutex<Instant>>,
-) {
+/// Sends heartbeats, also while the thread finishes its record for a rebalance. Leaves the group if the thread is stuck.
+async fn beat(shared: Arc<Shared>, thread: usize, liveness: Arc<Liveness>, poll_interval: Duration) {
     loop {
-        tokio::time::sleep(interval).await;
-        let idle = polled.lock().unwrap_or_else(std::sync::PoisonError::into_inner).elapsed();
-        if standing.load(Ordering::Relaxed) != Standing::Member as u8 || idle > POLL_INTERVAL_MAX {
+        tokio::time::sleep(shared.options.beats_every()).await;
+        let mut member = liveness.member.lock().await;
+        if liveness.standing() == Standing::Lost || member.id().is_empty() {
             continue;
         }
-        let result = member.lock().await.heartbeat().await;
-        let now = match result.err().and_then(|error| error.code()) {
-            Some(ErrorCode::REBALANCE_IN_PROGRESS) => Standing::Rebalancing,
-            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => Standing::Lost,
-            _ => continue,
-        };
-        standing.store(now as u8, Ordering::Relaxed);
+        if liveness.polled.lock().unwrap_or_else(std::sync::PoisonError::into_inner).elapsed() > poll_interval
+        {
+            tracing::error!(
+                application = shared.application_id(),
+                thread,
+                "the thread gives up its tasks: one record has taken longer than max.poll.interval.ms"
+            );
+            liveness.degrade(Standing::Lost);
+            shared.metrics.thread_runs(thread, false);
+            if let Err(error) = member.leave().await {
+                tracing::debug!(%error, "leaving the group");
+            }
+        } else if let Err(error) = member.heartbeat().await
+            && !liveness.is_over(&error)
+            && error.code() == Some(ErrorCode::FENCED_INSTANCE_ID)
+        {
+            // Joining again reports it.
+            liveness.degrade(Standing::Lost);
+        }
     }
 }
 
@@ -256,10 +284,12 @@ fn assign_tasks(
     ordered.retain(|id| {
         stages.iter().any(|stage| stage.subtopology == id.subtopology && stage.needs_one_thread)
     });
-    if options.task_colocation {
-        return assign_colocated(members, &tasks, &stateful, options.standbys, &ordered);
-    }
-    let shares = assign(members, &tasks, &stateful, options.standbys);
+    let mut shares = match options.task_colocation {
+        true => assign_colocated(members, &tasks, &stateful, options.standbys, &ordered),
+        false => assign(members, &tasks, &stateful, options.standbys),
+    };
+    let hosts = hosts(members, &shares, &stateful);
+    shares.values_mut().for_each(|share| share.hosts.clone_from(&hosts));
     if !shares.values().any(|share| ordered.is_subset(&share.active)) {
         tracing::warn!(
             application = shared.application_id(),
@@ -269,10 +299,12 @@ fn assign_tasks(
     shares
 }
 
-/// Returns whether an assignment matches the current tasks and this member's address.
+/// Returns whether an assignment matches the current tasks and this member's process and address.
 fn fits(share: &Share, layout: &Layout, info: &Info) -> bool {
     share.tasks == layout.tasks.len()
         && share.active.iter().chain(&share.standby).all(|task| layout.tasks.contains_key(task))
+        && (share.hosts.is_empty()
+            || share.hosts.get(&info.process).is_some_and(|host| host.server == info.server))
         && info.server.as_ref().is_none_or(|server| share.servers.contains(server))
 }
 

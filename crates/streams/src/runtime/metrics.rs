@@ -1,6 +1,6 @@
 //! Application metrics, under Kafka Streams' names.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use crate::topology::Topology;
 
@@ -27,12 +27,13 @@ pub(crate) struct Metrics {
     /// The changelog records that remain to be restored.
     pub(crate) to_restore: AtomicI64,
     pub(crate) restored: AtomicU64,
-    running: AtomicU64,
+    /// Whether each thread is processing.
+    running: Vec<AtomicBool>,
     dropped: Vec<(String, AtomicU64)>,
 }
 
 impl Metrics {
-    pub(crate) fn new(topology: &Topology) -> Self {
+    pub(crate) fn new(topology: &Topology, threads: usize) -> Self {
         let dropped = topology.nodes.iter().map(|node| (node.name.to_string(), AtomicU64::new(0)));
         Self {
             processed: AtomicU64::new(0),
@@ -42,22 +43,18 @@ impl Metrics {
             tasks_closed: AtomicU64::new(0),
             to_restore: AtomicI64::new(0),
             restored: AtomicU64::new(0),
-            running: AtomicU64::new(0),
+            running: (0..threads).map(|_| AtomicBool::new(false)).collect(),
             dropped: dropped.collect(),
         }
     }
 
-    /// Records that a thread started or stopped processing.
-    pub(crate) fn thread_runs(&self, runs: bool) {
-        if runs {
-            self.running.fetch_add(1, Ordering::Relaxed)
-        } else {
-            self.running.fetch_sub(1, Ordering::Relaxed)
-        };
+    /// Records that the thread with this number, from 1, started or stopped processing.
+    pub(crate) fn thread_runs(&self, number: usize, runs: bool) {
+        self.running[number - 1].store(runs, Ordering::Relaxed);
     }
 
     pub(crate) fn running_threads(&self) -> usize {
-        self.running.load(Ordering::Relaxed) as usize
+        self.running.iter().filter(|runs| runs.load(Ordering::Relaxed)).count()
     }
 
     pub(crate) fn dropped(&self, node: &str, records: u64) {
@@ -75,7 +72,7 @@ impl Metrics {
             ("poll-total", thread, count(&self.polls)),
             ("task-created-total", thread, count(&self.tasks_created)),
             ("task-closed-total", thread, count(&self.tasks_closed)),
-            ("alive-stream-threads", "stream-metrics", count(&self.running)),
+            ("alive-stream-threads", "stream-metrics", self.running_threads() as i64),
             ("restore-total", "stream-state-updater-metrics", count(&self.restored)),
             (
                 "restore-remaining-records-total",

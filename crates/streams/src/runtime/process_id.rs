@@ -4,11 +4,12 @@
 use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 /// The process id, and the locked file that reserves it.
 pub(crate) struct Process {
     pub(crate) id: String,
-    _file: Option<File>,
+    file: Mutex<Option<File>>,
 }
 
 /// The same file as Kafka Streams': `{"processId":"…"}`.
@@ -25,20 +26,31 @@ impl Process {
     /// directory is not writable.
     pub(crate) fn of(folder: &Path) -> Self {
         match kept(folder) {
-            Ok((id, file)) => Self { id, _file: Some(file) },
+            Ok((id, file)) => Self { id, file: Mutex::new(Some(file)) },
             Err(error) => {
                 tracing::debug!(folder = %folder.display(), %error, "the process has a new id");
-                Self { id: random_id(), _file: None }
+                Self { id: random_id(), file: Mutex::default() }
             }
         }
+    }
+
+    /// Locks a state directory until the file is dropped.
+    pub(crate) fn lock(folder: &Path) -> std::io::Result<File> {
+        std::fs::create_dir_all(folder)?;
+        let file =
+            File::options().read(true).write(true).create(true).truncate(false).open(folder.join(FILE))?;
+        file.try_lock()?;
+        Ok(file)
+    }
+
+    /// Unlocks the state directory, which query handles must not keep locked.
+    pub(crate) fn release(&self) {
+        self.file.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 }
 
 fn kept(folder: &Path) -> std::io::Result<(String, File)> {
-    std::fs::create_dir_all(folder)?;
-    let mut file =
-        File::options().read(true).write(true).create(true).truncate(false).open(folder.join(FILE))?;
-    file.try_lock()?;
+    let mut file = Process::lock(folder)?;
     let mut text = String::new();
     file.read_to_string(&mut text)?;
     let known: Metadata = serde_json::from_str(&text).unwrap_or_default();

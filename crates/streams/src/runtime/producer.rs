@@ -19,7 +19,7 @@ use client::{
 use super::membership::Membership;
 use super::{Guarantee, Shared};
 use crate::error::{Error, RecordPlace, Result};
-use crate::error_handler::{Errors, Failed, OnError, Stage, dead_letter};
+use crate::error_handler::{Errors, Failed, OnError, Stage};
 use crate::task::{PartitionCount, TaskId};
 
 pub(super) struct Output {
@@ -136,8 +136,8 @@ impl Output {
                 error: &error,
             };
             let decision = self.errors.decide(&failed);
-            if let Some(topic) = &self.errors.dead_letter_topic {
-                self.send(dead_letter(topic, &failed), None, |_| ()).await?;
+            if let Some(letter) = self.errors.dead_letter(&failed) {
+                self.send(letter, None, |_| ()).await?;
             }
             if decision == OnError::Fail {
                 return Err(error.into());
@@ -281,6 +281,15 @@ async fn end(
 /// Returns whether restarting from the last commit may succeed: the cluster was unavailable or slow, or the
 /// transaction timed out.
 pub(super) fn is_transient(error: &Error) -> bool {
+    is_unavailable(error) || is_aborted(error)
+}
+
+/// Returns whether the cluster was unavailable or slow.
+pub(super) fn is_unavailable(error: &Error) -> bool {
+    matches!(error, Error::Client(error) if error.retriable() || matches!(error, client::Error::TimedOut(_)))
+}
+
+fn is_aborted(error: &Error) -> bool {
     let Error::Client(error) = error else { return false };
     let ended = |code| {
         matches!(
@@ -294,5 +303,5 @@ pub(super) fn is_transient(error: &Error) -> bool {
                 | ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
         )
     };
-    error.retriable() || matches!(error, client::Error::TimedOut(_)) || error.code().is_some_and(ended)
+    error.code().is_some_and(ended)
 }

@@ -8,7 +8,7 @@ use base::ids::Offset;
 /// The last acknowledged offset of each partition.
 type Acknowledged = Arc<Mutex<HashMap<i32, Offset>>>;
 
-/// One repartition topic, since the last rebalance.
+/// One repartition topic.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
     /// The first timestamp of each batch of sends. Every unacknowledged record holds its batch's receipt.
@@ -41,6 +41,16 @@ impl InFlight {
     pub(super) fn end_batch(&mut self) {
         self.is_batch_open = false;
         self.batches.retain_mut(|(_, receipt)| Arc::get_mut(receipt).is_none());
+    }
+
+    /// Forgets the partitions that have no running task. A new task fetches before it decides that it is idle.
+    pub(super) fn retain(&mut self, is_running: impl Fn(i32) -> bool) {
+        self.batches.clear();
+        self.is_batch_open = false;
+        self.read.retain(|partition, _| is_running(*partition));
+        let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        acknowledged.retain(|partition, _| is_running(*partition));
+        self.acknowledged = Arc::new(Mutex::new(acknowledged));
     }
 
     pub(super) fn mark_read(&mut self, partition: i32, offset: Offset) {

@@ -13,16 +13,20 @@ use base::ids::Offset;
 use client::{AutoOffsetReset, Consumer, OffsetSpec, TopicPartition};
 
 use super::Shared;
+use super::commit_metadata::{CommitMetadata, Committed};
 use super::config::DefaultStore;
-use super::task_and_topic_layout::{Layout, TaskLayout};
+use super::state_file::{self, Origin};
+use super::task_and_topic_layout::Layout;
 use crate::error::{Error, Result};
-use crate::store::disk::{Disk, is_open_elsewhere};
-use crate::store::engine::{Engine, Memory};
+use crate::store::engine::Engine;
 use crate::store::{Kind, Layout as Keeps, Log, Restored, StateStore, StoreSpec};
 use crate::task::TaskId;
 
 /// The stores of a task, by name.
 pub(crate) type Stores = BTreeMap<String, StateStore>;
+
+/// How far each changelog must be read.
+pub(crate) type Ends = HashMap<TopicPartition, Offset>;
 
 /// A store's position in its changelog.
 struct Changelog {
@@ -68,42 +72,87 @@ impl Restorer {
     }
 
     /// Opens the stores of a task, unless they are open.
-    pub(crate) async fn add(&mut self, id: TaskId, layout: &TaskLayout) -> Result<()> {
+    pub(crate) async fn add(&mut self, id: TaskId, layout: &Layout) -> Result<()> {
         if self.tasks.contains_key(&id) {
             return Ok(());
         }
-        let mut stores = Stores::new();
-        let mut begin = Vec::new();
-        for spec in &layout.stores {
-            let log = Layout::changelog(&self.shared.topology, self.shared.application_id(), &spec.name, id);
-            let mut store = open(&self.shared, id, spec, &log).await?;
+        let (task, shared) = (&layout.tasks[&id], self.shared.clone());
+        let changelog =
+            |spec: &StoreSpec| Layout::changelog(&shared.topology, shared.application_id(), &spec.name, id);
+        let partitions: Vec<_> = task.stores.iter().filter(|spec| spec.logged).map(changelog).collect();
+        let (first, end) =
+            (self.consumer.beginning_offsets(&partitions).await?, self.ends(&partitions).await?);
+        let (mut stores, mut logs) = (Stores::new(), Vec::new());
+        for spec in &task.stores {
+            let partition = changelog(spec);
+            // Outside the changelog's range, a checkpoint may have missed tombstones.
+            let is_valid =
+                |offset| !spec.logged || (first[&partition]..=end[&partition]).contains(&Offset(offset));
+            let mut store = open(&shared, layout, id, spec, is_valid).await?;
             if spec.logged {
-                begin.push((log, spec.name.clone(), store.committed()));
+                let next = store.committed().map_or(first[&partition], Offset);
+                let is_input = task.inputs.contains(&partition);
+                logs.push((partition, Changelog { task: id, store: spec.name.clone(), next, is_input }));
             }
             stores.insert(spec.name.clone(), store);
         }
-        let partitions: Vec<_> = begin.iter().map(|(partition, ..)| partition.clone()).collect();
-        let first = self.consumer.beginning_offsets(&partitions).await?;
-        let end = self.ends(&partitions).await?;
-        for (partition, store, committed) in begin {
-            let known = first[&partition]..=end[&partition];
-            let committed = committed.map(Offset);
-            if committed.is_some_and(|offset| !known.contains(&offset)) {
-                // The checkpoint is out of the changelog's range, so tombstones may have been missed. Rebuild
-                // the store.
-                stores.get_mut(&store).map_or(Ok(()), StateStore::clear)?;
-            }
-            let next = committed.filter(|offset| known.contains(offset)).unwrap_or(first[&partition]);
-            let is_input = layout.inputs.contains(&partition);
-            self.logs.insert(partition, Changelog { task: id, store, next, is_input });
-        }
+        self.logs.extend(logs);
         self.tasks.insert(id, stores);
         self.follow()
     }
 
+    /// Advances a task's stores to their committed stream times, so that restoring expires what processing had expired.
+    pub(crate) fn advance_time(&mut self, id: TaskId, committed: &CommitMetadata) {
+        for (name, store) in self.tasks.get_mut(&id).into_iter().flatten() {
+            if let (Some(time), Some(committed)) = (store.time(), committed.stream_time(name)) {
+                time.advance(committed);
+            }
+        }
+    }
+
+    /// Checks that a task's state, once restored, will be that of its committed offsets.
+    async fn check_state(
+        &mut self,
+        id: TaskId,
+        layout: &Layout,
+        committed: &Committed,
+        ends: &Ends,
+    ) -> Result<()> {
+        let task = &layout.tasks[&id];
+        let metadata = CommitMetadata::of_task(&task.inputs, committed);
+        let progress = progress(task.inputs.iter().filter_map(|input| Some(committed.get(input)?.offset.0)));
+        for spec in &task.stores {
+            let partition =
+                Layout::changelog(&self.shared.topology, self.shared.application_id(), &spec.name, id);
+            let stores = self.tasks.get_mut(&id).expect("the task was added");
+            let checkpoint = stores.get_mut(&spec.name).and_then(StateStore::committed);
+            let Some(log) = self.logs.get_mut(&partition).filter(|_| spec.logged) else {
+                check_unlogged(spec, id, checkpoint, progress)?;
+                continue;
+            };
+            if log.is_input && log.next > ends[&partition] && checkpoint.is_some() {
+                // The offsets were reset, so the table has rows that the task has yet to read.
+                stores.remove(&spec.name);
+                stores.insert(spec.name.clone(), open(&self.shared, layout, id, spec, |_| false).await?);
+                log.next =
+                    self.consumer.beginning_offsets(std::slice::from_ref(&partition)).await?[&partition];
+            } else if !log.is_input && ends[&partition] == Offset(0) && metadata.has_changelog(&spec.name) {
+                return Err(Error::store(
+                    &spec.name,
+                    format!(
+                        "its changelog {partition} was deleted, but the committed offsets depend on it. Reset the offsets \
+                         of all input topics with kafka-streams-application-reset"
+                    ),
+                ));
+            }
+        }
+        self.advance_time(id, &metadata);
+        Ok(())
+    }
+
     /// Returns the end offsets including open transactions, which may be committed although their markers are
     /// not yet written.
-    async fn ends(&self, partitions: &[TopicPartition]) -> Result<HashMap<TopicPartition, Offset>> {
+    async fn ends(&self, partitions: &[TopicPartition]) -> Result<Ends> {
         let asked: Vec<_> =
             partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
         let listed = self.shared.admin.list_offsets(&asked).await?;
@@ -144,34 +193,38 @@ impl Restorer {
         self.follow()
     }
 
-    /// Begins to restore these tasks. Returns how far their changelogs must be read: to their ends, and for inputs as far as
-    /// they are `processed`.
+    /// Begins to restore these tasks. Returns how far their changelogs must be read: to their ends, and for inputs to
+    /// their committed offsets.
     pub(crate) async fn begin(
         &mut self,
         tasks: &[TaskId],
-        processed: &HashMap<TopicPartition, Offset>,
-    ) -> Result<HashMap<TopicPartition, Offset>> {
+        layout: &Layout,
+        committed: &Committed,
+    ) -> Result<Ends> {
         self.restoring = tasks.to_vec();
         self.follow()?;
         let wanted = self.logs.iter().filter(|(_, log)| tasks.contains(&log.task));
         let wanted: Vec<_> = wanted.map(|(partition, _)| partition.clone()).collect();
         let mut ends = self.ends(&wanted).await?;
-        for (partition, end) in &mut ends {
-            let log = &self.logs[partition];
-            if log.is_input {
-                *end = processed.get(partition).map_or(Offset(0), |processed| (*processed).min(*end));
-                // An earlier attempt may have read past the end that it had.
-                self.consumer.seek(partition, log.next)?;
-            }
+        let inputs: Vec<_> = wanted.into_iter().filter(|partition| self.logs[partition].is_input).collect();
+        for input in &inputs {
+            ends.insert(
+                input.clone(),
+                committed.get(input).map_or(Offset(0), |next| next.offset.min(ends[input])),
+            );
+        }
+        for id in tasks {
+            self.check_state(*id, layout, committed, &ends).await?;
+        }
+        for input in &inputs {
+            // An earlier attempt may have read past the end that it had.
+            self.consumer.seek(input, self.logs[input].next)?;
         }
         Ok(ends)
     }
 
     /// The tasks that have not reached `ends` yet.
-    pub(crate) async fn behind(
-        &mut self,
-        ends: &HashMap<TopicPartition, Offset>,
-    ) -> Result<BTreeSet<TaskId>> {
+    pub(crate) async fn behind(&mut self, ends: &Ends) -> Result<BTreeSet<TaskId>> {
         let (mut behind, mut left) = (BTreeSet::new(), 0);
         for (partition, end) in ends {
             let Some(log) = self.logs.get(partition) else { continue };
@@ -192,11 +245,7 @@ impl Restorer {
     }
 
     /// Polls the changelogs once and applies the records, for restoring and standby tasks.
-    pub(crate) async fn read(
-        &mut self,
-        wait: Duration,
-        ends: &HashMap<TopicPartition, Offset>,
-    ) -> Result<()> {
+    pub(crate) async fn read(&mut self, wait: Duration, ends: &Ends) -> Result<()> {
         if self.logs.is_empty() {
             return Ok(());
         }
@@ -230,58 +279,64 @@ impl Restorer {
     }
 }
 
-/// How long to wait for another thread of this process to close the store of a task that it has lost.
-const HANDED_OVER_WITHIN: Duration = Duration::from_secs(30);
+/// Returns the checkpoint of a store without a changelog: the sum of its task's committed offsets.
+pub(super) fn progress(offsets: impl Iterator<Item = i64>) -> i64 {
+    offsets.fold(0, i64::saturating_add)
+}
 
+fn check_unlogged(spec: &StoreSpec, id: TaskId, checkpoint: Option<i64>, progress: i64) -> Result<()> {
+    match checkpoint.unwrap_or(0).cmp(&progress) {
+        std::cmp::Ordering::Equal => {}
+        std::cmp::Ordering::Less => tracing::warn!(
+            store = spec.name,
+            task = %id,
+            "the store has no changelog, and lacks the updates of records that were already processed"
+        ),
+        std::cmp::Ordering::Greater => {
+            let text = "it has no changelog and is ahead of the committed offsets. `clean_up` deletes the local state";
+            return Err(Error::store(&spec.name, text));
+        }
+    }
+    Ok(())
+}
+
+/// Opens a store. A file is emptied unless its checkpoint `is_valid`.
 async fn open(
     shared: &Shared,
+    layout: &Layout,
     id: TaskId,
     spec: &StoreSpec,
-    changelog: &TopicPartition,
+    is_valid: impl Fn(i64) -> bool,
 ) -> Result<StateStore> {
+    let changelog = Layout::changelog(&shared.topology, shared.application_id(), &spec.name, id);
     let log = Log {
         store: spec.name.as_str().into(),
         topic: changelog.topic.clone(),
         partition: id.partition,
         enabled: shared.topology.is_logged(&spec.name),
+        is_restored: spec.logged,
     };
     let on_disk = match spec.kind {
         Kind::Memory => false,
         Kind::Disk => true,
         Kind::Default => shared.options.default_store == DefaultStore::Disk,
     };
-    let is_buffer = matches!(spec.layout, Keeps::Suppress | Keeps::Waiting { .. });
-    let engine: Box<dyn Engine> = if on_disk && !is_buffer {
-        let folder = shared.options.application_dir().join(id.to_string());
-        let failed =
-            |error: std::io::Error| Error::store(&spec.name, format!("{}: {error}", folder.display()));
-        std::fs::create_dir_all(&folder).map_err(failed)?;
-        let file = folder.join(format!("{}.redb", file_name(&spec.name)));
-        let deadline = Instant::now() + HANDED_OVER_WITHIN;
-        let mut can_restore = spec.logged;
-        let disk = loop {
-            match Disk::open(&file) {
-                Ok(disk) => break disk,
-                Err(error) if is_open_elsewhere(&error) && Instant::now() < deadline => {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-                Err(error) if can_restore && !is_open_elsewhere(&error) && file.exists() => {
-                    tracing::warn!(file = %file.display(), %error, "unreadable state file; restoring from the changelog");
-                    std::fs::remove_file(&file).map_err(failed)?;
-                    can_restore = false;
-                }
-                Err(error) => return Err(Error::store(&spec.name, format!("{}: {error}", file.display()))),
-            }
-        };
-        Box::new(disk)
-    } else {
-        Box::new(Memory::default())
+    if !on_disk || matches!(spec.layout, Keeps::Suppress | Keeps::Waiting { .. }) {
+        return Ok(StateStore::in_memory(spec, log));
+    }
+    let names = layout.tasks[&id].inputs.iter().chain([&changelog]).map(|partition| &*partition.topic);
+    let origin = Origin {
+        cluster: shared.cluster_id.clone(),
+        topics: names
+            .filter_map(|name| Some((name.to_owned(), layout.topic_ids.get(name)?.to_string())))
+            .collect(),
+        // The checkpoint of a store without a changelog is not an offset.
+        key_format: format!("{} logged={}", spec.layout.key_format(), spec.logged),
     };
-    Ok(StateStore::new(spec, log, engine))
-}
-
-/// Replaces the characters of a store name that are unsafe in file names.
-fn file_name(store: &str) -> String {
-    let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
-    store.chars().map(|letter| if plain(letter) { letter } else { '_' }).collect()
+    let folder = shared.options.application_dir().join(id.to_string());
+    let mut disk = state_file::open(&folder, spec, &origin, spec.logged).await?;
+    if disk.committed().is_some_and(|offset| !is_valid(offset)) {
+        disk.clear().map_err(|source| Error::store(&spec.name, source))?;
+    }
+    StateStore::new(spec, log, Box::new(disk))
 }

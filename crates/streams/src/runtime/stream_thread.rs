@@ -7,30 +7,33 @@
 //! ```
 //! Invariant: offsets are committed after all earlier sends are acknowledged, or in the same transaction
 //! (`producer.rs`). Persistent stores are checkpointed afterwards, so a checkpoint is never ahead of its
-//! changelog.
+//! changelog. A turn ends after a time slice, so commits, rebalances and queries wait for one record at most.
 
+mod async_steps;
 mod commit_and_purge;
+mod offset_reset;
 mod scheduler;
+mod sending;
 mod task_startup;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use base::ids::Offset;
-use client::{AutoOffsetReset, Consumer, RecordMetadata, TopicPartition};
-use tokio::sync::Notify;
+use client::{AutoOffsetReset, Consumer, TopicPartition};
+use tokio::sync::{Notify, watch};
 
+use self::sending::ChangelogEnd;
 use self::task_startup::Restoring;
 use super::Shared;
 use super::assignor::Info;
-use super::commit_metadata::Times;
 use super::event_time_order::{self, Stage};
 use super::global_tables::input;
-use super::interactive_queries::Questions;
+use super::held_changelogs::HeldChangelogs;
+use super::interactive_queries::{Question, Questions};
 use super::membership::{Membership, Standing};
-use super::producer::{Output, is_transient};
+use super::producer::{Output, is_transient, is_unavailable};
 use super::repartition_in_flight::InFlight;
 use super::restore::Restorer;
 use super::task_and_topic_layout::Layout;
@@ -38,7 +41,6 @@ use super::task_idling::Arrivals;
 use crate::error::{Error, Result};
 use crate::record_cache::RecordCache;
 use crate::task::{Task, TaskId};
-use crate::topology::{Kind, OffsetReset, Topics, matches};
 
 /// The longest wait in one iteration of the thread's loop.
 const TURN: Duration = Duration::from_millis(100);
@@ -52,8 +54,12 @@ struct Running {
     task: Task,
     /// In the order of the task's queues.
     inputs: Vec<TopicPartition>,
-    /// The acknowledged end offset of each store's changelog; -1 before the first record.
-    ends: Arc<Vec<AtomicI64>>,
+    /// The offset at which each input would resume after a restart, and whether the group has committed it.
+    committed: Vec<(i64, bool)>,
+    /// One for each store.
+    ends: Vec<ChangelogEnd>,
+    /// Whether each store's changelog has a record.
+    has_changelog: Vec<bool>,
     /// One for each input.
     arrivals: Vec<Arrivals>,
     /// The dropped-record counts already reported to the metrics.
@@ -71,13 +77,18 @@ pub(crate) struct Worker {
     output: Output,
     restorer: Restorer,
     layout: Arc<Layout>,
-    sources_checked: Instant,
+    layout_changes: watch::Receiver<Arc<Layout>>,
+    standby_times_read: Instant,
+    held: HeldChangelogs<ChangelogEnd>,
     restoring: Restoring,
     tasks: BTreeMap<TaskId, Running>,
     owners: HashMap<TopicPartition, TaskId>,
     questions: Questions,
     /// Notified when an async operator's future completes.
-    news: Arc<Notify>,
+    completed_calls: Arc<Notify>,
+    /// The sequence number of the last record that a task with async operators has admitted.
+    sequence: u64,
+    schedule: scheduler::Schedule,
     committed: Instant,
     /// The repartition topics. `purged` is when their processed records were last deleted.
     own: BTreeMap<String, InFlight>,
@@ -86,7 +97,8 @@ pub(crate) struct Worker {
     /// By sub-topology.
     progress: Vec<scheduler::Progress>,
     paused: HashSet<TopicPartition>,
-    runs: bool,
+    /// Since when work has been aborted without a commit in between.
+    stalled: Option<Instant>,
 }
 
 impl Worker {
@@ -95,7 +107,7 @@ impl Worker {
             options
                 .group_id(shared.application_id())
                 .auto_commit(false)
-                .auto_offset_reset(AutoOffsetReset::Earliest)
+                .auto_offset_reset(AutoOffsetReset::None)
         });
         let consumer = consumer.build().await?;
         let output = Output::open(&shared, number).await?;
@@ -103,24 +115,28 @@ impl Worker {
         let cluster = shared.options.connect().await?;
         Ok(Self {
             number,
-            membership: Membership::new(&shared, number, cluster),
+            membership: Membership::new(&shared, number, cluster)?,
             consumer,
             output,
             restorer: Restorer::new(shared.clone()).await?,
             layout: Arc::default(),
-            sources_checked: Instant::now(),
+            layout_changes: shared.layout.subscribe(),
+            standby_times_read: Instant::now(),
+            held: HeldChangelogs::default(),
             restoring: Restoring::default(),
             tasks: BTreeMap::new(),
             owners: HashMap::new(),
             questions,
-            news: Arc::default(),
+            completed_calls: Arc::default(),
+            sequence: 0,
+            schedule: scheduler::Schedule::default(),
             committed: Instant::now(),
             own: BTreeMap::new(),
             stages: Arc::default(),
             progress: Vec::new(),
             paused: HashSet::new(),
             purged: Instant::now(),
-            runs: false,
+            stalled: None,
             shared,
         })
     }
@@ -133,20 +149,47 @@ impl Worker {
     pub(crate) async fn run(mut self) {
         while !self.stops() {
             let Err(error) = self.turn().await else { continue };
-            if !is_transient(&error) {
+            if let Err(error) = self.recover(error) {
                 self.shared.fail(error);
                 self.close_dirty().await;
                 break;
             }
-            tracing::warn!(thread = self.number, %error, "restarting tasks from their last commit");
-            self.drop_tasks();
             self.membership.rejoin();
             tokio::time::sleep(TURN).await;
         }
         let stopped = self.stop().await;
-        self.runs(false);
+        self.publish_state(false);
         if let Err(error) = stopped {
             self.shared.fail(error);
+        }
+    }
+
+    /// Prepares to repeat the work since the last commit, or returns the error if that cannot help.
+    fn recover(&mut self, error: Error) -> Result<()> {
+        if !is_transient(&error) {
+            return Err(error);
+        }
+        tracing::warn!(thread = self.number, %error, "restarting tasks from their last commit");
+        if is_unavailable(&error) {
+            // An outage is no fault of the work, and may last for any time.
+            self.stalled = None;
+        }
+        self.abort_work(&error.to_string())
+    }
+
+    /// Drops the tasks' uncommitted work. Fails if that has gone on for `task.timeout.ms`.
+    fn abort_work(&mut self, cause: &str) -> Result<()> {
+        self.drop_tasks();
+        let repeated_for = self.stalled.map(|since| since.elapsed());
+        self.stalled.get_or_insert_with(Instant::now);
+        self.publish_state(false);
+        match repeated_for.filter(|time| *time >= self.shared.options.task_timeout) {
+            None => Ok(()),
+            Some(time) => Err(Error::Config(format!(
+                "the same work was aborted for {} s (task.timeout.ms): {cause}. One record may take longer than \
+                 transaction.timeout.ms or max.poll.interval.ms",
+                time.as_secs()
+            ))),
         }
     }
 
@@ -167,11 +210,11 @@ impl Worker {
         *self.shared.stop.borrow()
     }
 
-    fn runs(&mut self, runs: bool) {
-        if self.runs != runs {
-            self.runs = runs;
-            self.shared.metrics.thread_runs(runs);
-        }
+    /// Publishes whether the thread is running, which it is not while it repeats aborted work.
+    fn publish_state(&self, has_tasks_restored: bool) {
+        let runs =
+            has_tasks_restored && self.stalled.is_none() && self.membership.standing() != Standing::Lost;
+        self.shared.metrics.thread_runs(self.number, runs);
     }
 
     async fn turn(&mut self) -> Result<()> {
@@ -182,6 +225,9 @@ impl Worker {
                 self.share().await
             }
             Standing::Lost => {
+                if self.tasks.values().any(|running| running.changed) {
+                    self.abort_work("the thread lost its membership")?;
+                }
                 self.drop_tasks();
                 self.share().await
             }
@@ -194,11 +240,12 @@ impl Worker {
         self.tasks.clear();
         self.restoring = Restoring::default();
         self.owners.clear();
+        self.held = HeldChangelogs::default();
     }
 
     /// Joins the group, applies the new assignment, and starts restoring the new tasks.
     async fn share(&mut self) -> Result<()> {
-        self.runs(false);
+        self.publish_state(false);
         // An open transaction belongs to lost tasks. Abort it, because it blocks their restoration.
         self.output.give_up().await?;
         let info = Info {
@@ -207,7 +254,10 @@ impl Worker {
             standby: self.restorer.tasks().copied().collect(),
             server: self.shared.options.server.clone(),
         };
-        let (share, layout) = self.membership.join(&self.shared, &info).await?;
+        let (share, layout) = tokio::select! {
+            joined = self.membership.join(&self.shared, &info) => joined?,
+            () = self.shared.stopped() => return Ok(()),
+        };
         if share.active.iter().chain(&share.standby).any(|id| !layout.tasks.contains_key(id)) {
             // The leader knows of partitions that this member's broker does not know yet.
             self.membership.rejoin();
@@ -219,137 +269,50 @@ impl Worker {
             standbys = share.standby.len(),
             "joined the group"
         );
-        self.shared.servers.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&share.servers);
-        let own = layout.subtopologies.iter().flat_map(|group| group.repartition.keys());
-        self.own = own.map(|topic| (topic.clone(), InFlight::default())).collect();
+        self.shared.hosts.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&share.hosts);
         self.stages = event_time_order::plan(&layout.subtopologies, self.shared.options.output_order).into();
         self.progress.resize_with(layout.subtopologies.len(), Default::default);
         self.consumer.resume(&self.paused.drain().collect::<Vec<_>>())?;
-        // A task that has gained an input starts again.
+        // A task that has gained or lost an input starts again.
         let is_gone = |id: &TaskId, running: &mut Running| {
             !share.active.contains(id)
+                || layout.tasks[id].inputs.len() != running.inputs.len()
                 || layout.tasks[id].inputs.iter().any(|input| !running.inputs.contains(input))
         };
         let gone = self.tasks.extract_if(.., is_gone).count();
         self.shared.metrics.tasks_closed.fetch_add(gone as u64, Ordering::Relaxed);
+        self.assign_inputs()?;
+        for topic in layout.subtopologies.iter().flat_map(|group| group.repartition.keys()) {
+            let is_running =
+                |partition| self.owners.contains_key(&TopicPartition::new(topic.as_str(), partition));
+            self.own.entry(topic.clone()).or_default().retain(is_running);
+        }
         self.restorer.keep(|id| share.active.contains(id) || share.standby.contains(id))?;
         let new: Vec<TaskId> =
             share.active.iter().filter(|id| !self.tasks.contains_key(id)).copied().collect();
         for id in new.iter().chain(&share.standby) {
-            self.restorer.add(*id, &layout.tasks[id]).await?;
+            self.restorer.add(*id, &layout).await?;
+            self.membership.came_back();
         }
-        let inputs: Vec<_> = new.iter().flat_map(|id| &layout.tasks[id].inputs).cloned().collect();
-        let committed =
-            if inputs.is_empty() { HashMap::new() } else { self.consumer.committed(&inputs).await? };
-        let committed: HashMap<_, _> =
-            committed.into_iter().filter_map(|(partition, offset)| Some((partition, offset?))).collect();
-        let processed =
-            committed.iter().map(|(partition, committed)| (partition.clone(), committed.offset)).collect();
-        let ends = self.restorer.begin(&new, &processed).await?;
+        self.layout = layout;
+        let committed = self.committed_offsets(&new).await?;
+        let ends = self.restorer.begin(&new, &self.layout, &committed).await?;
         self.restoring = Restoring { tasks: new.into_iter().collect(), committed, ends };
-        (self.layout, self.sources_checked) = (Arc::new(layout), Instant::now());
-        self.assign_inputs()?;
         self.start_restored().await
-    }
-
-    fn begin(&mut self, id: TaskId, layout: &Layout) -> Result<Running> {
-        let mut stores = self.restorer.take(id)?;
-        let (shared, committed) = (&self.shared, &self.restoring.committed);
-        let group = layout.subtopologies.iter().find(|group| group.id == id.subtopology);
-        let nodes = &group.expect("a task belongs to a sub-topology").nodes;
-        let inputs = layout.tasks[&id].inputs.clone();
-        let (topology, application) = (&shared.topology, shared.application_id());
-        let of = |topics: &Topics| {
-            let reads = |topic: &str| match topics {
-                Topics::Names(names) => {
-                    names.iter().any(|name| topology.topic_name(application, name) == topic)
-                }
-                Topics::Pattern(pattern) => matches(pattern, topic),
-            };
-            let read = inputs.iter().filter(|input| reads(&input.topic));
-            read.map(|input| (input.topic.clone(), input.partition.0)).collect()
-        };
-        let open = |spec: &crate::store::StoreSpec| {
-            let store = stores.remove(&spec.name);
-            store.ok_or_else(|| Error::store(&spec.name, "it was not restored"))
-        };
-        let mut task = topology.task(id, nodes, application, &shared.globals, of, open)?;
-        task.state.emit_interval = shared.options.emit_interval;
-        // A cached record is passed on late, which a window or a join after a repartition would notice.
-        let is_ordered = self.stages.iter().any(|stage| stage.needs_one_thread);
-        task.state.output_cache_bytes = if is_ordered { 0 } else { self.cache_share() };
-        task.state.errors = shared.options.errors.clone();
-        task.state.partition_count = self.output.partition_count();
-        task.state.max_record_size = shared.options.producer()?.max_request_size;
-        for input in &inputs {
-            let times =
-                committed.get(input).map(|committed| Times::decode(&committed.metadata)).unwrap_or_default();
-            task.resume(&input.topic, input.partition.0, times.partition);
-            for (store, time) in times.closed {
-                let closed = task.state.closed.entry(store).or_insert(time);
-                *closed = time.max(*closed);
-            }
-        }
-        task.state.elsewhere = Some((tokio::runtime::Handle::current(), self.news.clone()));
-        task.start(now())?;
-        Ok(Running {
-            id,
-            inputs: task
-                .waiting()
-                .map(|(topic, partition, _)| TopicPartition::new(topic.clone(), partition))
-                .collect(),
-            ends: Arc::new(task.state.stores.iter().map(|_| AtomicI64::new(-1)).collect()),
-            arrivals: task.waiting().map(|_| Arrivals::default()).collect(),
-            dropped: vec![0; nodes.len()],
-            changed: true,
-            changelog_cache: RecordCache::default(),
-            task,
-        })
-    }
-
-    /// The size of each record cache: a task has one for its changelogs, and one for its output.
-    fn cache_share(&self) -> usize {
-        self.shared.options.cache_bytes / (2 * self.layout.tasks.len().max(1))
-    }
-
-    /// Where an input without a committed offset starts; `None` for its beginning.
-    async fn reset_offset(&self, input: &TopicPartition) -> Result<Option<Offset>> {
-        let reset = self.shared.topology.nodes.iter().find_map(|node| match &node.kind {
-            Kind::Source { topics: Topics::Names(names), reset, .. } => {
-                names.iter().any(|name| **name == *input.topic).then_some(*reset)?
-            }
-            Kind::Source { topics: Topics::Pattern(pattern), reset, .. } => {
-                matches(pattern, &input.topic).then_some(*reset)?
-            }
-            _ => None,
-        });
-        let policy = match reset {
-            Some(OffsetReset::Latest) => AutoOffsetReset::Latest,
-            None if !self.own.contains_key(&*input.topic) => {
-                self.shared.options.consumer()?.auto_offset_reset
-            }
-            _ => AutoOffsetReset::Earliest,
-        };
-        let since = match policy {
-            AutoOffsetReset::Earliest => return Ok(None),
-            AutoOffsetReset::Latest => None,
-            AutoOffsetReset::ByDuration(age) => {
-                Some(now() - i64::try_from(age.as_millis()).unwrap_or(i64::MAX))
-            }
-            AutoOffsetReset::None => {
-                return Err(Error::Config(format!(
-                    "{input} has no committed offset and auto.offset.reset is none"
-                )));
-            }
-        };
-        let end = self.consumer.end_offsets(std::slice::from_ref(input)).await?.remove(input);
-        let Some(since) = since else { return Ok(end) };
-        let mut found = self.consumer.offsets_for_times(&[(input.clone(), since.max(0))]).await?;
-        Ok(found.remove(input).flatten().map(|found| found.offset).or(end))
     }
 
     /// Runs one iteration of poll, process and send.
     async fn work(&mut self) -> Result<()> {
+        if self.layout_changes.has_changed().unwrap_or(false)
+            && !self.layout_changes.borrow_and_update().has_partitions_of(&self.layout)
+        {
+            tracing::info!(
+                application = self.shared.application_id(),
+                "the source topics have other partitions"
+            );
+            self.membership.rejoin();
+            return Ok(());
+        }
         let is_restoring = !self.restoring.tasks.is_empty();
         if is_restoring {
             self.membership.came_back();
@@ -361,35 +324,65 @@ impl Worker {
                 return Ok(());
             }
         }
-        let wait = if self.tasks.values().any(|running| running.task.has_records()) { RECHECK } else { TURN };
-        let wait = if is_restoring { Duration::ZERO } else { wait };
+        let is_idle =
+            !self.tasks.values().any(|running| running.task.has_records() || running.task.has_pending());
+        let wait = if is_idle { TURN } else { RECHECK };
+        let wait = if is_restoring || self.schedule.has_more { Duration::ZERO } else { wait };
         let wait = wait.min(self.shared.options.commits_every().saturating_sub(self.committed.elapsed()));
-        let records = tokio::select! {
+        // The poll comes first, so that a stream of queries cannot keep records from being fetched.
+        let (mut question, mut records) = (None, Ok(Vec::new()));
+        tokio::select! {
             biased;
-            // A store that is being restored would look as if it lacked keys.
-            question = self.questions.recv(), if self.restoring.tasks.is_empty() => {
-                if let Some(question) = question {
-                    let stores = self.tasks.values_mut().flat_map(|running| &mut running.task.state.stores);
-                    (question.ask)(stores.filter(|store| *store.log().store == *question.store).collect());
-                }
-                Vec::new()
-            }
-            () = self.news.notified() => Vec::new(),
-            records = self.consumer.poll(wait) => records?,
-        };
+            polled = self.consumer.poll(wait) => records = polled,
+            Some(asked) = self.questions.recv(), if self.restoring.tasks.is_empty() => question = Some(asked),
+            () = self.completed_calls.notified() => {}
+            () = self.shared.stopped() => return Ok(()),
+            () = std::future::ready(()), if wait.is_zero() => {}
+        }
         self.membership.came_back();
         self.shared.metrics.polls.fetch_add(1, Ordering::Relaxed);
-        self.receive(records)?;
+        self.answer_queries(question);
+        match records {
+            Ok(records) => self.receive(records)?,
+            Err(error) => self.reset_out_of_range(error).await?,
+        }
         self.process_stages().await?;
-        self.output.check_deliveries().await?;
+        self.answer_queries(None);
+        self.release_changelogs().await?;
         self.pause_full_inputs()?;
         self.restorer.read(Duration::ZERO, &self.restoring.ends).await?;
-        self.check_sources().await;
-        let requested = self.tasks.values().any(|running| running.task.state.commit_requested);
-        if requested || self.committed.elapsed() >= self.shared.options.commits_every() {
+        self.advance_standbys().await;
+        let requested =
+            self.held.is_full() || self.tasks.values().any(|running| running.task.state.commit_requested);
+        let is_due = requested || self.committed.elapsed() >= self.shared.options.commits_every();
+        if is_due && self.membership.standing() != Standing::Lost {
             self.commit().await?;
         }
+        if self.stalled.is_some() && self.is_caught_up() {
+            self.stalled = None;
+            self.publish_state(true);
+        }
         Ok(())
+    }
+
+    /// Returns whether there is no work left to repeat.
+    fn is_caught_up(&self) -> bool {
+        let is_done = |running: &Running| {
+            !(running.changed || running.task.has_records() || running.task.has_pending())
+                && running.inputs.iter().all(|input| self.consumer.lag(input) == Some(0))
+        };
+        self.membership.standing() == Standing::Member
+            && self.restoring.tasks.is_empty()
+            && self.tasks.values().all(is_done)
+    }
+
+    /// Answers the queries that are waiting, unless a store is being restored: it would look as if it lacked keys.
+    fn answer_queries(&mut self, first: Option<Question>) {
+        let waiting = if self.restoring.tasks.is_empty() { self.questions.len() } else { 0 };
+        for question in first.into_iter().chain((0..waiting).map_while(|_| self.questions.try_recv().ok())) {
+            let stores = self.tasks.values_mut().flat_map(|running| &mut running.task.state.stores);
+            (question.ask)(stores.filter(|store| *store.log().store == *question.store).collect());
+        }
     }
 
     fn receive(&mut self, records: Vec<client::ConsumerRecord>) -> Result<()> {
@@ -411,47 +404,7 @@ impl Worker {
             let running = last.as_ref().and_then(|(_, id)| self.tasks.get_mut(id));
             if let Some(running) = running {
                 running.task.add(input(record))?;
-                // A record that is skipped for its timestamp is never processed, but its offset is committed.
-                running.changed |= !running.task.has_records();
             }
-        }
-        Ok(())
-    }
-
-    /// Sends what a task has written, except for the changelog records that fit into its cache.
-    async fn send(&mut self, running: &mut Running) -> Result<()> {
-        self.send_beyond(running, self.cache_share()).await
-    }
-
-    async fn send_beyond(&mut self, running: &mut Running, cache_bytes: usize) -> Result<()> {
-        if self.cache_share() > 0 {
-            let (state, cache) = (&mut running.task.state, &mut running.changelog_cache);
-            let is_cacheable = |record: &mut client::Record| {
-                state
-                    .stores
-                    .iter()
-                    .any(|store| Arc::ptr_eq(&store.log().topic, &record.topic) && store.is_cacheable())
-            };
-            state.outbox.extract_if(.., is_cacheable).for_each(|record| cache.put(record));
-            state.outbox.extend(std::iter::from_fn(|| cache.evict(cache_bytes)));
-        }
-        for record in running.task.state.outbox.drain(..) {
-            let stores = &running.task.state.stores;
-            let store = stores.iter().position(|store| Arc::ptr_eq(&store.log().topic, &record.topic));
-            let changelog = store.map(|store| (running.ends.clone(), store));
-            let repartition = if changelog.is_none() { self.own.get_mut(&*record.topic) } else { None };
-            let receipt = repartition.map(|topic| topic.send(record.timestamp.unwrap_or(0)));
-            let is_letter = self.shared.options.errors.dead_letter_topic.as_ref() == Some(&record.topic);
-            let result_of = (changelog.is_none() && receipt.is_none() && !is_letter).then_some(running.id);
-            let delivered = move |metadata: &RecordMetadata| {
-                if let Some((ends, store)) = changelog {
-                    ends[store].fetch_max(metadata.offset.0 + 1, Ordering::Relaxed);
-                }
-                if let Some(receipt) = receipt {
-                    receipt.acknowledge(metadata.partition.partition.0, metadata.offset);
-                }
-            };
-            self.output.send(record, result_of, delivered).await?;
         }
         Ok(())
     }

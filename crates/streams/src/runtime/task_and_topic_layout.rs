@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use base::ids::TopicId;
 use client::TopicPartition;
 
 use crate::error::{Error, Result};
@@ -30,6 +31,8 @@ pub(crate) struct Layout {
     /// The partitions of the topics of global tables.
     pub(crate) global: Vec<TopicPartition>,
     pub(crate) subtopologies: Vec<Subtopology>,
+    /// The ids of the source topics and the internal topics.
+    pub(crate) topic_ids: BTreeMap<String, TopicId>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -93,6 +96,11 @@ fn count(
     for group in groups {
         for topic in &group.sources {
             match (group.repartition.get(topic), existing.get(topic)) {
+                (Some(Some(asked)), Some(there)) if asked != there => {
+                    return Err(Error::Topology(format!(
+                        "Existing internal topic {topic} has invalid partitions: expected: {asked}; actual: {there}"
+                    )));
+                }
                 // An existing topic keeps its partition count, even if upstream topics have changed.
                 (Some(_), Some(there)) => drop(counts.insert(topic.clone(), *there)),
                 (Some(Some(said)), None) => drop(counts.insert(topic.clone(), *said)),
@@ -137,6 +145,11 @@ fn count(
 }
 
 impl Layout {
+    /// Returns whether the tasks of both layouts read the same partitions.
+    pub(crate) fn has_partitions_of(&self, other: &Self) -> bool {
+        self.tasks.values().map(|task| &task.inputs).eq(other.tasks.values().map(|task| &task.inputs))
+    }
+
     /// Returns the changelog partition of a task's store.
     pub(crate) fn changelog(
         topology: &Topology,

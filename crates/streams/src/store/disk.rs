@@ -16,6 +16,8 @@ use crate::error::BoxError;
 const ENTRIES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("entries");
 const OFFSETS: TableDefinition<'_, &str, i64> = TableDefinition::new("offsets");
 const CHANGELOG: &str = "changelog";
+/// Has one row, which the runtime defines. Files of earlier releases lack the table.
+const ORIGIN: TableDefinition<'_, (), &str> = TableDefinition::new("origin");
 
 /// The page cache size, in bytes.
 const CACHE: usize = 16 * 1024 * 1024;
@@ -49,6 +51,34 @@ impl Disk {
         write.open_table(ENTRIES)?;
         write.commit()?;
         Ok(Self { snapshot: OnceLock::new(), database, changes: Changes::default(), committed, ahead: false })
+    }
+
+    /// Returns what the file says about the source of its entries.
+    pub(crate) fn origin(&self) -> Result<Option<String>, BoxError> {
+        match self.database.begin_read()?.open_table(ORIGIN) {
+            Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
+            table => Ok(table?.get(())?.map(|origin| origin.value().to_owned())),
+        }
+    }
+
+    /// Sets the origin. It becomes durable with the next checkpoint.
+    pub(crate) fn set_origin(&mut self, origin: &str) -> Result<(), BoxError> {
+        let mut write = self.database.begin_write()?;
+        write.set_durability(Durability::None)?;
+        write.open_table(ORIGIN)?.insert((), origin)?;
+        Ok(write.commit()?)
+    }
+
+    /// Deletes the entries and the checkpoint.
+    pub(crate) fn clear(&mut self) -> Result<(), BoxError> {
+        self.snapshot.take();
+        let write = self.database.begin_write()?;
+        write.delete_table(ENTRIES)?;
+        write.open_table(ENTRIES)?;
+        write.open_table(OFFSETS)?.remove(CHANGELOG)?;
+        write.commit()?;
+        (self.changes, self.committed, self.ahead) = (Changes::default(), None, false);
+        Ok(())
     }
 
     fn entries(&self) -> Result<&Snapshot, BoxError> {
@@ -109,15 +139,6 @@ impl Engine for Disk {
 
     fn delete(&mut self, key: &[u8]) -> Result<(), BoxError> {
         self.change(Bytes::copy_from_slice(key), None)
-    }
-
-    fn delete_range(&mut self, from: &[u8], to: Option<&[u8]>) -> Result<(), BoxError> {
-        let mut keys = Vec::new();
-        self.scan(from, to, Order::Ascending, &mut |key, _| {
-            keys.push(key.clone());
-            true
-        })?;
-        keys.into_iter().try_for_each(|key| self.change(key, None))
     }
 
     /// Merges the file and the changes; a change hides the file's entry.

@@ -22,8 +22,16 @@ pub(crate) trait Engine: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, BoxError>;
     fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), BoxError>;
     fn delete(&mut self, key: &[u8]) -> Result<(), BoxError>;
-    fn delete_range(&mut self, from: &[u8], to: Option<&[u8]>) -> Result<(), BoxError>;
     fn scan(&self, from: &[u8], to: Option<&[u8]>, order: Order, visit: Visit<'_>) -> Result<(), BoxError>;
+
+    fn delete_range(&mut self, from: &[u8], to: Option<&[u8]>) -> Result<(), BoxError> {
+        let mut keys = Vec::new();
+        self.scan(from, to, Order::Ascending, &mut |key, _| {
+            keys.push(key.clone());
+            true
+        })?;
+        keys.into_iter().try_for_each(|key| self.delete(&key))
+    }
 
     /// Persists all entries together with the changelog offset.
     fn commit(&mut self, _offset: i64) -> Result<(), BoxError> {
@@ -75,15 +83,6 @@ impl Engine for Memory {
         Ok(())
     }
 
-    fn delete_range(&mut self, from: &[u8], to: Option<&[u8]>) -> Result<(), BoxError> {
-        if is_range(from, to) {
-            let mut range = self.0.split_off(from);
-            let mut rest = to.map_or_else(BTreeMap::new, |to| range.split_off(to));
-            self.0.append(&mut rest);
-        }
-        Ok(())
-    }
-
     fn scan(&self, from: &[u8], to: Option<&[u8]>, order: Order, visit: Visit<'_>) -> Result<(), BoxError> {
         if !is_range(from, to) {
             return Ok(());
@@ -100,24 +99,4 @@ impl Engine for Memory {
         }
         Ok(())
     }
-}
-
-/// The reserved key for store metadata, such as the stream time.
-const NOTES: &[u8] = &[2];
-
-/// Writes the store metadata, which is committed with the entries.
-pub(crate) fn note(engine: &mut dyn Engine, numbers: [i64; 2]) -> Result<(), BoxError> {
-    let bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_be_bytes()).collect();
-    engine.put(Bytes::from_static(NOTES), bytes.into())
-}
-
-/// Reads the store metadata; -1 for missing values.
-pub(crate) fn noted(engine: &dyn Engine) -> [i64; 2] {
-    let bytes = engine.get(NOTES).ok().flatten().unwrap_or_default();
-    let number = |at: usize| {
-        bytes
-            .get(at..at + 8)
-            .map_or(-1, |bytes| i64::from_be_bytes(bytes.try_into().expect("these are eight bytes")))
-    };
-    [number(0), number(8)]
 }

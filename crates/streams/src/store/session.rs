@@ -5,45 +5,43 @@
 //! engine      0 | segment i64 | key | end i64 | start i64 |  →  value
 //!             1 | end i64 | start i64 | key |  →                only where sessions are read by time
 //! ```
-//! Invariant: lookups by key never return a session that ended at or before `stream time - retention`, even
-//! if it is not yet deleted.
+//! Invariant: lookups by key never return a session that ended a retention period or more before the store's
+//! horizon, even if it is not yet deleted.
 
 use bytes::Bytes;
 use client::Record;
 
-use super::engine::{Engine, Order, note, noted};
+use super::engine::{Engine, Order};
+use super::segments::{Segments, in_segment};
+use super::stream_time::StreamTime;
 use super::{Log, number_from_end};
 use crate::error::BoxError;
 use crate::window_definitions::Window;
 
-const SEGMENT_MIN: i64 = 60_000;
 const SUFFIX: usize = 16;
 
 pub(crate) struct SessionStore {
     pub(crate) log: Log,
     pub(crate) engine: Box<dyn Engine>,
     retention: i64,
-    segment: i64,
+    segments: Segments,
     by_time: bool,
-    /// The highest session end written so far.
-    stream_time: i64,
-    first_segment: i64,
+    pub(super) time: StreamTime,
 }
 
 impl SessionStore {
-    pub(crate) fn new(log: Log, engine: Box<dyn Engine>, retention: i64, by_time: bool) -> Self {
-        let segment = (retention / 2).max(SEGMENT_MIN);
-        let [stream_time, _] = noted(&*engine);
-        Self { log, engine, retention, segment, by_time, stream_time, first_segment: 0 }
-    }
-
-    /// Saves the stream time as store metadata.
-    pub(crate) fn note(&mut self) -> Result<(), BoxError> {
-        note(&mut *self.engine, [self.stream_time, 0])
+    pub(crate) fn new(
+        log: Log,
+        engine: Box<dyn Engine>,
+        retention: i64,
+        by_time: bool,
+    ) -> Result<Self, BoxError> {
+        let ((time, _), segments) = (StreamTime::load(&*engine)?, Segments::open(&*engine, retention)?);
+        Ok(Self { log, engine, retention, segments, by_time, time })
     }
 
     fn oldest(&self) -> i64 {
-        (self.stream_time - self.retention + 1).max(0)
+        self.time.horizon().saturating_sub(self.retention).saturating_add(1).max(0)
     }
 
     /// Writes a session; `None` deletes it. `timestamp` is the input record's.
@@ -56,6 +54,7 @@ impl SessionStore {
         timestamp: i64,
     ) -> Result<(), BoxError> {
         let full = Bytes::from([key, &session.end.to_be_bytes(), &session.start.to_be_bytes()].concat());
+        self.time.advance(session.end);
         self.restore(&full, value.as_ref())?;
         self.log.write(outbox, &full, value, timestamp);
         Ok(())
@@ -63,16 +62,19 @@ impl SessionStore {
 
     pub(crate) fn restore(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), BoxError> {
         let end = number_from_end(key, SUFFIX)?;
-        self.stream_time = self.stream_time.max(end);
-        self.expire()?;
-        let place = in_segment(end / self.segment, key);
+        self.time.latest = self.time.latest.max(end);
+        // A session that ends exactly at the retention's limit has yet to be emitted.
+        let kept_from = (self.oldest() - 1).max(0);
+        self.segments.expire(&mut *self.engine, kept_from)?;
+        let place = in_segment(self.segments.of(end), key);
         let index = self.by_time.then(|| {
             let (key, times) = key.split_at(key.len() - SUFFIX);
             [&[1], times, key].concat()
         });
         match value {
-            Some(_) if end / self.segment < self.first_segment => Ok(()),
+            Some(_) if self.segments.of(end) < self.segments.of(kept_from) => Ok(()),
             Some(value) => {
+                self.segments.add(end);
                 index.map_or(Ok(()), |index| self.engine.put(index.into(), Bytes::new()))?;
                 self.engine.put(place.into(), value.clone())
             }
@@ -81,19 +83,6 @@ impl SessionStore {
                 self.engine.delete(&place)
             }
         }
-    }
-
-    fn expire(&mut self) -> Result<(), BoxError> {
-        let first = (self.stream_time - self.retention).max(0) / self.segment;
-        if first > self.first_segment {
-            self.first_segment = first;
-            self.engine.delete_range(&[0], Some(&in_segment(first, &[])))?;
-            if self.by_time {
-                let end = (first * self.segment).to_be_bytes();
-                self.engine.delete_range(&[1], Some(&[&[1][..], &end].concat()))?;
-            }
-        }
-        Ok(())
     }
 
     /// The sessions of a key that end at `earliest_end` or later and start at `latest_start` or earlier, by their end.
@@ -105,7 +94,7 @@ impl SessionStore {
     ) -> Result<Vec<(Window, Bytes)>, BoxError> {
         let earliest_end = earliest_end.max(self.oldest());
         let mut found = Vec::new();
-        for segment in earliest_end / self.segment..=self.stream_time.max(0) / self.segment {
+        for segment in self.segments.between(earliest_end, i64::MAX) {
             let prefix = in_segment(segment, key);
             let from = [&prefix[..], &earliest_end.to_be_bytes()].concat();
             let to = [&prefix[..], &[0xff]].concat();
@@ -132,7 +121,7 @@ impl SessionStore {
 
     fn stored(&self, key: &[u8], session: Window) -> Result<Option<Bytes>, BoxError> {
         let full = [key, &session.end.to_be_bytes(), &session.start.to_be_bytes()].concat();
-        self.engine.get(&in_segment(session.end / self.segment, &full))
+        self.engine.get(&in_segment(self.segments.of(session.end), &full))
     }
 
     /// Returns all sessions that end in this range, oldest first, with their keys.
@@ -161,12 +150,4 @@ impl SessionStore {
 fn session_of(key: &[u8]) -> Window {
     let number = |from_end| number_from_end(key, from_end).expect("its length was checked");
     Window { start: number(8), end: number(SUFFIX) }
-}
-
-fn in_segment(segment: i64, key: &[u8]) -> Vec<u8> {
-    let mut place = Vec::with_capacity(9 + key.len());
-    place.push(0);
-    place.extend_from_slice(&segment.to_be_bytes());
-    place.extend_from_slice(key);
-    place
 }

@@ -14,6 +14,7 @@ use bytes::{Buf, BufMut, Bytes};
 use client::{Record, RecordHeader};
 
 use super::Log;
+use super::stream_time::StreamTime;
 use crate::error::BoxError;
 
 /// The record that caused an entry.
@@ -121,6 +122,7 @@ pub(crate) struct SuppressBuffer {
     size: usize,
     /// The keys not yet written to the changelog.
     dirty: BTreeSet<Bytes>,
+    pub(super) time: StreamTime,
 }
 
 /// Version 3 of Kafka Streams' buffer changelog format.
@@ -129,7 +131,7 @@ const VERSION: &[u8] = &[3];
 impl SuppressBuffer {
     pub(crate) fn new(log: Log) -> Self {
         let (places, waiting, dirty) = Default::default();
-        Self { log, places, waiting, size: 0, dirty }
+        Self { log, places, waiting, size: 0, dirty, time: StreamTime::default() }
     }
 
     pub(crate) fn put(&mut self, time: i64, key: Bytes, mut change: Waiting) {
@@ -192,6 +194,7 @@ impl SuppressBuffer {
         match value {
             Some(value) => {
                 let (change, time) = Waiting::read(value)?;
+                self.time.latest = self.time.latest.max(change.cause.timestamp);
                 self.place(time, key.clone(), change);
             }
             None => {
@@ -210,23 +213,23 @@ impl SuppressBuffer {
 pub(crate) struct WaitingBuffer {
     pub(crate) log: Log,
     grace: i64,
-    stream_time: i64,
+    pub(super) time: StreamTime,
     sequence: i32,
     waiting: BTreeMap<Bytes, Waiting>,
 }
 
 impl WaitingBuffer {
     pub(crate) fn new(log: Log, grace: i64) -> Self {
-        Self { log, grace, stream_time: -1, sequence: 0, waiting: BTreeMap::new() }
+        Self { log, grace, time: StreamTime::default(), sequence: 0, waiting: BTreeMap::new() }
     }
 
     /// Buffers a record. Returns `false` if its grace period has already passed.
     pub(crate) fn put(&mut self, outbox: &mut Vec<Record>, key: &[u8], value: Bytes, cause: Cause) -> bool {
         let time = cause.timestamp;
-        if self.stream_time.saturating_sub(self.grace) > time {
+        if self.time.now.saturating_sub(self.grace) > time {
             return false;
         }
-        self.stream_time = self.stream_time.max(time);
+        self.time.advance(time);
         self.sequence = (self.sequence + 1) & i32::MAX;
         // Kafka's time-first window key: 0 | time | key | sequence.
         let place = [&[0][..], &time.to_be_bytes(), key, &self.sequence.to_be_bytes()].concat();
@@ -240,7 +243,7 @@ impl WaitingBuffer {
     /// Removes and returns the next record whose grace period has passed, with its key.
     pub(crate) fn pop(&mut self, outbox: &mut Vec<Record>) -> Option<(Bytes, Waiting)> {
         let (place, waiting) = self.waiting.first_key_value()?;
-        if waiting.cause.timestamp > self.stream_time - self.grace {
+        if waiting.cause.timestamp > self.time.now.saturating_sub(self.grace) {
             return None;
         }
         let place = place.clone();
@@ -253,7 +256,7 @@ impl WaitingBuffer {
         match value {
             Some(value) => {
                 let (waiting, _) = Waiting::read(value)?;
-                self.stream_time = self.stream_time.max(waiting.cause.timestamp);
+                self.time.latest = self.time.latest.max(waiting.cause.timestamp);
                 self.sequence =
                     self.sequence.max(key.last_chunk().map_or(0, |bytes| i32::from_be_bytes(*bytes)));
                 self.waiting.insert(key.clone(), waiting);

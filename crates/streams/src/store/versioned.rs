@@ -9,7 +9,8 @@
 use bytes::Bytes;
 use client::Record;
 
-use super::engine::{Engine, Order, note, noted};
+use super::engine::{Engine, Order};
+use super::stream_time::StreamTime;
 use super::{Log, number_from_end};
 use crate::error::BoxError;
 
@@ -28,18 +29,18 @@ pub(crate) struct VersionedStore {
     pub(crate) log: Log,
     pub(crate) engine: Box<dyn Engine>,
     history: i64,
-    stream_time: i64,
+    pub(super) time: StreamTime,
 }
 
 impl VersionedStore {
-    pub(crate) fn new(log: Log, engine: Box<dyn Engine>, history: i64) -> Self {
-        let [stream_time, _] = noted(&*engine);
-        Self { log, engine, history, stream_time }
+    pub(crate) fn new(log: Log, engine: Box<dyn Engine>, history: i64) -> Result<Self, BoxError> {
+        let (time, _) = StreamTime::load(&*engine)?;
+        Ok(Self { log, engine, history, time })
     }
 
-    /// Saves the stream time as store metadata.
-    pub(crate) fn note(&mut self) -> Result<(), BoxError> {
-        note(&mut *self.engine, [self.stream_time, 0])
+    /// Returns the start of the history retention.
+    fn oldest(&self) -> i64 {
+        self.time.now.saturating_sub(self.history)
     }
 
     pub(crate) fn put(
@@ -49,10 +50,12 @@ impl VersionedStore {
         value: Option<Bytes>,
         timestamp: i64,
     ) -> Result<Put, BoxError> {
-        let put = self.write(key, value.as_ref(), timestamp)?;
-        if put != Put::Expired {
-            self.log.write(outbox, key, value, timestamp);
+        if timestamp < self.oldest() {
+            return Ok(Put::Expired);
         }
+        self.time.advance(timestamp);
+        let put = self.write(key, value.as_ref(), timestamp)?;
+        self.log.write(outbox, key, value, timestamp);
         Ok(put)
     }
 
@@ -66,10 +69,7 @@ impl VersionedStore {
     }
 
     fn write(&mut self, key: &Bytes, value: Option<&Bytes>, timestamp: i64) -> Result<Put, BoxError> {
-        if timestamp < self.stream_time - self.history {
-            return Ok(Put::Expired);
-        }
-        self.stream_time = self.stream_time.max(timestamp);
+        self.time.latest = self.time.latest.max(timestamp);
         let place = at(key, timestamp);
         let mut newer = false;
         let behind = at(key, timestamp.saturating_add(1));
@@ -86,7 +86,7 @@ impl VersionedStore {
     /// Deletes the versions that were superseded before the history retention starts. No lookup can return
     /// them.
     fn forget(&mut self, key: &Bytes) -> Result<(), BoxError> {
-        let begin = self.stream_time - self.history;
+        let begin = self.oldest();
         let mut valid = None;
         self.engine.scan(&at(key, 0), Some(&at(key, begin.max(0))), Order::Descending, &mut |place, _| {
             valid = Some(place.clone());
@@ -103,7 +103,7 @@ impl VersionedStore {
     /// Returns the version valid at this time. Outside the history retention, only the latest version can be
     /// returned.
     pub(crate) fn get_as_of(&self, key: &[u8], timestamp: i64) -> Result<Option<(Bytes, i64)>, BoxError> {
-        if timestamp < self.stream_time - self.history {
+        if timestamp < self.oldest() {
             return Ok(self.get(key)?.filter(|(_, from)| *from <= timestamp));
         }
         self.valid_at(key, timestamp)

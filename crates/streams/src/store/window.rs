@@ -5,10 +5,9 @@
 //! engine      0 | segment i64 | key | start i64 | sequence i32 |  →  timestamp i64 | value |
 //!             1 | start i64 | key | sequence i32 |  →                   only where windows are read by time
 //! ```
-//! A segment holds the windows of one time range, so that expired windows are deleted together.
 //!
-//! Invariant: reads never return a window that starts at or before `stream time - retention`, even if it is
-//! not yet deleted. With a time index, a window that starts exactly then stays visible, because it may only
+//! Invariant: reads never return a window that starts a retention period or more before the store's horizon, even
+//! if it is not yet deleted. With a time index, a window that starts exactly then stays visible, because it may only
 //! just have closed.
 
 use std::ops::RangeInclusive;
@@ -16,12 +15,11 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use client::Record;
 
-use super::engine::{Engine, Order, note, noted};
+use super::engine::{Engine, Order};
+use super::segments::{Segments, in_segment, index_prefix};
+use super::stream_time::StreamTime;
 use super::{Log, number_from_end, stamped, unstamped};
 use crate::error::BoxError;
-
-/// Segments are never shorter than a minute.
-const SEGMENT_MIN: i64 = 60_000;
 
 const SUFFIX: usize = 12;
 
@@ -29,14 +27,11 @@ pub(crate) struct WindowStore {
     pub(crate) log: Log,
     pub(crate) engine: Box<dyn Engine>,
     retention: i64,
-    segment: i64,
+    segments: Segments,
     duplicates: bool,
     by_time: bool,
     sequence: i32,
-    /// The highest window start written so far.
-    stream_time: i64,
-    /// Earlier segments have been deleted.
-    first_segment: i64,
+    pub(super) time: StreamTime,
 }
 
 /// A window's value, with its timestamp.
@@ -53,30 +48,29 @@ impl WindowStore {
         retention: i64,
         duplicates: bool,
         by_time: bool,
-    ) -> Self {
-        let segment = (retention / 2).max(SEGMENT_MIN);
-        let [stream_time, sequence] = noted(&*engine);
-        Self {
-            log,
-            engine,
-            retention,
-            segment,
-            duplicates,
-            by_time,
-            sequence: sequence.max(0) as i32,
-            stream_time,
-            first_segment: 0,
-        }
+    ) -> Result<Self, BoxError> {
+        let ((time, sequence), segments) =
+            (StreamTime::load(&*engine)?, Segments::open(&*engine, retention)?);
+        Ok(Self { log, engine, retention, segments, duplicates, by_time, sequence, time })
     }
 
-    /// Saves the stream time and sequence number as store metadata.
-    pub(crate) fn note(&mut self) -> Result<(), BoxError> {
-        note(&mut *self.engine, [self.stream_time, i64::from(self.sequence)])
+    pub(super) fn save_time(&mut self) -> Result<(), BoxError> {
+        self.time.save(&mut *self.engine, self.sequence)
+    }
+
+    /// Returns the highest timestamp of a window. Reads the whole store.
+    pub(super) fn highest_timestamp(&self) -> Result<i64, BoxError> {
+        let mut highest = self.time.latest;
+        self.engine.scan(&[0], Some(&[1]), Order::Ascending, &mut |_, value| {
+            highest = highest.max(unstamped(value).map_or(-1, |(_, timestamp)| timestamp));
+            true
+        })?;
+        Ok(highest)
     }
 
     /// Returns the earliest window start that has not expired.
     fn oldest(&self) -> i64 {
-        (self.stream_time - self.retention + i64::from(!self.by_time)).max(0)
+        self.time.horizon().saturating_sub(self.retention).saturating_add((!self.by_time).into()).max(0)
     }
 
     /// Writes a window; `None` deletes it. If the store retains duplicates, `None` is only written to the
@@ -98,6 +92,7 @@ impl WindowStore {
         full.extend_from_slice(&self.sequence.to_be_bytes());
         let full = Bytes::from(full);
         let changes_nothing = self.duplicates && value.is_none();
+        self.time.advance(start);
         let kept = changes_nothing || self.write(&full, start, value.as_ref(), timestamp)?;
         if kept {
             self.log.write(outbox, &full, value, timestamp);
@@ -126,15 +121,17 @@ impl WindowStore {
         value: Option<&Bytes>,
         timestamp: i64,
     ) -> Result<bool, BoxError> {
-        self.stream_time = self.stream_time.max(start);
-        self.expire()?;
-        if start < self.oldest() {
+        self.time.latest = self.time.latest.max(start);
+        let oldest = self.oldest();
+        self.segments.expire(&mut *self.engine, oldest)?;
+        if start < oldest {
             return Ok(false);
         }
-        let place = in_segment(start / self.segment, key);
+        let place = in_segment(self.segments.of(start), key);
         let index = self.by_time.then(|| time_first(key, start));
         match value {
             Some(value) => {
+                self.segments.add(start);
                 self.engine.put(place.into(), stamped(timestamp, value))?;
                 index.map_or(Ok(()), |index| self.engine.put(index.into(), Bytes::new()))?;
             }
@@ -146,24 +143,12 @@ impl WindowStore {
         Ok(true)
     }
 
-    fn expire(&mut self) -> Result<(), BoxError> {
-        let first = self.oldest() / self.segment;
-        if first > self.first_segment {
-            self.first_segment = first;
-            self.engine.delete_range(&[0], Some(&in_segment(first, &[])))?;
-            if self.by_time {
-                self.engine.delete_range(&[1], Some(&time_first_prefix(first * self.segment)))?;
-            }
-        }
-        Ok(())
-    }
-
     /// The value of one window.
     pub(crate) fn fetch_one(&self, key: &[u8], start: i64) -> Result<Option<(Bytes, i64)>, BoxError> {
         if start < self.oldest() {
             return Ok(None);
         }
-        let mut full = in_segment(start / self.segment, key);
+        let mut full = in_segment(self.segments.of(start), key);
         full.extend_from_slice(&start.to_be_bytes());
         full.extend_from_slice(&[0; 4]);
         self.engine.get(&full)?.as_ref().map(unstamped).transpose()
@@ -176,12 +161,9 @@ impl WindowStore {
         starts: RangeInclusive<i64>,
         order: Order,
     ) -> Result<Vec<InWindow>, BoxError> {
-        let (first, last) = ((*starts.start()).max(self.oldest()), (*starts.end()).min(self.stream_time));
+        let (first, last) = ((*starts.start()).max(self.oldest()), *starts.end());
         let mut found = Vec::new();
-        if first > last {
-            return Ok(found);
-        }
-        let mut segments = first / self.segment..=last / self.segment;
+        let mut segments = self.segments.between(first, last);
         while let Some(segment) =
             if order == Order::Ascending { segments.next() } else { segments.next_back() }
         {
@@ -216,7 +198,7 @@ impl WindowStore {
         debug_assert!(self.by_time, "the store has an index by time");
         let first = (*starts.start()).max(self.oldest());
         let mut keys = Vec::new();
-        let (from, to) = (time_first_prefix(first), time_first_prefix(starts.end().saturating_add(1)));
+        let (from, to) = (index_prefix(first), index_prefix(starts.end().saturating_add(1)));
         self.engine.scan(&from, Some(&to), Order::Ascending, &mut |place, _| {
             keys.push(place.clone());
             true
@@ -251,23 +233,9 @@ impl WindowStore {
     }
 }
 
-fn in_segment(segment: i64, key: &[u8]) -> Vec<u8> {
-    let mut place = Vec::with_capacity(9 + key.len() + SUFFIX);
-    place.push(0);
-    place.extend_from_slice(&segment.to_be_bytes());
-    place.extend_from_slice(key);
-    place
-}
-
-fn time_first_prefix(start: i64) -> Vec<u8> {
-    let mut place = vec![1];
-    place.extend_from_slice(&start.max(0).to_be_bytes());
-    place
-}
-
 /// Converts `key | start | sequence |` to its time index key.
 fn time_first(key: &[u8], start: i64) -> Vec<u8> {
-    let mut place = time_first_prefix(start);
+    let mut place = index_prefix(start);
     place.extend_from_slice(&key[..key.len() - SUFFIX]);
     place.extend_from_slice(&key[key.len() - 4..]);
     place

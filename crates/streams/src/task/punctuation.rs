@@ -10,6 +10,18 @@ impl Task {
         self.punctuate(PunctuationType::WallClockTime, now)
     }
 
+    /// Moves the stream-time punctuations past the restored stream time, up to which they ran before the commit.
+    pub(super) fn skip_committed_punctuations(&mut self) {
+        let time = self.state.stream_time;
+        self.state.schedules.retain_mut(|schedule| {
+            if schedule.kind != PunctuationType::StreamTime || time < 0 {
+                return true;
+            }
+            let next = time.checked_add(schedule.interval - time % schedule.interval);
+            next.inspect(|next| schedule.at = *next).is_some()
+        });
+    }
+
     /// Runs each due punctuation once, earliest first. Missed intervals are skipped.
     pub(super) fn punctuate(&mut self, kind: PunctuationType, time: i64) -> Result<()> {
         loop {

@@ -157,7 +157,7 @@ async fn await_running(streams: &streams::Streams) {
 
 /// Sends a GET request to an instance, and retries while it responds with 503 because tasks are moving.
 #[cfg(feature = "http")]
-async fn ask(server: &str, path: &str) -> (u16, serde_json::Value) {
+pub(crate) async fn ask(server: &str, path: &str) -> (u16, serde_json::Value) {
     use std::io::{Read, Write};
     let get = async || {
         let mut stream = std::net::TcpStream::connect(server).unwrap();

@@ -1,68 +1,89 @@
 //! A stream thread's commit: flushes the output, commits the offsets, checkpoints the stores, and purges the
 //! processed records from the repartition topics.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use base::ids::Offset;
-use client::{OffsetAndMetadata, TopicPartition};
+use client::OffsetAndMetadata;
 
-use super::Worker;
+use super::{Running, Worker};
 use crate::error::Result;
-use crate::runtime::commit_metadata::Times;
+use crate::runtime::commit_metadata::{CommitMetadata, Committed};
+use crate::runtime::restore::progress;
+use crate::task::TaskId;
 
 impl Worker {
     /// Commits the processed offsets and the resulting output.
     pub(super) async fn commit(&mut self) -> Result<()> {
+        let changed = self.finish_records().await?;
+        if !changed.is_empty() {
+            self.commit_tasks(&changed).await?;
+        }
+        // The interval starts now, so that slow commits leave time for processing.
         self.committed = Instant::now();
+        Ok(())
+    }
+
+    /// Finishes the partly processed records and empties the caches. Returns the tasks that have something to commit.
+    async fn finish_records(&mut self) -> Result<Vec<TaskId>> {
+        self.drain().await?;
+        loop {
+            let changed = self.tasks.values_mut().filter(|running| running.changed);
+            changed.into_iter().try_for_each(|running| running.task.flush())?;
+            // A cached record may have started a call, whose result may be cached again.
+            if self.tasks.values().all(|running| running.task.is_drained()) {
+                break;
+            }
+            self.drain().await?;
+        }
+        for running in self.tasks.values_mut() {
+            for (index, input) in running.inputs.iter().enumerate() {
+                // The position is known if the lag is. It may be past transaction markers.
+                if self.consumer.lag(input).is_some() {
+                    running.task.skip_to(index, self.consumer.position(input).await?.0);
+                }
+                running.changed |= running.task.position(index).offset != running.committed[index].0;
+            }
+        }
         let changed: Vec<_> =
             self.tasks.iter().filter(|(_, running)| running.changed).map(|(id, _)| *id).collect();
-        if changed.is_empty() {
-            return Ok(());
-        }
         for id in &changed {
             let mut running = self.tasks.remove(id).expect("the task runs");
-            let settled = running.task.settle(true);
             let state = &mut running.task.state;
             state.commit_requested = false;
             state.stores.iter_mut().for_each(|store| store.flush(&mut state.outbox));
-            let sent = match settled {
-                Ok(()) => self.send_beyond(&mut running, 0).await,
-                settled => settled,
-            };
+            self.report(&mut running);
+            let sent = self.send_beyond(&mut running, 0).await;
             self.tasks.insert(*id, running);
             sent?;
         }
-        let mut offsets = HashMap::new();
-        for id in &changed {
-            let task = &self.tasks[id].task;
-            for (topic, partition, offset, time) in task.consumed() {
-                let times = Times { partition: time, closed: task.state.closed.clone() };
-                let metadata =
-                    OffsetAndMetadata { metadata: times.encode(), ..OffsetAndMetadata::new(Offset(offset)) };
-                offsets.insert(TopicPartition::new(topic.clone(), partition), metadata);
-            }
+        Ok(changed)
+    }
+
+    async fn commit_tasks(&mut self, changed: &[TaskId]) -> Result<()> {
+        self.release_all_changelogs().await?;
+        let (mut offsets, topics) = (Committed::new(), self.shared.layout.borrow().clone());
+        let mut has_advanced = false;
+        for id in changed {
+            has_advanced |= self.tasks.get_mut(id).expect("the task runs").add_offsets(&mut offsets);
         }
+        // A topic that matched a pattern may be gone.
+        offsets.retain(|input, _| topics.topic_ids.contains_key(&*input.topic));
         if !self.output.commit(&offsets, &self.membership).await? {
             // The tasks' next owner resumes from the last commit.
-            if self.output.is_all_or_nothing() {
-                self.drop_tasks();
-            }
-            return Ok(());
+            return if self.output.is_all_or_nothing() {
+                self.abort_work("a rebalance refused the commit")
+            } else {
+                Ok(())
+            };
         }
-        for id in &changed {
-            let running = self.tasks.get_mut(id).expect("the task runs");
-            running.changed = false;
-            for (store, end) in running.task.state.stores.iter_mut().zip(&*running.ends) {
-                let input = offsets.iter().find(|(input, _)| {
-                    input.topic == store.log().topic && input.partition.0 == store.log().partition
-                });
-                let end = input.map_or(end.load(Ordering::Relaxed), |(_, committed)| committed.offset.0);
-                if end >= 0 {
-                    store.commit(end)?;
-                }
-            }
+        for id in changed {
+            self.tasks.get_mut(id).expect("the task runs").checkpoint(&offsets)?;
+        }
+        if has_advanced && self.stalled.take().is_some() {
+            self.publish_state(self.restoring.tasks.is_empty());
         }
         self.shared.metrics.commits.fetch_add(1, Ordering::Relaxed);
         net::panics::failpoint("query");
@@ -74,7 +95,7 @@ impl Worker {
     }
 
     /// Deletes processed records from the repartition topics, which have infinite retention.
-    fn purge(&self, committed: &HashMap<TopicPartition, OffsetAndMetadata>) {
+    fn purge(&self, committed: &Committed) {
         let own = committed.iter().filter(|(input, _)| self.own.contains_key(&*input.topic));
         let before: BTreeMap<_, _> = own.map(|(input, next)| (input.clone(), next.offset)).collect();
         if before.is_empty() {
@@ -89,5 +110,59 @@ impl Worker {
                 tracing::warn!(%error, "cannot purge processed records from the repartition topics");
             }
         });
+    }
+}
+
+impl Running {
+    /// Adds the offsets to commit. Returns whether one of them has moved.
+    fn add_offsets(&mut self, offsets: &mut Committed) -> bool {
+        assert!(self.task.is_drained(), "no record is partly processed at a commit");
+        let mut metadata = CommitMetadata::with_close_times(self.task.state.closed.clone());
+        for (store, has_changelog) in self.task.state.stores.iter_mut().zip(&self.has_changelog) {
+            let name = store.log().store.clone();
+            if let Some(time) = store.time() {
+                metadata.set_stream_time(&name, time.now);
+            }
+            if *has_changelog {
+                metadata.set_has_changelog(&name);
+            }
+        }
+        let has_moved = |index: &usize| self.task.position(*index).offset != self.committed[*index].0;
+        let moved: Vec<_> = (0..self.inputs.len()).filter(has_moved).collect();
+        // A punctuation changes the metadata without moving an offset.
+        let is_wanted = |index: &usize| moved.contains(index) || moved.is_empty() && self.committed[*index].1;
+        for index in (0..self.inputs.len()).filter(is_wanted) {
+            let position = self.task.position(index);
+            metadata.partition_time = position.partition_time;
+            let next = OffsetAndMetadata {
+                metadata: metadata.encode(),
+                ..OffsetAndMetadata::new(Offset(position.offset))
+            };
+            offsets.insert(self.inputs[index].clone(), next);
+        }
+        !moved.is_empty()
+    }
+
+    /// Persists the stores after these offsets were committed.
+    fn checkpoint(&mut self, offsets: &Committed) -> Result<()> {
+        self.changed = false;
+        for (input, committed) in self.inputs.iter().zip(&mut self.committed) {
+            *committed = offsets.get(input).map_or(*committed, |next| (next.offset.0, true));
+        }
+        let progress = progress(
+            self.committed.iter().filter(|(_, is_committed)| *is_committed).map(|(offset, _)| *offset),
+        );
+        for (store, end) in self.task.state.stores.iter_mut().zip(&self.ends) {
+            let as_input = self.inputs.iter().position(|input| input.topic == store.log().topic);
+            let checkpoint = match as_input {
+                _ if store.log().enabled => end.load(Ordering::Relaxed),
+                Some(index) if store.log().is_restored => self.committed[index].0,
+                _ => progress,
+            };
+            if checkpoint >= 0 {
+                store.commit(checkpoint)?;
+            }
+        }
+        Ok(())
     }
 }

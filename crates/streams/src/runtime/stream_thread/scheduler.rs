@@ -3,7 +3,7 @@
 //! Invariant: the output of a merged stage reaches the producer in the order in which its records were processed.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,39 @@ use crate::task::TaskId;
 /// The most records that a task buffers before they are sent.
 const OUTBOX: usize = 1000;
 
+/// A turn starts no further record after this time.
+pub(super) const SLICE: Duration = Duration::from_millis(25);
+
+/// The time slice of one turn.
+pub(super) struct Turn {
+    deadline: Instant,
+    pub(super) is_over: bool,
+    /// Whether the next turn should start without waiting for new records.
+    pub(super) has_more: bool,
+    /// Differs from turn to turn.
+    pub(super) rotation: usize,
+}
+
+impl Turn {
+    pub(super) fn new(deadline: Instant, rotation: usize) -> Self {
+        Self { deadline, is_over: false, has_more: false, rotation }
+    }
+
+    /// Called after each record.
+    pub(super) fn check(&mut self) {
+        self.is_over = Instant::now() >= self.deadline;
+    }
+}
+
+/// Shares the turns among the groups of merged tasks, so that a slow one cannot starve the others.
+#[derive(Default)]
+pub(super) struct Schedule {
+    /// The next turn skips the groups up to this task, whose group used up the last one.
+    resume_after: Option<(usize, TaskId)>,
+    pub(super) has_more: bool,
+    rounds: usize,
+}
+
 /// How far this thread's tasks of a stage have come.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Progress {
@@ -25,24 +58,43 @@ pub(super) struct Progress {
     last_timestamp: i64,
     /// When this stage or one upstream last had a backlog.
     backlog_at: Option<Instant>,
+    /// The recent average time to forward the result of an async call.
+    pub(super) forward_time: Duration,
 }
 
 impl Worker {
+    pub(super) fn of_stage<'a>(
+        tasks: &'a mut BTreeMap<TaskId, Running>,
+        stage: &Stage,
+    ) -> Vec<&'a mut Running> {
+        let id = |partition| TaskId { subtopology: stage.subtopology, partition };
+        tasks.range_mut(id(0)..=id(i32::MAX)).map(|(_, running)| running).collect()
+    }
+
     pub(super) async fn process_stages(&mut self) -> Result<()> {
         self.own.values_mut().for_each(InFlight::end_batch);
-        for stage in self.stages.clone().iter() {
-            let id = |partition| TaskId { subtopology: stage.subtopology, partition };
+        let skipped = self.schedule.resume_after.take();
+        self.schedule.rounds += usize::from(skipped.is_none());
+        let mut turn = Turn::new(Instant::now() + SLICE, self.schedule.rounds);
+        for (index, stage) in self.stages.clone().iter().enumerate() {
             let mut tasks = std::mem::take(&mut self.tasks);
-            let mut own: Vec<_> = tasks.range_mut(id(0)..=id(i32::MAX)).map(|(_, running)| running).collect();
-            let result = self.process_stage(stage, &mut own).await;
+            let mut own = Self::of_stage(&mut tasks, stage);
+            let result = self.process_stage((index, stage), &mut own, skipped, &mut turn).await;
             own.into_iter().for_each(|running| self.report(running));
             self.tasks = tasks;
             result?;
         }
+        self.schedule.has_more = turn.has_more || turn.is_over || skipped.is_some();
         Ok(())
     }
 
-    async fn process_stage(&mut self, stage: &Stage, tasks: &mut [&mut Running]) -> Result<()> {
+    async fn process_stage(
+        &mut self,
+        (index, stage): (usize, &Stage),
+        tasks: &mut [&mut Running],
+        skipped: Option<(usize, TaskId)>,
+        turn: &mut Turn,
+    ) -> Result<()> {
         let start = Instant::now();
         let upstream_backlog =
             stage.writers.values().flatten().filter_map(|id| self.progress[*id].backlog_at).max();
@@ -57,13 +109,27 @@ impl Worker {
             has_backlog |= self.observe_arrivals(running, start);
         }
         let mut watermark = i64::MAX;
-        for merged in tasks.chunks_mut(if stage.is_merged { usize::MAX } else { 1 }) {
-            watermark = watermark.min(self.merge(stage, merged, &policy, start).await?);
+        for merged in tasks.chunks_mut(stage.merged_tasks()) {
+            let group = Some((index, merged[0].id));
+            // A group without time still reports its watermark.
+            let (mut no_time, has_time) = (Turn { is_over: true, ..*turn }, group > skipped && !turn.is_over);
+            let turn = if has_time { &mut *turn } else { &mut no_time };
+            watermark = watermark.min(self.merge(stage, merged, &policy, start, turn).await?);
+            if merged[0].task.is_pipelined() {
+                self.step_pipelines(stage, merged, u64::MAX, turn).await?;
+            }
+            if has_time && turn.is_over {
+                self.schedule.resume_after = group;
+            }
         }
         for running in tasks {
-            running.task.settle(false)?;
+            // A record in flight counts as unprocessed.
+            if let Some((timestamp, admitted_at)) = running.task.oldest_pending() {
+                watermark = watermark.min(timestamp);
+                has_backlog |= policy.now_ms - admitted_at >= BACKLOG_AGE.as_millis() as i64;
+            }
             running.task.advance_clock(policy.now_ms)?;
-            running.changed |= !running.task.state.outbox.is_empty();
+            running.changed |= running.task.state.commit_requested || !running.task.state.outbox.is_empty();
             self.send(running).await?;
         }
         let progress = &mut self.progress[stage.subtopology];
@@ -87,13 +153,15 @@ impl Worker {
         has_backlog
     }
 
-    /// Processes the oldest record of these tasks until one must wait. Returns their watermark.
+    /// Processes the oldest record of these tasks until one must wait or the turn is over. Returns their watermark.
+    /// Tasks with async operators only admit their records here.
     async fn merge(
         &mut self,
         stage: &Stage,
         tasks: &mut [&mut Running],
         policy: &Policy,
         now: Instant,
+        turn: &mut Turn,
     ) -> Result<i64> {
         let mut gate = tasks.iter().map(|running| self.gate(stage, running)).min().unwrap_or(Gate::Open);
         let mut heads: BinaryHeap<_> = tasks
@@ -101,8 +169,8 @@ impl Worker {
             .enumerate()
             .filter_map(|(index, running)| Some(Reverse((running.task.peek()?.timestamp, index))))
             .collect();
-        let (mut processed, mut waiting) = (0, i64::MAX);
-        while waiting == i64::MAX
+        let (mut processed, mut waiting) = (0, None);
+        while waiting.is_none()
             && let Some(Reverse((_, index))) = heads.pop()
         {
             let running = &mut *tasks[index];
@@ -112,15 +180,24 @@ impl Worker {
                     heads.push(Reverse((next.timestamp, index)));
                     break;
                 }
-                if !policy
-                    .admits(gate, next.timestamp, || running.arrivals[next.input].waited(next.offset, now))
+                if turn.is_over
+                    || running.task.is_pipelined() && !running.task.can_admit()
+                    || !policy.admits(gate, next.timestamp, || {
+                        running.arrivals[next.input].waited(next.offset, now)
+                    })
                 {
-                    waiting = next.timestamp;
+                    waiting = Some(next.timestamp);
                     break;
                 }
-                running.changed = true;
-                running.task.process(policy.now_ms)?;
-                processed += 1;
+                if running.task.is_pipelined() {
+                    self.sequence += 1;
+                    running.task.admit(policy.now_ms, self.sequence)?;
+                } else {
+                    running.changed = true;
+                    running.task.process(policy.now_ms)?;
+                    processed += 1;
+                    turn.check();
+                }
                 self.progress[stage.subtopology].last_timestamp = next.timestamp;
                 if running.task.buffered_offsets(next.input).is_none() {
                     gate = gate.min(self.gate(stage, running));
@@ -132,7 +209,7 @@ impl Worker {
             self.send(running).await?;
         }
         self.shared.metrics.processed.fetch_add(processed, Ordering::Relaxed);
-        Ok(waiting.min(match gate {
+        Ok(waiting.unwrap_or(i64::MAX).min(match gate {
             Gate::Lagging if stage.is_merged => self.progress[stage.subtopology].last_timestamp,
             Gate::Lagging => 0,
             Gate::Watermark(watermark) => watermark,
@@ -161,7 +238,7 @@ impl Worker {
     }
 
     /// Publishes a task's counts of late and dropped records.
-    fn report(&self, running: &mut Running) {
+    pub(super) fn report(&self, running: &mut Running) {
         if running.task.state.late > 0 {
             (self.shared.options.on_late)(std::mem::take(&mut running.task.state.late));
         }

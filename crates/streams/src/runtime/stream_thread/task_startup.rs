@@ -1,27 +1,31 @@
-//! Starts the tasks that a thread was assigned once their state is restored, and watches for changes that need a new assignment.
+//! Starts the tasks that a thread was assigned, once their state is restored.
 //!
 //! Invariant: a task that restores delays no running task, unless their records must be merged by timestamp.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::atomic::Ordering;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use base::ids::Offset;
-use client::{OffsetAndMetadata, TopicPartition};
+use client::TopicPartition;
 
-use super::{Running, Worker};
-use crate::error::Result;
-use crate::runtime::task_and_topic_layout::{Layout, plan};
-use crate::runtime::topic_creation;
-use crate::task::TaskId;
+use super::{Running, Worker, now};
+use crate::error::{Error, Result};
+use crate::record_cache::RecordCache;
+use crate::runtime::commit_metadata::{CommitMetadata, Committed};
+use crate::runtime::restore::Ends;
+use crate::runtime::task_idling::Arrivals;
+use crate::store::StoreSpec;
+use crate::task::{Executor, Position, Task, TaskId};
+use crate::topology::{Topics, matches};
 
 /// The tasks that are assigned but do not run yet.
 #[derive(Default)]
 pub(super) struct Restoring {
     pub(super) tasks: BTreeSet<TaskId>,
-    pub(super) committed: HashMap<TopicPartition, OffsetAndMetadata>,
-    /// How far their changelogs must be read.
-    pub(super) ends: HashMap<TopicPartition, Offset>,
+    pub(super) committed: Committed,
+    pub(super) ends: Ends,
 }
 
 impl Worker {
@@ -33,9 +37,8 @@ impl Worker {
             return Ok(());
         }
         let ready: Vec<TaskId> = self.restoring.tasks.extract_if(.., |id| !behind.contains(id)).collect();
-        let layout = self.layout.clone();
-        self.start_tasks(&ready, &layout).await?;
-        self.runs(self.restoring.tasks.is_empty());
+        self.start_tasks(&ready).await?;
+        self.publish_state(self.restoring.tasks.is_empty());
         Ok(())
     }
 
@@ -45,31 +48,113 @@ impl Worker {
             && (self.tasks.is_empty() || self.stages.iter().any(|stage| stage.is_time_sensitive))
     }
 
-    async fn start_tasks(&mut self, ids: &[TaskId], layout: &Layout) -> Result<()> {
+    async fn start_tasks(&mut self, ids: &[TaskId]) -> Result<()> {
         if ids.is_empty() {
             return Ok(());
         }
+        let inputs: Vec<_> = ids.iter().flat_map(|id| &self.layout.tasks[id].inputs).cloned().collect();
+        let new: Vec<_> =
+            inputs.iter().filter(|input| !self.restoring.committed.contains_key(input)).cloned().collect();
+        let (mut starts, mut skipped) = (self.consumer.beginning_offsets(&new).await?, BTreeSet::new());
+        for input in &inputs {
+            if let Some(committed) = self.restoring.committed.get(input) {
+                starts.insert(input.clone(), committed.offset);
+            } else if let Some(offset) = self.initial_offset(input).await? {
+                starts.insert(input.clone(), offset);
+                skipped.insert(input);
+            }
+        }
         for id in ids {
-            let running = self.begin(*id, layout)?;
+            let mut running = self.begin(*id, |input| starts[input])?;
+            for (input, (offset, _)) in running.inputs.iter().zip(&mut running.committed) {
+                if skipped.contains(input) {
+                    *offset = -1;
+                }
+            }
             self.tasks.insert(*id, running);
         }
         self.shared.metrics.tasks_created.fetch_add(ids.len() as u64, Ordering::Relaxed);
         self.assign_inputs()?;
-        let mut skipped = false;
-        for input in ids.iter().flat_map(|id| &layout.tasks[id].inputs) {
-            if let Some(committed) = self.restoring.committed.get(input) {
-                self.consumer.seek(input, committed.offset)?;
-            } else if let Some(offset) = self.reset_offset(input).await? {
-                self.consumer.seek(input, offset)?;
-                let running = self.tasks.get_mut(&self.owners[input]).expect("the task runs");
-                running.task.start_at(&input.topic, input.partition.0, offset.0);
-                skipped = true;
-            } else {
-                self.consumer.seek_to_beginning(std::slice::from_ref(input))?;
-            }
-        }
+        inputs.iter().try_for_each(|input| self.consumer.seek(input, starts[input]))?;
         // Otherwise a restart would reset again, past the records that arrived in between.
-        if skipped { self.commit().await } else { Ok(()) }
+        if skipped.is_empty() { Ok(()) } else { self.commit().await }
+    }
+
+    /// Instantiates a task with its restored stores.
+    fn instantiate(&mut self, id: TaskId) -> Result<Task> {
+        let mut stores = self.restorer.take(id)?;
+        let (shared, layout) = (&self.shared, &self.layout);
+        let group = layout.subtopologies.iter().find(|group| group.id == id.subtopology);
+        let nodes = &group.expect("a task belongs to a sub-topology").nodes;
+        let (topology, application) = (&shared.topology, shared.application_id());
+        let of = |topics: &Topics| {
+            let reads = |topic: &str| match topics {
+                Topics::Names(names) => {
+                    names.iter().any(|name| topology.topic_name(application, name) == topic)
+                }
+                Topics::Pattern(pattern) => matches(pattern, topic),
+            };
+            let read = layout.tasks[&id].inputs.iter().filter(|input| reads(&input.topic));
+            read.map(|input| (input.topic.clone(), input.partition.0)).collect()
+        };
+        let open = |spec: &StoreSpec| {
+            stores.remove(&spec.name).ok_or_else(|| Error::store(&spec.name, "it was not restored"))
+        };
+        let mut task = topology.task(id, nodes, application, &shared.globals, of, open)?;
+        // A cached record is passed on late, which a window or a join after a repartition would notice.
+        let is_ordered = self.stages.iter().any(|stage| stage.needs_one_thread);
+        task.state.output_cache_bytes = if is_ordered { 0 } else { self.cache_share() };
+        task.state.errors = shared.options.errors.clone();
+        task.state.partition_count = self.output.partition_count();
+        task.state.max_record_size = shared.options.producer()?.max_request_size;
+        task.state.executor = Executor {
+            runtime: Some(tokio::runtime::Handle::current()),
+            completed: self.completed_calls.clone(),
+            timeout: shared.options.call_timeout()?,
+        };
+        Ok(task)
+    }
+
+    /// Starts a task from its last commit.
+    fn begin(&mut self, id: TaskId, start: impl Fn(&TopicPartition) -> Offset) -> Result<Running> {
+        let mut task = self.instantiate(id)?;
+        let committed = &self.restoring.committed;
+        let inputs: Vec<_> = task
+            .waiting()
+            .map(|(topic, partition, _)| TopicPartition::new(topic.clone(), partition))
+            .collect();
+        for (index, input) in inputs.iter().enumerate() {
+            let metadata =
+                committed.get(input).map(|one| CommitMetadata::decode(&one.metadata)).unwrap_or_default();
+            task.resume(index, Position { offset: start(input).0, partition_time: metadata.partition_time });
+        }
+        let metadata = CommitMetadata::of_task(&inputs, committed);
+        task.state.closed = metadata.close_times();
+        // Only under at-least-once can a changelog be ahead of the committed offsets.
+        let is_exact = self.output.is_all_or_nothing() && metadata.partition_time < 0;
+        for store in
+            task.state.stores.iter_mut().filter(|store| metadata.stream_time(&store.log().store).is_none())
+        {
+            store.derive_time(if is_exact { i64::MAX } else { metadata.partition_time })?;
+        }
+        task.overlap_calls();
+        task.start(now())?;
+        let has_changelog = task.state.stores.iter().map(|store| {
+            let changelog = TopicPartition::new(store.log().topic.clone(), id.partition);
+            store.log().enabled && self.restoring.ends.get(&changelog).is_some_and(|end| end.0 > 0)
+        });
+        Ok(Running {
+            id,
+            committed: inputs.iter().map(|input| (start(input).0, committed.contains_key(input))).collect(),
+            ends: task.state.stores.iter().map(|_| Arc::new(AtomicI64::new(-1))).collect(),
+            has_changelog: has_changelog.collect(),
+            arrivals: inputs.iter().map(|_| Arrivals::default()).collect(),
+            inputs,
+            dropped: vec![0; task.nodes.len()],
+            changed: false,
+            changelog_cache: RecordCache::default(),
+            task,
+        })
     }
 
     /// Makes the consumer read the inputs of the running tasks.
@@ -81,38 +166,30 @@ impl Worker {
         Ok(self.consumer.assign(self.owners.keys().cloned())?)
     }
 
-    /// Asks for a new assignment if a source topic has gained partitions, or a new topic matches a pattern.
-    pub(super) async fn check_sources(&mut self) {
-        const TIMEOUT: Duration = Duration::from_secs(5);
-        let shared = &self.shared;
-        if self.sources_checked.elapsed() < shared.options.source_check_interval {
+    pub(super) async fn committed_offsets(&self, ids: &[TaskId]) -> Result<Committed> {
+        let inputs: Vec<_> = ids.iter().flat_map(|id| &self.layout.tasks[id].inputs).cloned().collect();
+        if inputs.is_empty() {
+            return Ok(Committed::new());
+        }
+        let committed = self.consumer.committed(&inputs).await?;
+        Ok(committed.into_iter().filter_map(|(partition, offset)| Some((partition, offset?))).collect())
+    }
+
+    /// Passes the committed stream times to the standby tasks, which keep every window until they know them.
+    pub(super) async fn advance_standbys(&mut self) {
+        const INTERVAL: Duration = Duration::from_secs(30);
+        const TIMEOUT: Duration = Duration::from_millis(500);
+        if self.standby_times_read.elapsed() < INTERVAL {
             return;
         }
-        self.sources_checked = Instant::now();
-        // An unavailable cluster, or a topic that is missing for a moment, is no reason to stop.
-        let Ok(Ok(counts)) = tokio::time::timeout(
-            TIMEOUT,
-            topic_creation::source_counts(&shared.admin, &shared.topology, shared.application_id()),
-        )
-        .await
-        else {
-            return;
-        };
-        let known: BTreeSet<_> = self.layout.tasks.values().flat_map(|task| &task.inputs).collect();
-        let has_grown = match plan(&shared.topology, shared.application_id(), &counts) {
-            Ok(layout) => {
-                layout.tasks.values().flat_map(|task| &task.inputs).any(|input| !known.contains(input))
+        self.standby_times_read = Instant::now();
+        let standbys: Vec<_> = self.restorer.tasks().copied().collect();
+        // A failure only delays the expiry.
+        if let Ok(Ok(committed)) = tokio::time::timeout(TIMEOUT, self.committed_offsets(&standbys)).await {
+            for id in standbys {
+                self.restorer
+                    .advance_time(id, &CommitMetadata::of_task(&self.layout.tasks[&id].inputs, &committed));
             }
-            // Joined topics that no longer have the same number of partitions: joining again reports it.
-            Err(_) => known.iter().any(|input| {
-                let next = TopicPartition::new(input.topic.clone(), input.partition.0 + 1);
-                counts.get(&*input.topic).is_some_and(|count| next.partition.0 < *count)
-                    && !known.contains(&next)
-            }),
-        };
-        if has_grown {
-            tracing::info!(application = shared.application_id(), "the source topics have new partitions");
-            self.membership.rejoin();
         }
     }
 }

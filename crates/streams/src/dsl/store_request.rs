@@ -1,0 +1,61 @@
+//! Checks that the options of each `materialized` call take effect.
+
+use std::sync::{Mutex, PoisonError};
+
+use crate::error::{Error, Result};
+use crate::store::Materialized;
+
+/// The kind of store that an operator creates.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum StoreUse {
+    Table,
+    /// Windows or sessions, which must be retained this long.
+    Windows {
+        retention: i64,
+    },
+    Join,
+}
+
+/// Store options, and the operators that have applied them.
+#[derive(Debug)]
+pub(super) struct StoreRequest {
+    pub(super) options: Materialized,
+    uses: Mutex<Vec<StoreUse>>,
+}
+
+impl StoreRequest {
+    pub(super) fn new(options: Materialized) -> Self {
+        Self { options, uses: Mutex::default() }
+    }
+
+    pub(super) fn apply(&self, kind: StoreUse) -> Materialized {
+        self.uses.lock().unwrap_or_else(PoisonError::into_inner).push(kind);
+        self.options.clone()
+    }
+
+    /// Refuses options that no operator applied, or that its store does not have.
+    pub(super) fn check(&self) -> Result<()> {
+        let name = self.options.name.as_deref().unwrap_or("without a name");
+        let uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        if uses.is_empty() {
+            return Err(Error::Topology(format!(
+                "no operator creates the store {name}: `materialized` configures the operator that follows it, as in \
+                 `.materialized(…).count()`"
+            )));
+        }
+        let problem = |kind: &StoreUse| match (*kind, self.options.retention, self.options.history) {
+            (StoreUse::Windows { retention }, Some(kept), _) if kept < retention => Some(format!(
+                "The retention period of the window store {name} must be no smaller than its window size plus the grace \
+                 period. Got [{kept}] where [{retention}] are needed."
+            )),
+            (StoreUse::Table | StoreUse::Join, Some(_), _) => {
+                Some(format!("the store {name} has a retention, which applies only to windowed aggregations"))
+            }
+            (StoreUse::Windows { .. } | StoreUse::Join, _, Some(_)) => {
+                Some(format!("the store {name} is windowed, and only key-value stores can be versioned"))
+            }
+            _ => None,
+        };
+        uses.iter().find_map(problem).map_or(Ok(()), |text| Err(Error::Topology(text)))
+    }
+}

@@ -1,0 +1,95 @@
+//! Under at-least-once, holds changelog records back until the output that precedes them is acknowledged. Pure.
+//!
+//! Otherwise a crash could keep the deletion of a buffered record and lose its result, or keep a table's new row and
+//! lose the update of its aggregate. Processing the input again would repair neither.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use client::Record;
+
+/// A commit releases the records once they take this much memory.
+const BYTES_MAX: usize = 16 << 20;
+
+/// The changelog records of one or more turns.
+struct Batch<T> {
+    /// Each unacknowledged output record of those turns holds a reference.
+    outputs: Arc<()>,
+    records: Vec<(Record, T)>,
+    bytes: usize,
+}
+
+impl<T> Default for Batch<T> {
+    fn default() -> Self {
+        Self { outputs: Arc::default(), records: Vec::new(), bytes: 0 }
+    }
+}
+
+/// `T` accompanies each record.
+pub(super) struct HeldChangelogs<T> {
+    open: Batch<T>,
+    closed: VecDeque<Batch<T>>,
+}
+
+impl<T> Default for HeldChangelogs<T> {
+    fn default() -> Self {
+        Self { open: Batch::default(), closed: VecDeque::new() }
+    }
+}
+
+impl<T> HeldChangelogs<T> {
+    /// Returns a receipt for an output record, to be dropped when its delivery has ended.
+    pub(super) fn output(&self) -> Arc<()> {
+        self.open.outputs.clone()
+    }
+
+    pub(super) fn hold(&mut self, record: Record, with: T) {
+        let data: usize = [&record.key, &record.value].into_iter().flatten().map(Bytes::len).sum();
+        self.open.bytes += size_of::<(Record, T)>() + data;
+        self.open.records.push((record, with));
+    }
+
+    /// Ends a batch. All output that its records cause must have been sent.
+    pub(super) fn close_batch(&mut self) {
+        if !self.open.records.is_empty() {
+            self.closed.push_back(std::mem::take(&mut self.open));
+        }
+    }
+
+    /// Removes the oldest batch if all deliveries up to it have ended.
+    pub(super) fn release(&mut self) -> Option<Vec<(Record, T)>> {
+        self.closed
+            .pop_front_if(|batch| Arc::get_mut(&mut batch.outputs).is_some())
+            .map(|batch| batch.records)
+    }
+
+    /// Removes all records. The output must have been flushed.
+    pub(super) fn release_all(&mut self) -> impl Iterator<Item = (Record, T)> + use<T> {
+        let Self { open, closed } = std::mem::take(self);
+        closed.into_iter().chain([open]).flat_map(|batch| batch.records)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.closed.iter().chain([&self.open]).map(|batch| batch.bytes).sum::<usize>() > BYTES_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_waits_for_its_own_and_all_earlier_output() {
+        let mut held = HeldChangelogs::default();
+        let receipt = held.output();
+        held.close_batch();
+        for number in [1, 2] {
+            held.hold(Record::new("changelog"), number);
+            held.close_batch();
+        }
+        assert!(held.release().is_none());
+        drop(receipt);
+        assert_eq!(std::iter::from_fn(|| Some(held.release()?[0].1)).collect::<Vec<_>>(), [1, 2]);
+    }
+}

@@ -1,0 +1,97 @@
+//! Advances the pipelines of tasks with async operators, and drains them for a commit.
+//!
+//! Invariant: merged tasks write a topic in the order in which their records were admitted.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::scheduler::{SLICE, Turn};
+use super::{RECHECK, Running, Worker, now};
+use crate::error::Result;
+use crate::runtime::event_time_order::Stage;
+use crate::task::{Limits, Step};
+
+/// The processing time that a commit should have to spend on records that are partly processed.
+const DRAIN_TIME: Duration = Duration::from_millis(200);
+
+impl Worker {
+    /// Steps tasks that are merged with each other, through a sequence number, until all wait or the turn is over.
+    pub(super) async fn step_pipelines(
+        &mut self,
+        stage: &Stage,
+        tasks: &mut [&mut Running],
+        through: u64,
+        turn: &mut Turn,
+    ) -> Result<()> {
+        let (mut fronts, mut stepped, now) = (Vec::new(), true, now());
+        while std::mem::take(&mut stepped) {
+            fronts.clear();
+            for running in &*tasks {
+                fronts.resize(running.task.fronts().count(), u64::MAX);
+                fronts.iter_mut().zip(running.task.fronts()).for_each(|(all, own)| *all = own.min(*all));
+            }
+            for index in 0..tasks.len() {
+                if turn.is_over {
+                    return Ok(());
+                }
+                // Take turns among the tasks, also when each step uses up a turn of the thread.
+                let progress = &mut self.progress[stage.subtopology];
+                let running = &mut *tasks[(turn.rotation + index) % tasks.len()];
+                let drain_cost = progress.forward_time.as_nanos().max(1) * self.owners.len().max(1) as u128;
+                let unfinished_max =
+                    usize::try_from(DRAIN_TIME.as_nanos() / drain_cost).unwrap_or(usize::MAX);
+                running.task.state.now = now;
+                let began = Instant::now();
+                match running.task.step(&Limits { through, fronts: &fronts, unfinished_max })? {
+                    None => continue,
+                    Some(Step::Read) => _ = self.shared.metrics.processed.fetch_add(1, Ordering::Relaxed),
+                    Some(Step::Forwarded) => {
+                        let took = began.elapsed();
+                        let known = Some(progress.forward_time).filter(|time| !time.is_zero());
+                        progress.forward_time = (known.unwrap_or(took) * 7 + took) / 8;
+                    }
+                }
+                (running.changed, stepped, turn.has_more) = (true, true, true);
+                self.send(running).await?;
+                turn.check();
+            }
+        }
+        Ok(())
+    }
+
+    /// Finishes the records that are partly processed. Queries are answered meanwhile.
+    pub(super) async fn drain(&mut self) -> Result<()> {
+        loop {
+            let (mut turn, mut is_drained) = (Turn::new(Instant::now() + SLICE, 0), true);
+            let mut tasks = std::mem::take(&mut self.tasks);
+            let stepped: Result<()> = async {
+                for stage in self.stages.clone().iter() {
+                    let mut own = Self::of_stage(&mut tasks, stage);
+                    for merged in own.chunks_mut(stage.merged_tasks()) {
+                        // A record may have to wait for older ones of the other tasks.
+                        let through =
+                            merged.iter().map(|running| running.task.effects_through()).max().unwrap_or(0);
+                        let is_done =
+                            |running: &&mut Running| running.task.fronts().all(|front| front > through);
+                        if !merged.iter().all(is_done) {
+                            is_drained = false;
+                            self.step_pipelines(stage, merged, through, &mut turn).await?;
+                        }
+                    }
+                }
+                Ok(())
+            }
+            .await;
+            self.tasks = tasks;
+            stepped?;
+            if is_drained {
+                return Ok(());
+            }
+            self.membership.came_back();
+            self.answer_queries(None);
+            if !turn.has_more {
+                let _ = tokio::time::timeout(RECHECK, self.completed_calls.notified()).await;
+            }
+        }
+    }
+}
