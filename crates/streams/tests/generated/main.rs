@@ -49,7 +49,8 @@ use std::time::Instant;
 use node::Node;
 use plan::Plan;
 
-const SAMPLE: &str = "0..8";
+/// Covers each kind of window, async operators before joins and windows, kills, scaling and resets. Choose it anew when the generator changes.
+const SAMPLE: &str = "7,12,17,18,29,53,60,86,90";
 
 fn seeds() -> Vec<u64> {
     let text = std::env::var("OTTLA_SEEDS").unwrap_or_else(|_| SAMPLE.to_owned());

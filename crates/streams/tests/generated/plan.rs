@@ -399,7 +399,8 @@ fn topology(random: &mut Random) -> (Vec<Operator>, End) {
             _ => {
                 let join = random.pick(&[Inner, Left, Outer]);
                 emits_unmatched = join != Inner;
-                let (difference, grace) = (seconds(random, &[20, 30, 60]), seconds(random, &[0, 10, 20]));
+                let difference = seconds(random, &[20, 30, 60, 20, 30, 60, 20, 30, 5]);
+                let grace = seconds(random, &[0, 10, 20]);
                 Operator::StreamJoin { join, difference, grace, is_other_async: random.percent(15) }
             }
         });
