@@ -64,7 +64,7 @@ pub(crate) struct GraphNode {
     is_self_join: bool,
     /// Whether the output table is versioned; `None` inherits from the parents.
     pub(crate) is_versioned: Option<bool>,
-    /// The grace period of the node's windows.
+    /// How long after their end the node's windows close.
     pub(crate) grace: Option<i64>,
     /// Whether the node is a join that accepts null keys.
     pub(crate) takes_null_keys: bool,

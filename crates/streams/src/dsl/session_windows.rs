@@ -119,7 +119,8 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         let make = table.make(self.windows, self.emit, fold, merge);
         let mut node = GraphNode::processor(&name, make, stores(vec![table.spec.store.clone()]), Vec::new());
         node.is_versioned = Some(false);
-        node.grace = Some(retention);
+        // A session includes its end, so it closes a millisecond later than a time window.
+        node.grace = Some(retention.saturating_add(1));
         let place = self.stream.add(&mut graph, &table.spec.store.name, node);
         drop(graph);
         let keys = Arc::new(SessionWindowed(self.stream.keys.clone()));

@@ -93,7 +93,8 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SlidingWindowedKStream<K, V> {
         let retention = difference.saturating_mul(2).saturating_add(grace);
         let table = WindowTable::new(&self.stream, prefix, retention, self.emit);
         let make = self.make(&table, fold);
-        table.add(&self.stream, make, grace, difference)
+        // A sliding window includes its end, so it closes a millisecond later than a time window.
+        table.add(&self.stream, make, grace.saturating_add(1), difference)
     }
 
     fn make<A: DefaultSerde>(&self, table: &WindowTable<K, A>, fold: Fold<K, V, A>) -> Make {

@@ -315,8 +315,9 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         let (from, to) = (time.saturating_sub(self.before).max(0), time.saturating_add(self.after).max(0));
         let partners = self.other.fetch(context, &bytes, from..=to, Order::Ascending)?;
         let found = !partners.is_empty();
+        let is_closed = to.saturating_add(self.side.windows.grace) < stream_time;
         // Count it as late: its matches may have expired.
-        context.state.late += u64::from(!found && to.saturating_add(self.side.windows.grace) < stream_time);
+        context.state.late += u64::from(!found && is_closed);
         for (start, other, _) in partners {
             self.no_longer_waits(context, &bytes, start, time)?;
             let joined = (self.side.join)(Some(value), Some(&other));
@@ -325,7 +326,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         if found || !self.side.keeps {
             return Ok(());
         }
-        if to < stream_time || self.waiting.is_none() {
+        if is_closed || self.waiting.is_none() {
             let alone = (self.side.join)(Some(value), None);
             return context.forward(&flow.with_value(Some(&alone)));
         }
@@ -375,9 +376,24 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         let JoinWindows { before, after, grace, .. } = self.side.windows;
         let oldest = &mut context.state.joins.entry(self.side.id.clone()).or_default().0;
         let store = context.state.stores[*index].key_value();
+        let open_from = |wait: i64| stream_time.saturating_sub(wait).saturating_sub(grace);
+        // As in Kafka Streams, a side looks for closed windows once one of its own length has closed.
+        let (from, to) = (oldest[0].min(oldest[1]), open_from(self.after));
+        if from >= to {
+            return Ok(());
+        }
+        let mut first = i64::MAX;
+        store.scan(&from.to_be_bytes(), None, Order::Ascending, &mut |place, _| {
+            first = parts(place).0;
+            false
+        })?;
+        *oldest = oldest.map(|bound| bound.max(first));
+        if first >= to {
+            return Ok(());
+        }
         let mut alone = Vec::new();
         for ((is_left, wait), oldest) in [(false, before), (true, after)].into_iter().zip(oldest) {
-            let open_from = stream_time.saturating_sub(wait).saturating_sub(grace);
+            let open_from = open_from(wait);
             if *oldest >= open_from {
                 continue;
             }

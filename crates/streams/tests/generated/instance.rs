@@ -119,8 +119,6 @@ fn application() {
         ("producer.transaction.timeout.ms", 4000),
         ("producer.linger.ms", 10),
         ("consumer.max.poll.records", plan.poll_records as u64),
-        // By default, unmatched records are looked for once a second, and closing records may fall in between.
-        ("__emit.interval.ms.kstreams.outer.join.spurious.results.fix__", 0),
     ] {
         options = options.set(name, &value.to_string()).unwrap();
     }

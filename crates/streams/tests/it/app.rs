@@ -20,6 +20,9 @@ static EPOCH: LazyLock<i64> = LazyLock::new(|| {
     (now / 3600 - 12) * 3_600_000
 });
 
+/// Adds operators to a stream.
+pub(crate) type Shape = fn(KStream<String, String>) -> KStream<String, String>;
+
 pub(crate) struct App {
     pub(crate) node: Node,
     pub(crate) admin: Admin,

@@ -8,7 +8,7 @@ use streams::{
     BoxError, JoinWindows, KStream, Processor, ProcessorContext, PunctuationType, TestDriver, TimeWindows,
 };
 
-use crate::app::{App, MINUTE, at, text, topology, write_windows};
+use crate::app::{App, MINUTE, Shape, at, text, topology, write_windows};
 
 fn delayed(stream: &KStream<String, String>) -> KStream<String, String> {
     stream.map_values_async(100, async |value| {
@@ -107,7 +107,7 @@ impl Processor<String, String, String, String> for Ticks {
 #[tokio::test(flavor = "multi_thread")]
 async fn branches_fan_outs_and_punctuations_give_the_results_of_the_test_driver() {
     let Some(app) = App::new(&["in"]).await else { return };
-    let shapes: [fn(KStream<String, String>) -> KStream<String, String>; 3] = [
+    let shapes: [Shape; 3] = [
         |stream| {
             delayed(&stream.filter(|_, n| n.ends_with('3'))).merge(&stream.filter(|_, n| !n.ends_with('3')))
         },

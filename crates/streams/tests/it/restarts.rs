@@ -196,3 +196,43 @@ async fn a_changelog_waits_for_the_output_before_it() {
     app.run(&[], &unmatched("out"), &["in"]).await;
     assert_eq!(app.values().await, ["0".repeat(2000)]);
 }
+
+#[test]
+fn a_window_that_includes_its_end_has_one_final_result() {
+    const TEN: Duration = Duration::from_secs(10);
+    let until_closed = || Suppressed::until_window_closes(BufferConfig::unbounded());
+    let sliding = SlidingWindows::of_time_difference(TEN).grace(Duration::ZERO);
+    let sessions = SessionWindows::of_inactivity_gap(TEN).grace(Duration::ZERO);
+    let grouped = |builder: &StreamsBuilder| text(builder, "in").group_by_key();
+    for (topology, between) in [
+        (
+            topology(|it| write_windows(&grouped(it).windowed_by(sliding).count().suppress(until_closed()))),
+            100,
+        ),
+        (
+            topology(|it| write_windows(&grouped(it).windowed_by(sessions).count().suppress(until_closed()))),
+            110,
+        ),
+    ] {
+        let mut driver = TestDriver::new(&topology).unwrap();
+        for (second, key) in [(100, "a"), (between, "z"), (100, "a"), (200, "z")] {
+            driver.pipe_record(at(second, "in", key, "")).unwrap();
+        }
+        let results = driver.read_pairs::<String, String>("out").unwrap();
+        assert_eq!(results.iter().filter(|(window, _)| window.starts_with('a')).count(), 1, "{results:?}");
+    }
+}
+
+#[test]
+fn a_record_within_the_grace_period_waits_for_its_match() {
+    let windows = JoinWindows::of_time_difference(Duration::from_secs(5)).grace(Duration::from_secs(20));
+    let join = |_: &String, right: Option<&String>| right.is_some().to_string();
+    let topology = topology(|it| text(it, "in").left_join(&text(it, "other"), windows, join).to("out"));
+    let mut driver = TestDriver::new(&topology).unwrap();
+    for (second, topic, key) in
+        [(110, "other", "z"), (100, "in", "a"), (101, "other", "a"), (200, "other", "z")]
+    {
+        driver.pipe_record(at(second, topic, key, "")).unwrap();
+    }
+    assert_eq!(driver.read_pairs::<String, String>("out").unwrap(), [("a".to_owned(), "true".to_owned())]);
+}

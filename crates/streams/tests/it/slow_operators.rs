@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use streams::{KStream, Streams, StreamsState, Topology};
+use streams::{Streams, StreamsState, Topology};
 use testkit::eventually_async;
 
-use crate::app::{App, PATIENCE, at, failure, text, topology, wait_for_state, write_counts};
+use crate::app::{App, PATIENCE, Shape, at, failure, text, topology, wait_for_state, write_counts};
 
 #[derive(Clone, Default)]
 struct Calls(Arc<AtomicUsize>);
@@ -24,11 +24,7 @@ impl Calls {
     }
 
     /// Counts by key after blocking for this many milliseconds a record.
-    fn slow_count(
-        &self,
-        ms: u64,
-        before: fn(KStream<String, String>) -> KStream<String, String>,
-    ) -> Topology {
+    fn slow_count(&self, ms: u64, before: Shape) -> Topology {
         let calls = self.0.clone();
         topology(|builder| {
             let slow = before(text(builder, "in")).map_values(move |value| {
@@ -49,7 +45,7 @@ async fn backlog(records: i64) -> Option<App> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exactly_once_commits_steadily() {
-    let befores: [fn(KStream<String, String>) -> KStream<String, String>; 2] = [
+    let befores: [Shape; 2] = [
         |stream| stream,
         |stream| {
             stream.map_values_async(100, async |value| {

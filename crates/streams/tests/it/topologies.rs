@@ -616,16 +616,28 @@ const WITH_NULLS: &[&str] = &["to-table", "to-table-stored", "count", "reduce", 
 /// The final results that Ottla emits in addition: Kafka loses them, since the record that closes a window also expires it.
 const LOST_WINDOWS: &str = include_str!("../../testdata/lost-windows.txt");
 
+/// The lines that only Ottla (`+`) or only Kafka (`-`) writes: Kafka emits an out-of-order record as unmatched at once, although
+/// its match may arrive within the grace period.
+const GRACE_WAITS: &str = include_str!("../../testdata/grace-waits.txt");
+
+/// Removes the lines that a list of differences gives after a prefix. Each must occur once.
+fn without(mut text: String, differences: &str, prefix: &str) -> String {
+    for line in differences.lines().filter_map(|line| line.strip_prefix(prefix)) {
+        assert_eq!(text.lines().filter(|own| *own == line).count(), 1, "{prefix}{line}");
+        text = text.replacen(&format!("\n{line}"), "", 1);
+    }
+    text
+}
+
 fn check(group: &[(&str, Build)], nulls: impl Fn(&str) -> bool) {
     let mut wrong = Vec::new();
     for (name, build) in group {
         let golden = GOLDEN.split("=== ").find_map(|text| text.strip_prefix(&format!("{name}\n")));
         let golden = golden.unwrap_or_else(|| panic!("topologies.txt has no {name}"));
-        let (golden, mut answer) = (in_one_order(golden), in_one_order(&answer(name, *build, nulls(name))));
-        for line in LOST_WINDOWS.lines().filter_map(|line| line.strip_prefix(&format!("{name}: "))) {
-            assert_eq!(answer.lines().filter(|ours| *ours == line).count(), 1, "{name} emits {line}");
-            answer = answer.replacen(&format!("\n{line}"), "", 1);
-        }
+        let answer =
+            without(in_one_order(&answer(name, *build, nulls(name))), LOST_WINDOWS, &format!("{name}: "));
+        let answer = without(answer, GRACE_WAITS, &format!("{name}: + "));
+        let golden = without(in_one_order(golden), GRACE_WAITS, &format!("{name}: - "));
         if answer != golden {
             let mut lines = answer.lines().zip(golden.lines().chain(std::iter::repeat("(nothing)")));
             let first = lines.find(|(ours, theirs)| ours != theirs);
