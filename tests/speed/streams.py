@@ -4,7 +4,7 @@
     SPEED=PROGRAM SQL_SPEED=PROGRAM [OTTLA=PROGRAM] [OTTLA_ORACLE=SCRIPT] tests/speed/streams.py [WHAT…]
 
 SPEED and SQL_SPEED are the benches `speed` of streams and `queries` of sql, built with optimisations. WHAT: words windows join q3 q4 q5 q8
-restore, and of SQL filter sum rows hundred (all). The broker is a node of Ottla. Prints a table of records that went in for each second of
+restore backlog, and of SQL filter sum rows hundred (all). The broker is a node of Ottla. Prints a table of records that went in for each second of
 processor time; restoring is in keys a second of time. Fails when two programs have written different results.
 """
 import os
@@ -31,6 +31,7 @@ RESULTS = {
 }
 # What Kafka Streams has nothing like.
 ALONE = {
+    "backlog": "behind a backlog at 60 ms a record: {} ms for the longest query, {} ms for close",
     "rows": "{} rows by their keys while 30,000 updates a second come in: {} ms for half, {} ms for 99 %, {} ms at most",
     "hundred": "{} queries on one server: {} MiB",
 }
@@ -99,6 +100,7 @@ def main(names: list[str]) -> None:
     try:
         broker = start_node(program(), home)
         own = {name: os.environ["SPEED"] for name in LOADS} | {name: os.environ["SQL_SPEED"] for name in SQL | ALONE}
+        own["backlog"] = os.environ["SPEED"]
         for speed in {own[name] for name in names}:
             subprocess.run([speed, broker, "fill"], check=True)
         java = compiled(home) if ORACLE else None

@@ -85,7 +85,18 @@ impl<K: 'static, V: 'static> Node for TopicSink<K, V> {
         let count = || (context.state.partition_count)(&topic);
         let key_bytes = to_bytes(&*self.keys, &topic, key)?;
         let mut partition = match &self.partitioner {
-            Some(partitioner) => partitioner(key, value, count()?),
+            Some(partitioner) => {
+                let count = count()?;
+                // The producer would wait for the partition to be added.
+                match partitioner(key, value, count) {
+                    Some(chosen) if !(0..count).contains(&chosen) => {
+                        return Err(because(format!(
+                            "the partitioner chose {chosen}, but {topic} has {count} partitions"
+                        )));
+                    }
+                    chosen => chosen,
+                }
+            }
             None => None,
         };
         if let (None, Some(bytes)) = (partition, &key_bytes) {

@@ -41,7 +41,7 @@ public class Speed {
     }
 
     /** Gives how many records stand in the inputs. */
-    static long query(StreamsBuilder builder, String name) {
+    static long query(StreamsBuilder builder, String name, String suffix) {
         Serde<Person> person = json(Person.class);
         Serde<Auction> auction = json(Auction.class);
         Serde<Bid> bid = json(Bid.class);
@@ -50,11 +50,11 @@ public class Speed {
             case "words":
                 builder.<String, String>stream("lines").flatMapValues(line -> Arrays.asList(line.split(" ")))
                     .groupBy((key, word) -> word).count(Materialized.as("words")).toStream()
-                    .to("counts", Produced.with(TEXT, Serdes.Long()));
+                    .to("counts" + suffix, Produced.with(TEXT, Serdes.Long()));
                 return 200_000;
             case "join":
                 KTable<String, String> users = builder.table("users");
-                builder.<String, String>stream("events").join(users, (event, user) -> event + " " + user).to("joined");
+                builder.<String, String>stream("events").join(users, (event, user) -> event + " " + user).to("joined" + suffix);
                 return 1_100_000;
             case "windows", "restore":
                 builder.<String, String>stream("events").groupByKey()
@@ -63,14 +63,14 @@ public class Speed {
             // What crates/sql/benches/queries.rs says in SQL.
             case "filter":
                 builder.stream("sales", Consumed.with(TEXT, json(Sale.class))).filter((store, sale) -> sale.CENTS() >= 50)
-                    .mapValues(sale -> new Twice(sale.SKU(), 2 * sale.CENTS())).to("filtered", Produced.with(TEXT, json(Twice.class)));
+                    .mapValues(sale -> new Twice(sale.SKU(), 2 * sale.CENTS())).to("filtered" + suffix, Produced.with(TEXT, json(Twice.class)));
                 return 1_000_000;
             case "sum":
                 builder.stream("sales", Consumed.with(TEXT, json(Sale.class))).groupByKey(Grouped.with(TEXT, json(Sale.class)))
                     .windowedBy(TimeWindows.ofSizeWithNoGrace(Duration.ofDays(30)))
                     .aggregate(() -> new Cents(0), (store, sale, sum) -> new Cents(sum.CENTS() + sale.CENTS()),
                         Materialized.with(TEXT, json(Cents.class)))
-                    .toStream().to("summed", Produced.with(WindowedSerdes.timeWindowedSerdeFrom(String.class, 1), json(Cents.class)));
+                    .toStream().to("summed" + suffix, Produced.with(WindowedSerdes.timeWindowedSerdeFrom(String.class, 1), json(Cents.class)));
                 return 1_000_000;
             case "q3":
                 builder.table("auctions", Consumed.with(TEXT, auction)).filter((id, a) -> a.category() == 10)
@@ -78,7 +78,7 @@ public class Speed {
                         a -> Long.toString(a.seller()),
                         (a, p) -> p.name() + " " + p.city() + " " + p.state() + " " + a.id(),
                         Materialized.with(TEXT, TEXT))
-                    .toStream().to("q3");
+                    .toStream().to("q3" + suffix);
                 return 400_000;
             case "q4":
                 builder.stream("bids", Consumed.with(TEXT, bid))
@@ -92,7 +92,7 @@ public class Speed {
                         (category, price, all) -> new Sum(all.sum() + price, all.count() + 1),
                         (category, price, all) -> new Sum(all.sum() - price, all.count() - 1), Materialized.with(TEXT, json(Sum.class)))
                     .toStream().mapValues(all -> all.count() == 0 ? 0.0 : (double) all.sum() / all.count())
-                    .to("q4", Produced.with(TEXT, Serdes.Double()));
+                    .to("q4" + suffix, Produced.with(TEXT, Serdes.Double()));
                 return 760_000;
             case "q5":
                 builder.stream("bids", Consumed.with(TEXT, bid)).groupByKey(Grouped.with(TEXT, bid))
@@ -100,14 +100,14 @@ public class Speed {
                     .toStream().map((key, bids) -> KeyValue.pair(Long.toString(key.window().start()), new Hot(key.key(), bids)))
                     .groupByKey(Grouped.with(TEXT, json(Hot.class)))
                     .reduce((hottest, one) -> one.bids() > hottest.bids() ? one : hottest)
-                    .toStream().to("q5", Produced.with(TEXT, json(Hot.class)));
+                    .toStream().to("q5" + suffix, Produced.with(TEXT, json(Hot.class)));
                 return 460_000;
             case "q8":
                 builder.stream("persons", Consumed.with(TEXT, person))
                     .join(builder.stream("auctions", Consumed.with(TEXT, auction)).selectKey((id, a) -> Long.toString(a.seller())),
                         (p, a) -> p.id() + " " + p.name() + " " + a.opens(),
                         JoinWindows.ofTimeDifferenceAndGrace(Duration.ofSeconds(10), minute), StreamJoined.with(TEXT, person, auction))
-                    .to("q8");
+                    .to("q8" + suffix);
                 return 400_000;
             default:
                 throw new IllegalArgumentException("there is no " + name);
@@ -120,10 +120,18 @@ public class Speed {
     }
 
     public static void main(String[] args) throws Exception {
+        // The first run lets the JIT compile the topology. It has its own application id and output topic.
+        String name = args[1];
+        if (!name.equals("restore")) run(args, "-warm", 20e9);
+        System.out.print(run(args, "", Double.MAX_VALUE));
+        System.exit(0);
+    }
+
+    static String run(String[] args, String suffix, double nanosMax) throws Exception {
         String name = args[1];
         boolean restores = name.equals("restore");
         Properties config = new Properties();
-        config.put(StreamsConfig.APPLICATION_ID_CONFIG, "java-speed-" + (restores ? "windows" : name));
+        config.put(StreamsConfig.APPLICATION_ID_CONFIG, "java-speed-" + (restores ? "windows" : name) + suffix);
         config.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, args[0]);
         config.put(StreamsConfig.STATE_DIR_CONFIG, args[2]);
         config.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
@@ -131,7 +139,7 @@ public class Speed {
         config.put(StreamsConfig.DEFAULT_VALUE_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         config.put("auto.offset.reset", "earliest");
         StreamsBuilder builder = new StreamsBuilder();
-        long records = query(builder, name);
+        long records = query(builder, name, suffix);
 
         double before = cpu(), used = 0;
         long begun = System.nanoTime(), last = begun;
@@ -147,12 +155,12 @@ public class Speed {
                 used = cpu() - before;
             }
             if (isRestored || !restores && now >= records && System.nanoTime() - last > 1e9) break;
+            if (System.nanoTime() - begun > nanosMax) break;
         }
         streams.close();
         String peak = java.nio.file.Files.readAllLines(java.nio.file.Path.of("/proc/self/status")).stream()
             .filter(line -> line.startsWith("VmHWM:")).findFirst().orElse("VmHWM: 0 kB").replaceAll("\\D", "");
-        System.out.printf("%s\t%d\t%.2f\t%.2f\t%d%n", name, records, used, (last - begun) / 1e9, Long.parseLong(peak) / 1024);
-        System.exit(0);
+        return String.format("%s\t%d\t%.2f\t%.2f\t%d%n", name, records, used, (last - begun) / 1e9, Long.parseLong(peak) / 1024);
     }
 
     static double processed(KafkaStreams streams) {

@@ -6,6 +6,7 @@
 //! speed SERVERS fill               writes the inputs, once
 //! speed SERVERS WHAT STATE_DIR     words, windows, join, q3, q4, q5 or q8
 //! speed SERVERS restore STATE_DIR  restores the million keys of `windows` into a new state directory
+//! speed SERVERS backlog STATE_DIR  times queries and `close` behind a backlog at 60 ms a record
 //! speed SERVERS written TOPIC FROM stream|table   prints the end offset, key count and checksum of a topic
 //! ```
 
@@ -81,6 +82,30 @@ async fn fill(servers: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
+/// Prints the longest of 20 queries, and the time of `close`, in milliseconds.
+async fn behind_a_backlog(servers: &str, state: &str) -> Result<(), Box<dyn Error>> {
+    let builder = StreamsBuilder::new();
+    let slow =
+        builder.stream::<String, String>("events").peek(|_, _| std::thread::sleep(Duration::from_millis(60)));
+    slow.group_by_key().materialized("counts").count();
+    let app = Streams::builder("speed-backlog", servers).state_dir(state).start(builder.build()?).await?;
+    let (counts, key) = (app.key_value_store::<String, i64>("counts")?, "user0".to_owned());
+    while counts.get(&key).await?.is_none() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let mut longest = Duration::ZERO;
+    for _ in 0..20 {
+        tokio::time::sleep(Duration::from_millis(7)).await;
+        let begun = Instant::now();
+        counts.get(&key).await?;
+        longest = longest.max(begun.elapsed());
+    }
+    let begun = Instant::now();
+    app.close().await?;
+    println!("backlog\t{}\t{}", longest.as_millis(), begun.elapsed().as_millis());
+    Ok(())
+}
+
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -96,6 +121,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Ok(());
     }
     let state = rest.first().ok_or("a directory for state is missing")?;
+    if name == "backlog" {
+        return behind_a_backlog(servers, state).await;
+    }
     let (topology, records) = topology(name)?;
     let restores = name == "restore";
     let application = if restores { "speed-windows".to_owned() } else { format!("speed-{name}") };
