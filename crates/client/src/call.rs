@@ -1,8 +1,8 @@
 //! Pairs each request type with its response type.
 
-use protocol::Message;
 use protocol::api::ApiKey;
 use protocol::messages::*;
+pub use protocol::{DecodeError, EncodeError, Message, messages};
 
 /// A request that a client can send.
 pub trait Call: Message + Sync {

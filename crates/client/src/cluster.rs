@@ -11,8 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use base::error_code::ErrorCode;
-use base::ids::{LeaderEpoch, NodeId};
+use base::ids::{LeaderEpoch, NodeId, TopicId};
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::DescribeClusterResponse;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -30,6 +29,7 @@ use crate::error::{Error, Result};
 use crate::options::ClientOptions;
 use crate::record::TopicPartition;
 use connection_pool::{ConnectionKey, Pool};
+use metadata::LastKnownTopics;
 
 /// A handle to a Kafka cluster. Clones are cheap and share their metadata and connections.
 #[derive(Clone, Debug)]
@@ -62,6 +62,7 @@ struct Inner {
 struct CachedMetadata {
     metadata: Arc<Metadata>,
     at: Instant,
+    last_known: LastKnownTopics,
 }
 
 impl Cluster {
@@ -85,7 +86,8 @@ impl Cluster {
         Self::open(options.into(), EndpointType::Controller).await
     }
 
-    pub(crate) async fn open(options: Secured, endpoint_type: EndpointType) -> Result<Self> {
+    pub(crate) async fn open(mut options: Secured, endpoint_type: EndpointType) -> Result<Self> {
+        options.clamp_durations();
         if options.bootstrap_servers.is_empty() {
             return Err(Error::Invalid("No bootstrap servers given (bootstrap.servers).".to_owned()));
         }
@@ -95,7 +97,11 @@ impl Cluster {
                 return Err(Error::Invalid(format!("Invalid url in bootstrap.servers: {server}")));
             }
         }
-        let cached = CachedMetadata { metadata: Arc::default(), at: Instant::now() };
+        let cached = CachedMetadata {
+            metadata: Arc::default(),
+            at: Instant::now(),
+            last_known: LastKnownTopics::new(),
+        };
         let cluster = Self {
             inner: Arc::new(Inner {
                 endpoint_type,
@@ -139,18 +145,39 @@ impl Cluster {
     /// [`Error::TimedOut`] if the topic does not appear in time; [`Error::Refused`] if its name is invalid or
     /// access is denied.
     pub async fn topic(&self, name: &str, create: bool, deadline: Instant) -> Result<Arc<Topic>> {
-        let mut backoff = self.backoff();
+        self.topic_with(name, 0, create, deadline).await
+    }
+
+    /// Like [`Cluster::topic`], but also waits until the topic has at least `partitions` partitions.
+    pub(crate) async fn topic_with(
+        &self,
+        name: &str,
+        partitions: usize,
+        create: bool,
+        deadline: Instant,
+    ) -> Result<Arc<Topic>> {
+        let (mut backoff, mut has_warned) = (self.backoff(), false);
+        let is_usable = |topic: &Topic| topic.error.is_none() && topic.partitions.len() >= partitions;
         loop {
             let metadata = self.metadata();
-            if let Some(topic) = metadata.topics.get(name).filter(|topic| topic.error.is_none()) {
+            if let Some(topic) = metadata.topics.get(name).filter(|topic| is_usable(topic)) {
                 return Ok(topic.clone());
             }
             self.track(name);
-            let refreshed = self.refresh_after(metadata.version, create).await;
+            let refreshed = self.refresh_after(Some(metadata.version), create).await;
             if let Some(topic) = self.metadata().topics.get(name) {
                 match topic.error {
-                    ErrorCode::NONE => return Ok(topic.clone()),
-                    code if code.retriable() => {}
+                    _ if is_usable(topic) => return Ok(topic.clone()),
+                    code if code.is_none() && !std::mem::replace(&mut has_warned, true) => {
+                        let (partition, count) = (partitions - 1, topic.partitions.len());
+                        tracing::warn!(
+                            topic = name,
+                            partition,
+                            count,
+                            "waiting for a partition that does not exist"
+                        );
+                    }
+                    code if code.is_none() || code.retriable() => {}
                     code => return Err(Error::refused_topic(code, name)),
                 }
             }
@@ -177,12 +204,17 @@ impl Cluster {
     /// # Errors
     /// If no broker responds.
     pub async fn refresh(&self) -> Result<()> {
-        self.refresh_after(self.metadata().version, false).await
+        self.refresh_after(Some(self.metadata().version), false).await
     }
 
-    async fn refresh_after(&self, seen: u64, create: bool) -> Result<()> {
+    /// Like [`Cluster::refresh`], but never shares a request that began before this call.
+    pub(crate) async fn force_refresh(&self) -> Result<()> {
+        self.refresh_after(None, false).await
+    }
+
+    async fn refresh_after(&self, seen: Option<u64>, create: bool) -> Result<()> {
         let _guard = self.inner.refreshing.lock().await;
-        if self.metadata().version != seen && !create {
+        if seen.is_some_and(|seen| self.metadata().version != seen) && !create {
             return Ok(());
         }
         let topics: Vec<Arc<str>> = {
@@ -194,7 +226,8 @@ impl Cluster {
             EndpointType::Controller => to_metadata_response(self.describe_nodes(false).await?),
         };
         let mut cached = self.inner.metadata.write().unwrap_or_else(PoisonError::into_inner);
-        *cached = CachedMetadata { metadata: Arc::new(cached.metadata.with(response)), at: Instant::now() };
+        let CachedMetadata { metadata, at, last_known } = &mut *cached;
+        (*metadata, *at) = (Arc::new(metadata.updated(response, last_known)), Instant::now());
         drop(cached);
         self.inner.changes.send_replace(());
         Ok(())
@@ -238,15 +271,20 @@ impl Cluster {
         Ok(response)
     }
 
-    /// Applies a leader hint from a response (KIP-951). Returns whether the metadata changed.
+    /// Applies a leader hint from a response (KIP-951), unless the topic with `topic_id` has been replaced.
+    /// Returns whether the metadata changed.
     pub(crate) fn learn_leader(
         &self,
         partition: &TopicPartition,
+        topic_id: TopicId,
         leader: NodeId,
         epoch: LeaderEpoch,
         endpoint: Option<Broker>,
     ) -> bool {
         let mut cached = self.inner.metadata.write().unwrap_or_else(PoisonError::into_inner);
+        if cached.metadata.topic_id(&partition.topic) != topic_id {
+            return false;
+        }
         let Some(next) = cached.metadata.with_leader(partition, leader, epoch, endpoint) else {
             return false;
         };

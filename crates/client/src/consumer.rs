@@ -4,7 +4,9 @@
 //! poll ──► subscription state (prefetched records) ◄── fetcher task ──► leaders, one fetch session each
 //!  └─────► group (rebalances, offset commits) ◄─────── group tasks ───► group coordinator
 //! ```
-//! Between two seeks, `poll` returns each record of a partition once, in offset order.
+//! Between two seeks, `poll` returns each record of a partition once, in offset order. If a topic is deleted
+//! and created again, the consumer logs that and continues at the start of the new one, or as `by_duration`
+//! specifies; under `auto.offset.reset=none`, `poll` returns an error.
 //!
 //! ```no_run
 //! use client::{AutoOffsetReset, Consumer};
@@ -38,7 +40,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use base::ids::Offset;
+use base::ids::{Offset, TopicId};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
@@ -53,6 +55,7 @@ pub use options::{ConsumerOptions, IsolationLevel};
 use crate::admin::{ListedOffset, OffsetSpec, list_offsets};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
+use crate::options::MAX_DURATION;
 use crate::record::{ConsumerRecord, TopicPartition};
 use fetcher::Fetcher;
 use group::Group;
@@ -70,6 +73,8 @@ pub struct Consumer {
 }
 
 struct Shared {
+    cluster: Cluster,
+    auto_offset_reset: AutoOffsetReset,
     state: Mutex<SubscriptionState>,
     /// Wakes the fetcher after a change to the assignment, a position or the free buffer space.
     wakeup: Notify,
@@ -78,13 +83,16 @@ struct Shared {
 }
 
 impl Shared {
+    /// Locks the state, after resetting the positions in topics that the cached metadata shows as re-created.
     fn state(&self) -> MutexGuard<'_, SubscriptionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.on_metadata(&self.cluster.metadata(), self.auto_offset_reset) {
+            self.wakeup.notify_one();
+            self.application_wakeup.notify_waiters();
+        }
+        state
     }
 }
-
-/// Upper bound on a poll timeout, so that adding it to an `Instant` cannot overflow.
-pub(crate) const MAX_POLL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Consumer {
     /// Returns options with Kafka's defaults. Call [`ConsumerOptions::build`] to connect.
@@ -93,12 +101,15 @@ impl Consumer {
     }
 
     pub(crate) async fn start(
-        crate::Secured { options, security }: crate::Secured<ConsumerOptions>,
+        crate::Secured { mut options, security, .. }: crate::Secured<ConsumerOptions>,
     ) -> Result<Self> {
         options.group.validate()?;
+        options.clamp_durations();
         let cluster = security.attach(options.client.clone()).connect().await?;
         let group = Group::new(&cluster, &options).await?.map(Arc::new);
         let shared = Arc::new(Shared {
+            cluster: cluster.clone(),
+            auto_offset_reset: options.auto_offset_reset,
             state: Mutex::default(),
             wakeup: Notify::new(),
             application_wakeup: Notify::new(),
@@ -150,7 +161,10 @@ impl Consumer {
             Some(spec) => Position::Unresolved(spec),
             None => Position::Missing,
         };
-        self.shared.state().assign(partitions, position);
+        let mut state = self.shared.state();
+        state.assign(partitions, position);
+        state.forget_unassigned_topics();
+        drop(state);
         self.shared.wakeup.notify_one();
         Ok(())
     }
@@ -171,6 +185,20 @@ impl Consumer {
         self.shared.state().seek(partition, Position::At(offset))?;
         self.shared.wakeup.notify_one();
         Ok(())
+    }
+
+    /// Returns the ID of the topic that the partition's last polled records came from.
+    pub(crate) fn polled_topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.shared.state().partitions.get(partition)?.returned_topic_id
+    }
+
+    /// Seeks unless the partition is not assigned, or the topic with this ID has been replaced.
+    pub(crate) fn seek_in_topic(&mut self, partition: &TopicPartition, id: Option<TopicId>, offset: Offset) {
+        let mut state = self.shared.state();
+        let is_replaced = id.zip(state.topic_id(&partition.topic)).is_some_and(|(old, new)| old != new);
+        if !is_replaced && state.seek(partition, Position::At(offset)).is_ok() {
+            self.shared.wakeup.notify_one();
+        }
     }
 
     /// Seeks to the log start offset of the given partitions, or of all assigned partitions if the slice is
@@ -281,13 +309,13 @@ impl Consumer {
     /// `max.poll.interval.ms` loses its partitions.
     ///
     /// # Errors
-    /// - A partition error: a non-retriable error code, corrupt data, or a missing or out-of-range position
-    ///   under `auto.offset.reset=none`. It is returned again until a seek, or until the partition is
-    ///   unassigned.
+    /// - A partition error: a non-retriable error code, corrupt data, or, under `auto.offset.reset=none`, a
+    ///   missing or out-of-range position or a re-created topic. It is returned again until a seek, or until
+    ///   the partition is unassigned.
     /// - A fatal group error. It is returned again until the next [`Consumer::subscribe`].
     /// - An error from the [`RebalanceListener`].
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>> {
-        let deadline = Instant::now() + timeout.min(MAX_POLL_TIMEOUT);
+        let deadline = Instant::now() + timeout.min(MAX_DURATION);
         let shared = self.shared.clone();
         let _polling = self.enter_poll();
         loop {

@@ -76,10 +76,14 @@ impl Error {
 
     /// Appends the partition, and the offset if known, to the message.
     pub(crate) fn at(self, partition: &TopicPartition, offset: Offset) -> Self {
-        let with = |text: String| match offset {
+        self.map_message(|text| match offset {
             Offset::NONE => format!("{text} (partition {partition})"),
             offset => format!("{text} (partition {partition}, offset {offset})"),
-        };
+        })
+    }
+
+    /// Rewrites the message, and keeps the variant and the error code.
+    pub(crate) fn map_message(self, with: impl FnOnce(String) -> String) -> Self {
         match self {
             Self::Unavailable(text) => Self::Unavailable(with(text)),
             Self::TimedOut(text) => Self::TimedOut(with(text)),

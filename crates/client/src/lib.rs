@@ -32,6 +32,7 @@
 pub mod admin;
 mod api_versions;
 pub mod call;
+mod callback;
 pub mod cluster;
 pub mod connection;
 pub mod consumer;
@@ -48,7 +49,13 @@ pub mod transaction;
 
 pub use admin::{Admin, OffsetSpec};
 pub use api_versions::VersionRange;
-pub use base::ids::Offset;
+pub use base::config::Properties;
+pub use base::error_code::ErrorCode;
+pub use base::ids::{
+    DirectoryId, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
+};
+pub use base::uuid::Uuid;
+pub use bytes::Bytes;
 pub use call::Call;
 pub use cluster::Cluster;
 pub use consumer::{
@@ -58,7 +65,16 @@ pub use consumer::{
 pub use error::Error;
 pub use options::ClientOptions;
 pub use producer::{Acks, Delivery, Producer, ProducerOptions};
-pub use record::{ConsumerRecord, Record, RecordHeader, RecordHeaders, RecordMetadata, TopicPartition};
+pub use protocol::api::ApiKey;
+pub use record::{
+    ConsumerRecord, Record, RecordHeader, RecordHeaders, RecordMetadata, TimestampType, TopicPartition,
+};
 pub use security::{Secured, Security};
 pub use share::{ShareConsumer, ShareConsumerOptions, ShareRecord};
 pub use transaction::{Transaction, TransactionError, TransactionalProducer};
+pub use wire::compress::{Compression, CompressionType, UnknownCompressionType};
+
+/// Compiles the manual's examples.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/client.md")]
+struct Manual;

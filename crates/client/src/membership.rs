@@ -126,7 +126,7 @@ impl GroupMember {
                 protocols: protocols.iter().map(protocol).collect(),
                 ..Default::default()
             };
-            let time = self.options.rebalance_timeout + JOIN_GROUP_TIMEOUT_LAPSE;
+            let time = self.options.rebalance_timeout.saturating_add(JOIN_GROUP_TIMEOUT_LAPSE);
             let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
             if response.error_code == ErrorCode::MEMBER_ID_REQUIRED {
                 self.member_id = response.member_id;
@@ -160,10 +160,10 @@ impl GroupMember {
             group_id: self.options.group_id.clone(),
             generation_id: self.generation,
             member_id: self.member_id.clone(),
+            group_instance_id: self.instance_id.clone(),
             protocol_type: Some(self.options.protocol_type.clone()),
             protocol_name: Some(self.protocol.clone()),
             assignments: assignments.into_iter().map(assignment).collect(),
-            ..Default::default()
         };
         let time = self.cluster.options().request_timeout;
         let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
@@ -175,13 +175,14 @@ impl GroupMember {
     ///
     /// # Errors
     /// `REBALANCE_IN_PROGRESS` if the member must rejoin; `UNKNOWN_MEMBER_ID` or `ILLEGAL_GENERATION` if it
-    /// is no longer in the current generation.
+    /// is no longer in the current generation; `FENCED_INSTANCE_ID` if another member has taken its instance
+    /// ID.
     pub async fn heartbeat(&self) -> Result<()> {
         let request = HeartbeatRequest {
             group_id: self.options.group_id.clone(),
             generation_id: self.generation,
             member_id: self.member_id.clone(),
-            ..Default::default()
+            group_instance_id: self.instance_id.clone(),
         };
         let time = self.options.session_timeout;
         let response = self.call_coordinator(&request, time, |response| response.error_code).await?;

@@ -7,6 +7,16 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 
+/// Upper bound on every timeout and interval, so that adding one to an `Instant` cannot overflow.
+pub(crate) const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Limits each duration to [`MAX_DURATION`].
+pub(crate) fn clamp<'a>(durations: impl IntoIterator<Item = &'a mut Duration>) {
+    for duration in durations {
+        *duration = MAX_DURATION.min(*duration);
+    }
+}
+
 /// Options common to the producer, the consumers and the admin client.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
@@ -76,6 +86,19 @@ impl ClientOptions {
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    pub(crate) fn clamp_durations(&mut self) {
+        clamp([
+            &mut self.request_timeout,
+            &mut self.api_timeout,
+            &mut self.connect_timeout,
+            &mut self.reconnect_backoff,
+            &mut self.reconnect_backoff_max,
+            &mut self.retry_backoff,
+            &mut self.retry_backoff_max,
+            &mut self.metadata_max_age,
+        ]);
     }
 }
 

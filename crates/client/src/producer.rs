@@ -13,6 +13,7 @@
 mod accumulator;
 mod batch;
 mod buffer_memory;
+mod lost_records;
 mod options;
 mod partitioner;
 mod produce_request;
@@ -27,6 +28,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 pub(crate) use batch::ProducerIdAndEpoch;
+pub(crate) use options::parse_compression_level;
 pub use options::{Acks, ProducerOptions};
 pub use partitioner::{murmur2, partition_of_key};
 pub use send_future::Delivery;
@@ -37,12 +39,13 @@ use crate::random::Random;
 use crate::record::{Record, RecordMetadata};
 use accumulator::{AccumulatorSettings, RecordAccumulator};
 use batch::Callback;
+use lost_records::LostRecords;
 use sender::Sender;
 
 /// A Kafka producer. Clones are cheap, share one buffer and can be used from many tasks.
 ///
-/// When the last clone is dropped, buffered records are still delivered in the background. Call
-/// [`Producer::close`] to wait for them.
+/// When the last clone is dropped, buffered records are delivered in the background only as long as the
+/// runtime lives, and a warning is logged. Call [`Producer::close`] to wait for them.
 #[derive(Clone, Debug)]
 pub struct Producer {
     inner: Arc<Inner>,
@@ -71,6 +74,7 @@ struct Shared {
     transactional_id: Option<String>,
     /// First delivery error of the current transaction.
     delivery_error: Mutex<Option<Error>>,
+    lost_records: Arc<LostRecords>,
 }
 
 impl Shared {
@@ -96,11 +100,15 @@ impl Producer {
     }
 
     pub(crate) async fn start(
-        crate::Secured { options, security }: crate::Secured<ProducerOptions>,
+        mut options: crate::Secured<ProducerOptions>,
         transactional_id: Option<String>,
     ) -> Result<Self> {
+        options.apply_compression_level();
+        let crate::Secured { mut options, security, .. } = options;
+        options.clamp_durations();
         let idempotent = options.validated()?;
         let cluster = security.attach(options.client.clone()).connect().await?;
+        let lost_records = Arc::<LostRecords>::default();
         let settings = AccumulatorSettings {
             batch_size: options.batch_size,
             linger: options.linger,
@@ -109,6 +117,8 @@ impl Producer {
             max_request_size: options.max_request_size,
             idempotent,
             transactional: transactional_id.is_some(),
+            one_batch_in_flight: options.max_in_flight == 1,
+            lost_records: transactional_id.is_none().then(|| lost_records.clone()),
         };
         let shared = Arc::new(Shared {
             accumulator: Mutex::new(RecordAccumulator::new(settings, Random::new())),
@@ -118,6 +128,7 @@ impl Producer {
             batch_finished: Notify::new(),
             transactional_id,
             delivery_error: Mutex::default(),
+            lost_records,
         });
         let (done, finished) = watch::channel(false);
         let sender = Sender::new(cluster.clone(), options.clone(), shared.clone());
@@ -135,17 +146,19 @@ impl Producer {
     }
 
     /// Appends a record to a batch and returns a [`Delivery`], which resolves when the record is acknowledged
-    /// or fails. Waits at most `max_block` for topic metadata and buffer memory.
+    /// or fails. Waits at most `max_block` for buffer memory, and for the topic and the record's partition to
+    /// appear in the metadata.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] after `max_block`; [`Error::Invalid`] if the record is too large or the partition
-    /// does not exist; [`Error::Refused`] if the topic name is invalid.
+    /// [`Error::TimedOut`] after `max_block`; [`Error::Invalid`] if the record is too large or its partition
+    /// is negative; [`Error::Refused`] if the topic name is invalid.
     pub async fn send(&self, record: Record) -> Result<Delivery> {
         self.send_inner(record, None).await
     }
 
     /// Like [`Producer::send`], but reports the result to a callback instead of a future. The callback is
-    /// called once, normally on the sender task, and must not block.
+    /// called once, normally on the sender task, and must not block. If it panics, the producer continues
+    /// and treats a failure as that of a dropped [`Delivery`].
     ///
     /// # Errors
     /// The same as [`Producer::send`]. The callback is not called if this returns an error.
@@ -183,20 +196,35 @@ impl Producer {
 
     async fn topic(&self, record: &Record, now: Instant) -> Result<Arc<Topic>> {
         let metadata = self.inner.cluster.metadata();
-        if let Some(topic) = metadata.topics.get(&record.topic).filter(|topic| topic.error.is_none()) {
+        let needed =
+            record.partition.and_then(|index| usize::try_from(index.0).ok()).map_or(0, |index| index + 1);
+        let cached = metadata.topics.get(&record.topic);
+        if let Some(topic) = cached.filter(|topic| topic.error.is_none() && topic.partitions.len() >= needed)
+        {
             return Ok(topic.clone());
         }
         let time = self.inner.options.max_block;
         // Boxed so that this rare path does not enlarge the future of every `send`.
-        let fetch = Box::pin(self.inner.cluster.topic(&record.topic, true, now + time));
+        let fetch = Box::pin(self.inner.cluster.topic_with(&record.topic, needed, true, now + time));
         fetch.await.map_err(|error| match error {
-            Error::TimedOut(_) => Error::TimedOut(format!(
-                "Topic {} not present in metadata after {} ms.",
-                record.topic,
-                time.as_millis()
-            )),
+            Error::TimedOut(_) => self.metadata_timeout(record),
             error => error,
         })
+    }
+
+    fn metadata_timeout(&self, record: &Record) -> Error {
+        let (metadata, name) = (self.inner.cluster.metadata(), &record.topic);
+        let missing = match (record.partition, metadata.topics.get(name)) {
+            (Some(index), Some(topic)) if topic.error.is_none() => {
+                format!(
+                    "Partition {index} of topic {name} with partition count {} is",
+                    topic.partitions.len()
+                )
+            }
+            _ => format!("Topic {name}"),
+        };
+        let time = self.inner.options.max_block.as_millis();
+        Error::TimedOut(format!("{missing} not present in metadata after {time} ms."))
     }
 
     /// Installs the producer ID and epoch for the next transaction, and clears the last delivery error.
@@ -222,8 +250,24 @@ impl Producer {
     }
 
     /// Sends all buffered records without lingering, and waits until every record sent before this call has
-    /// been acknowledged or has failed.
+    /// been acknowledged or has failed. The failure of a record whose [`Delivery`] was dropped is logged and
+    /// left for [`Producer::close`] to return; use [`Producer::try_flush`] to get it now.
     pub async fn flush(&self) {
+        self.wait_for_batches().await;
+        self.inner.shared.lost_records.log();
+    }
+
+    /// Like [`Producer::flush`], but returns the failures that the application has not seen.
+    ///
+    /// # Errors
+    /// The number and first error of the failed records, of any clone, whose [`Delivery`] was dropped before
+    /// it resolved. Each is reported once, by this call or by [`Producer::close`].
+    pub async fn try_flush(&self) -> Result<()> {
+        self.wait_for_batches().await;
+        self.inner.shared.lost_records.take()
+    }
+
+    async fn wait_for_batches(&self) {
         let shared = &self.inner.shared;
         let last = shared.accumulator().begin_flush();
         let _end = FlushGuard(shared);
@@ -247,13 +291,13 @@ impl Producer {
     /// has failed.
     ///
     /// # Errors
-    /// Currently never fails. Each [`Delivery`] reports the result of its own record.
+    /// The same as [`Producer::try_flush`].
     pub async fn close(self) -> Result<()> {
         self.inner.shared.accumulator().close();
         self.inner.shared.sender_wakeup.notify_one();
         let mut finished = self.inner.finished.clone();
         let _ = finished.wait_for(|done| *done).await;
-        Ok(())
+        self.inner.shared.lost_records.take()
     }
 }
 
@@ -278,6 +322,13 @@ impl Drop for FlushGuard<'_> {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.shared.accumulator().close();
+        let batches = self.shared.accumulator().pending_batches();
+        if batches > 0 {
+            tracing::warn!(
+                batches,
+                "a producer was dropped with unsent records, which are lost if the program exits: call close"
+            );
+        }
         self.shared.sender_wakeup.notify_one();
     }
 }
@@ -290,8 +341,11 @@ struct SenderExitGuard {
 
 impl Drop for SenderExitGuard {
     fn drop(&mut self) {
+        // An open transaction may lose batches here, so it must not commit.
+        self.shared.delivery_error().get_or_insert(Error::Closed);
         let batches = self.shared.accumulator().fail(&Error::Closed);
         drop(batches);
+        self.shared.lost_records.log();
         self.shared.memory.close();
         let _ = self.done.send(true);
     }

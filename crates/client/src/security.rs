@@ -8,9 +8,11 @@ use net::system::SYSTEM;
 use security::Settings;
 use security::providers::{self, resolve_file};
 use security::sasl::ClientCredentials;
+use wire::compress::Compression;
 
 use crate::error::Result;
 use crate::options::invalid;
+use crate::producer::parse_compression_level;
 use crate::{Admin, ClientOptions, Cluster, Consumer, ConsumerOptions, Producer, ProducerOptions};
 
 const PROTOCOL: &str = "security.protocol";
@@ -90,7 +92,7 @@ impl Security {
 
     /// Attaches these settings to the options of any client.
     pub fn attach<T>(&self, options: T) -> Secured<T> {
-        Secured { options, security: self.clone() }
+        Secured { security: self.clone(), ..options.into() }
     }
 
     pub(crate) fn connector(&self) -> Result<Connector> {
@@ -127,11 +129,13 @@ pub struct Secured<T = ClientOptions> {
     pub options: T,
     /// How connections are secured.
     pub security: Security,
+    /// A producer's `compression.*.level` settings, which apply once their codec is selected.
+    pub(crate) compression_levels: Vec<Compression>,
 }
 
 impl<T> From<T> for Secured<T> {
     fn from(options: T) -> Self {
-        Self { options, security: Security::default() }
+        Self { options, security: Security::default(), compression_levels: Vec::new() }
     }
 }
 
@@ -152,7 +156,8 @@ impl<T> DerefMut for Secured<T> {
 impl<T> Secured<T> {
     /// Converts the options and keeps the security settings.
     pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Secured<U> {
-        Secured { options: convert(self.options), security: self.security }
+        let Self { options, security, compression_levels } = self;
+        Secured { options: convert(options), security, compression_levels }
     }
 }
 
@@ -189,9 +194,21 @@ impl Secured<ClientOptions> {
 }
 
 impl Secured<ProducerOptions> {
-    /// Like [`ProducerOptions::set`], and for security settings.
+    /// Like [`ProducerOptions::set`], and for security settings. A compression level never selects a codec.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
-        Ok(self.security.set(name, value)? || self.options.set(name, value)?)
+        let level = parse_compression_level(name, value)?;
+        self.compression_levels.extend(level);
+        let is_known = level.is_some() || self.security.set(name, value)? || self.options.set(name, value)?;
+        self.apply_compression_level();
+        Ok(is_known)
+    }
+
+    /// Applies the last level that was set for the selected codec.
+    pub(crate) fn apply_compression_level(&mut self) {
+        let codec = self.options.compression.compression_type();
+        if let Some(level) = self.compression_levels.iter().rfind(|level| level.compression_type() == codec) {
+            self.options.compression = *level;
+        }
     }
 
     /// Like [`ProducerOptions::build`].

@@ -56,8 +56,8 @@ pub use options::{AcknowledgementMode, AcquireMode, ShareConsumerOptions};
 
 use crate::Secured;
 use crate::cluster::Cluster;
-use crate::consumer::MAX_POLL_TIMEOUT;
 use crate::error::{Error, Result};
+use crate::options::{MAX_DURATION, clamp};
 use crate::random::Random;
 use crate::record::{ConsumerRecord, TopicPartition};
 use acquired_records::Delivery;
@@ -83,7 +83,8 @@ impl Deref for ShareRecord {
     }
 }
 
-/// A member of a share group. Dropping it without [`ShareConsumer::close`] discards unsent acknowledgements.
+/// A member of a share group. Dropping it without [`ShareConsumer::close`] discards unsent acknowledgements,
+/// and logs a warning if there are any.
 pub struct ShareConsumer {
     cluster: Cluster,
     options: ShareConsumerOptions,
@@ -126,8 +127,12 @@ impl ShareConsumer {
         ShareConsumerOptions::new(bootstrap_servers, group_id)
     }
 
-    pub(crate) async fn start(Secured { options, security }: Secured<ShareConsumerOptions>) -> Result<Self> {
+    pub(crate) async fn start(
+        Secured { mut options, security, .. }: Secured<ShareConsumerOptions>,
+    ) -> Result<Self> {
         options.validate()?;
+        options.client.clamp_durations();
+        clamp([&mut options.fetch_max_wait]);
         let cluster = security.attach(options.client.clone()).connect().await?;
         let member_id = Random::new().uuid().to_string();
         let state = Mutex::new(ShareConsumeState::new(options.clone(), member_id.clone(), cluster.backoff()));
@@ -197,7 +202,7 @@ impl ShareConsumer {
         if self.subscription.borrow().is_empty() {
             return Err(Error::Invalid("Consumer is not subscribed to any topics.".to_owned()));
         }
-        let deadline = Instant::now() + time.min(MAX_POLL_TIMEOUT);
+        let deadline = Instant::now() + time.min(MAX_DURATION);
         self.accept_implicitly();
         if let Some(delivery) = &self.delivery {
             if delivery.has_unacknowledged() {
@@ -239,7 +244,8 @@ impl ShareConsumer {
     /// commit first to accept the records of the last poll.
     ///
     /// # Errors
-    /// The first error of those acknowledgements; [`Error::TimedOut`] if a leader does not respond in
+    /// The first error of those acknowledgements, or of earlier ones that were still pending and whose result
+    /// has no other receiver; [`Error::TimedOut`] if a leader does not respond in
     /// `request.timeout.ms`.
     pub async fn close(mut self) -> Result<()> {
         let sent = self.delivery.take().map(|mut last| self.shared.state().queue(&mut last, Instant::now()));
@@ -247,7 +253,8 @@ impl ShareConsumer {
         self.shared.work.notify_one();
         let time = self.options.client.request_timeout;
         let closed = timeout(time, self.driver.join_next()).await;
-        drop(self.subscription);
+        // Dropping the sender makes the member leave.
+        self.subscription = watch::Sender::default();
         if timeout(time, self.membership.join_next()).await.is_err() {
             tracing::warn!(group = self.options.group_id, "timed out leaving the share group");
         }
@@ -259,6 +266,20 @@ impl ShareConsumer {
         }
         sent.into_iter()
             .flatten()
-            .try_for_each(|(_, mut result)| result.try_recv().unwrap_or(Err(Error::Closed)))
+            .try_for_each(|(_, mut result)| result.try_recv().unwrap_or(Err(Error::Closed)))?;
+        self.shared.state().close_error.take().map_or(Ok(()), Err)
+    }
+}
+
+impl Drop for ShareConsumer {
+    fn drop(&mut self) {
+        let unsent = self.delivery.as_mut().map(Delivery::take_ranges).unwrap_or_default();
+        let has_unsent = unsent.iter().flat_map(|(_, _, ranges)| ranges).any(|range| range.outcome.is_some());
+        if has_unsent || self.shared.state().has_pending_acknowledgements() {
+            tracing::warn!(
+                group = self.options.group_id,
+                "a share consumer was dropped with unconfirmed acknowledgements: records may be delivered again"
+            );
+        }
     }
 }

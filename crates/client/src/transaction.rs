@@ -31,7 +31,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use base::error_code::ErrorCode;
-use base::ids::{Offset, ProducerEpoch, ProducerId};
+use base::ids::{Offset, ProducerEpoch, ProducerId, TopicId};
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 
@@ -85,6 +85,9 @@ fn is_fatal(code: ErrorCode) -> bool {
     )
 }
 
+/// Offsets in input partitions, each with the ID of its topic if that is known.
+type Positions = HashMap<TopicPartition, (Option<TopicId>, Offset)>;
+
 type TransactionResult<T> = std::result::Result<T, TransactionError>;
 
 /// A transactional producer. Creating one fences all earlier producers with the same transactional ID.
@@ -97,10 +100,10 @@ pub struct TransactionalProducer {
     groups: HashMap<String, Coordinator>,
     state: TransactionState,
     /// Where the consumer of `process` continues if the current transaction commits.
-    pending_positions: HashMap<TopicPartition, Offset>,
+    pending_positions: Positions,
     /// Positions that were committed after their `process` call had been cancelled and had rewound the
     /// consumer.
-    committed_positions: HashMap<TopicPartition, Offset>,
+    committed_positions: Positions,
 }
 
 /// An open transaction. If it is dropped, it is aborted before the next one begins, unless
@@ -206,7 +209,7 @@ impl TransactionalProducer {
         if records.is_empty() {
             return Ok(0);
         }
-        let mut rewind = Rewind { consumer, positions: first_offsets(&records) };
+        let mut rewind = Rewind { positions: first_offsets(consumer, &records), consumer };
         let written = self.begin().await?.write(rewind.consumer, &records, &mut transform).await;
         match written {
             Ok(()) => {
@@ -405,9 +408,19 @@ impl Transaction<'_> {
             };
             read.insert(partition, next);
         }
-        self.producer.pending_positions =
-            read.iter().map(|(partition, next)| (partition.clone(), next.offset)).collect();
+        let position = |(partition, next): (&TopicPartition, &OffsetAndMetadata)| {
+            (partition.clone(), (consumer.polled_topic_id(partition), next.offset))
+        };
+        self.producer.pending_positions = read.iter().map(position).collect();
         if let Some(group) = consumer.group_metadata() {
+            // TxnOffsetCommit has no topic IDs, so the coordinator would apply these offsets to a re-created topic.
+            let cluster = consumer.cluster();
+            cluster.retry("asking for metadata", || cluster.force_refresh()).await?;
+            let metadata = cluster.metadata();
+            read.retain(|partition, _| {
+                let current = metadata.topic_id(&partition.topic);
+                current == TopicId::ZERO || consumer.polled_topic_id(partition).is_none_or(|id| id == current)
+            });
             self.send_offsets(read, &group).await?;
         }
         self.commit().await
@@ -417,7 +430,7 @@ impl Transaction<'_> {
 /// Moves a consumer back to uncommitted records, also when the future that polled them is dropped.
 struct Rewind<'a> {
     consumer: &'a mut Consumer,
-    positions: HashMap<TopicPartition, Offset>,
+    positions: Positions,
 }
 
 impl Drop for Rewind<'_> {
@@ -426,10 +439,10 @@ impl Drop for Rewind<'_> {
     }
 }
 
-fn seek_all(consumer: &mut Consumer, positions: &mut HashMap<TopicPartition, Offset>) {
-    for (partition, offset) in positions.drain() {
+fn seek_all(consumer: &mut Consumer, positions: &mut Positions) {
+    for (partition, (topic_id, offset)) in positions.drain() {
         // The new owner of a revoked partition starts at the committed offset.
-        let _ = consumer.seek(&partition, offset);
+        consumer.seek_in_topic(&partition, topic_id, offset);
     }
 }
 
@@ -452,11 +465,13 @@ fn is_transient(error: &Error) -> bool {
 }
 
 /// Returns the first offset of each partition.
-fn first_offsets(records: &[ConsumerRecord]) -> HashMap<TopicPartition, Offset> {
+fn first_offsets(consumer: &Consumer, records: &[ConsumerRecord]) -> Positions {
     let mut first_offsets = HashMap::new();
     for record in records {
         let partition = TopicPartition { topic: record.topic.clone(), partition: record.partition };
-        first_offsets.entry(partition).or_insert(record.offset);
+        first_offsets
+            .entry(partition)
+            .or_insert_with_key(|key| (consumer.polled_topic_id(key), record.offset));
     }
     first_offsets
 }

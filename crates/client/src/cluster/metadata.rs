@@ -2,9 +2,8 @@
 //!
 //! Invariant: while a partition stays cached under one topic ID, its leader epoch never decreases (KIP-320),
 //! so a lagging broker cannot restore a former leader (tests `a_leader_epoch_never_goes_back` and
-//! `a_leader_hint_is_applied_only_with_a_newer_epoch`). A response that lists the topic without the
-//! partition, as with a topic error, or under another ID discards the cached epoch; these tests cover neither
-//! case.
+//! `a_leader_hint_is_applied_only_with_a_newer_epoch`). The epochs outlast a topic error if the topic has an ID
+//! (test `leader_epochs_outlast_a_topic_error`), and are discarded when the ID changes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -31,6 +30,9 @@ pub struct Metadata {
     /// The topics that this client has requested, by name.
     pub topics: HashMap<Arc<str>, Arc<Topic>>,
 }
+
+/// The last error-free metadata of each topic that has an ID.
+pub(crate) type LastKnownTopics = HashMap<Arc<str>, Arc<Topic>>;
 
 /// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,8 +116,18 @@ impl Metadata {
         self.topics.values().find(|topic| topic.id == id).map(|topic| &topic.name)
     }
 
-    /// Returns a snapshot updated with a Metadata response. Topics missing from the response are retained.
+    /// Returns a topic's ID, or [`TopicId::ZERO`] if it is unknown.
+    pub(crate) fn topic_id(&self, topic: &str) -> TopicId {
+        self.topics.get(topic).map_or(TopicId::ZERO, |topic| topic.id)
+    }
+
+    #[cfg(test)]
     pub(crate) fn with(&self, response: MetadataResponse) -> Self {
+        self.updated(response, &mut LastKnownTopics::new())
+    }
+
+    /// Returns a snapshot updated with a Metadata response. Topics missing from the response are retained.
+    pub(crate) fn updated(&self, response: MetadataResponse, last_known: &mut LastKnownTopics) -> Self {
         let mut next = Self {
             version: self.version + 1,
             cluster_id: response.cluster_id.or_else(|| self.cluster_id.clone()),
@@ -129,7 +141,11 @@ impl Metadata {
         }
         for topic in response.topics {
             let Some(name) = topic.name.as_deref().map(Arc::<str>::from) else { continue };
-            let cached = self.topics.get(&name);
+            let cached = self.topics.get(&name).filter(|cached| cached.error.is_none());
+            if let Some(cached) = cached.filter(|cached| cached.id != TopicId::ZERO) {
+                last_known.insert(name.clone(), cached.clone());
+            }
+            let cached = cached.or(last_known.get(&name));
             let topic = merge(name.clone(), topic, cached.map(Arc::as_ref));
             next.topics.insert(name, Arc::new(topic));
         }
@@ -166,6 +182,9 @@ impl Metadata {
 
 fn merge(name: Arc<str>, topic: MetadataResponseTopic, cached: Option<&Topic>) -> Topic {
     let id = TopicId(topic.topic_id);
+    if cached.is_some_and(|cached| ![TopicId::ZERO, id].contains(&cached.id)) && id != TopicId::ZERO {
+        tracing::info!(topic = %name, %id, "the topic has a new ID");
+    }
     let cached = cached.filter(|cached| cached.id == id);
     let mut partitions: Vec<Partition> = topic.partitions.into_iter().map(partition).collect();
     partitions.sort_by_key(|partition| partition.index);
@@ -177,7 +196,11 @@ fn merge(name: Arc<str>, topic: MetadataResponseTopic, cached: Option<&Topic>) -
             *partition = fresher.clone();
         }
     }
-    Topic { name, id, error: topic.error_code, internal: topic.is_internal, partitions }
+    // A list with gaps or duplicates gives no partition count to hash keys with, so it is requested again.
+    let is_complete = partitions.iter().zip(0..).all(|(partition, index)| partition.index.0 == index);
+    let is_incomplete = topic.error_code.is_none() && !is_complete;
+    let error = if is_incomplete { ErrorCode::LEADER_NOT_AVAILABLE } else { topic.error_code };
+    Topic { name, id, error, internal: topic.is_internal, partitions }
 }
 
 fn partition(row: MetadataResponsePartition) -> Partition {

@@ -135,15 +135,16 @@ impl CompletedFetch {
         let bytes = self.bytes.clone();
         let batch = Batch::parse(&bytes).map_err(|error| corrupt(*position, &error))?;
         let size = batch.size();
+        // The CRC covers the attributes and offsets that decide whether the batch is skipped.
+        if self.check_crcs && !batch.is_crc_valid() {
+            let base = batch.base_offset();
+            return Err(Error::Corrupt(format!(
+                "Record batch at offset {base} is invalid, cause: its checksum does not match"
+            )));
+        }
         if !self.is_visible(&batch) || batch.next_offset() <= *position {
             *position = batch.next_offset().max(*position);
         } else {
-            if self.check_crcs && !batch.is_crc_valid() {
-                let base = batch.base_offset();
-                return Err(Error::Corrupt(format!(
-                    "Record batch at offset {base} is invalid, cause: its checksum does not match"
-                )));
-            }
             self.current = Some(OpenBatch {
                 records: Records::new(&bytes, decompressors, DECOMPRESSED_LIMIT)
                     .map_err(|error| corrupt(*position, &error))?,

@@ -1,13 +1,15 @@
-//! Builds Fetch requests from a fetch session's request data.
+//! Builds Fetch requests from a fetch session's request data, and sends them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use base::ids::TopicId;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
+use protocol::messages::fetch_response::FetchResponse;
 
 use super::fetch_session::{FetchRequestData, PartitionFetchData};
 use super::options::ConsumerOptions;
+use crate::cluster::Cluster;
 use crate::connection::Connection;
 use crate::error::Result;
 use crate::record::TopicPartition;
@@ -23,6 +25,23 @@ pub(super) fn fetch_version(
     let version = connection.version_of::<FetchRequest>()?;
     let named = wanted.values().all(|wanted| wanted.topic_id != TopicId::ZERO);
     Ok(if named { version } else { version.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) })
+}
+
+/// Sends a Fetch request. A version without topic IDs would read a re-created topic from the deleted one's
+/// position, so the metadata is refreshed before its response is used, if the cluster has topic IDs.
+pub(super) async fn send_fetch(
+    cluster: &Cluster,
+    connection: &Connection,
+    (version, request): (i16, &FetchRequest),
+    time: Duration,
+) -> Result<FetchResponse> {
+    let has_ids = || cluster.metadata().topics.values().any(|topic| topic.id != TopicId::ZERO);
+    let needs_refresh = version < FIRST_VERSION_WITH_TOPIC_IDS && has_ids();
+    let response = connection.call_as(version, request, time).await?;
+    if needs_refresh {
+        cluster.force_refresh().await?;
+    }
+    Ok(response)
 }
 
 /// Builds a Fetch request whose response the broker delays by at most `wait`.

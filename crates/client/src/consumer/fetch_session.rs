@@ -80,6 +80,11 @@ impl FetchSessionHandler {
         self.session_partitions.contains_key(partition)
     }
 
+    /// Returns the topic ID that a partition was requested with.
+    pub(super) fn topic_id(&self, partition: &TopicPartition) -> TopicId {
+        self.session_partitions.get(partition).map_or(TopicId::ZERO, |requested| requested.topic_id)
+    }
+
     /// Returns the name of a topic in the session, given its ID.
     pub(super) fn name_of(&self, id: TopicId) -> Option<std::sync::Arc<str>> {
         self.session_partitions

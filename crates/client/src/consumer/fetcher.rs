@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Shared;
 use super::completed_fetch::{CompletedFetch, scan_batches};
-use super::fetch_request::{fetch_request, fetch_version};
+use super::fetch_request::{fetch_request, fetch_version, send_fetch};
 use super::fetch_session::{FetchSessionHandler, PartitionFetchData};
 use super::group::{Group, OffsetAndMetadata};
 use super::options::ConsumerOptions;
@@ -190,7 +190,7 @@ impl Fetcher {
         let time = self.options.client.request_timeout + wait;
         tokio::spawn(async move {
             let response = match version {
-                Ok(version) => connection.call_as(version, &request, time).await,
+                Ok(version) => send_fetch(&cluster, &connection, (version, &request), time).await,
                 Err(error) => Err(error),
             };
             let _ = event_sender.send(FetcherEvent::Fetched(node, requested, response));
@@ -275,8 +275,12 @@ impl Fetcher {
         requested: Vec<(TopicPartition, u64)>,
         committed: Result<HashMap<TopicPartition, Option<OffsetAndMetadata>>>,
     ) {
+        if committed.as_ref().is_err_and(Error::needs_metadata) {
+            self.refresh(Instant::now());
+        }
         let mut state = self.shared.state();
         for (partition, version) in requested {
+            let initial = state.initial_position(&partition.topic, self.options.auto_offset_reset);
             let Some(assigned) = state.partitions.get_mut(&partition) else { continue };
             if assigned.version != version {
                 continue;
@@ -288,10 +292,7 @@ impl Fetcher {
                     assigned.position_epoch = committed.leader_epoch;
                     assigned.last_fetched_epoch = committed.leader_epoch;
                 }
-                Ok(None) => {
-                    let spec = self.options.auto_offset_reset.spec();
-                    assigned.move_to(spec.map_or(Position::Missing, Position::Unresolved), version);
-                }
+                Ok(None) => assigned.move_to(initial, version),
                 Err(error) if error.retriable() => {
                     assigned.not_before = Some(Instant::now() + self.options.client.retry_backoff);
                 }
@@ -366,12 +367,10 @@ impl Fetcher {
                 false => Some(topic.topic.into()),
             };
             let Some(name) = name else { continue };
-            rows.extend(
-                topic
-                    .partitions
-                    .into_iter()
-                    .map(|row| (TopicPartition::new(name.clone(), row.partition_index), row)),
-            );
+            for row in topic.partitions {
+                let partition = TopicPartition::new(name.clone(), row.partition_index);
+                rows.push((link.session.topic_id(&partition), partition, row));
+            }
         }
         self.handle_partitions(&requested, rows, &response.node_endpoints);
     }
@@ -398,25 +397,27 @@ impl Fetcher {
     fn handle_partitions(
         &mut self,
         requested: &RequestedPositions,
-        rows: Vec<(TopicPartition, PartitionData)>,
+        rows: Vec<(TopicId, TopicPartition, PartitionData)>,
         endpoints: &[NodeEndpoint],
     ) {
         let mut stale = false;
         let shared = self.shared.clone();
         let mut state = shared.state();
-        for (partition, row) in rows {
+        for (topic_id, partition, row) in rows {
             let leader = row.current_leader.leader_id;
             if leader >= 0 {
                 let endpoint = endpoints.iter().find(|endpoint| endpoint.node_id == leader).map(broker);
                 let epoch = LeaderEpoch(row.current_leader.leader_epoch);
-                self.cluster.learn_leader(&partition, NodeId(leader), epoch, endpoint);
+                self.cluster.learn_leader(&partition, topic_id, NodeId(leader), epoch, endpoint);
             }
-            let (Some(assigned), Some((version, offset))) =
-                (state.partitions.get_mut(&partition), requested.get(&partition))
-            else {
+            let current = state.partitions.get(&partition).map(|one| (one.version, one.fetch_offset));
+            if current.is_none() || current.as_ref() != requested.get(&partition) {
                 continue;
-            };
-            if assigned.version == *version && assigned.fetch_offset == *offset {
+            }
+            if row.error_code.is_none() && !state.adopt_topic_id(&partition.topic, topic_id) {
+                continue;
+            }
+            if let Some(assigned) = state.partitions.get_mut(&partition) {
                 stale |= self.handle_partition(&partition, assigned, row);
             }
         }

@@ -26,12 +26,12 @@ use protocol::api::ApiKey;
 use tokio::sync::Notify;
 
 pub use assignor::Assignor;
-pub(super) use commit_queue::{CommitTask, PendingCommit};
+pub(super) use commit_queue::{CommitCallback, CommitTask, PendingCommit};
 pub use member::Membership;
 pub(super) use member::{MemberStatus, Subscription};
 pub(super) use membership_driver::MembershipDriver;
 pub use offset_requests::OffsetAndMetadata;
-pub(super) use offset_requests::Offsets;
+pub(super) use offset_requests::{Offsets, TopicOffsets};
 pub use options::{GroupOptions, GroupProtocol};
 pub(super) use poll_timer_and_events::RebalanceEvent;
 pub use rebalance_listener::{RebalanceListener, Told};

@@ -6,7 +6,7 @@ use super::Consumer;
 use super::group::{Assignor, GroupOptions, GroupProtocol};
 use super::offset_reset::AutoOffsetReset;
 use crate::error::Result;
-use crate::options::{ClientOptions, invalid, parse, parse_ms};
+use crate::options::{ClientOptions, clamp, invalid, parse, parse_ms};
 
 /// Whether records of open and aborted transactions are returned (`isolation.level`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -143,6 +143,13 @@ impl ConsumerOptions {
             _ => return self.client.set(name, value),
         }
         Ok(true)
+    }
+
+    pub(crate) fn clamp_durations(&mut self) {
+        self.client.clamp_durations();
+        let group = &mut self.group;
+        clamp([&mut self.fetch_max_wait, &mut group.max_poll_interval, &mut group.auto_commit_interval]);
+        clamp(&mut group.heartbeat_interval);
     }
 
     /// Connects to the cluster and returns the consumer.

@@ -11,13 +11,14 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::group::{
-    CommitTask, Group, GroupMetadata, MemberStatus, Membership, MembershipDriver, OffsetAndMetadata, Offsets,
-    PendingCommit, RebalanceEvent, RebalanceListener, Subscription,
+    CommitCallback, CommitTask, Group, GroupMetadata, MemberStatus, Membership, MembershipDriver,
+    OffsetAndMetadata, Offsets, PendingCommit, RebalanceEvent, RebalanceListener, Subscription, TopicOffsets,
 };
-use super::subscription_state::Position;
+use super::subscription_state::{Position, SubscriptionState, TopicPartitionState};
 use super::{Consumer, Shared};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
+use crate::options::MAX_DURATION;
 use crate::record::TopicPartition;
 
 /// How long [`Consumer::close`] and [`Consumer::unsubscribe`] wait for the group.
@@ -54,28 +55,30 @@ impl GroupRuntime {
 
     fn commit(
         &self,
-        offsets: Offsets,
+        offsets: TopicOffsets,
         deadline: Option<Instant>,
         automatic: bool,
     ) -> oneshot::Receiver<Result<()>> {
         let (done, result) = oneshot::channel();
-        self.queue(offsets, deadline, automatic, Box::new(move |result| drop(done.send(result))));
+        let (group_id, is_empty) = (self.group.group_id.clone(), offsets.offsets.is_empty());
+        let then = move |result| {
+            // The caller has timed out or was cancelled.
+            if let Err(Err(error)) = done.send(result)
+                && !is_empty
+            {
+                tracing::warn!(group = group_id, %error, "offset commit failed");
+            }
+        };
+        self.queue(offsets, deadline, automatic, CommitCallback::new(then));
         result
     }
 
-    fn queue(
-        &self,
-        offsets: Offsets,
-        deadline: Option<Instant>,
-        automatic: bool,
-        then: Box<dyn FnOnce(Result<()>) + Send>,
-    ) {
+    fn queue(&self, offsets: TopicOffsets, deadline: Option<Instant>, automatic: bool, then: CommitCallback) {
         let assignment_epoch =
             self.subscribed.then(|| self.group.with_member(|member| member.application().assignment_epoch()));
         let commit = PendingCommit { offsets, assignment_epoch, deadline, automatic, then };
-        if let Err(refused) = self.commits.send(commit) {
-            (refused.0.then)(Err(Error::Closed));
-        }
+        // If the task has ended, dropping the commit calls its callback.
+        let _ = self.commits.send(commit);
     }
 }
 
@@ -155,7 +158,7 @@ impl Consumer {
     /// `enable.auto.commit` is set.
     ///
     /// # Errors
-    /// An error from the [`RebalanceListener`].
+    /// The same as [`Consumer::close`].
     pub async fn unsubscribe(&mut self) -> Result<()> {
         self.release(Membership::Default, Instant::now() + CLOSE_TIMEOUT).await
     }
@@ -165,7 +168,8 @@ impl Consumer {
     /// that is dropped without closing stays a member until its session times out.
     ///
     /// # Errors
-    /// An error from the [`RebalanceListener`].
+    /// An error from the [`RebalanceListener`], or the failure of the final auto-commit. That failure is only
+    /// logged if the partitions have moved to another member or their topic is deleted.
     pub async fn close(self) -> Result<()> {
         self.close_with(Membership::Default, CLOSE_TIMEOUT).await
     }
@@ -174,30 +178,24 @@ impl Consumer {
     /// the wait.
     ///
     /// # Errors
-    /// An error from the [`RebalanceListener`].
+    /// The same as [`Consumer::close`].
     pub async fn close_with(mut self, membership: Membership, timeout: Duration) -> Result<()> {
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout.min(MAX_DURATION);
         let released = self.release(membership, deadline).await;
         if let Some(group_runtime) = &self.group_runtime {
             // Commits run in order, so this empty one completes after all earlier ones.
-            let _ = timeout_at(deadline, group_runtime.commit(Offsets::new(), None, false)).await;
+            let _ = timeout_at(deadline, group_runtime.commit(TopicOffsets::default(), None, false)).await;
         }
         released
     }
 
     async fn release(&mut self, membership: Membership, deadline: Instant) -> Result<()> {
-        let consumed = self.consumed();
         let Some(group_runtime) = &self.group_runtime else {
-            self.shared.state().assign(Vec::new(), Position::Missing);
+            self.clear_subscription();
             return Ok(());
         };
         let (group, subscribed) = (group_runtime.group.clone(), group_runtime.subscribed);
-        if self.options.group.enable_auto_commit && !consumed.is_empty() {
-            let committed = group_runtime.commit(consumed, Some(deadline), true);
-            if let Ok(Ok(Err(error))) = timeout_at(deadline, committed).await {
-                tracing::warn!(group = group.group_id, %error, "what was read last is not committed");
-            }
-        }
+        let committed = self.commit_before_leaving(deadline).await;
         let partitions: BTreeSet<_> = self.assignment().into_iter().collect();
         let listener_result = if subscribed && !partitions.is_empty() {
             let member = matches!(group.with_member(|member| member.status()), MemberStatus::Member { .. });
@@ -207,9 +205,7 @@ impl Consumer {
         } else {
             Ok(())
         };
-        self.shared.state().assign(Vec::new(), Position::Missing);
-        self.shared.state().subscribed.clear();
-        self.shared.wakeup.notify_one();
+        self.clear_subscription();
         if let Some(group_runtime) = &mut self.group_runtime {
             (group_runtime.subscribed, group_runtime.last_commit) = (false, None);
         }
@@ -224,23 +220,35 @@ impl Consumer {
                 }
             }
         }
-        listener_result
+        listener_result.and(committed)
+    }
+
+    fn clear_subscription(&self) {
+        let mut state = self.shared.state();
+        state.assign(Vec::new(), Position::Missing);
+        state.subscribed.clear();
+        state.forget_unassigned_topics();
+        drop(state);
+        self.shared.wakeup.notify_one();
     }
 
     /// Returns the position of each partition that has one. These are the offsets that [`Consumer::commit`]
     /// commits.
     pub fn consumed(&self) -> HashMap<TopicPartition, OffsetAndMetadata> {
+        positions(&self.shared.state())
+    }
+
+    /// Binds offsets, or else the current positions, to the IDs of their topics.
+    fn offsets_to_commit(&self, offsets: Option<Offsets>) -> TopicOffsets {
         let state = self.shared.state();
-        let position =
-            |(partition, assigned): (&TopicPartition, &super::subscription_state::TopicPartitionState)| {
-                let Position::At(offset) = assigned.position else { return None };
-                let leader_epoch = assigned.position_epoch;
-                Some((
-                    partition.clone(),
-                    OffsetAndMetadata { leader_epoch, ..OffsetAndMetadata::new(offset) },
-                ))
-            };
-        state.partitions.iter().filter_map(position).collect()
+        let mut offsets = offsets.unwrap_or_else(|| positions(&state));
+        let stale = offsets.extract_if(|partition, next| state.is_stale_offset(partition, next.offset));
+        let stale = stale.map(|(partition, _)| partition).collect();
+        // A topic that is being assigned has no confirmed ID yet, and its cached ID may be outdated.
+        let id_of =
+            |partition: &TopicPartition| Some((partition.topic.clone(), state.topic_id(&partition.topic)?));
+        let topic_ids = offsets.keys().filter_map(id_of).collect();
+        TopicOffsets { offsets, topic_ids, stale }
     }
 
     /// Commits the offsets of all records that `poll` has returned, and waits for the result.
@@ -248,7 +256,7 @@ impl Consumer {
     /// # Errors
     /// The same as [`Consumer::commit_offsets`].
     pub async fn commit(&self) -> Result<()> {
-        self.commit_offsets(self.consumed()).await
+        self.commit_and_wait(self.offsets_to_commit(None)).await
     }
 
     /// Commits these offsets after any earlier commits, and waits for the result. Each offset is that of the
@@ -260,15 +268,21 @@ impl Consumer {
     ///   consumer is no longer a member.
     /// - [`Error::TimedOut`] after `api_timeout`.
     /// - [`Error::Invalid`] without a `group.id`, or for a negative offset.
+    /// - [`Error::Invalid`] for an offset in a topic that was re-created while this consumer read it, unless
+    ///   the consumer has reached that offset in the new topic. The other offsets are committed.
     pub async fn commit_offsets(&self, offsets: HashMap<TopicPartition, OffsetAndMetadata>) -> Result<()> {
-        let group_runtime = self.group_runtime.as_ref().ok_or_else(no_group)?;
         check(&offsets)?;
+        self.commit_and_wait(self.offsets_to_commit(Some(offsets))).await
+    }
+
+    async fn commit_and_wait(&self, offsets: TopicOffsets) -> Result<()> {
+        let group_runtime = self.group_runtime.as_ref().ok_or_else(no_group)?;
         let deadline = Instant::now() + self.options.client.api_timeout;
         group_runtime.commit(offsets, Some(deadline), false).await.unwrap_or(Err(Error::Closed))
     }
 
-    /// Commits these offsets without waiting and without retries. `then` receives the result on another task.
-    /// Commits are sent in call order.
+    /// Commits these offsets without waiting and without retries. `then` receives the result on another task,
+    /// or [`Error::Closed`] if the consumer is dropped first. Commits are sent in call order.
     ///
     /// # Errors
     /// [`Error::Invalid`] without a `group.id`, or for a negative offset.
@@ -279,7 +293,7 @@ impl Consumer {
     ) -> Result<()> {
         let group_runtime = self.group_runtime.as_ref().ok_or_else(no_group)?;
         check(&offsets)?;
-        group_runtime.queue(offsets, None, false, Box::new(then));
+        group_runtime.queue(self.offsets_to_commit(Some(offsets)), None, false, CommitCallback::new(then));
         Ok(())
     }
 
@@ -377,6 +391,15 @@ impl Consumer {
             RebalanceEvent::Assign(partitions) => listener.assigned(self, &list(partitions)).await,
         }
     }
+}
+
+fn positions(state: &SubscriptionState) -> Offsets {
+    let position = |(partition, assigned): (&TopicPartition, &TopicPartitionState)| {
+        let Position::At(offset) = assigned.position else { return None };
+        let leader_epoch = assigned.position_epoch;
+        Some((partition.clone(), OffsetAndMetadata { leader_epoch, ..OffsetAndMetadata::new(offset) }))
+    };
+    state.partitions.iter().filter_map(position).collect()
 }
 
 fn check(offsets: &Offsets) -> Result<()> {

@@ -10,11 +10,12 @@
 //! fetcher discards a response that was requested under another version, which that test does not cover.
 
 mod records_before_errors;
+mod recreated_topics;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use base::ids::{LeaderEpoch, NodeId, Offset};
+use base::ids::{LeaderEpoch, NodeId, Offset, TopicId};
 use tokio::time::Instant;
 use wire::compress::Decompressors;
 
@@ -24,6 +25,7 @@ use crate::admin::OffsetSpec;
 use crate::cluster::Metadata;
 use crate::error::{Error, Result};
 use crate::record::{ConsumerRecord, TopicPartition};
+use recreated_topics::TopicIdentity;
 
 /// A partition's position, or how it is to be determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +50,8 @@ pub(super) struct TopicPartitionState {
     pub(super) last_stable_offset: Offset,
     /// Leader epoch of the last record returned, or of the committed offset that the position started from.
     pub(super) position_epoch: LeaderEpoch,
+    /// ID of the topic that the last records returned came from.
+    pub(super) returned_topic_id: Option<TopicId>,
     /// Whether an OffsetFetch or ListOffsets request for the position is in flight.
     pub(super) resolving: bool,
     /// End of the retry backoff, before which the partition is not requested.
@@ -70,6 +74,7 @@ impl TopicPartitionState {
             high_watermark: Offset::NONE,
             last_stable_offset: Offset::NONE,
             position_epoch: LeaderEpoch::NONE,
+            returned_topic_id: None,
             resolving: false,
             not_before: None,
             preferred_replica: None,
@@ -124,6 +129,13 @@ impl TopicPartitionState {
         self.last_fetched_epoch = end.leader_epoch;
     }
 
+    /// Stops at the position, before data that cannot be decoded. Only a seek moves past it.
+    fn stop(&mut self, error: Error) {
+        self.completed_fetches.clear();
+        (self.buffered, self.fetch_offset) = (0, self.offset());
+        self.error = Some(error);
+    }
+
     fn next(
         &mut self,
         partition: &TopicPartition,
@@ -156,6 +168,9 @@ pub(super) struct SubscriptionState {
     pub(super) subscribed: BTreeSet<Arc<str>>,
     /// A non-retriable metadata error of a subscribed topic.
     subscription_error: Option<Error>,
+    topics: HashMap<Arc<str>, TopicIdentity>,
+    /// The version of the metadata that `topics` was last compared with.
+    metadata_version: u64,
     versions: u64,
     /// The partition after which the next poll starts, for fairness.
     last: Option<TopicPartition>,
@@ -175,7 +190,7 @@ pub(super) struct FetchPlan {
     pub(super) committed: Vec<(TopicPartition, u64)>,
     /// Whether a partition or subscribed topic has a new error to report.
     pub(super) has_new_error: bool,
-    /// Whether a partition's leader or a subscribed topic is missing from the metadata.
+    /// Whether a leader or a subscribed topic is missing from the metadata, or a topic ID is unconfirmed.
     pub(super) needs_metadata: bool,
     /// The earliest end of a retry backoff.
     pub(super) wake: Option<Instant>,
@@ -185,7 +200,7 @@ impl SubscriptionState {
     /// Replaces the assignment. Retained partitions keep their state, and new ones start at `position`.
     pub(super) fn assign(&mut self, partitions: Vec<TopicPartition>, position: Position) {
         let mut old = std::mem::take(&mut self.partitions);
-        for partition in partitions {
+        for partition in BTreeSet::from_iter(partitions) {
             self.versions += 1;
             let kept = old.remove(&partition);
             let assigned = kept.unwrap_or_else(|| TopicPartitionState::new(position, self.versions));
@@ -243,6 +258,9 @@ impl SubscriptionState {
             let leader = metadata.leader(partition);
             plan.needs_metadata |= leader.is_none();
             let Some(leader) = leader else { continue };
+            let known_id = self.topics.get(&partition.topic).map(|topic| topic.id);
+            let topic_id = known_id.unwrap_or_else(|| metadata.topic_id(&partition.topic));
+            plan.needs_metadata |= known_id.is_none() && topic_id != TopicId::ZERO;
             match assigned.position {
                 Position::Missing => {}
                 Position::Unresolved(spec) if !assigned.resolving => {
@@ -258,9 +276,9 @@ impl SubscriptionState {
                     plan.omitted.push(assigned.source(leader, now, metadata));
                 }
                 Position::At(_) => {
-                    let (topic, row) = (metadata.topics.get(&partition.topic), metadata.partition(partition));
+                    let row = metadata.partition(partition);
                     let wanted = PartitionFetchData {
-                        topic_id: topic.map(|topic| topic.id).unwrap_or_default(),
+                        topic_id,
                         offset: assigned.fetch_offset,
                         leader_epoch: row.map_or(LeaderEpoch::NONE, |row| row.leader_epoch),
                         last_fetched_epoch: assigned.last_fetched_epoch,

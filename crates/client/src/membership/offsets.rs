@@ -40,6 +40,7 @@ impl GroupMember {
             group_id: self.options.group_id.clone(),
             generation_id_or_member_epoch: self.generation,
             member_id: self.member_id.clone(),
+            group_instance_id: self.instance_id.clone(),
             topics: topics.into_iter().map(topic).collect(),
             ..Default::default()
         };

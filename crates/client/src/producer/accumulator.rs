@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use wire::compress::Compression;
 
 use super::batch::{BatchId, Callback, ProducerBatch, ProducerIdAndEpoch};
+use super::lost_records::LostRecords;
 use super::partitioner::{Candidate, StickyPartitioner, partition_of_key};
 use super::send_future::{BatchResult, Delivery};
 use crate::cluster::{Metadata, Topic};
@@ -44,6 +45,10 @@ pub(crate) struct AccumulatorSettings {
     pub(crate) idempotent: bool,
     /// Whether batches are transactional. If so, only the transaction coordinator bumps the epoch.
     pub(crate) transactional: bool,
+    /// Whether a partition has at most one batch in flight, which keeps its order across a leader change.
+    pub(crate) one_batch_in_flight: bool,
+    /// Where unhandled failures go. `None` for a transactional producer, whose commit reports them.
+    pub(crate) lost_records: Option<Arc<LostRecords>>,
 }
 
 /// The batch queues of all partitions that a producer writes to.
@@ -198,6 +203,7 @@ impl RecordAccumulator {
             return Ok(partition_of_key(key, count));
         }
         let queues = self.topics.get_mut(&topic.name).expect("add_queues registered the topic");
+        queues.sticky.limit_to(count);
         let (indexes, all) = (&queues.indexes, &self.queues);
         Ok(queues.sticky.partition(&mut self.random, || candidates(topic, indexes, all)))
     }
@@ -220,7 +226,11 @@ impl RecordAccumulator {
             let queue_index = (self.drain_index + step) % count;
             let queue = &mut self.queues[queue_index];
             queue.expire(now, self.settings.delivery_timeout, &mut plan.expired);
-            let Some(front) = queue.queued.front() else { continue };
+            if queue.queued.is_empty() {
+                continue;
+            }
+            queue.set_topic_id(metadata.topic_id(&queue.partition.topic), &self.settings);
+            let front = &queue.queued[0];
             plan.wake_at(front.created + self.settings.delivery_timeout);
             match queue.ready_at(now, skip_linger, &self.settings) {
                 Some(ready_at) if ready_at > now => {
@@ -314,6 +324,11 @@ impl RecordAccumulator {
     /// Returns whether no batch is queued or in flight.
     pub(crate) fn is_empty(&self) -> bool {
         self.incomplete.is_empty()
+    }
+
+    /// Returns the number of batches that have no result yet.
+    pub(crate) fn pending_batches(&self) -> usize {
+        self.incomplete.values().filter(|outcome| !outcome.is_complete()).count()
     }
 
     /// Replaces an oversized in-flight batch with its two halves, which are retried without backoff.

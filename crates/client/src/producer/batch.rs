@@ -7,7 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use base::ids::{ProducerEpoch, ProducerId, Sequence};
+use base::ids::{ProducerEpoch, ProducerId, Sequence, TopicId};
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 use wire::batch::{BATCH_HEADER_SIZE, Batch as WireBatch};
@@ -15,7 +15,9 @@ use wire::builder::BatchBuilder;
 use wire::compress::{Compression, Compressors, Decompressors};
 use wire::record::{RecordHeader, Records};
 
+use super::lost_records::LostRecords;
 use super::send_future::{BatchAck, BatchResult, Delivery, record_metadata};
+use crate::callback::run_callback;
 use crate::error::{Error, Result};
 use crate::record::{Record, RecordMetadata, TopicPartition};
 
@@ -39,6 +41,8 @@ pub(crate) struct BatchId {
 
 pub(crate) struct ProducerBatch {
     pub(crate) partition: TopicPartition,
+    /// The topic's ID when the batch was last sent.
+    pub(crate) topic_id: TopicId,
     pub(crate) id: BatchId,
     pub(crate) created: Instant,
     /// Bytes of buffer memory to release when the batch completes.
@@ -68,15 +72,17 @@ impl ProducerBatch {
         compression: Compression,
         capacity: usize,
         created: Instant,
+        lost_records: Option<Arc<LostRecords>>,
     ) -> Self {
         Self {
             partition,
+            topic_id: TopicId::ZERO,
             id: BatchId { serial, part: 0 },
             created,
             reserved: 0,
             attempts: 0,
             producer_state: None,
-            outcome: Arc::default(),
+            outcome: Arc::new(BatchResult::new(lost_records)),
             content: Content::Open(BatchBuilder::with_capacity(compression, capacity)),
             record_count: 0,
             is_transactional: false,
@@ -107,8 +113,9 @@ impl ProducerBatch {
         builder.append(timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
         let index = self.record_count;
         self.record_count += 1;
+        let has_callback = callback.is_some();
         self.callbacks.extend(callback.map(|callback| (callback, index, timestamp)));
-        Delivery::new(self.outcome.clone(), self.partition.clone(), index, timestamp)
+        Delivery::new(self.outcome.clone(), self.partition.clone(), index, timestamp, has_callback)
     }
 
     /// Returns the serialized size in bytes, or the uncompressed size if the batch is still open.
@@ -159,7 +166,14 @@ impl ProducerBatch {
         let middle = self.record_count / 2;
         assert!(middle > 0, "a single-record batch cannot be split");
         let mut halves = [0, middle].map(|first| {
-            let half = Self::new(self.partition.clone(), 0, compression, 0, self.created);
+            let half = Self::new(
+                self.partition.clone(),
+                0,
+                compression,
+                0,
+                self.created,
+                self.outcome.lost_records(),
+            );
             let mut half = half.in_transaction(self.is_transactional);
             half.id = BatchId { part: self.id.part + first, ..self.id };
             half.attempts = self.attempts;
@@ -189,9 +203,13 @@ impl ProducerBatch {
     /// Reports the result to the batch's callbacks and deliveries.
     pub(crate) fn complete(&mut self, result: Result<BatchAck>) {
         for (callback, index, timestamp) in std::mem::take(&mut self.callbacks) {
-            callback(record_metadata(result.clone(), &self.partition, index, timestamp));
+            let metadata = record_metadata(result.clone(), &self.partition, index, timestamp);
+            let has_returned = run_callback("send_then", || callback(metadata));
+            if !has_returned && let Err(error) = &result {
+                self.outcome.report_lost(1, &self.partition, error);
+            }
         }
-        self.outcome.complete(result);
+        self.outcome.complete(&self.partition, result);
     }
 }
 
@@ -199,10 +217,7 @@ impl ProducerBatch {
 impl Drop for ProducerBatch {
     fn drop(&mut self) {
         if !self.outcome.is_complete() {
-            for (callback, index, timestamp) in std::mem::take(&mut self.callbacks) {
-                callback(record_metadata(Err(Error::Closed), &self.partition, index, timestamp));
-            }
-            self.outcome.complete(Err(Error::Closed));
+            self.complete(Err(Error::Closed));
         }
     }
 }
@@ -236,8 +251,14 @@ mod tests {
 
     #[test]
     fn a_retry_has_the_same_bytes_and_a_new_stamp_a_valid_checksum() {
-        let mut batch =
-            ProducerBatch::new(TopicPartition::new("t", 0), 0, Compression::Gzip(-1), 0, Instant::now());
+        let mut batch = ProducerBatch::new(
+            TopicPartition::new("t", 0),
+            0,
+            Compression::Gzip(-1),
+            0,
+            Instant::now(),
+            None,
+        );
         for n in 0..10 {
             batch.push(&Record::new("t").value(format!("value {n}")), 1000 + n, None);
         }
@@ -257,7 +278,7 @@ mod tests {
     #[tokio::test]
     async fn a_split_batch_keeps_its_sequences_and_deliveries() {
         let mut batch =
-            ProducerBatch::new(TopicPartition::new("t", 0), 8, Compression::Lz4(9), 0, Instant::now());
+            ProducerBatch::new(TopicPartition::new("t", 0), 8, Compression::Lz4(9), 0, Instant::now(), None);
         let (reported, value_of) =
             (Arc::new(std::sync::Mutex::new(Vec::new())), |n: i64| format!("value {n}"));
         let mut deliveries = Vec::new();

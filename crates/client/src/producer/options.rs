@@ -6,7 +6,7 @@ use wire::compress::{Compression, CompressionType};
 
 use super::Producer;
 use crate::error::{Error, Result};
-use crate::options::{ClientOptions, invalid, parse, parse_ms};
+use crate::options::{ClientOptions, clamp, invalid, parse, parse_ms};
 
 /// The acknowledgement that a record needs to count as delivered (`acks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -120,10 +120,21 @@ impl ProducerOptions {
 
     /// Sets an option by its Kafka name. Returns false if the producer has no such option.
     ///
+    /// [`compression`](Self::compression) holds one codec with its level, so a level selects its codec if
+    /// none is selected. [`Secured`](crate::Secured) keeps levels apart from the codec, as Kafka does.
+    ///
     /// # Errors
     /// If the value cannot be parsed, or if `name` is `transactional.id`: use
     /// [`TransactionalProducer`](crate::TransactionalProducer) for transactions.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
+        if let Some(level) = parse_compression_level(name, value)? {
+            if [CompressionType::None, level.compression_type()]
+                .contains(&self.compression.compression_type())
+            {
+                self.compression = level;
+            }
+            return Ok(true);
+        }
         match name {
             "acks" => {
                 self.acks = match value {
@@ -142,9 +153,6 @@ impl ProducerOptions {
                     self.compression = Compression::with_default_level(codec);
                 }
             }
-            "compression.gzip.level" => self.compression = Compression::Gzip(parse(name, value)?),
-            "compression.lz4.level" => self.compression = Compression::Lz4(parse(name, value)?),
-            "compression.zstd.level" => self.compression = Compression::Zstd(parse(name, value)?),
             "buffer.memory" => self.buffer_memory = parse(name, value)?,
             "max.block.ms" => self.max_block = parse_ms(name, value)?,
             "delivery.timeout.ms" => self.delivery_timeout = parse_ms(name, value)?,
@@ -162,6 +170,11 @@ impl ProducerOptions {
             _ => return self.client.set(name, value),
         }
         Ok(true)
+    }
+
+    pub(crate) fn clamp_durations(&mut self) {
+        self.client.clamp_durations();
+        clamp([&mut self.linger, &mut self.max_block, &mut self.delivery_timeout, &mut self.request_timeout]);
     }
 
     /// Validates the options and returns whether the producer is idempotent.
@@ -190,6 +203,17 @@ impl ProducerOptions {
     pub async fn build(self) -> Result<Producer> {
         Producer::start(self.into(), None).await
     }
+}
+
+/// Parses a `compression.*.level` setting. Returns `None` for any other setting.
+pub(crate) fn parse_compression_level(name: &str, value: &str) -> Result<Option<Compression>> {
+    let codec = match name {
+        "compression.gzip.level" => Compression::Gzip,
+        "compression.lz4.level" => Compression::Lz4,
+        "compression.zstd.level" => Compression::Zstd,
+        _ => return Ok(None),
+    };
+    Ok(Some(codec(parse(name, value)?)))
 }
 
 #[cfg(test)]

@@ -51,7 +51,14 @@ impl StickyPartitioner {
     /// that no half-empty batch is left behind, or unconditionally after twice the limit.
     pub(crate) fn appended(&mut self, bytes: usize, batch_is_full: bool, limit: usize) {
         self.produced += bytes;
-        if (self.produced >= limit && batch_is_full) || self.produced >= 2 * limit {
+        if (self.produced >= limit && batch_is_full) || self.produced >= limit.saturating_mul(2) {
+            self.forget();
+        }
+    }
+
+    /// Leaves the current partition if the topic was re-created without it.
+    pub(crate) fn limit_to(&mut self, partitions: usize) {
+        if self.current.is_some_and(|current| current.0 as usize >= partitions) {
             self.forget();
         }
     }

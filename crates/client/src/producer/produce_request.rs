@@ -32,21 +32,18 @@ pub(super) enum BatchOutcome {
 
 /// Builds a request for `batches`, at most one per partition. `records` holds their serialized bytes.
 pub(super) fn produce_request(
-    cluster: &Cluster,
     batches: &[ProducerBatch],
     records: Vec<Bytes>,
     options: &ProducerOptions,
 ) -> ProduceRequest {
-    let metadata = cluster.metadata();
     let mut indexes: HashMap<&str, usize> = HashMap::new();
     let mut topic_data: Vec<TopicProduceData> = Vec::new();
     for (batch, records) in batches.iter().zip(records) {
         let name = &batch.partition.topic;
         let index = *indexes.entry(name).or_insert_with(|| {
-            let topic_id = metadata.topics.get(name).map(|topic| topic.id.0).unwrap_or_default();
             topic_data.push(TopicProduceData {
                 name: name.to_string(),
-                topic_id,
+                topic_id: batch.topic_id.0,
                 partition_data: Vec::new(),
             });
             topic_data.len() - 1
@@ -74,11 +71,12 @@ pub(super) fn batch_outcomes(
     batches: &[ProducerBatch],
     response: ProduceResponse,
 ) -> Vec<BatchOutcome> {
-    let metadata = cluster.metadata();
+    let names: HashMap<_, _> =
+        batches.iter().map(|batch| (batch.topic_id.0, &batch.partition.topic)).collect();
     let mut rows: HashMap<(String, i32), PartitionProduceResponse> = HashMap::new();
     for topic in response.responses {
         let name = match topic.name.is_empty() {
-            true => metadata.name_of(base::ids::TopicId(topic.topic_id)).map(ToString::to_string),
+            true => names.get(&topic.topic_id).map(ToString::to_string),
             false => Some(topic.name),
         };
         let Some(name) = name else { continue };
@@ -97,7 +95,13 @@ pub(super) fn batch_outcomes(
             return BatchOutcome::Failed(Error::Corrupt("the response omits the partition".to_owned()));
         };
         let (leader, epoch) = (row.current_leader.leader_id, row.current_leader.leader_epoch);
-        cluster.learn_leader(&batch.partition, NodeId(leader), LeaderEpoch(epoch), endpoint(leader));
+        cluster.learn_leader(
+            &batch.partition,
+            batch.topic_id,
+            NodeId(leader),
+            LeaderEpoch(epoch),
+            endpoint(leader),
+        );
         batch_outcome(row)
     };
     batches.iter().map(outcome_of).collect()

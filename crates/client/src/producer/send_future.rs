@@ -2,6 +2,7 @@
 //!
 //! All records of a batch share one [`BatchResult`]; a [`Delivery`] adds the record's index in the batch.
 //! When a batch is split, each delivery moves to the result of the half that contains its record.
+//! The failure of a record whose delivery is dropped unresolved goes to the producer's [`LostRecords`].
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,10 +11,13 @@ use std::task::{Context, Poll, Waker};
 
 use base::ids::Offset;
 
-use crate::error::Result;
+use super::lost_records::LostRecords;
+use crate::error::{Error, Result};
 use crate::record::{RecordMetadata, TopicPartition};
 
-/// A future that resolves when a record is acknowledged or fails. Dropping it does not cancel the send.
+/// A future that resolves when a record is acknowledged or fails. Dropping it does not cancel the send:
+/// a failure is then logged, and returned by [`Producer::try_flush`](crate::Producer::try_flush) or
+/// [`Producer::close`](crate::Producer::close).
 #[derive(Debug)]
 pub struct Delivery {
     outcome: Arc<BatchResult>,
@@ -22,12 +26,16 @@ pub struct Delivery {
     index: i32,
     timestamp: i64,
     waker: Option<usize>,
+    /// Whether the result has been returned, or goes to a callback.
+    is_observed: bool,
 }
 
 /// The eventual result of a batch, shared by its deliveries.
 #[derive(Debug, Default)]
 pub(crate) struct BatchResult {
     state: Mutex<ResultState>,
+    /// `None` in a transaction, whose commit reports the failure.
+    lost_records: Option<Arc<LostRecords>>,
 }
 
 /// The base offset and append time of an acknowledged batch.
@@ -45,9 +53,38 @@ struct ResultState {
     /// Set if the batch was split: the index of the second half's first record, and both halves' results.
     halves: Option<(i32, [Arc<BatchResult>; 2])>,
     wakers: Vec<Waker>,
+    /// Indexes of the records whose deliveries were dropped before the batch completed.
+    abandoned: Vec<i32>,
 }
 
 impl BatchResult {
+    pub(crate) fn new(lost_records: Option<Arc<LostRecords>>) -> Self {
+        Self { state: Mutex::default(), lost_records }
+    }
+
+    pub(crate) fn lost_records(&self) -> Option<Arc<LostRecords>> {
+        self.lost_records.clone()
+    }
+
+    /// Reports failed records whose error the application has not handled.
+    pub(crate) fn report_lost(&self, count: usize, partition: &TopicPartition, error: &Error) {
+        if let Some(lost_records) = self.lost_records.as_ref().filter(|_| count > 0) {
+            lost_records.add(count, partition, error);
+        }
+    }
+
+    /// Notes that the delivery of the record at `index` was dropped before it resolved.
+    fn abandon(&self, index: i32, partition: &TopicPartition) {
+        let state = &mut *self.state();
+        match (&state.halves, &state.result) {
+            (Some((middle, [first, _])), _) if index < *middle => first.abandon(index, partition),
+            (Some((middle, [_, second])), _) => second.abandon(index - middle, partition),
+            (None, Some(Err(error))) => self.report_lost(1, partition, error),
+            (None, Some(Ok(_))) => {}
+            (None, None) => state.abandoned.push(index),
+        }
+    }
+
     fn state(&self) -> MutexGuard<'_, ResultState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -62,6 +99,10 @@ impl BatchResult {
     pub(crate) fn split(&self, middle: i32, halves: [Arc<Self>; 2]) {
         let wakers = {
             let mut state = self.state();
+            for index in std::mem::take(&mut state.abandoned) {
+                let (half, first) = if index < middle { (0, 0) } else { (1, middle) };
+                halves[half].state().abandoned.push(index - first);
+            }
             state.halves = Some((middle, halves));
             std::mem::take(&mut state.wakers)
         };
@@ -72,10 +113,13 @@ impl BatchResult {
     ///
     /// # Panics
     /// If the result is already set.
-    pub(crate) fn complete(&self, result: Result<BatchAck>) {
+    pub(crate) fn complete(&self, partition: &TopicPartition, result: Result<BatchAck>) {
         let wakers = {
             let mut state = self.state();
             assert!(state.result.is_none(), "a batch completes once");
+            if let Err(error) = &result {
+                self.report_lost(state.abandoned.len(), partition, error);
+            }
             state.result = Some(result);
             std::mem::take(&mut state.wakers)
         };
@@ -85,7 +129,7 @@ impl BatchResult {
     /// Waits until the batch, or its first half if it is split, has succeeded or failed.
     pub(crate) async fn wait(self: Arc<Self>) {
         let partition = TopicPartition::new("", 0);
-        let _ = Delivery::new(self, partition, 0, 0).await;
+        let _ = Delivery::new(self, partition, 0, 0, true).await;
     }
 }
 
@@ -95,8 +139,9 @@ impl Delivery {
         partition: TopicPartition,
         index: i32,
         timestamp: i64,
+        is_observed: bool,
     ) -> Self {
-        Self { outcome, partition, index, timestamp, waker: None }
+        Self { outcome, partition, index, timestamp, waker: None, is_observed }
     }
 
     /// Returns the partition that the record was assigned to. It is known before the delivery resolves.
@@ -122,6 +167,14 @@ pub(crate) fn record_metadata(
     })
 }
 
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        if !self.is_observed && self.outcome.lost_records.is_some() {
+            self.outcome.abandon(self.index, &self.partition);
+        }
+    }
+}
+
 impl Future for Delivery {
     type Output = Result<RecordMetadata>;
 
@@ -137,6 +190,7 @@ impl Future for Delivery {
             }
             if let Some(result) = &state.result {
                 let result = result.clone();
+                self.is_observed = true;
                 return Poll::Ready(record_metadata(result, &self.partition, self.index, self.timestamp));
             }
             match self.waker {

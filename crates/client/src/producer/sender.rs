@@ -199,7 +199,7 @@ impl Sender {
         link.in_flight += 1;
         let records = batches.iter_mut().map(|batch| batch.bytes(&mut self.compressors)).collect();
         let timeout = self.options.request_timeout;
-        let mut request = produce_request(&self.cluster, &batches, records, &self.options);
+        let mut request = produce_request(&batches, records, &self.options);
         request.transactional_id.clone_from(&self.shared.transactional_id);
         let event_sender = self.event_sender.clone();
         let version = match version_for(&connection, &request) {

@@ -172,7 +172,7 @@ fn learn_leader(cluster: &Cluster, key: PartitionKey, (leader, epoch): (i32, i32
     let Some(broker) = brokers.iter().find(|broker| broker.id.0 == leader) else { return };
     if let Some(name) = cluster.metadata().name_of(key.0) {
         let partition = TopicPartition::new(name.clone(), key.1);
-        cluster.learn_leader(&partition, broker.id, LeaderEpoch(epoch), Some(broker.clone()));
+        cluster.learn_leader(&partition, key.0, broker.id, LeaderEpoch(epoch), Some(broker.clone()));
     }
 }
 

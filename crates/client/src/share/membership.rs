@@ -17,9 +17,9 @@ use super::acknowledgement::PartitionKey;
 use super::fetcher::millis;
 use super::options::ShareConsumerOptions;
 use crate::cluster::{Backoff, Cluster};
-use crate::consumer::MAX_POLL_TIMEOUT;
 use crate::coordinator_lookup::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
+use crate::options::MAX_DURATION;
 
 const JOINING_EPOCH: i32 = 0;
 const LEAVING_EPOCH: i32 = -1;
@@ -55,7 +55,7 @@ impl ShareMember {
     ) -> Self {
         Self {
             retry: cluster.backoff(),
-            unassigned: Backoff::new(FIRST_INTERVAL, MAX_POLL_TIMEOUT),
+            unassigned: Backoff::new(FIRST_INTERVAL, MAX_DURATION),
             coordinator: Coordinator::new(cluster, CoordinatorType::Group, options.group_id.clone()),
             shared,
             group_id: options.group_id.clone(),
@@ -73,7 +73,7 @@ impl ShareMember {
             let topics = subscription.borrow_and_update().clone();
             let wait = if topics.is_empty() {
                 self.leave().await;
-                MAX_POLL_TIMEOUT
+                MAX_DURATION
             } else {
                 self.heartbeat(topics).await.unwrap_or_else(|error| self.on_error(error))
             };

@@ -23,8 +23,8 @@ use super::acquired_records::{Decoder, Delivery};
 use super::options::{AcquireMode, ShareConsumerOptions};
 use super::session::{Partitions, Request, ShareSession};
 use crate::cluster::{Backoff, Metadata};
-use crate::consumer::MAX_POLL_TIMEOUT;
 use crate::error::{Error, Result};
+use crate::options::MAX_DURATION;
 use crate::record::TopicPartition;
 
 /// The fetch wait time in `record_limit` mode while another leader may have records.
@@ -72,6 +72,8 @@ pub(super) struct ShareConsumeState {
     pub(super) error: Option<Error>,
     pub(super) lock_timeout: Option<Duration>,
     pub(super) results: Option<mpsc::UnboundedSender<Acknowledged>>,
+    /// The first acknowledgement that failed while closing and whose result had no receiver.
+    pub(super) close_error: Option<Error>,
     is_polling: bool,
     /// Whether a poll found no records since the last plan, so that a poll with a zero timeout still causes a
     /// fetch.
@@ -96,6 +98,7 @@ impl ShareConsumeState {
             error: None,
             lock_timeout: None,
             results: None,
+            close_error: None,
             is_polling: false,
             has_polled: false,
             is_closing: false,
@@ -140,6 +143,14 @@ impl ShareConsumeState {
 
     pub(super) fn close(&mut self) {
         self.is_closing = true;
+    }
+
+    /// Returns whether acknowledgements of records are queued or in flight.
+    pub(super) fn has_pending_acknowledgements(&self) -> bool {
+        let sessions = self.sessions.values();
+        let pending =
+            sessions.flat_map(|session| session.queued.iter().chain(session.in_flight.iter().flatten()));
+        pending.flat_map(|sent| &sent.ranges).any(|range| range.outcome.is_some())
     }
 
     /// Queues the unsent acknowledgements of a delivery, and returns a receiver for each partition's result.
@@ -276,7 +287,7 @@ impl ShareConsumeState {
         } else {
             session.backoff.reset();
         }
-        let expires = now + self.lock_timeout.unwrap_or(MAX_POLL_TIMEOUT);
+        let expires = now + self.lock_timeout.unwrap_or(MAX_DURATION);
         let mut delivery = Delivery::new(node, session.generation, expires, held);
         self.sessions.insert(node, session);
         if records.is_empty() {
@@ -312,7 +323,7 @@ impl ShareConsumeState {
         }
     }
 
-    fn complete(&self, sent: Acknowledgements, result: Result<()>) {
+    fn complete(&mut self, sent: Acknowledgements, result: Result<()>) {
         if let Err(error) = &result {
             tracing::warn!(partition = %sent.partition, %error, "acknowledgement failed");
         }
@@ -323,7 +334,13 @@ impl ShareConsumeState {
                     results.send(Acknowledged { partition: sent.partition, offsets, result: result.clone() });
             }
         }
-        let _ = sent.done.send(result);
+        let has_channel = self.results.as_ref().is_some_and(|results| !results.is_closed());
+        if let Err(Err(error)) = sent.done.send(result)
+            && self.is_closing
+            && !has_channel
+        {
+            self.close_error.get_or_insert(error);
+        }
     }
 }
 

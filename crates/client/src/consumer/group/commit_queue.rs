@@ -11,13 +11,14 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::offset_requests::CommitFailure;
-use super::{Group, Offsets};
+use super::{Group, TopicOffsets};
+use crate::callback::run_callback;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
 /// A queued offset commit and its completion callback.
 pub(in super::super) struct PendingCommit {
-    pub(in super::super) offsets: Offsets,
+    pub(in super::super) offsets: TopicOffsets,
     /// The assignment epoch in which the offsets were consumed. `None` for manually assigned partitions,
     /// which are committed without a member ID.
     pub(in super::super) assignment_epoch: Option<u64>,
@@ -25,7 +26,28 @@ pub(in super::super) struct PendingCommit {
     pub(in super::super) deadline: Option<Instant>,
     /// Whether this is an auto-commit, which is not retried for a deleted topic.
     pub(in super::super) automatic: bool,
-    pub(in super::super) then: Box<dyn FnOnce(Result<()>) + Send>,
+    pub(in super::super) then: CommitCallback,
+}
+
+/// A callback that is called once: with the commit's result, or with [`Error::Closed`] if it is dropped.
+pub(in super::super) struct CommitCallback(Option<Box<dyn FnOnce(Result<()>) + Send>>);
+
+impl CommitCallback {
+    pub(in super::super) fn new(callback: impl FnOnce(Result<()>) + Send + 'static) -> Self {
+        Self(Some(Box::new(callback)))
+    }
+
+    fn call(&mut self, result: Result<()>) {
+        if let Some(callback) = self.0.take() {
+            run_callback("commit_async", || callback(result));
+        }
+    }
+}
+
+impl Drop for CommitCallback {
+    fn drop(&mut self) {
+        self.call(Err(Error::Closed));
+    }
 }
 
 pub(in super::super) struct CommitTask {
@@ -46,21 +68,23 @@ impl CommitTask {
     /// Runs until the consumer is dropped.
     pub(in super::super) async fn run(mut self) {
         while let Some(commit) = self.queue.recv().await {
-            let PendingCommit { offsets, assignment_epoch, deadline, automatic, then } = commit;
+            let PendingCommit { mut offsets, assignment_epoch, deadline, automatic, mut then } = commit;
             let result = match offsets.is_empty() {
                 true => Ok(()),
-                false => self.commit(&offsets, assignment_epoch, deadline, automatic).await,
+                false => self.commit(&mut offsets, assignment_epoch, deadline, automatic).await,
             };
+            // The consumer has reset these positions, so only the application's own offsets are an error.
+            let result = result.and_then(|()| if automatic { Ok(()) } else { offsets.check_complete() });
             if let Err(error) = &result {
                 tracing::debug!(group = self.group.group_id, %error, ?offsets, "not committed");
             }
-            then(result);
+            then.call(result);
         }
     }
 
     async fn commit(
         &self,
-        offsets: &Offsets,
+        offsets: &mut TopicOffsets,
         assignment_epoch: Option<u64>,
         deadline: Option<Instant>,
         automatic: bool,

@@ -57,6 +57,39 @@ impl OffsetAndMetadata {
 /// Offsets by partition.
 pub(in super::super) type Offsets = HashMap<TopicPartition, OffsetAndMetadata>;
 
+/// Offsets to commit, with the IDs of the topics that they belong to.
+#[derive(Debug, Default)]
+pub(in super::super) struct TopicOffsets {
+    pub(in super::super) offsets: Offsets,
+    /// Has no entry for a topic whose ID is unknown.
+    pub(in super::super) topic_ids: HashMap<Arc<str>, TopicId>,
+    /// Partitions that were removed from `offsets` because their offset belongs to a deleted topic.
+    pub(in super::super) stale: Vec<TopicPartition>,
+}
+
+impl TopicOffsets {
+    pub(super) fn is_empty(&self) -> bool {
+        self.offsets.is_empty()
+    }
+
+    /// Fails if offsets were left out.
+    pub(super) fn check_complete(&self) -> Result<()> {
+        let Some(partition) = self.stale.iter().min() else { return Ok(()) };
+        Err(Error::Invalid(format!(
+            "The offset of partition {partition} was not committed: its topic was deleted and created again."
+        )))
+    }
+
+    fn remove_recreated(&mut self, metadata: &Metadata) {
+        let is_recreated = |topic: &str| {
+            let current = metadata.topic_id(topic);
+            current != TopicId::ZERO && self.topic_ids.get(topic).is_some_and(|id| *id != current)
+        };
+        let removed = self.offsets.extract_if(|partition, _| is_recreated(&partition.topic));
+        self.stale.extend(removed.map(|(partition, _)| partition));
+    }
+}
+
 /// The error of one commit attempt.
 pub(super) struct CommitFailure {
     pub(super) error: Error,
@@ -72,29 +105,38 @@ impl From<Error> for CommitFailure {
 
 impl Group {
     /// Sends one OffsetCommit request: as a member if `assignment_epoch` is given, and otherwise without a
-    /// member ID.
+    /// member ID. Leaves out the offsets of topics that have been re-created.
     pub(super) async fn commit_once(
         &self,
         cluster: &Cluster,
-        offsets: &Offsets,
+        offsets: &mut TopicOffsets,
         assignment_epoch: Option<u64>,
     ) -> std::result::Result<(), CommitFailure> {
         let (member_id, epoch) = assignment_epoch
             .map_or(Ok((String::new(), -1)), |assignment_epoch| self.committer(assignment_epoch))?;
         let (node, connection) = self.coordinator.connection().await?;
-        let (metadata, time) = (cluster.metadata(), cluster.options().request_timeout);
-        let names = offsets.keys().map(|partition| &partition.topic);
-        let best = connection.version_of::<OffsetCommitRequest>()?;
+        let mut version = connection.version_of::<OffsetCommitRequest>()?;
+        if !offsets.offsets.keys().all(|partition| offsets.topic_ids.contains_key(&partition.topic)) {
+            version = version.min(FIRST_VERSION_WITH_TOPIC_IDS - 1);
+        }
+        // The coordinator cannot check the topic IDs in this version.
+        if version < FIRST_VERSION_WITH_TOPIC_IDS && !offsets.topic_ids.is_empty() {
+            cluster.force_refresh().await?;
+        }
+        offsets.remove_recreated(&cluster.metadata());
+        if offsets.is_empty() {
+            return Ok(());
+        }
         let instance_id = self.options.group.group_instance_id.clone().filter(|_| assignment_epoch.is_some());
         let request = OffsetCommitRequest {
             group_id: self.group_id.clone(),
             generation_id_or_member_epoch: epoch,
             member_id,
             group_instance_id: instance_id,
-            topics: commit_topics(&metadata, offsets),
+            topics: commit_topics(offsets),
             ..Default::default()
         };
-        let response = connection.call_as(version_with(&metadata, names, best), &request, time).await;
+        let response = connection.call_as(version, &request, cluster.options().request_timeout).await;
         let response = response.inspect_err(|_| self.coordinator.mark_unknown(node))?;
         let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         let Some(code) = rows.map(|row| row.error_code).find(|code| !code.is_none()) else { return Ok(()) };
@@ -164,7 +206,7 @@ impl Group {
         if version >= FIRST_VERSION_WITH_GROUPS {
             let row = |(name, partition_indexes): (&Arc<str>, Vec<i32>)| OffsetFetchRequestTopics {
                 name: name.to_string(),
-                topic_id: id_of(&metadata, name).0,
+                topic_id: metadata.topic_id(name).0,
                 partition_indexes,
             };
             request.groups = vec![OffsetFetchRequestGroup {
@@ -201,19 +243,15 @@ fn commit_error_message(code: ErrorCode) -> Option<String> {
     Some(text.to_owned())
 }
 
-fn id_of(metadata: &Metadata, topic: &str) -> TopicId {
-    metadata.topics.get(topic).map_or(TopicId::ZERO, |topic| topic.id)
-}
-
 /// Returns the highest version up to `best`, avoiding topic IDs if any topic's ID is unknown.
 fn version_with<'a>(metadata: &Metadata, mut names: impl Iterator<Item = &'a Arc<str>>, best: i16) -> i16 {
-    let named = names.all(|name| id_of(metadata, name) != TopicId::ZERO);
+    let named = names.all(|name| metadata.topic_id(name) != TopicId::ZERO);
     if named { best } else { best.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) }
 }
 
-fn commit_topics(metadata: &Metadata, offsets: &Offsets) -> Vec<OffsetCommitRequestTopic> {
+fn commit_topics(offsets: &TopicOffsets) -> Vec<OffsetCommitRequestTopic> {
     let mut topics: BTreeMap<&Arc<str>, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-    for (partition, committed) in offsets {
+    for (partition, committed) in &offsets.offsets {
         topics.entry(&partition.topic).or_default().push(OffsetCommitRequestPartition {
             partition_index: partition.partition.0,
             committed_offset: committed.offset.0,
@@ -223,7 +261,7 @@ fn commit_topics(metadata: &Metadata, offsets: &Offsets) -> Vec<OffsetCommitRequ
     }
     let row = |(name, partitions): (&Arc<str>, Vec<_>)| OffsetCommitRequestTopic {
         name: name.to_string(),
-        topic_id: id_of(metadata, name).0,
+        topic_id: offsets.topic_ids.get(name).copied().unwrap_or_default().0,
         partitions,
     };
     topics.into_iter().map(row).collect()

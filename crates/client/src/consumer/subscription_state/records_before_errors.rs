@@ -24,15 +24,19 @@ impl SubscriptionState {
             if assigned.paused {
                 continue;
             }
+            let before = records.len();
             while records.len() < max_records {
                 match assigned.next(&partition, &mut self.decompressors) {
                     Ok(Some(record)) => records.push(record),
                     Ok(None) => break,
                     Err(error) => {
-                        assigned.error = Some(error.at(&partition, assigned.offset()));
+                        assigned.stop(error.at(&partition, assigned.offset()));
                         break;
                     }
                 }
+            }
+            if records.len() > before {
+                assigned.returned_topic_id = self.topics.get(&partition.topic).map(|topic| topic.id);
             }
             if records.is_empty() {
                 if let Some(error) = &assigned.error {

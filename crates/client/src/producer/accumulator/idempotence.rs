@@ -55,6 +55,11 @@ impl SequenceTracker {
         self.epoch_bump_pending
     }
 
+    /// Requests an epoch bump if the partition has a producer ID.
+    pub(super) fn restart(&mut self) {
+        self.epoch_bump_pending |= self.producer.is_some();
+    }
+
     /// Returns whether a new batch may be sent. Nothing may follow an epoch's first batch until that is
     /// acknowledged: a broker accepts any sequence number from an unknown producer, so it could append the
     /// second batch without the first.

@@ -5,6 +5,7 @@ mod linger;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use base::ids::TopicId;
 use tokio::time::Instant;
 
 use super::AccumulatorSettings;
@@ -18,6 +19,8 @@ const MAX_INITIAL_CAPACITY: usize = 64 * 1024;
 #[derive(Debug)]
 pub(super) struct PartitionQueue {
     pub(super) partition: TopicPartition,
+    /// The last known ID of the topic.
+    topic_id: TopicId,
     /// Queued batches, sorted by ID.
     pub(super) queued: VecDeque<ProducerBatch>,
     /// IDs of the batches in flight.
@@ -31,6 +34,7 @@ impl PartitionQueue {
     pub(super) fn new(partition: TopicPartition) -> Self {
         Self {
             partition,
+            topic_id: TopicId::ZERO,
             queued: VecDeque::new(),
             in_flight: Vec::new(),
             not_before: None,
@@ -56,10 +60,24 @@ impl PartitionQueue {
         now: Instant,
     ) -> &ProducerBatch {
         let capacity = settings.batch_size.min(MAX_INITIAL_CAPACITY);
-        let batch = ProducerBatch::new(self.partition.clone(), serial, settings.compression, capacity, now)
+        let (partition, lost_records) = (self.partition.clone(), settings.lost_records.clone());
+        let batch = ProducerBatch::new(partition, serial, settings.compression, capacity, now, lost_records)
             .in_transaction(settings.transactional);
         self.queued.push_back(batch);
         self.queued.back().expect("a batch was just pushed")
+    }
+
+    /// Sets the ID that batches are sent to. A re-created topic has no producer state and accepts any
+    /// sequence number first, so the sequence restarts once no batch is in flight. In a transaction only the
+    /// coordinator can restart it.
+    pub(super) fn set_topic_id(&mut self, id: TopicId, settings: &AccumulatorSettings) {
+        if id == TopicId::ZERO {
+            return;
+        }
+        let old = std::mem::replace(&mut self.topic_id, id);
+        if old != TopicId::ZERO && old != id && !settings.transactional {
+            self.sequences.restart();
+        }
     }
 
     /// Resets the sequence numbers for a new producer epoch.
@@ -100,6 +118,7 @@ impl PartitionQueue {
             self.sequences.assign_sequence(&mut batch);
         }
         batch.attempts += 1;
+        batch.topic_id = self.topic_id;
         self.in_flight.push(batch.id);
         self.not_before = None;
         batch

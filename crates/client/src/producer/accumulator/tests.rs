@@ -25,6 +25,8 @@ impl Fixture {
             max_request_size: 1000,
             idempotent,
             transactional: false,
+            one_batch_in_flight: false,
+            lost_records: None,
         };
         let partition = |partition_index| MetadataResponsePartition {
             partition_index,

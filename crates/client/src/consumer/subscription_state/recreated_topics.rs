@@ -1,0 +1,121 @@
+//! Detects that a topic was deleted and created again, by its topic ID (KIP-516). No I/O.
+//!
+//! Invariant: a position belongs to one topic ID. It is fetched from and committed under that ID only, and is
+//! reset when the ID changes (tests in `tests/it/recreated_topic.rs`).
+//!
+//! A newly assigned topic has no ID until the next metadata update or successful fetch, because the cached
+//! metadata may describe a topic that was deleted before the assignment.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use base::error_code::ErrorCode;
+use base::ids::{Offset, TopicId};
+
+use super::{Position, SubscriptionState, TopicPartitionState};
+use crate::admin::OffsetSpec;
+use crate::cluster::Metadata;
+use crate::consumer::AutoOffsetReset;
+use crate::error::Error;
+use crate::record::TopicPartition;
+
+/// The ID of the topic that a consumer's positions belong to.
+pub(super) struct TopicIdentity {
+    pub(super) id: TopicId,
+    /// The previous ID and its positions, if the topic was re-created. A lagging broker can report a deleted
+    /// topic's ID, so a change may be reverted.
+    previous: Option<(TopicId, HashMap<TopicPartition, Offset>)>,
+}
+
+impl SubscriptionState {
+    /// Resets the partitions of every topic whose ID has changed. Returns whether there was one.
+    pub(in crate::consumer) fn on_metadata(&mut self, metadata: &Metadata, reset: AutoOffsetReset) -> bool {
+        if std::mem::replace(&mut self.metadata_version, metadata.version) == metadata.version {
+            return false;
+        }
+        let assigned = self.partitions.keys().map(|partition| &partition.topic);
+        let names: BTreeSet<_> =
+            assigned.chain(&self.subscribed).chain(self.topics.keys()).cloned().collect();
+        let mut has_changed = false;
+        for name in names {
+            let id = metadata.topic_id(&name);
+            if !self.adopt_topic_id(&name, id) {
+                self.on_recreated(&name, id, reset);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    /// Records a topic's ID if none is known. Returns false if a different one is known.
+    pub(in crate::consumer) fn adopt_topic_id(&mut self, topic: &Arc<str>, id: TopicId) -> bool {
+        id == TopicId::ZERO
+            || self.topics.entry(topic.clone()).or_insert(TopicIdentity { id, previous: None }).id == id
+    }
+
+    /// Returns the ID that the topic's positions belong to, if it is known.
+    pub(in crate::consumer) fn topic_id(&self, topic: &str) -> Option<TopicId> {
+        self.topics.get(topic).map(|topic| topic.id)
+    }
+
+    /// Forgets the IDs of topics without an assigned partition. A rebalance must not do this, because a
+    /// group revokes the partitions of a deleted topic and assigns those of the new one.
+    pub(in crate::consumer) fn forget_unassigned_topics(&mut self) {
+        let assigned: BTreeSet<_> = self.partitions.keys().map(|partition| &partition.topic).collect();
+        self.topics.retain(|name, _| assigned.contains(name));
+    }
+
+    /// Returns where a partition without a committed offset starts. All records of a topic that was
+    /// re-created while the consumer ran are new to it, so `latest` does not skip them.
+    pub(in crate::consumer) fn initial_position(&self, topic: &str, reset: AutoOffsetReset) -> Position {
+        match reset {
+            AutoOffsetReset::Latest if self.was_recreated(topic) => {
+                Position::Unresolved(OffsetSpec::Earliest)
+            }
+            _ => reset.spec().map_or(Position::Missing, Position::Unresolved),
+        }
+    }
+
+    /// Returns whether an offset from the application must stem from a deleted topic: the topic was
+    /// re-created, and the consumer has not reached this offset in the new one.
+    pub(in crate::consumer) fn is_stale_offset(&self, partition: &TopicPartition, offset: Offset) -> bool {
+        self.was_recreated(&partition.topic)
+            && offset > self.partitions.get(partition).map_or(Offset::NONE, TopicPartitionState::offset)
+    }
+
+    fn was_recreated(&self, topic: &str) -> bool {
+        self.topics.get(topic).is_some_and(|topic| topic.previous.is_some())
+    }
+
+    fn on_recreated(&mut self, topic: &Arc<str>, id: TopicId, reset: AutoOffsetReset) {
+        let of_topic = self.partitions.iter().filter(|(partition, _)| partition.topic == *topic);
+        let positions = of_topic.map(|(partition, assigned)| (partition.clone(), assigned.offset()));
+        let positions = positions.filter(|(_, offset)| *offset != Offset::NONE).collect();
+        let identity = self.topics.get_mut(topic).expect("only a known ID can change");
+        let old_id = std::mem::replace(&mut identity.id, id);
+        let previous = identity.previous.replace((old_id, positions));
+        let restored = previous.filter(|(previous, _)| *previous == id).unwrap_or_default().1;
+        tracing::warn!(%topic, %old_id, new_id = %id, "the topic was re-created: resetting its positions");
+        let start = self.initial_position(topic, reset);
+        for (partition, assigned) in self.partitions.iter_mut().filter(|(key, _)| key.topic == *topic) {
+            self.versions += 1;
+            let (position, is_reset) = match (restored.get(partition), assigned.position) {
+                (Some(offset), _) => (Position::At(*offset), false),
+                (None, kept @ (Position::Committed | Position::Unresolved(OffsetSpec::Earliest))) => {
+                    (kept, false)
+                }
+                (None, _) => (start, true),
+            };
+            assigned.move_to(position, self.versions);
+            assigned.clear_preferred_replica();
+            (assigned.high_watermark, assigned.last_stable_offset) = (Offset::NONE, Offset::NONE);
+            if is_reset && position == Position::Missing {
+                let text = format!(
+                    "Topic {topic} was deleted and created again, so the position of partition {partition} is \
+                     invalid, and auto.offset.reset is none"
+                );
+                assigned.error = Some(Error::refused(ErrorCode::OFFSET_OUT_OF_RANGE, Some(text)));
+            }
+        }
+    }
+}
