@@ -23,6 +23,12 @@ async fn send_across(
     let mut options = Producer::builder(&cluster.address()).linger(Duration::ZERO);
     configure(&mut options);
     let producer = options.build().await.unwrap();
+    // Metadata must come from the other broker, or its response would wait behind the one for `b`.
+    for node in 0..2 {
+        producer.cluster().connection(base::ids::NodeId(node)).await.unwrap();
+    }
+    let is_first = producer.cluster().any_connection().await.unwrap().address() == cluster.address();
+    cluster.state().leader = i32::from(is_first);
     let send = async |value: &'static str| producer.send(Record::new("t").value(value)).await.unwrap();
     send("a").await.await.unwrap();
     cluster.state().produce_error = Some(error);
@@ -46,7 +52,7 @@ async fn send_across(
 async fn one_request_in_flight_keeps_the_order_across_a_leader_change() {
     let configure =
         |options: &mut ProducerOptions| (options.max_in_flight, options.idempotence) = (1, Some(false));
-    let change = |state: &mut State| (state.leader, state.leader_epoch) = (1, 1);
+    let change = |state: &mut State| (state.leader, state.leader_epoch) = (1 - state.leader, 1);
     let accepted = send_across(configure, ErrorCode::NOT_LEADER_OR_FOLLOWER, change).await;
     assert_eq!(accepted.iter().map(|(value, _)| value).collect::<Vec<_>>(), ["a", "b", "c"]);
 }
