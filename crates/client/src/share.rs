@@ -278,7 +278,7 @@ impl Drop for ShareConsumer {
         if has_unsent || self.shared.state().has_pending_acknowledgements() {
             tracing::warn!(
                 group = self.options.group_id,
-                "a share consumer was dropped with unconfirmed acknowledgements: records may be delivered again"
+                "a share consumer was dropped with unconfirmed acknowledgements: records may be redelivered"
             );
         }
     }

@@ -413,7 +413,7 @@ impl Transaction<'_> {
         };
         self.producer.pending_positions = read.iter().map(position).collect();
         if let Some(group) = consumer.group_metadata() {
-            // TxnOffsetCommit has no topic IDs, so the coordinator would apply these offsets to a re-created topic.
+            // TxnOffsetCommit has no topic IDs, so these offsets would apply to a re-created topic.
             let cluster = consumer.cluster();
             cluster.retry("asking for metadata", || cluster.force_refresh()).await?;
             let metadata = cluster.metadata();

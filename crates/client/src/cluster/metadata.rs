@@ -2,8 +2,8 @@
 //!
 //! Invariant: while a partition stays cached under one topic ID, its leader epoch never decreases (KIP-320),
 //! so a lagging broker cannot restore a former leader (tests `a_leader_epoch_never_goes_back` and
-//! `a_leader_hint_is_applied_only_with_a_newer_epoch`). The epochs outlast a topic error if the topic has an ID
-//! (test `leader_epochs_outlast_a_topic_error`), and are discarded when the ID changes.
+//! `a_leader_hint_is_applied_only_with_a_newer_epoch`). The epochs outlast a topic error if the topic has an
+//! ID (test `leader_epochs_outlast_a_topic_error`), and are discarded when the ID changes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

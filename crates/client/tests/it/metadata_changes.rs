@@ -12,8 +12,8 @@ use wire::record::Records;
 use crate::changing_cluster::{ChangingCluster, State};
 use crate::node::TIMEOUT;
 
-/// Sends `b` and `c`, with `change` in between, while `b` is in flight and about to fail with `error`. Returns
-/// the accepted values with their sequence numbers.
+/// Sends `b` and `c`, with `change` in between, while `b` is in flight and about to fail with `error`.
+/// Returns the accepted values with their sequence numbers.
 async fn send_across(
     configure: impl FnOnce(&mut ProducerOptions),
     error: ErrorCode,

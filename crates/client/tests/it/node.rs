@@ -17,10 +17,12 @@ impl Node {
     /// Returns `None` if the binary is not built.
     pub(crate) fn start() -> Option<Self> {
         let properties = "auto.create.topics.enable=false\n\
-                          group.consumer.min.heartbeat.interval.ms=100\ngroup.consumer.heartbeat.interval.ms=100\n\
+                          group.consumer.min.heartbeat.interval.ms=100\n\
+                          group.consumer.heartbeat.interval.ms=100\n\
                           group.share.min.heartbeat.interval.ms=100\ngroup.share.heartbeat.interval.ms=100\n\
                           share.coordinator.state.topic.replication.factor=1\n\
-                          share.coordinator.state.topic.min.isr=1\nshare.coordinator.state.topic.num.partitions=1";
+                          share.coordinator.state.topic.min.isr=1\n\
+                          share.coordinator.state.topic.num.partitions=1";
         let folder = tempfile::tempdir().unwrap();
         Some(Self {
             node: SingleNode::start(&testkit::ottla_binary()?, folder.path(), properties),

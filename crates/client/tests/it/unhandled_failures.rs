@@ -78,7 +78,11 @@ async fn a_failure_is_reported_once() {
     assert_lost(producer.try_flush().await, 1);
     // A timeout polls the delivery before it drops it.
     let delivery = producer.send(too_large()).await.unwrap();
-    tokio::select! { biased; _ = delivery => panic!("the sender has not run"), () = std::future::ready(()) => {} }
+    tokio::select! {
+        biased;
+        _ = delivery => panic!("the sender has not run"),
+        () = std::future::ready(()) => {}
+    }
     assert_lost(producer.clone().try_flush().await, 1);
     assert_eq!((producer.close().await, logged_as_lost()), (Ok(()), 0));
 }

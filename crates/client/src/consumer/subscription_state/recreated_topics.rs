@@ -111,8 +111,8 @@ impl SubscriptionState {
             (assigned.high_watermark, assigned.last_stable_offset) = (Offset::NONE, Offset::NONE);
             if is_reset && position == Position::Missing {
                 let text = format!(
-                    "Topic {topic} was deleted and created again, so the position of partition {partition} is \
-                     invalid, and auto.offset.reset is none"
+                    "Topic {topic} was deleted and created again, so the position of partition {partition} \
+                     is invalid, and auto.offset.reset is none"
                 );
                 assigned.error = Some(Error::refused(ErrorCode::OFFSET_OUT_OF_RANGE, Some(text)));
             }
