@@ -41,7 +41,6 @@ pub(crate) struct Instance {
 /// This instance's partitions of a store, read-only. They change with each rebalance.
 struct Local<'a, K, V> {
     instance: Instance,
-    /// Handles do not borrow the application. The lifetime remains for programs that name it.
     lifetime: PhantomData<&'a ()>,
     name: String,
     topic: String,
@@ -49,10 +48,10 @@ struct Local<'a, K, V> {
     values: SerdeRef<V>,
 }
 
-impl<K, V> Clone for Local<'_, K, V> {
-    fn clone(&self) -> Self {
+impl<K, V> Local<'_, K, V> {
+    fn detached(&self) -> Local<'static, K, V> {
         let (instance, name, topic) = (self.instance.clone(), self.name.clone(), self.topic.clone());
-        Self {
+        Local {
             instance,
             lifetime: PhantomData,
             name,
@@ -128,7 +127,7 @@ impl Instance {
         &self,
         name: &str,
         fits: impl Fn(&Layout) -> bool,
-    ) -> Result<Local<'static, K, V>> {
+    ) -> Result<Local<'_, K, V>> {
         let topology = &self.shared.topology;
         match topology.store(name) {
             Some(spec) if fits(&spec.layout) => {}
@@ -150,7 +149,7 @@ impl Instance {
     pub(crate) fn key_value_store<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
-    ) -> Result<ReadOnlyKeyValueStore<'static, K, V>> {
+    ) -> Result<ReadOnlyKeyValueStore<'_, K, V>> {
         let fits = |layout: &Layout| matches!(layout, Layout::KeyValue | Layout::Versioned { .. });
         self.local(name, fits).map(ReadOnlyKeyValueStore)
     }
@@ -158,31 +157,31 @@ impl Instance {
     pub(crate) fn window_store<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
-    ) -> Result<ReadOnlyWindowStore<'static, K, V>> {
+    ) -> Result<ReadOnlyWindowStore<'_, K, V>> {
         self.local(name, |layout| matches!(layout, Layout::Window { .. })).map(ReadOnlyWindowStore)
     }
 }
 
 impl Streams {
-    /// Returns a read-only view of the named key-value store. It can be cloned, and moved to another task.
+    /// Returns a read-only view of the named key-value store.
     ///
     /// # Errors
     /// [`Error::Topology`] if the store does not exist or is windowed.
     pub fn key_value_store<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
-    ) -> Result<ReadOnlyKeyValueStore<'static, K, V>> {
+    ) -> Result<ReadOnlyKeyValueStore<'_, K, V>> {
         self.instance.key_value_store(name)
     }
 
-    /// Returns a read-only view of the named window store. It can be cloned, and moved to another task.
+    /// Returns a read-only view of the named window store.
     ///
     /// # Errors
     /// [`Error::Topology`] if the store does not exist or is not a window store.
     pub fn window_store<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
-    ) -> Result<ReadOnlyWindowStore<'static, K, V>> {
+    ) -> Result<ReadOnlyWindowStore<'_, K, V>> {
         self.instance.window_store(name)
     }
 }
@@ -193,15 +192,29 @@ pub struct ReadOnlyKeyValueStore<'a, K, V>(Local<'a, K, V>);
 /// A read-only view of this instance's partitions of a window store.
 pub struct ReadOnlyWindowStore<'a, K, V>(Local<'a, K, V>);
 
+impl<K, V> ReadOnlyKeyValueStore<'_, K, V> {
+    /// Returns a view that does not borrow the application, and so can move to another task.
+    pub fn into_owned(self) -> ReadOnlyKeyValueStore<'static, K, V> {
+        ReadOnlyKeyValueStore(self.0.detached())
+    }
+}
+
+impl<K, V> ReadOnlyWindowStore<'_, K, V> {
+    /// Returns a view that does not borrow the application, and so can move to another task.
+    pub fn into_owned(self) -> ReadOnlyWindowStore<'static, K, V> {
+        ReadOnlyWindowStore(self.0.detached())
+    }
+}
+
 impl<K, V> Clone for ReadOnlyKeyValueStore<'_, K, V> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self(self.0.detached())
     }
 }
 
 impl<K, V> Clone for ReadOnlyWindowStore<'_, K, V> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self(self.0.detached())
     }
 }
 

@@ -18,7 +18,9 @@ async fn a_handle_moves_into_a_task_and_names_the_owner_of_a_key() {
         app.options(&[QUICK]).state_dir(state.path()).start(counting("n")).await.unwrap(),
     ];
     app.catch_up(&["in"]).await;
-    let stores = instances.each_ref().map(|instance| instance.key_value_store::<String, i64>("n").unwrap());
+    let stores = instances
+        .each_ref()
+        .map(|instance| instance.key_value_store::<String, i64>("n").unwrap().into_owned());
     for (instance, store) in instances.iter().zip(stores.clone()) {
         let local =
             async || store.owners().map_or(0, |owners| owners.iter().filter(|owner| owner.is_local).count());

@@ -20,7 +20,7 @@ const SPRING: &str = "kafka_dlt-original-";
 pub struct Writer<'a> {
     session: &'a Session,
     producer: Producer,
-    known_topics: BTreeSet<Arc<str>>,
+    partition_counts: BTreeMap<Arc<str>, usize>,
     in_flight: VecDeque<Delivery>,
     written: u64,
     last: Option<RecordMetadata>,
@@ -35,7 +35,7 @@ impl<'a> Writer<'a> {
         Ok(Self {
             session,
             producer: session.producer().await?,
-            known_topics: BTreeSet::new(),
+            partition_counts: BTreeMap::new(),
             in_flight: VecDeque::new(),
             written: 0,
             last: None,
@@ -54,10 +54,15 @@ impl<'a> Writer<'a> {
     }
 
     async fn try_send(&mut self, record: Record) -> Result<()> {
-        if !self.known_topics.contains(&record.topic) {
-            // A typing mistake must not create a topic.
-            snapshot::layout_of(self.session.admin().await?, &record.topic).await?;
-            self.known_topics.insert(record.topic.clone());
+        // A typing mistake must neither create a topic nor wait for a partition to be added.
+        let needed = record.partition.map_or(0, |index| usize::try_from(index.0).unwrap_or(0));
+        if self.partition_counts.get(&record.topic).is_none_or(|count| needed >= *count) {
+            let count = snapshot::layout_of(self.session.admin().await?, &record.topic).await?.partitions.len();
+            if needed >= count {
+                let text = format!("Topic '{}' has no partition {needed}: it has {count}.", record.topic);
+                return Err(Error::new(ErrorKind::Invalid, text));
+            }
+            self.partition_counts.insert(record.topic.clone(), count);
         }
         self.in_flight.push_back(self.producer.send(record).await?);
         self.await_all_but(IN_FLIGHT_MAX).await
