@@ -1,13 +1,13 @@
 //! Produces records and accounts for each.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use client::{ConsumerRecord, Delivery, Producer, Record, RecordMetadata};
 use serde_json::{Value as Json, json};
 
 use super::{Query, Scan};
-use crate::{Error, Result, Session, snapshot};
+use crate::{Error, ErrorKind, Result, Session, snapshot};
 
 /// The most records whose acknowledgement is not awaited.
 const IN_FLIGHT_MAX: usize = 20_000;
@@ -57,7 +57,8 @@ impl<'a> Writer<'a> {
         // A typing mistake must neither create a topic nor wait for a partition to be added.
         let needed = record.partition.map_or(0, |index| usize::try_from(index.0).unwrap_or(0));
         if self.partition_counts.get(&record.topic).is_none_or(|count| needed >= *count) {
-            let count = snapshot::layout_of(self.session.admin().await?, &record.topic).await?.partitions.len();
+            let count =
+                snapshot::layout_of(self.session.admin().await?, &record.topic).await?.partitions.len();
             if needed >= count {
                 let text = format!("Topic '{}' has no partition {needed}: it has {count}.", record.topic);
                 return Err(Error::new(ErrorKind::Invalid, text));
