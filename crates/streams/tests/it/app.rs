@@ -109,7 +109,7 @@ impl App {
         self.node.send(records.into_iter()).await;
     }
 
-    async fn group(&self) -> Consumer {
+    pub(crate) async fn group(&self) -> Consumer {
         Consumer::builder(&self.node.address()).group_id("app").auto_commit(false).build().await.unwrap()
     }
 

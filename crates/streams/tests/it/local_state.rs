@@ -142,3 +142,35 @@ fn store_options_without_effect_are_refused() {
     });
     assert!(short.contains("must be no smaller"));
 }
+
+/// Earlier releases wrote no origin, no stream time into the file, and only the partition time with the offsets.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_state_of_an_earlier_release_continues_without_a_restore() {
+    use base64::Engine as _;
+    use redb::{ReadableTable, TableDefinition};
+
+    let Some(app) = App::new(&["in"]).await else { return };
+    let topology = topology(|builder| write_windows(&per_minute(builder)));
+    app.send([0, 1, 61].map(|second| at(second, "in", "a", "").partition(0))).await;
+    app.run(&[], &topology, &["in"]).await;
+
+    let file = redb::Database::open(app.state.path().join("app/0_0/n.redb")).unwrap();
+    let write = file.begin_write().unwrap();
+    assert!(write.delete_table(TableDefinition::<(), &str>::new("origin")).unwrap());
+    let mut entries = write.open_table(TableDefinition::<&[u8], &[u8]>::new("entries")).unwrap();
+    let metadata = entries.get(&[2][..]).unwrap().unwrap().value()[..16].to_vec();
+    entries.insert(&[2][..], &metadata[..]).unwrap();
+    drop(entries);
+    write.commit().unwrap();
+    drop(file);
+    let time = at(61, "in", "", "").timestamp.unwrap();
+    let metadata = base64::prelude::BASE64_STANDARD.encode([&[2][..], &time.to_be_bytes()].concat());
+    let next = client::OffsetAndMetadata { metadata, ..client::OffsetAndMetadata::new(client::Offset(3)) };
+    app.group().await.commit_offsets([(client::TopicPartition::new("in", 0), next)].into()).await.unwrap();
+
+    app.send([2, 62].map(|second| at(second, "in", "a", "").partition(0))).await;
+    let streams = app.start(&[], &topology).await;
+    app.catch_up(&["in"]).await;
+    assert_eq!(app.values().await, ["1", "2", "1", "2"]);
+    assert!(streams.metrics().iter().any(|metric| (metric.name, metric.value) == ("restore-total", 0)));
+}
