@@ -40,6 +40,16 @@ pub(crate) struct Share {
     pub(crate) hosts: Hosts,
 }
 
+impl Share {
+    /// Returns the hosts. A static member inherits its assignment, which may name it by an earlier process id.
+    pub(crate) fn hosts_seen_by(&self, process: &str) -> Hosts {
+        let name = |id: &str, host: &Host| {
+            if host.active.is_disjoint(&self.active) { id } else { process }.to_owned()
+        };
+        self.hosts.iter().map(|(id, host)| (name(id, host), host.clone())).collect()
+    }
+}
+
 /// The instances of an application, by process id.
 pub(crate) type Hosts = BTreeMap<String, Host>;
 

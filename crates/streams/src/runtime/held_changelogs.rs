@@ -18,11 +18,13 @@ struct Batch<T> {
     outputs: Arc<()>,
     records: Vec<(Record, T)>,
     bytes: usize,
+    /// The records before this index keep their order.
+    ordered: usize,
 }
 
 impl<T> Default for Batch<T> {
     fn default() -> Self {
-        Self { outputs: Arc::default(), records: Vec::new(), bytes: 0 }
+        Self { outputs: Arc::default(), records: Vec::new(), bytes: 0, ordered: 0 }
     }
 }
 
@@ -48,6 +50,23 @@ impl<T> HeldChangelogs<T> {
         let data: usize = [&record.key, &record.value].into_iter().flatten().map(Bytes::len).sum();
         self.open.bytes += size_of::<(Record, T)>() + data;
         self.open.records.push((record, with));
+    }
+
+    /// Holds a merged session before the deletions of its parts, which precede it. A crash in between then leaves
+    /// the records counted twice, and not lost.
+    pub(super) fn hold_session(&mut self, record: Record, with: T) {
+        if record.value.is_none() {
+            return self.hold(record, with);
+        }
+        let is_part = |(held, _): &&(Record, T)| {
+            held.value.is_none() && held.topic == record.topic && held.partition == record.partition
+        };
+        let parts = self.open.records[self.open.ordered..].iter().rev().take_while(is_part).count();
+        let mut deletions = self.open.records.split_off(self.open.records.len() - parts);
+        deletions.retain(|(deletion, _)| deletion.key != record.key);
+        self.hold(record, with);
+        self.open.records.append(&mut deletions);
+        self.open.ordered = self.open.records.len();
     }
 
     /// Ends a batch. All output that its records cause must have been sent.
@@ -78,6 +97,18 @@ impl<T> HeldChangelogs<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_merged_session_precedes_the_deletion_of_its_parts() {
+        let mut held = HeldChangelogs::default();
+        for (key, value) in [("1-2", None), ("1-9", None), ("1-9", Some("merged")), ("1-2", Some("new"))] {
+            let mut record = Record::new("changelog").key(key);
+            record.value = value.map(Into::into);
+            held.hold_session(record, (key, value));
+        }
+        let order: Vec<_> = held.release_all().map(|(_, with)| with).collect();
+        assert_eq!(order, [("1-9", Some("merged")), ("1-2", None), ("1-2", Some("new"))]);
+    }
 
     #[test]
     fn a_batch_waits_for_its_own_and_all_earlier_output() {

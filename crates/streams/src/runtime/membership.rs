@@ -299,12 +299,10 @@ fn assign_tasks(
     shares
 }
 
-/// Returns whether an assignment matches the current tasks and this member's process and address.
+/// Returns whether an assignment matches the current tasks and this member's address.
 fn fits(share: &Share, layout: &Layout, info: &Info) -> bool {
     share.tasks == layout.tasks.len()
         && share.active.iter().chain(&share.standby).all(|task| layout.tasks.contains_key(task))
-        && (share.hosts.is_empty()
-            || share.hosts.get(&info.process).is_some_and(|host| host.server == info.server))
         && info.server.as_ref().is_none_or(|server| share.servers.contains(server))
 }
 

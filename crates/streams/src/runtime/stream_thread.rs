@@ -269,7 +269,8 @@ impl Worker {
             standbys = share.standby.len(),
             "joined the group"
         );
-        self.shared.hosts.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&share.hosts);
+        *self.shared.hosts.lock().unwrap_or_else(PoisonError::into_inner) =
+            share.hosts_seen_by(&info.process);
         self.stages = event_time_order::plan(&layout.subtopologies, self.shared.options.output_order).into();
         self.progress.resize_with(layout.subtopologies.len(), Default::default);
         self.consumer.resume(&self.paused.drain().collect::<Vec<_>>())?;

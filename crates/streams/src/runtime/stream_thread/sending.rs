@@ -7,6 +7,7 @@ use client::{Record, RecordMetadata};
 
 use super::{Running, Worker};
 use crate::error::Result;
+use crate::store::StateStore;
 
 /// The acknowledged end offset of a changelog partition; -1 before the task's first record.
 pub(super) type ChangelogEnd = Arc<AtomicI64>;
@@ -41,7 +42,9 @@ impl Worker {
                 stores.iter().position(|store| Arc::ptr_eq(&store.log().topic, &record.topic))
             {
                 running.has_changelog[store] = true;
-                if holds_changelogs {
+                if holds_changelogs && matches!(stores[store], StateStore::Session(_)) {
+                    self.held.hold_session(record, running.ends[store].clone());
+                } else if holds_changelogs {
                     self.held.hold(record, running.ends[store].clone());
                 } else {
                     self.send_changelog(record, running.ends[store].clone()).await?;
