@@ -19,6 +19,9 @@ use crate::voters::{Endpoint, ReplicaKey};
 
 /// The election delay per position in EndQuorumEpoch's preferred candidates, in ms. The first has none.
 const SUCCESSOR_BACKOFF_MS: i64 = 100;
+/// The highest epoch to which a request may move a replica in one step. No real quorum reaches it, and it
+/// leaves as many epochs for later elections.
+const EPOCH_JUMP_MAX: LeaderEpoch = LeaderEpoch(1 << 30);
 
 /// A Vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +44,14 @@ impl Quorum {
     /// after executing the effects.
     pub fn on_question(&mut self, request: &Asked, now: Now, effects: &mut Vec<Effect>) -> Answer {
         let (code, content) = match &request.question {
+            Question::Vote(Ballot { epoch, .. })
+            | Question::BeginEpoch { epoch, .. }
+            | Question::EndEpoch { epoch, .. }
+                if self.is_implausible(*epoch) =>
+            {
+                tracing::warn!(%epoch, sender = %request.key, "rejected a quorum request with an implausible epoch");
+                (ErrorCode::INVALID_REQUEST, Payload::Nothing)
+            }
             Question::Vote(vote) => self.handle_vote_request(request.key, vote, now, effects),
             Question::BeginEpoch { epoch, voter, endpoint } => {
                 let code = self.handle_leader_epoch(*epoch, request.key, endpoint.clone(), now, effects);
@@ -68,6 +79,12 @@ impl Quorum {
             | Question::UpdateVoter { .. } => unreachable!("the caller routes voter changes and ApiVersions"),
         };
         Answer { leadership: self.leadership(code), content }
+    }
+
+    /// Returns whether adopting a request's epoch could use up the epochs, after which no leader can be
+    /// elected. Above [`EPOCH_JUMP_MAX`], a replica that lags learns the epoch from responses instead.
+    fn is_implausible(&self, epoch: LeaderEpoch) -> bool {
+        epoch > EPOCH_JUMP_MAX && epoch.0 - 1 > self.epoch().0
     }
 
     fn handle_vote_request(

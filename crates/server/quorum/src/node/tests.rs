@@ -227,3 +227,35 @@ fn a_leader_resigns_when_a_majority_stops_fetching() {
     quorum.tick(at(4_000), &mut effects);
     assert_eq!((quorum.is_leader(), effects.last()), (false, Some(&Effect::Resigned)));
 }
+
+#[test]
+fn a_request_cannot_use_up_the_epochs() {
+    let (mut quorum, mut effects) = prospective();
+    let mut codes = |epoch| {
+        let (epoch, log_end, last_epoch) = (LeaderEpoch(epoch), Offset(0), LeaderEpoch(0));
+        let questions = [
+            Question::Vote(Ballot { epoch, voter: None, log_end, last_epoch, is_pre_vote: false }),
+            Question::BeginEpoch { epoch, voter: None, endpoint: None },
+            Question::EndEpoch { epoch, successors: Vec::new(), endpoint: None },
+        ];
+        questions.map(|question| {
+            let request = Asked { question, key: voter(2, 9093).key, max_wait_ms: 0, max_bytes: 0 };
+            quorum.on_question(&request, at(100), &mut effects).leadership.code
+        })
+    };
+    let (accepted, rejected) = ([ErrorCode::NONE; 3], [ErrorCode::INVALID_REQUEST; 3]);
+    assert_eq!([codes(i32::MAX), codes(i32::MAX - 1)], [rejected; 2]);
+    assert_eq!([codes(1 << 30), codes((1 << 30) + 1)], [accepted; 2], "elections continue past the limit");
+}
+
+#[test]
+fn the_maximum_epoch_does_not_overflow() {
+    let state = StateFile { leader_epoch: LeaderEpoch(i32::MAX), leader_id: Some(NodeId(1)), voted: None };
+    for voters in [vec![voter(1, 9093)], vec![voter(1, 9093), voter(2, 9094)]] {
+        let mut quorum = open(formatted(&voters), Some(state), 0, 0);
+        let mut effects = Vec::new();
+        quorum.start(NOW, &mut effects);
+        quorum.tick(at(10_000), &mut effects);
+        assert_eq!((effects, quorum.state, quorum.is_leader()), (Vec::new(), state, false));
+    }
+}

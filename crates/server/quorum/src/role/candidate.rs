@@ -5,7 +5,6 @@
 //! `the_first_start_bumps_the_epoch_and_writes_the_voters` tests that it is the first effect, but with a sole
 //! voter, which sends no request.
 
-use base::ids::LeaderEpoch;
 use base::time::{MonoTime, Now};
 
 use super::Role;
@@ -24,7 +23,7 @@ pub(crate) struct Candidate {
 impl Quorum {
     /// Increments the epoch, votes for this replica and requests votes. A sole voter wins at once.
     pub(crate) fn start_election(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let epoch = LeaderEpoch(self.epoch().0 + 1);
+        let Some(epoch) = self.next_epoch_or_unattach(now, effects) else { return };
         self.state = StateFile { leader_epoch: epoch, leader_id: None, voted: Some(self.local.key) };
         effects.push(self.persist_state());
         let deadline = now.mono.plus_ms(self.election_ms());

@@ -5,7 +5,6 @@
 //! and `Quorum::appended` does so in debug builds. `transition_to` asserts that only a candidate, which has a
 //! new epoch, becomes the leader.
 
-use base::ids::LeaderEpoch;
 use base::time::{MonoTime, Now};
 
 use super::Role;
@@ -51,6 +50,8 @@ impl Quorum {
 
     /// Leaves the epoch that this replica led, and becomes unattached in the next one.
     pub(crate) fn leave_resigned_epoch(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        self.advance_epoch(LeaderEpoch(self.epoch().0 + 1), None, now, effects);
+        if let Some(epoch) = self.next_epoch_or_unattach(now, effects) {
+            self.advance_epoch(epoch, None, now, effects);
+        }
     }
 }

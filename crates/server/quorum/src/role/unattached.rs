@@ -31,6 +31,21 @@ impl Quorum {
         self.become_unattached(wait_ms, now, effects);
     }
 
+    /// Returns the epoch after the current one. If there is none, logs an error and becomes unattached.
+    pub(crate) fn next_epoch_or_unattach(
+        &mut self,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> Option<LeaderEpoch> {
+        let next = self.epoch().0.checked_add(1).map(LeaderEpoch);
+        if next.is_none() {
+            tracing::error!(epoch = %self.epoch(), "the quorum's epoch is at its maximum: no election can start");
+            let wait_ms = self.election_ms();
+            self.become_unattached(wait_ms, now, effects);
+        }
+        next
+    }
+
     /// Becomes unattached, with an election timeout of `wait_ms`.
     pub(crate) fn become_unattached(&mut self, wait_ms: i64, now: Now, effects: &mut Vec<Effect>) {
         self.transition_to(
