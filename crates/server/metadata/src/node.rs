@@ -314,9 +314,13 @@ impl MetadataReplica {
         self.quorum.has_handed_over()
     }
 
-    /// Returns the id of the voter with this endpoint in the local voter set.
+    /// Returns the id of the voter with this endpoint. The leader's reported endpoint takes precedence,
+    /// because the local voter set is empty or stale until this replica has fetched from that leader.
     pub fn voter_at(&self, endpoint: &Endpoint) -> Option<NodeId> {
         let is_same = |other: &Endpoint| (&other.host, other.port) == (&endpoint.host, endpoint.port);
+        if self.quorum.leader_endpoint().is_some_and(is_same) {
+            return self.quorum.leader();
+        }
         self.quorum
             .history()
             .voters()

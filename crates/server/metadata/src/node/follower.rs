@@ -2,9 +2,11 @@
 //! snapshots. Committed records are published as on the leader.
 //!
 //! Invariants:
-//! - A fetched record that cannot be decoded is not appended, so that the log stays readable and an upgraded
-//!   binary fetches the record again. A snapshot's metadata records are decoded only after it is stored.
-//!   Tested by `an_undecodable_record_is_not_appended`.
+//! - A fetched record or snapshot that cannot be decoded is not stored, so that the log stays readable and an
+//!   upgraded binary fetches it again. Tested by `an_undecodable_record_is_not_appended` and
+//!   `an_undecodable_snapshot_is_not_stored`.
+//! - Neither a truncation nor a snapshot discards records that this replica knows to be committed: it halts
+//!   instead. Tested by `committed_records_are_never_discarded`.
 //! - The offset of the published image never decreases. `Hosting::publish` asserts it on a broker, and
 //!   `no_topic_seems_deleted_during_truncation_or_voter_changes` checks that no delta deletes a topic.
 
@@ -23,7 +25,8 @@ use super::load::{self, whole_batches};
 use super::{MetadataReplica, UnpublishedBatch};
 use crate::delta::Delta;
 use crate::error::Error;
-use crate::image::ReplayError;
+use crate::image::{Image, ReplayError};
+use crate::state::State;
 
 /// How long the leader may delay a Fetch that has no new data, as in Kafka.
 const MAX_WAIT_MS: i32 = 500;
@@ -147,6 +150,7 @@ impl MetadataReplica {
     pub(super) fn truncate(&mut self, epoch: LeaderEpoch, end: Offset, now: Now) -> Result<(), Error> {
         let own = self.log.reader().end_offset_for_epoch(epoch);
         let to = log_divergence::cut_at(own, epoch, end, self.log.ends().log_start);
+        self.check_keeps_committed(to)?;
         tracing::info!(%to, "truncated the metadata log where it diverges from the leader's");
         self.log.truncate_to(to, now)?;
         self.reload(now)
@@ -158,7 +162,12 @@ impl MetadataReplica {
         let path = self.log.dir().join(id.file_name());
         let size = bytes.len();
         let bytes = Bytes::from(bytes);
-        Snapshot::read(bytes.clone()).map_err(|error| Error::Quorum { path, error })?;
+        self.check_keeps_committed(id.end_offset)?;
+        let snapshot =
+            Snapshot::read(bytes.clone()).map_err(|error| Error::Quorum { path: path.clone(), error })?;
+        // A stored snapshot that cannot be replayed would prevent every later start.
+        let empty = Image::empty(self.settings.cluster_id.as_str());
+        load::replay_snapshot(&mut State::new(empty), id, snapshot.records, &path)?;
         self.files.write_snapshot(id, &bytes)?;
         tracing::info!(
             end_offset = id.end_offset.0,
@@ -166,6 +175,20 @@ impl MetadataReplica {
             "installed a metadata snapshot from the leader"
         );
         self.reload(now)
+    }
+
+    /// Checks that discarding the log from offset `end` on loses no committed record. After a restart, the
+    /// records of the latest snapshot are known to be committed.
+    fn check_keeps_committed(&self, end: Offset) -> Result<(), Error> {
+        let committed = self.shard.high_watermark();
+        if end < committed {
+            return Err(Error::Refused(format!(
+                "{}: following the leader would discard the log from offset {end}, but the records below \
+                 {committed} were committed here: the quorum has lost committed metadata",
+                self.log.dir().display()
+            )));
+        }
+        Ok(())
     }
 
     /// Reloads the state from disk, as at startup.

@@ -101,15 +101,11 @@ impl Loaded {
     fn load_snapshot(&mut self, id: SnapshotId, log: &Log, files: &Files) -> Result<(), Error> {
         let snapshot = files.read_snapshot(id)?;
         let last_offset = id.end_offset.plus(-1);
-        let stamp = Stamp::new(last_offset, id.epoch);
         if let Some(voters) = snapshot.voters {
             self.history.set_kraft_version(last_offset, snapshot.kraft_version);
             self.history.set_voters(last_offset, voters);
         }
-        let path = log.dir().join(id.file_name());
-        for value in snapshot.records {
-            replay(&mut self.state, stamp, value, &path)?;
-        }
+        replay_snapshot(&mut self.state, id, snapshot.records, &log.dir().join(id.file_name()))?;
         self.last_epoch = id.epoch;
         self.last_timestamp = snapshot.last_contained_log_timestamp;
         self.state.set_kraft_version(self.history.kraft_version());
@@ -201,6 +197,17 @@ pub(super) fn whole_batches(bytes: &[u8]) -> usize {
     let mut batches = wire::batch::Batches::new(bytes);
     let torn = batches.by_ref().find_map(|batch| batch.err().filter(|tail| tail.is_torn()));
     if torn.is_some() { batches.position() } else { bytes.len() }
+}
+
+/// Replays the records of the snapshot `id` into an empty `state`. `path` names the snapshot in errors.
+pub(super) fn replay_snapshot(
+    state: &mut State,
+    id: SnapshotId,
+    records: Vec<Bytes>,
+    path: &Path,
+) -> Result<(), Error> {
+    let stamp = Stamp::new(id.end_offset.plus(-1), id.epoch);
+    records.into_iter().try_for_each(|value| replay(state, stamp, value, path))
 }
 
 fn replay(state: &mut State, stamp: Stamp, value: Bytes, path: &Path) -> Result<(), Error> {

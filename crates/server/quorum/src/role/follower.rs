@@ -10,8 +10,8 @@
 //! - A controller fetches only when its whole log is fsynced, because the leader counts the fetch offset
 //!   toward the high watermark. Asserted in `next_fetch`.
 //! - The log is not truncated below the high watermark, if the leader has every committed record. Tested by
-//!   `node::simulation_tests`. A diverging epoch that ends below the known high watermark is a fatal error,
-//!   which no unit test covers; the truncation offset, which can be lower, is not checked.
+//!   `node::simulation_tests`. A diverging epoch that ends below the known high watermark is a fatal error.
+//!   The truncation offset can be lower still, so the caller checks it when it executes [`Effect::Cut`].
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};

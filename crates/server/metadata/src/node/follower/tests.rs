@@ -317,6 +317,61 @@ fn an_undecodable_record_is_not_appended() {
     assert_eq!(follower.node.log.ends().log_end, end);
 }
 
+/// Returns a snapshot with these record values.
+fn snapshot(id: SnapshotId, values: &[&[u8]], now: Now) -> Vec<u8> {
+    let mut writer = quorum::snapshot::SnapshotWriter::new(id.epoch, now.wall, now.wall, None);
+    values.iter().for_each(|value| writer.append(value));
+    writer.finish()
+}
+
+#[test]
+fn an_undecodable_snapshot_is_not_stored() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    let id = SnapshotId { end_offset: Offset(100), epoch: LeaderEpoch(1) };
+    let bytes = snapshot(id, &[&[1, 99, 0, 0]], leader.now);
+    let error = follower.node.install_snapshot(id, bytes, leader.now).expect_err("an unknown record type");
+    assert!(error.to_string().contains("unknown record type 99"), "{error}");
+    follower.restart(leader.now);
+    follower.catch_up(&mut leader);
+    assert_same(&follower, &mut leader);
+}
+
+#[test]
+fn committed_records_are_never_discarded() {
+    for is_snapshot in [false, true] {
+        let mut leader = Harness::serving();
+        let mut follower = Follower::new(leader.now);
+        follower.catch_up(&mut leader);
+        let (end, now) = (follower.node.log.ends().log_end, leader.now);
+        let result = if is_snapshot {
+            let id = SnapshotId { end_offset: Offset(1), epoch: LeaderEpoch(2) };
+            follower.node.install_snapshot(id, snapshot(id, &[], now), now)
+        } else {
+            // The diverging epoch ends above the high watermark in the leader's log, but at 0 in this one.
+            follower.node.truncate(LeaderEpoch(0), end.next(), now)
+        };
+        let error = result.expect_err("the leader lacks committed records");
+        assert!(error.to_string().contains("were committed here"), "{error}");
+        follower.restart(now);
+        assert_eq!(follower.node.log.ends().log_end, end);
+    }
+}
+
+/// Without an expected node, a connection that reached another controller would never be replaced.
+#[test]
+fn a_new_broker_expects_the_leader_at_its_reported_endpoint() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    let endpoint = endpoints().remove(0);
+    assert_eq!(follower.node.voter_at(&endpoint), None);
+    let redirect = follower.ask(&mut leader).expect("a fetch").try_recv().expect("its epoch is stale");
+    let response = Ok(Response::Fetch(redirect.to_fetch()));
+    follower.node.on_answer(follower.asked, response, leader.now).expect("no fatal error");
+    assert!(follower.node.quorum.history().voters().is_empty());
+    assert_eq!(follower.node.voter_at(&endpoint), Some(leader.settings.node_id));
+}
+
 #[test]
 fn a_fetch_is_delayed_until_new_records_or_its_deadline() {
     let mut leader = Harness::serving();
