@@ -27,7 +27,7 @@ pub(super) struct Call {
     /// The metadata image of the broker that received it.
     pub(super) image: Arc<Image>,
     /// Its position among all requests, ordered by coordinator epoch first. That is also the order in the
-    /// log.
+    /// log, except that later requests may overtake a DeleteGroups.
     pub(super) order: Order,
     pub(super) life: Life,
     pub(super) incarnation: Incarnation,

@@ -29,6 +29,9 @@ trait Check {
         Ok(())
     }
 
+    /// Called when a request ends without a response that is checked. The broker may still be handling it.
+    fn unanswered(&mut self, _: &Call) {}
+
     /// Called when a topic is deleted, and with it its committed offsets.
     fn topic_gone(&mut self, _: TopicId) {}
 
@@ -64,6 +67,10 @@ impl Checks {
 
     pub(super) fn answered(&mut self, call: &Call, answer: &Answer) -> Result<(), Violation> {
         each(&mut self.all, |check| check.answered(call, answer))
+    }
+
+    pub(super) fn unanswered(&mut self, call: &Call) {
+        self.all.iter_mut().for_each(|check| check.unanswered(call));
     }
 
     /// Reports that a group's tombstone was committed.

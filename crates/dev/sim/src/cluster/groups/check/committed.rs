@@ -1,10 +1,13 @@
 //! OffsetFetch returns the last acknowledged offset commit, or a later one.
 //!
 //! Each commit or deletion is identified by its position among the coordinator's requests, which is also its
-//! order in the log.
+//! order in the log. DeleteGroups is the exception. As in Kafka, it takes two coordinator operations: the first
+//! looks for share group state, and the second, which starts when all earlier writes are committed, deletes
+//! the group. A commit that arrives on another connection in between is acknowledged and then deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::error_code::ErrorCode;
 use base::ids::TopicId;
 use groups::{Reply, Verb};
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -15,6 +18,9 @@ use crate::cluster::groups::call::{Answer, Call, CallId, Order, Question};
 use crate::cluster::groups::offsets::{leader_epoch, metadata};
 use crate::cluster::groups::topics::Place;
 
+#[cfg(test)]
+mod tests;
+
 #[derive(Default)]
 pub(super) struct Committed {
     groups: BTreeMap<String, BTreeMap<Place, History>>,
@@ -23,6 +29,17 @@ pub(super) struct Committed {
     /// The topic id for which each offset value was committed.
     topics: BTreeMap<i64, TopicId>,
     deleted: BTreeSet<TopicId>,
+    /// The DeleteGroups requests that a commit may still overtake.
+    deletions: BTreeMap<CallId, Deletion>,
+}
+
+/// A DeleteGroups in progress.
+struct Deletion {
+    groups: Vec<String>,
+    order: Order,
+    /// Whether its response was lost. It then ends with the acknowledgement of a later commit, which the
+    /// coordinator sends after it has started the second operation.
+    is_unanswered: bool,
 }
 
 /// The offset commits and deletions of one partition.
@@ -32,12 +49,25 @@ struct History {
     writes: Vec<(Order, Option<i64>)>,
     /// The latest write that a client has seen acknowledged or has fetched.
     least: Order,
+    /// The position of each commit that may have overtaken a DeleteGroups, with that request.
+    overtaking: Vec<(Order, CallId)>,
 }
 
 impl Committed {
     fn write(&mut self, group: &str, place: Place, order: Order, offset: Option<i64>) {
         let history = self.groups.entry(group.to_owned()).or_default().entry(place).or_default();
         history.writes.push((order, offset));
+        let concurrent = self.deletions.iter().filter(|(_, deletion)| {
+            deletion.order.0 == order.0 && deletion.groups.iter().any(|deleted| deleted == group)
+        });
+        history.overtaking.extend(concurrent.map(|(id, _)| (order, *id)));
+    }
+
+    /// Records that a DeleteGroups was rejected for this group, and so deleted no concurrent commit.
+    fn rejected(&mut self, group: &str, deletion: CallId) {
+        for (_, history) in self.groups.get_mut(group).into_iter().flatten() {
+            history.overtaking.retain(|(_, id)| *id != deletion);
+        }
     }
 
     fn forget(&mut self, group: &str, order: Order) {
@@ -125,7 +155,8 @@ impl History {
             written == wanted || (wanted.is_none() && written.is_some_and(&is_deleted))
         };
         let newest = self.writes.iter().filter(|(_, written)| fits(*written)).map(|(order, _)| *order).max();
-        match newest {
+        let deleted = self.overtaking.iter().filter(|_| wanted.is_none()).map(|(order, _)| *order).max();
+        match newest.max(deleted) {
             Some(order) if order >= least => Ok(order),
             None if wanted.is_none() && least == Order::default() => Ok(least),
             _ => {
@@ -173,12 +204,21 @@ impl Check for Committed {
             }
             Question::Decide(Verb::DeleteGroups(groups)) => {
                 groups.iter().for_each(|group| self.forget(group, call.order));
+                let deletion = Deletion { groups: groups.clone(), order: call.order, is_unanswered: false };
+                self.deletions.insert(call.id, deletion);
             }
             _ => {}
         }
     }
 
+    fn unanswered(&mut self, call: &Call) {
+        if let Some(deletion) = self.deletions.get_mut(&call.id) {
+            deletion.is_unanswered = true;
+        }
+    }
+
     fn answered(&mut self, call: &Call, answer: &Answer) -> Result<(), String> {
+        self.deletions.remove(&call.id);
         match (&call.question, answer) {
             (
                 Question::Read(request) | Question::Decide(Verb::OffsetFetch(request)),
@@ -192,6 +232,7 @@ impl Check for Committed {
                     for partition in topic.partitions.iter().filter(|one| one.error_code.is_none()) {
                         let place = (name.to_owned(), partition.partition_index);
                         self.raise(&request.group_id, &place, call);
+                        self.deletions.retain(|_, one| !one.is_unanswered || one.order > call.order);
                     }
                 }
             }
@@ -204,6 +245,12 @@ impl Check for Committed {
                 }
             }
             (_, Ok(Reply::DeleteGroups(results))) => {
+                for result in results {
+                    if matches!(result.error_code, ErrorCode::NON_EMPTY_GROUP | ErrorCode::GROUP_ID_NOT_FOUND)
+                    {
+                        self.rejected(&result.group_id, call.id);
+                    }
+                }
                 for result in results.iter().filter(|result| result.error_code.is_none()) {
                     let places: Vec<_> = self
                         .groups

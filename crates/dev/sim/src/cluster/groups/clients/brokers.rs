@@ -112,8 +112,9 @@ impl Clients {
             network.close_by_client(connection);
             cluster.transcript.line(format_args!("  {}: {answer:?}", call.id));
             let answer = answer.filter(|_| self.is_binding(&call));
-            if let Some(answer) = &answer {
-                self.answered(&mut call, answer)?;
+            match &answer {
+                Some(answer) => self.answered(&mut call, answer)?,
+                None => self.checks.unanswered(&call),
             }
             self.tell(call.client, call.id, answer, cluster.now);
         }
