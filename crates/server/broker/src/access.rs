@@ -2,7 +2,7 @@
 //!
 //! Invariant: with an authorizer, only super users are served until the node has loaded the cluster's ACLs,
 //! except for ApiVersions and the SASL exchange. `BrokerSession::admit` and the Envelope handler enforce it,
-//! and [`Rights`] denies other users everything until then. No unit test covers it.
+//! and [`Rights::allows`] also returns false for other users until then. No unit test covers it.
 
 mod acl_checks;
 pub(crate) mod audit;

@@ -2,9 +2,9 @@
 //! sessions, and the handles to the controller and the coordinators.
 //!
 //! Invariant: on a node with the broker role, only [`crate::replica_manager`] changes the image and the
-//! partition table, in this order: a replica's log is created before the image assigns it here, unless the
-//! creation fails, and is removed after the image no longer does. [`crate::replica_manager`] describes the
-//! exception for a recreated topic, and the tests.
+//! partition table. It adds a replica to the table before it publishes the image that assigns the replica
+//! here. It removes a replica after it publishes the image that no longer does. That module describes the
+//! exceptions (a log that is not created, and a recreated topic) and the tests.
 
 mod directories;
 mod endpoints;

@@ -1,9 +1,9 @@
 //! Collects the results of a Produce request's partitions, which shards complete on their own threads.
 //!
-//! Invariant: a partition keeps its first result, from a validation error, its shard or the timeout
-//! (`acks=all` only); a batch that timed out may still be committed. The response is sent only when none is
-//! pending, which `PendingProduce::finish_if_complete` asserts in debug builds. No unit test covers
-//! partitions that complete concurrently.
+//! Invariant: a partition keeps its first result, and the response is sent only when every partition has one.
+//! A result comes from validation, from the partition's shard or, with `acks=all`, from the timeout. A batch
+//! that timed out may still be committed. In debug builds, `PendingProduce::finish_if_complete` asserts that
+//! no result is missing. No unit test covers partitions that complete concurrently.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;

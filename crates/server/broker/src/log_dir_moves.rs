@@ -7,9 +7,10 @@
 //! ```
 //! A mover thread copies into a future replica, while the current one keeps serving until the swap.
 //!
-//! Invariants: the controller knows the new directory before the swap, so that it takes the replica offline
-//! if that directory fails; a cancelled move is never swapped, because both take the `outcome` lock. The
-//! first is asserted in [`ReplicaMove::turn`].
+//! Invariants:
+//! - The swap starts only after the controller has accepted the new directory, so that the controller takes
+//!   the replica offline if that directory fails. Asserted in [`ReplicaMove::turn`].
+//! - A cancelled move is never swapped, because the cancellation and the swap both hold the `outcome` lock.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,8 +1,11 @@
 //! Looks up a partition's offset by timestamp, or a special offset such as earliest or latest, for
 //! ListOffsets and for tiered storage.
 //!
-//! Invariants: for a consumer, the latest offset and the result of a search respect the isolation level, and
-//! the latest offset never decreases across clean leader elections (KIP-207).
+//! Invariants, for a consumer:
+//! - The latest offset and the result of a search by timestamp respect the isolation level.
+//! - After a clean election, the new leader never returns a lower latest offset than the previous leader did.
+//!   It returns OFFSET_NOT_AVAILABLE until its high watermark reaches the start of its epoch (KIP-207).
+//!
 //! The test `new_leader_returns_offset_not_available_until_its_high_watermark_catches_up` checks the high
 //! watermark bound and the leader change, but not `read_committed`.
 

@@ -4,10 +4,15 @@
 //! ```text
 //!  publish(image, delta):  create new logs ─► publish the image ─► release and rename deleted logs
 //! ```
-//! Invariant: a topic's logs are created before this broker's clients see it, so a Produce that follows finds
-//! its partition, unless the log could not be created. A deleted topic's logs are released only after clients
-//! no longer see it, unless a new topic in the same update takes its name. The test
-//! `topic_recreated_in_one_update_gets_a_new_log` checks that last case; no test checks the order.
+//! Invariants:
+//! - A replica's log is created before the image that assigns it here is published, so a Produce that follows
+//!   finds its partition. The image is published without the log if the creation fails, or if the log may
+//!   already exist in an offline directory.
+//! - A deleted topic's logs are released after the image without the topic is published. If a new topic in
+//!   the same update takes its name, they are released first.
+//!
+//! The test `topic_recreated_in_one_update_gets_a_new_log` checks the recreated topic. No test checks the
+//! order relative to the image.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! Replication throttling during partition reassignments (KIP-73).
 //!
-//! Invariant: a replica that is in the ISR in this broker's metadata is not throttled, although a fetch delay
-//! that began before it joined still runs out. The `ottla` test `an_in_sync_follower_is_not_throttled` checks
-//! the follower side; no test checks the leader side.
+//! Invariant: a replica that is in the ISR in this broker's metadata is not throttled. If its fetches were
+//! already delayed when it joined the ISR, that delay is not cut short. The `ottla` test
+//! `an_in_sync_follower_is_not_throttled` checks the follower side; no test checks the leader side.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -17,7 +17,7 @@
 //! - Uncommitted writes are in offset order and do not overlap. Asserted in `push_write`.
 //! - The committed state is the state before the first uncommitted write, and successful replies are sent in
 //!   decision order. Tested by `replies_wait_for_a_lagging_high_watermark_in_the_order_of_decisions`.
-//! - A commit or append failure from another leader epoch is ignored. Tested by
+//! - [`Shard::committed_to`] and [`Shard::append_failed`] ignore a call for another leader epoch. Tested by
 //!   `other_epochs_have_no_effect`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

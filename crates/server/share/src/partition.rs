@@ -11,8 +11,8 @@
 //!
 //! Invariant: the start offset never passes a record that is not complete, unless the log no longer has it:
 //! `Window::advance` skips only complete spans, and only [`SharePartition::truncate_below`] forces it
-//! further. `records_that_retention_removed_are_counted` tests that exception, and
-//! `one_open_record_stops_the_window_unless_it_is_delayed` that a locked record stops the window.
+//! further. The test `records_that_retention_removed_are_counted` checks that exception. The test
+//! `one_open_record_stops_the_window_unless_it_is_delayed` checks that a locked record stops the window.
 
 mod acknowledge;
 mod acquire;

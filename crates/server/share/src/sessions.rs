@@ -1,8 +1,8 @@
 //! Share sessions: the partitions that each member fetches from this broker.
 //!
-//! Invariant: a session ends no later than the connection that opened it, though other connections may use
-//! it. The caller removes the sessions that [`Sessions::of_connection`] returns, and in debug builds
-//! [`Sessions::remove`] asserts that the session was in this index.
+//! Invariant: a session is removed when the connection that opened it closes, even if other connections use
+//! it. The caller enforces this by removing the sessions that [`Sessions::of_connection`] returns. In debug
+//! builds, [`Sessions::remove`] asserts that the session was listed under that connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 //! ```text
 //!  [ApiVersions] ─► SaslHandshake ─► SaslAuthenticate … ─► other requests ─► SaslHandshake (KIP-368) …
 //! ```
-//! Invariant: no other request is dispatched unless the connection has a login that has not expired. Checked
-//! by the `ottla` tests
+//! Invariant: on a SASL listener, every request except ApiVersions, SaslHandshake and SaslAuthenticate needs
+//! a login that has not expired. Checked by the `ottla` tests
 //! `no_api_discloses_or_changes_anything_without_a_login_or_rights` and
 //! `a_login_expires_unless_the_same_user_renews_it`.
 

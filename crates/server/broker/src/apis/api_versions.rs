@@ -1,7 +1,7 @@
 //! ApiVersions: the APIs, versions and features that this listener supports.
 //!
-//! Invariant: any client can parse the response, however new it is. The response header is always version 0,
-//! and a request of an unknown version gets a version 0 response. The test
+//! Invariant: a client that is newer than the broker can still parse the response. The response header is
+//! always version 0, and a request of an unknown version gets a version 0 response. The test
 //! `other_keys_and_versions_close_the_connection` checks that such a request reaches this handler.
 
 use base::error_code::ErrorCode;

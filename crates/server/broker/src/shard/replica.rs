@@ -6,8 +6,8 @@
 //!                                          ▲                                                │
 //!                                          └───────────────── synced ◄──────────────────────┘
 //! ```
-//! Invariants, both asserted: the leader epoch never decreases, and each queue of pending appends is sorted
-//! by the offset that it waits for.
+//! Invariants: the leader epoch never decreases, and each queue of pending appends is sorted by the offset
+//! that each append waits for. Both are asserted, the second in debug builds only.
 
 mod follower;
 mod high_watermark;

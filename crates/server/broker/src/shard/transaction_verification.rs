@@ -5,10 +5,18 @@
 //!  batch ─► the producer has an open transaction here ───────────────────────────► staged
 //!      └──► it has none: verify ─► its later batches queue behind it ─► result: staged or rejected
 //! ```
-//! Invariant: a producer's transactional batches are staged in arrival order, and none whose transaction ends
-//! during its verification. Before transaction version 2, verification can be disabled, and a delayed batch
-//! can join the producer's next transaction. The simulator test `transactions_keep_their_promises` checks
-//! only the outcomes of transactions.
+//! Invariants, for each partition:
+//! - A producer's transactional batches are staged in arrival order.
+//! - A batch is rejected if this leader appends the marker that ends its transaction while the batch awaits
+//!   verification. If the marker bumps the producer epoch, the log's epoch check rejects the batch.
+//!
+//! Before transaction version 2, there are three gaps:
+//! - With `transaction.partition.verification.enable=false`, batches bypass this module.
+//! - A delayed batch can join the producer's next transaction, because both have the same producer epoch.
+//! - A verification outlives a leader change, and does not see a marker that is replicated from another
+//!   leader. If this node leads again when the result arrives, the batch can be appended after that marker.
+//!
+//! The simulator test `transactions_keep_their_promises` checks only the outcomes of transactions.
 
 use std::collections::{HashMap, VecDeque};
 

@@ -2,8 +2,8 @@
 //!
 //! Invariant: while the group has a dead-letter topic, a rejected or exhausted record is archived only after
 //! its dead letter is committed. Dead letters are therefore written at least once, unless the log start
-//! offset passes the record first. The simulator test `share_groups_keep_their_promises` checks that every
-//! record ends accepted or in that topic.
+//! offset passes the record first, or the group's offsets are reset or deleted. The simulator test
+//! `share_groups_keep_their_promises` checks that every record ends accepted or in that topic.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

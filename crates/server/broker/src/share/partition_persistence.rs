@@ -1,10 +1,13 @@
 //! One share partition in the worker: loads its state, stores its changes, and writes its dead letters.
 //!
-//! Invariants: a `Delivery` waits for at most one state write, and later changes share the next one; nothing
-//! is delivered before the start offset is stored, if state is persisted at all. `Delivery::flush` and
-//! `Delivery::deliverable` enforce them, and the simulator test `share_groups_keep_their_promises` checks
-//! only the resulting deliveries. An attempt that timed out may still reach the coordinator after a later
-//! write.
+//! Invariants:
+//! - A `Delivery` has at most one state write in flight, and the changes made meanwhile go into the next one.
+//!   `Delivery::flush` enforces it. An attempt that timed out may still reach the share coordinator after a
+//!   later write.
+//! - No record is delivered before the start offset is stored, unless `group.share.persister.class.name`
+//!   disables persistence. `Delivery::deliverable` enforces it.
+//!
+//! The simulator test `share_groups_keep_their_promises` checks only the resulting deliveries.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

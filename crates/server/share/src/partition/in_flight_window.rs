@@ -1,8 +1,8 @@
 //! The states of the offsets in flight, as spans of offsets with equal state.
 //!
-//! Invariants: the spans cover `start..end` without gaps; the indexes and counts agree with them. `set`
-//! asserts that it leaves no gap. Debug builds also check each index change, and the coverage and counts for
-//! each update.
+//! Invariants: the spans cover `start..end` without gaps, and the indexes and counts agree with the spans.
+//! `set` asserts that it leaves no gap. Debug builds also check each index change, and check the coverage and
+//! counts in `SharePartition::take_update`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

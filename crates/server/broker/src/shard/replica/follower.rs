@@ -2,10 +2,14 @@
 //! diverges from the leader's.
 //!
 //! Invariant: with `flush.messages=1`, the replica fetcher is notified of an append only after the fsync,
-//! because the leader treats the next fetch offset as an acknowledgement. A stale leader epoch, a storage
-//! error and a partition listed twice notify it at once, and a former leader's first fetch does not wait.
-//! `notify_fetcher` enforces it; the simulator test `clusters_keep_their_promises` checks only that the ISR
-//! has each acknowledged record.
+//! because the leader treats the next fetch offset as an acknowledgement. `notify_fetcher` enforces it. The
+//! simulator test `clusters_keep_their_promises` checks only that the ISR has each acknowledged record.
+//!
+//! The fetch offset is the log end offset, so it can still cover records that await their fsync in these
+//! cases:
+//! - The response has a stale leader epoch or causes a storage error. The fetcher is notified at once.
+//! - The response lists a partition twice. The second entry triggers the notification for the first.
+//! - The replica has just stopped leading. Its first fetch does not wait for an fsync.
 
 use std::sync::atomic::Ordering;
 

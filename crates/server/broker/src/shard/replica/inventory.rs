@@ -1,9 +1,12 @@
 //! Keeps a replica's entry in the [`storage::inventory`] current.
 //!
-//! Invariant: the entry covers every record before that record is acknowledged, and claims more than the log
-//! holds only after a loss of files or of power. It is lowered while segments are deleted or truncated, and a
-//! sole replica's stays empty. `HostedReplica::settle` writes it before it acknowledges. The `ottla` test
-//! `a_leader_with_a_shortened_segment_is_not_elected` checks only that a loss is detected.
+//! Invariants:
+//! - The entry covers a record before that record is acknowledged: `HostedReplica::settle` writes the entry
+//!   first. The exception is a partition with a single replica, whose entry stays empty.
+//! - The entry claims more than the log holds only after files were lost or the power failed. To keep this
+//!   true, the entry is lowered before segments are deleted or truncated, and written again afterwards.
+//!
+//! The `ottla` test `a_leader_with_a_shortened_segment_is_not_elected` checks only that a loss is detected.
 
 use base::ids::Offset;
 use base::time::{MonoTime, Now};

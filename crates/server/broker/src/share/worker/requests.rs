@@ -3,9 +3,11 @@
 //! ```text
 //!  check the session ─► apply acknowledgements ─► wait until they are stored ─► wait for records ─► respond
 //! ```
-//! Invariant: an accept, release or reject succeeds only after the share coordinator has committed it. One
-//! that times out may still be committed later, and a renewal is never persisted. The simulator test
-//! `share_groups_keep_their_promises` checks that later deliveries respect the successful ones.
+//! Invariant: an accept, release or reject succeeds only after the share coordinator has committed it, unless
+//! `group.share.persister.class.name` disables persistence. Offsets below the start offset are ignored, so
+//! acknowledging them can succeed without any effect. An acknowledgement that times out may still be
+//! committed later. A lock renewal is never persisted. The simulator test `share_groups_keep_their_promises`
+//! checks that later deliveries respect the successful acknowledgements.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
