@@ -8,10 +8,12 @@
 //! It has no thread of its own. The runtime calls [`Metadata::run`] when it is woken or at
 //! [`Metadata::next_timeout`], and executes the fsync that [`Metadata::take_sync`] returns.
 //!
-//! Invariant: the local controller's reply is sent only after the image with its changes is published; a
-//! failed append, a loss of leadership and AddRaftVoter with `ack_when_committed=false` do not wait.
-//! [`Metadata::run`] executes the effects in order, and the `metadata` crate tests the order in which they
-//! are returned, in `a_reply_waits_for_the_sync_and_comes_after_its_image`.
+//! Invariant: the local controller's reply is sent only after the image with the request's changes is
+//! published. Two kinds of reply do not wait: the error after a failed append or a loss of leadership, and
+//! the reply to AddRaftVoter with `ack_when_committed=false`.
+//!
+//! [`Metadata::run`] executes the replica's effects in the order returned. The `metadata` test
+//! `a_reply_waits_for_the_sync_and_comes_after_its_image` checks that order.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -4,8 +4,11 @@
 //! ```text
 //!  controller's response ─► DescribeQuorum for its high watermark ─► local image reaches it ─► client
 //! ```
-//! Invariant: a response is never changed or dropped. If the metadata does not catch up, it is sent after
-//! [`DELAY_MS_MAX`]. Tested by `a_response_is_sent_once_when_the_metadata_catches_up_or_at_the_deadline`.
+//! Invariant: a delayed response is sent once and unchanged, unless the node stops first. Tested by
+//! `a_response_is_sent_once_when_the_metadata_catches_up_or_at_the_deadline`.
+//!
+//! Read-your-writes is best effort: the response is sent before the metadata has caught up if DescribeQuorum
+//! fails or [`DELAY_MS_MAX`] passes.
 
 use std::sync::{Arc, OnceLock};
 

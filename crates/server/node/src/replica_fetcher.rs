@@ -8,11 +8,11 @@
 //! - A fetcher has at most one Fetch in flight per leader, and sends the next only after the shards have
 //!   applied or rejected the whole previous response.
 //! - After a leader change, a partition is not fetched while its shard is applying the old leader's response,
-//!   so that the fetch offset is the true log end offset (a debug assertion). A late response is discarded,
-//!   which nothing asserts.
+//!   so that the fetch offset is the true log end offset (a debug assertion). A response that arrives from
+//!   the old leader after the change is discarded; this is not asserted.
 //! - After a shard reports a truncation (`Followed::Cut`), the checkpoint files are rewritten before this
-//!   fetcher's next Fetch, unless that write fails. A stale checkpoint would cover the offsets that are
-//!   appended again.
+//!   fetcher's next Fetch. Otherwise the old recovery point would mark the records appended next as fsynced.
+//!   A failed write is reported to its log directory, and the fetcher continues.
 
 mod fetch_session;
 

@@ -14,9 +14,10 @@
 //!   [`Effect::WriteState`] first. `the_first_start_bumps_the_epoch_and_writes_the_voters` and
 //!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected` test the effects, not the caller.
 //! - The epoch only increases: `advance_epoch` asserts it, and `start_election` adds one.
-//! - The high watermark never decreases, but a restart forgets it. The leader counts each log only up to
-//!   its fsynced offset. Apache Kafka counts the leader's log end offset before the fsync, so a single-voter
-//!   quorum can lose acknowledged records. `nothing_is_committed_before_it_is_durable` tests a sole voter.
+//! - The high watermark never decreases while the process runs. It is unknown after a restart.
+//! - The leader counts each voter's log, including its own, only up to the fsynced offset. Apache Kafka's
+//!   leader counts its own log before the fsync, so Kafka can lose acknowledged records with a single voter.
+//!   `nothing_is_committed_before_it_is_durable` tests a sole voter.
 //! - An epoch has at most one leader, and committed records are never lost, unless a voter loses fsynced
 //!   data. Tested by `node::simulation_tests`, without snapshots.
 //!

@@ -4,10 +4,13 @@
 //!  add ─► check ApiVersions ─► check caught up ─► append VotersRecord (takes effect) ─► commit ─► respond
 //!  remove, update ──────────────────────────────► append VotersRecord …
 //! ```
-//! Invariant: a requested change starts only after the previous one and a record of the current epoch are
-//! committed, so that the old and the new majority always overlap. A new leader updates its own entry without
-//! waiting, which adds or removes no voter. `check_change_allowed` enforces it, `append_voters` asserts that
-//! no change is pending, and `node::simulation_tests` adds and removes voters under faults.
+//! Invariant: a requested change starts only after the previous change and a record of the current epoch are
+//! committed, so that the old and the new majority always overlap. `check_change_allowed` enforces this,
+//! `append_voters` asserts that no change is pending, and `node::simulation_tests` adds and removes voters
+//! under faults.
+//!
+//! A new leader updates its own entry in the voter set without waiting. That is safe, because it adds or
+//! removes no voter.
 
 use base::error_code::ErrorCode;
 use base::ids::Offset;

@@ -7,10 +7,12 @@
 //!   1   | log end offset   | fsynced offset
 //!  all  | high watermark   | high watermark, to which the leader contributes its fsynced offset
 //! ```
-//! Invariant: a record that the leader appends under `flush.messages=1` is fsynced there before it is
-//! acknowledged, for both `acks=1` and `acks=all`, unless `flush.messages` is raised meanwhile. A duplicate
-//! below the high watermark needs no further fsync for `acks=all`. `each_acks_level_waits_for_its_offset`
-//! tests only the choice of offset, not the wait.
+//! Invariant: with `flush.messages=1`, the leader fsyncs a record that it appends before it acknowledges it,
+//! for both `acks=1` and `acks=all`. Raising `flush.messages` also lifts this for pending requests.
+//!
+//! With `acks=all`, a retry of a batch that is already below the high watermark is acknowledged even if the
+//! leader has not fsynced that batch. `each_acks_level_waits_for_its_offset` tests only the choice of offset,
+//! not the wait.
 
 use base::ids::Offset;
 

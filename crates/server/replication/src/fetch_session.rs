@@ -8,12 +8,16 @@
 //!  (id, -1)      full fetch; closes the session
 //!  (id, n > 0)   incremental fetch; n must be the session's next epoch
 //! ```
-//! Invariant: a partition that was read is omitted from an incremental response only if it has no records,
-//! error, diverging epoch or preferred read replica, and the same high watermark and log start offset as last
-//! sent. The last stable offset is not compared. Tested by
-//! `an_incremental_response_has_only_changed_partitions`, for records and the high watermark. A follower's
-//! session that uses topic ids reads only the partitions that are listed or marked in its [`News`], unless its
-//! broker epoch changed.
+//! Invariant: an incremental response includes each partition that was read and has any of these:
+//! - records, an error, a diverging epoch or a preferred read replica;
+//! - a high watermark or log start offset that differs from the one last sent.
+//!
+//! A change of the last stable offset alone does not count.
+//! `an_incremental_response_has_only_changed_partitions` tests records and the high watermark.
+//!
+//! An incremental fetch normally reads every partition of its session. For a follower that uses topic ids, it
+//! reads only those that the request lists or that the session's [`News`] reports as changed. If that
+//! follower's broker epoch has changed, it reads all of them once.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

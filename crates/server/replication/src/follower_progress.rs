@@ -6,11 +6,14 @@
 //! ```
 //! The maximal ISR is the ISR plus the replicas whose addition is pending.
 //!
-//! Invariant: a follower's log end offset is unknown until a fetch is recorded in the current leader epoch,
-//! and until then it holds back the high watermark if it is in the maximal ISR. A [`Fetched`] has no leader
-//! epoch, so one that was validated just before an epoch change counts in the new epoch. Tested by
-//! `the_high_watermark_is_the_minimum_over_the_isr`, except that the caller starts each epoch with a new
-//! [`Followers`].
+//! Invariant: the high watermark does not advance until every follower in the maximal ISR has a fetch
+//! recorded in the current leader epoch. An older fetch offset proves nothing, because the follower may have
+//! truncated its log since then. `the_high_watermark_is_the_minimum_over_the_isr` tests this.
+//!
+//! This module does not check leader epochs. The caller must create a new [`Followers`] for each epoch, which
+//! the `broker` test `follower_positions_are_reset_in_a_new_leader_epoch` checks. The caller also validates a
+//! fetch's epoch before it queues the [`Fetched`]. If the epoch changes in between, that fetch counts in the
+//! new epoch.
 
 use std::collections::BTreeMap;
 

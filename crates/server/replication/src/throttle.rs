@@ -1,9 +1,13 @@
 //! The replication throttle: limits throttled replicas to a rate in bytes per second. Each transfer incurs a
 //! debt, which is paid off at that rate before the next may start.
 //!
-//! Invariant: throughput exceeds the rate by at most the transfers in flight, whose size is known only on
-//! arrival, if the caller checks before each one. A follower's first fetch of a partition in a leader epoch
-//! ignores the debt. `the_debt_is_paid_off_before_the_next_transfer` tests only the arithmetic.
+//! Invariant: if the caller checks the throttle first, a transfer starts only when all earlier completed ones
+//! are paid off. A transfer is charged on arrival, when its size is known, so a burst can exceed the rate by
+//! the transfers that were in flight together. `the_debt_is_paid_off_before_the_next_transfer` tests only the
+//! arithmetic.
+//!
+//! A replica fetcher sends its first fetch of a partition regardless of the debt. That happens in each new
+//! leader epoch, and when the partition moves to another fetcher.
 
 use base::time::{MonoTime, Now};
 

@@ -12,10 +12,11 @@
 //!
 //! Invariants:
 //! - Records keep their offsets (`compaction_changes_no_keys_last_value`).
-//! - For each group, a crash leaves the old segments or the new one; old segments above the new one's last
-//!   batch may remain beside it. This assumes that a directory's changes become durable in order. The first
-//!   dirty offset advances only after the renames are durable (`every_crash_state_keeps_the_last_values`).
-//! - A log that was truncated or closed during the job rejects its output
+//! - After a crash, recovery finds either a group's old segments or its new segment. Old segments that start
+//!   above the new one's last batch may remain beside it. This assumes that a directory's changes become
+//!   durable in order. The first dirty offset advances only after the renames are durable
+//!   (`every_crash_state_keeps_the_last_values`).
+//! - Once a log is truncated or closed, it accepts no further segment from the running job
 //!   (`a_swap_is_rejected_after_the_log_changed`, `a_closed_log_ends_its_compaction`).
 
 use std::sync::Arc;

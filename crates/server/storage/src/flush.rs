@@ -7,9 +7,12 @@
 //!
 //! Invariant: a job advances `durable_end` only over bytes that were written before the job was created, in
 //! files whose directory entries are durable. Checked by `crashes_leave_a_prefix_and_all_that_was_durable`
-//! and `a_new_segments_directory_entry_is_synced`. Without a job, recovery takes `durable_end` from the clean
-//! shutdown marker, the recovery point or a higher log start offset, a truncation lowers it, and a full
-//! truncation sets it to the empty log's end.
+//! and `a_new_segments_directory_entry_is_synced`.
+//!
+//! `durable_end` also changes without a job:
+//! - Loading sets it to the log end offset after a clean shutdown. After a crash, it is the recovery point,
+//!   clamped to the log start and log end offsets.
+//! - A truncation caps it at the new log end offset. A full truncation sets it to the empty log's end offset.
 
 use std::io;
 use std::path::PathBuf;

@@ -9,9 +9,13 @@
 //! Invariants:
 //! - Offsets, the high watermark, the producer state and existing readers carry over
 //!   (`a_move_preserves_offsets_producers_and_readers`).
-//! - A crash leaves the old directory, the new one or both without a suffix, and the longer log holds all
-//!   durable records (`every_crash_state_has_the_replica_with_all_that_was_durable`). A failed rename or
-//!   directory fsync can also leave both; the one that is not in use then falls behind.
+//! - After a crash, the partition is in the source log directory, the target or both, under its normal name.
+//!   If it is in both, startup keeps the log with the higher end offset, which holds all durable records
+//!   (`every_crash_state_has_the_replica_with_all_that_was_durable`).
+//!
+//! A failed rename or directory fsync can also leave both logs while the broker keeps running. The unused one
+//! then goes stale. If the live log is later truncated below the stale one's end offset, startup may keep the
+//! stale one.
 
 use std::path::Path;
 

@@ -9,11 +9,13 @@
 //!
 //! Invariants:
 //! - Readers see only written batches (`staged_batches_are_written_and_become_visible_together`).
-//! - Local records from the log start offset up to `durable_end` are fsynced, provided that the caller
-//!   checkpoints after a truncation (`crashes_leave_a_prefix_and_all_that_was_durable`).
+//! - Local records from the log start offset up to `durable_end` are fsynced
+//!   (`crashes_leave_a_prefix_and_all_that_was_durable`). After a truncation, the caller must write the
+//!   checkpoints before it appends, because recovery derives `durable_end` from the checkpointed recovery
+//!   point.
 //! - After a failed segment write or sync job the log accepts no appends, because the kernel may have dropped
 //!   the dirty pages and a retry would hide that (`a_failed_write_or_sync_is_final`). Some other I/O errors,
-//!   such as those of [`Log::advance_log_start`], are only returned.
+//!   such as those of [`Log::advance_log_start`], are returned without taking the log offline.
 
 use std::path::Path;
 use std::path::PathBuf;

@@ -8,9 +8,11 @@
 //! write_checkpoints  periodically
 //! stop               after closing every log: write the checkpoints ─► write the marker
 //! ```
-//! Invariant: the marker is removed before a log is opened, which `open_log` asserts. It is written only
-//! after every open log is closed, and so fsynced with its producer state. `stop` relies on its caller for
-//! that; `every_crash_state_opens_with_all_that_was_durable` checks that this order is crash-safe.
+//! Invariant: the marker is absent while a log is in use. `open_log` asserts that it was removed. The caller
+//! must close every log before `stop` writes it again, because closing fsyncs the log and its producer state.
+//! `every_crash_state_opens_with_all_that_was_durable` checks that this order is crash-safe.
+//!
+//! Future replicas need not be closed: if the broker reopens one, it recovers it in full despite the marker.
 
 use std::io;
 use std::path::{Path, PathBuf};

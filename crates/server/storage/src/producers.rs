@@ -7,12 +7,19 @@
 //! appended. Any other batch of a known producer must have the next sequence number, or 0 with a higher
 //! producer epoch.
 //!
-//! Invariant: the state reflects the batches below `end`, including staged ones (which have offsets but are
-//! not written yet), except that idle producers expire. A snapshot keeps only each producer's last batch and
-//! omits `unreplicated`; earlier duplicates are then found by scanning the log. Without a snapshot, replay
-//! misses deleted batches, and a clean startup assumes no producers.
-//! `buffered_index_entries_are_rebuilt` and `periodic_snapshots_bound_the_replay` compare recovered with live
-//! state, without transactions.
+//! Invariant: the state reflects every batch below `end`, apart from those of expired producers. That
+//! includes staged batches, which have offsets but are not written yet.
+//!
+//! State that is reloaded after a restart or a truncation can be less complete:
+//! - A snapshot has only each producer's last batch. A retry of an earlier one is detected by scanning the
+//!   log.
+//! - A snapshot omits completed transactions whose marker is not yet below the high watermark
+//!   (`unreplicated`). After a reload, those no longer hold back the last stable offset.
+//! - Without a snapshot, the log is replayed, which misses batches that retention or compaction deleted.
+//!   After a clean shutdown, a log without any snapshot is assumed to have no producers.
+//!
+//! `buffered_index_entries_are_rebuilt` and `periodic_snapshots_bound_the_replay` compare the recovered state
+//! with the live one. They do not cover transactions.
 
 use std::collections::BTreeMap;
 

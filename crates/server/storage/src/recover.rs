@@ -14,9 +14,10 @@
 //! Invariants:
 //! - A segment that is recovered in full holds only complete batches with valid CRCs and increasing offsets
 //!   (`a_torn_tail_is_truncated_at_every_byte`, `a_damaged_segment_ends_the_log`).
-//! - Segments below the recovery point were fsynced before it was checkpointed, and are trusted
-//!   (`recovery_starts_at_the_recovery_point`). They are verified only if their indexes fail the sanity
-//!   check, the leader epoch checkpoint is corrupt, or the active segment's tail cannot be parsed.
+//! - Segments that lie entirely below the recovery point are trusted, because they were fsynced before it was
+//!   checkpointed (`recovery_starts_at_the_recovery_point`). After a clean shutdown, all segments are
+//!   trusted. A trusted segment is still recovered in full if its indexes fail the sanity check, if the
+//!   leader epoch checkpoint is corrupt, or if it is the active segment and its tail cannot be parsed.
 
 use std::io;
 use std::sync::Arc;

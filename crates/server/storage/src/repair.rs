@@ -15,9 +15,10 @@
 //! Invariants:
 //! - A log keeps its valid data before a corruption, unless its whole directory is moved away. Removed data
 //!   is backed up first (`every_planted_corruption_is_repaired` checks only the corrupted file's backup).
-//! - The clean shutdown marker is absent from the first change to the last; no test checks that. Another
-//!   repair can finish an interrupted one (`an_interrupted_repair_can_be_resumed`). A startup may not,
-//!   because it trusts the segments below the recovery point.
+//! - The clean shutdown marker is removed before the first change and, if it existed, restored after the
+//!   last. No test checks that.
+//! - Running the repair again finishes an interrupted one (`an_interrupted_repair_can_be_resumed`). Starting
+//!   the broker does not always finish it, because recovery trusts the segments below the recovery point.
 
 mod identity;
 mod run;

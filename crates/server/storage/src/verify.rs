@@ -6,10 +6,14 @@
 //! verify::segment    every batch's CRC, offsets and records
 //! verify::indexes    the index entries, compared with the batches during the same scan
 //! ```
-//! Invariant: after a clean shutdown, an invalid batch is corruption (`every_planted_corruption_is_found`).
-//! After a crash, it is residue if it reaches the end of the last segment or only zeros follow
-//! (`crash_residue_is_not_corruption`). So corruption there can pass as residue, and other unflushed data
-//! that a power loss tore is reported as corruption.
+//! Invariant: after a clean shutdown, every invalid batch is reported as corruption
+//! (`every_planted_corruption_is_found`). After a crash, an invalid batch is reported as harmless crash
+//! residue (`crash_residue_is_not_corruption`) only if both of these hold:
+//! - It is in the last segment, and is incomplete or fails its header or CRC check.
+//! - It extends to the end of the file, or the file holds only zeros from the batch's first byte on.
+//!
+//! The rule can err both ways. Real corruption of the last batch passes as residue. Unflushed data that a
+//! power loss damaged in any other way is reported as corruption.
 
 mod indexes;
 mod log_dir;

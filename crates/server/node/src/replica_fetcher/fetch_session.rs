@@ -6,11 +6,13 @@
 //!       ▲                                           │ session error, or no response
 //!       └────────────────── (id, 0) full ◄──────────┘
 //! ```
-//! Invariant: the leader has the current fetch offset of each partition in the session, or the partition is
-//! marked, or the next request is full. The caller does the marking, which no test here covers. A partition
-//! that is removed and added again is forgotten in one incremental request and listed in the next: otherwise
-//! the leader would not resend data that the follower discarded. `only_changed_partitions_are_listed` tests
-//! what each request lists.
+//! Invariant: if a partition's fetch offset differs from the one last sent to the leader, the next request
+//! lists the partition. This relies on the caller to call `Session::mark` whenever the offset changes, which
+//! no test here covers. After an error or a lost response, the next request is full and lists all partitions.
+//!
+//! A partition that is removed and added again takes two incremental requests: the first makes the leader
+//! forget it, and the second lists it. Otherwise the leader would not resend data that the follower
+//! discarded. `only_changed_partitions_are_listed` tests what each request lists.
 
 use std::collections::BTreeSet;
 

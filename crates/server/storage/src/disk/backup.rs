@@ -5,9 +5,14 @@
 //! /data/t-0/000.log      truncated to 400 bytes  ->  <kept>/t-0/000.log.from-400     the tail
 //! /data/t-0/000.index    overwritten             ->  <kept>/t-0/000.index            the whole file
 //! ```
-//! Invariant: a backup and its directory are fsynced before the change is made. That directory's ancestors
-//! are not, so a power loss can still lose it. Files created through this wrapper are not backed up.
-//! `every_planted_corruption_is_repaired` checks the corrupted file's backup; no test checks durability.
+//! Invariant: a backup and its directory are fsynced before the original is changed. Files created through
+//! this wrapper are not backed up. `every_planted_corruption_is_repaired` checks the corrupted file's backup;
+//! no test checks durability.
+//!
+//! The guarantee has three limits:
+//! - The ancestors of the backup's directory are not fsynced, so a power loss can still lose the backup.
+//! - A backup overwrites an earlier one of the same name, so each repair needs a new backup directory.
+//! - A whole-file backup that failed is not attempted again, so the wrapper must not be used after an error.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};

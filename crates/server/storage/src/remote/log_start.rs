@@ -3,9 +3,12 @@
 //! An untiered log never reopens below its first segment. A tiered one does, and the periodic checkpoint may
 //! be older than the deletion of records that were never uploaded: the log would start with a hole.
 //!
-//! Invariant: the file is current before retention deletes a local segment, and before retention or
-//! DeleteRecords publishes a higher log start offset. A truncation does not update it. The test
+//! Invariant: a tiered log writes its start offset to the file before retention deletes a local segment, and
+//! before retention or DeleteRecords publishes a higher start offset. The test
 //! `a_crash_does_not_reopen_a_log_below_records_that_were_deleted_without_an_upload` covers local deletion.
+//!
+//! [`Log::start_after_remote`] also writes the file. Other truncations do not, and neither does enabling
+//! tiering, so the file can be stale or missing after those.
 
 use base::ids::Offset;
 

@@ -1,10 +1,13 @@
 //! The local side of a tiered log: a log start below the first segment, and a start after the remote
 //! segments.
 //!
-//! Invariant: while the log starts below its first local segment, a durable producer snapshot exists at that
-//! segment's base offset, unless its file was damaged or removed. Without it, a transaction that began in a
-//! remote segment and was aborted in a local one would be indexed from the wrong offset. Checked by
-//! `the_start_and_an_open_transaction_survive_a_power_loss_and_a_move`.
+//! Invariant: before local retention or [`Log::start_after_remote`] leaves the log start offset below the
+//! first local segment, it fsyncs a producer snapshot at that segment's base offset. Without the snapshot, a
+//! transaction that began in a remote segment and was aborted in a local one would be indexed from the wrong
+//! offset. Checked by `the_start_and_an_open_transaction_survive_a_power_loss_and_a_move`.
+//!
+//! [`Log::open_tiered`] does not check that the snapshot exists. It can be missing if its file was removed,
+//! or if a stale checkpoint puts the log start offset below the first segment.
 
 use std::io::IoSlice;
 
