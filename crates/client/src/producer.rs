@@ -5,10 +5,11 @@
 //!   ▲ waits for buffer memory                                         │
 //!   └────────────── batch completes, memory is released ◄─────────────┘
 //! ```
-//! Invariant: the estimated uncompressed sizes of the records in incomplete batches total at most
-//! `buffer_memory`, except that a larger record is admitted alone and a split batch releases all its memory
-//! with its last half. Spare batch capacity is not counted. A semaphore with one permit per byte enforces
-//! this; no test measures the total.
+//! Invariant: the records in incomplete batches reserve at most `buffer_memory` bytes in total. A semaphore
+//! with one permit per byte enforces this; no test measures the total. A record reserves its estimated
+//! uncompressed size, or all of `buffer_memory` if it is larger than that. Spare batch capacity is not
+//! counted. When a batch is split, the second half takes the whole reservation, so the first half is not
+//! counted if it completes later.
 
 mod accumulator;
 mod batch;

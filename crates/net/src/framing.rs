@@ -4,9 +4,10 @@
 //! | size: i32 | header and body: size bytes | size: i32 | …
 //! ```
 //! Invariant: no allocation is sized by a frame's size prefix before [`Framing::next`] has validated it. The
-//! test `impossible_sizes_are_refused_before_memory_is_taken` checks the errors, not the allocations. A
-//! caller with a memory pool takes a large frame's permit before it calls `read`, which gives that frame a
-//! buffer with room for all of it and the next size prefix, so that it is not reallocated. Before a login,
+//! test `impossible_sizes_are_refused_before_memory_is_taken` checks the errors, not the allocations.
+//!
+//! Once a frame's size is known, `read` makes room for all of it, so that it is not reallocated again. A
+//! caller with a memory pool therefore takes a large frame's permit before that call. Before a login,
 //! `read_incrementally` grows the buffer only as bytes arrive.
 
 use std::cell::Cell;

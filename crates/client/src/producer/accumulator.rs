@@ -9,7 +9,8 @@
 //! - Each queue is sorted by batch ID, which follows append order (debug assertion in
 //!   `PartitionQueue::reenqueue`).
 //! - A batch is retried only when no earlier batch of its partition is in flight, so retries are sent in
-//!   order (test `retries_keep_the_order`). Without idempotence, a later batch may be appended first.
+//!   order (test `retries_keep_the_order`). A later batch may already be in flight, and without idempotence
+//!   the broker may append that one first.
 //! - Sequence numbers are assigned in batch ID order (asserted in `SequenceTracker::assign_sequence`).
 
 mod idempotence;

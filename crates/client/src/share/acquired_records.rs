@@ -1,10 +1,15 @@
 //! The records that one fetch acquired, and the outcome that the application has set for each.
 //!
-//! Invariant: given valid, disjoint acquired ranges, `Decoder::decode` either holds each acquired offset for
-//! the application or prepares its acknowledgement: a gap if the batches read have no data record there (test
-//! `only_acquired_records_are_delivered_and_missing_offsets_are_gaps`), and a release if it lies beyond what
-//! could be read (test `records_that_cannot_be_read_are_released`). A [`Delivery`] that expires or loses its
-//! session sends neither.
+//! Invariant: given valid, disjoint acquired ranges, `Decoder::decode` does one of three things with each
+//! acquired offset:
+//! - It holds the record for the application.
+//! - It prepares a gap acknowledgement if the batches read have no data record at that offset (test
+//!   `only_acquired_records_are_delivered_and_missing_offsets_are_gaps`).
+//! - It prepares a release if the offset lies beyond what could be read (test
+//!   `records_that_cannot_be_read_are_released`).
+//!
+//! The prepared acknowledgements are not sent if the [`Delivery`] loses its share session, or if its locks
+//! expire before a poll returns it.
 
 use std::collections::BTreeMap;
 

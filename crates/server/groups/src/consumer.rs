@@ -8,10 +8,15 @@
 //! A group is fully defined by its records ([`ConsumerGroup`]), so a new coordinator continues where the old
 //! one stopped. Only timers and [`Upkeep`] are not persisted.
 //!
-//! Invariants: a partition is not assigned to a member until its previous owner has revoked it, left or been
-//! fenced; an upgrade takes the classic assignments unchecked. The committed group epoch never decreases
-//! until the group is deleted or downgraded, nor does a member's epoch until it leaves or rejoins. The test
-//! `a_partition_belongs_to_one_member_whatever_fails` checks both, without static or classic members.
+//! Invariants:
+//! - A partition enters a member's current assignment only after its previous owner has revoked it, left, or
+//!   been removed after a timeout. Conversions do not check this: an upgrade copies the classic assignments,
+//!   and a downgrade gives each member its target assignment, even if a revocation is pending.
+//! - The committed group epoch never decreases until the group is deleted or downgraded. A member's epoch
+//!   never decreases until it leaves or rejoins.
+//!
+//! The test `a_partition_belongs_to_one_member_whatever_fails` checks both, without static or classic
+//! members.
 
 pub(crate) mod classic_members;
 mod describe;

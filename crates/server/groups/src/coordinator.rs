@@ -3,8 +3,9 @@
 //! Requests must have passed [`crate::admit()`]. Classic groups are kept in [`ClassicGroups`], because most
 //! of their state is never persisted; the other types are defined by their records ([`Groups`]).
 //!
-//! Invariant: a group id has at most one type. Records are input, so replay does not assert it. The test
-//! `a_downgraded_group_rebalances_after_a_failover` and the `groups/migration` scenarios check conversions.
+//! Invariant: a group id has at most one type. Replay does not assert this, because a bad record in the log
+//! must not cause a panic. The test `a_downgraded_group_rebalances_after_a_failover` and the
+//! `groups/migration` scenarios check conversions.
 
 use base::time::{MonoTime, Now};
 use machine::{InTransaction, Soft, Ticket, TimerChange, View};

@@ -1,7 +1,8 @@
 //! Committed offsets by group, topic and partition, and the pending offsets of open transactions.
 //!
-//! Invariant: a transactional offset takes effect when its transaction commits, unless a later record in the
-//! log has replaced or deleted the partition's offset. The tests at the end of this file check it.
+//! Invariant: a transactional offset takes effect when its transaction commits, unless a later record has
+//! already replaced or deleted the partition's offset. The log order of the offset records decides which is
+//! later, not that of the transaction markers. The tests at the end of this file check it.
 
 pub mod commit;
 pub mod delete;

@@ -5,7 +5,8 @@
 //! coordinator.
 //!
 //! Invariant: a partition is assigned only after its state is initialized. The test
-//! `only_the_latest_initialization_lets_partitions_be_assigned` checks it.
+//! `only_the_latest_initialization_lets_partitions_be_assigned` checks it. An offset reset does not undo an
+//! earlier initialization, so a member that joins during the reset can be assigned the partition.
 
 mod assign;
 mod describe;

@@ -4,10 +4,15 @@
 //! ```text
 //!  heartbeat ─► topology and metadata ─► tasks ─► group epoch ─► target assignment ─► reconciliation
 //! ```
-//! Invariants: a task is active in at most one member; a process has a task in at most one role, except that
-//! a member that changes its process id keeps its tasks until it revokes them. A fenced member's tasks are
-//! free at once. The test `no_task_is_ever_active_twice_and_the_group_converges` checks both across joins,
-//! leaves and failovers, but not timeouts or failed appends.
+//! Invariants:
+//! - A task is active in at most one member.
+//! - A process has a task in at most one role, except that a member that changes its process id keeps its
+//!   tasks until it revokes them.
+//!
+//! Both hold for the coordinator's assignments. The tasks of a member that is removed after a timeout are
+//! free at once, although it may still run them. The test
+//! `no_task_is_ever_active_twice_and_the_group_converges` checks both across joins, leaves and failovers, but
+//! not timeouts or failed appends.
 
 mod assign;
 mod configured_topology;

@@ -1,7 +1,8 @@
 //! Kafka's four client-side assignors, as pure functions. The leader of a classic group runs one of them.
 //!
 //! Invariants:
-//! - A partition is assigned to at most one member, which subscribes to its topic (asserted in `assign`).
+//! - A partition is assigned to at most one member, which subscribes to its topic (asserted in `assign` in
+//!   debug builds).
 //! - The result does not depend on the order of the members, given that the coordinator keeps instance ids
 //!   unique. The tests' `check` compares the results for rotations of the members.
 

@@ -7,11 +7,12 @@
 //!    └── unknown member, illegal generation, ◄────┘
 //!        poll timeout
 //! ```
-//! Invariant: the first JoinGroup of a rebalance is sent only after the application has revoked what the
-//! protocol requires: all partitions if eager, and those of unsubscribed topics if cooperative (KIP-429). A
-//! retried JoinGroup revokes nothing, so it may report partitions of a topic unsubscribed since as owned.
-//! Tests, neither with a retry: `an_eager_member_gives_up_everything_before_it_joins_again` and
-//! `a_cooperative_member_keeps_what_it_has_until_others_need_it`.
+//! Invariant: a member moves from Unjoined or Stable to Joining only after the application has revoked what
+//! the protocol requires: all partitions if eager, and those of unsubscribed topics if cooperative (KIP-429).
+//! A JoinGroup that follows a failed JoinGroup or SyncGroup revokes nothing more. If the application has
+//! unsubscribed from a topic in between, that request may still list the topic's partitions as owned. The
+//! tests `an_eager_member_gives_up_everything_before_it_joins_again` and
+//! `a_cooperative_member_keeps_what_it_has_until_others_need_it` cover no such retry.
 
 mod responses;
 

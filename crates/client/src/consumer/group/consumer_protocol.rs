@@ -9,10 +9,10 @@
 //! target assignment ──► application revokes and assigns ──► owned, acknowledged immediately
 //! ```
 //! Invariants:
-//! - The owned partitions last reported include all that the application has or is being assigned, so the
-//!   coordinator reassigns none that is still consumed (test
-//!   `a_target_that_changes_on_the_way_is_reached_in_steps`). A member that is fenced, fails or times out
-//!   loses its partitions before the application learns of it in the next `poll`.
+//! - Whenever a heartbeat reports the owned partitions, it includes all that the application has or is being
+//!   assigned, so the coordinator reassigns none that is still consumed (test
+//!   `a_target_that_changes_on_the_way_is_reached_in_steps`). The exception is a member that is fenced, fails
+//!   or times out: it loses its partitions before the application learns of it in the next `poll`.
 //! - Every new target is acknowledged with the owned partitions, even if they are unchanged (test
 //!   `a_target_is_answered_even_when_it_changes_nothing`).
 

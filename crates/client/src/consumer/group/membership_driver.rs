@@ -1,8 +1,9 @@
 //! The task that performs a member's actions: coordinator requests, metadata lookups and waits.
 //!
-//! Invariant: the driver awaits at most one membership request, because `run` performs one action at a time;
-//! no assertion checks this. A member with a leave request to send abandons the awaited one, since a
-//! JoinGroup response can take minutes, so the coordinator may have both in progress.
+//! Invariant: the driver awaits at most one membership request, because `run` performs one action at a time.
+//! No assertion checks this. When the member has a leave request to send, the driver stops waiting for the
+//! current request, because a JoinGroup response can take minutes. The coordinator may then have both
+//! requests in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

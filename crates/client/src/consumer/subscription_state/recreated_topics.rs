@@ -1,7 +1,10 @@
 //! Detects that a topic was deleted and created again, by its topic ID (KIP-516). No I/O.
 //!
-//! Invariant: a position belongs to one topic ID. It is fetched from and committed under that ID only, and is
-//! reset when the ID changes (tests in `tests/it/recreated_topic.rs`).
+//! Invariant: a position belongs to one topic ID, and is reset when the ID changes (tests in
+//! `tests/it/recreated_topic.rs`). If the previous ID returns, its positions are restored. Fetch and
+//! OffsetCommit carry the ID, so the broker rejects a position in a deleted topic. Their older versions carry
+//! only the name, and are used if the broker lacks the newer ones or any topic in the request has no known
+//! ID. The consumer then checks the ID in refreshed metadata, which can lag behind a re-creation.
 //!
 //! A newly assigned topic has no ID until the next metadata update or successful fetch, because the cached
 //! metadata may describe a topic that was deleted before the assignment.

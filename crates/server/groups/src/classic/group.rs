@@ -8,8 +8,9 @@
 //!  no member left    a member joins, leaves or changes its metadata
 //! ```
 //! Invariant: a group enters Completing only with a leader that is a member and has rejoined.
-//! `next_generation` asserts it in debug builds. The transition to Empty also bumps the generation, and a
-//! group loaded from a record with members is Stable with the record's leader, which is not checked.
+//! `next_generation` asserts it in debug builds. The invariant does not cover every generation: the
+//! transition to Empty also bumps the generation, and has no leader. A group loaded from a record with
+//! members starts in Stable, with no check that the record's leader is a member.
 
 use std::collections::BTreeSet;
 
