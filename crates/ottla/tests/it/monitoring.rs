@@ -149,7 +149,7 @@ fn a_java_client_pushes_its_metrics() {
     let jars = String::from_utf8(Command::new(oracle).arg("jars").output().unwrap().stdout).unwrap();
     let script = format!(
         r#"ottla server 2>server.log &
-        until grep -q serving server.log; do sleep 0.1; done
+        until grep -qs serving server.log; do sleep 0.1; done
         ottla kafka-configs --alter --entity-type client-metrics --entity-name all --add-config 'metrics=org.apache.kafka.producer.,interval.ms=200,match=[client_software_name=.*java]'
         java -XX:TieredStopAtLevel=1 -cp '{}/*' org.apache.kafka.tools.ProducerPerformance --bootstrap-server 127.0.0.1:9092 --topic t --num-records 2000 --record-size 9 --throughput 20 >/dev/null 2>&1 &
         for _ in $(seq 450); do curl -sf localhost:9644/metrics | grep -m1 '^ottla_client_producer_record_send_total' && break; sleep 0.2; done"#,
@@ -200,7 +200,7 @@ fn socket_buffers_are_set_only_on_request() {
     let script = r#"
         for setting in num.partitions=1 socket.receive.buffer.bytes=50000; do
           ottla server --override $setting 2>server.log >/dev/null &
-          until grep -q serving server.log; do sleep 0.1; done
+          until grep -qs serving server.log; do sleep 0.1; done
           ss -ltmH 'sport = 9092' | grep -o 'rb[0-9]*'
           kill $!; wait $!; rm server.log
         done"#;

@@ -134,9 +134,12 @@ impl Cache {
         self.remove_if(|key, _| key.0 == id);
     }
 
-    /// Evicts the parts that were not used for `retention_ms`.
+    /// Evicts the parts that were not used for `retention_ms`, except those that a read waits for: it needs all
+    /// its parts at once, and would otherwise never finish if the downloads take longer than the retention.
     pub(super) fn expire(&mut self, retention_ms: i64, now: MonoTime) {
-        self.remove_if(|_, entry| retention_ms >= 0 && entry.last_use.1.plus_ms(retention_ms) < now);
+        self.remove_if(|_, entry| {
+            retention_ms >= 0 && entry.last_use.1.plus_ms(retention_ms) < now && entry.pinned_until <= now
+        });
         self.failed.retain(|key| self.loading.contains_key(key));
         self.shrink(now);
         debug_assert_eq!(self.size, self.entries.values().map(|entry| entry.size).sum::<u64>());
@@ -183,5 +186,17 @@ mod tests {
         insert(&mut cache, 4, false, later);
         assert_eq!((cached(&cache), cache.size()), (vec![1, 3, 4], 300));
         assert!(!cache.may_prefetch(100, later), "two of three are unread");
+    }
+
+    #[test]
+    fn a_part_does_not_expire_while_a_read_waits_for_it() {
+        let (mut cache, key, start) = (Cache::new(300), |chunk| (Uuid::ONE, Some(chunk)), MonoTime(0));
+        for (chunk, is_awaited) in [(0, true), (1, false)] {
+            cache.insert(key(chunk), Part::Chunk(vec![0; 100].into()), is_awaited, start);
+        }
+        cache.expire(0, start.plus_ms(PIN_MS - 1));
+        assert_eq!([0, 1].map(|chunk| cache.peek(key(chunk)).is_some()), [true, false]);
+        cache.expire(0, start.plus_ms(PIN_MS));
+        assert_eq!(cache.size(), 0);
     }
 }
