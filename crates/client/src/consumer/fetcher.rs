@@ -280,7 +280,7 @@ impl Fetcher {
         }
         let mut state = self.shared.state();
         for (partition, version) in requested {
-            let initial = state.initial_position(&partition.topic, self.options.auto_offset_reset);
+            let initial = state.initial_position(&partition, self.options.auto_offset_reset);
             let Some(assigned) = state.partitions.get_mut(&partition) else { continue };
             if assigned.version != version {
                 continue;

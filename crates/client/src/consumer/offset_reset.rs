@@ -12,7 +12,7 @@ use crate::options::invalid;
 pub enum AutoOffsetReset {
     /// The log start offset.
     Earliest,
-    /// The end of the log, or the start of a topic that is re-created while the consumer runs.
+    /// The end of the log, or the start of a topic that is re-created or a partition that is added while the consumer runs.
     #[default]
     Latest,
     /// No reset: `poll` returns an error.

@@ -9,6 +9,7 @@
 //! changes the partition's `version` (asserted in `seek`; test `a_seek_drops_what_was_fetched_ahead`). The
 //! fetcher discards a response that was requested under another version, which that test does not cover.
 
+mod added_partitions;
 mod records_before_errors;
 mod recreated_topics;
 
@@ -169,6 +170,7 @@ pub(super) struct SubscriptionState {
     /// A non-retriable metadata error of a subscribed topic.
     subscription_error: Option<Error>,
     topics: HashMap<Arc<str>, TopicIdentity>,
+    partition_counts: added_partitions::PartitionCounts,
     /// The version of the metadata that `topics` was last compared with.
     metadata_version: u64,
     versions: u64,

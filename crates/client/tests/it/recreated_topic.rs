@@ -202,3 +202,21 @@ async fn a_seek_in_a_newly_assigned_topic_outlasts_outdated_metadata() {
     consumer.seek(&partition, Offset(199)).unwrap();
     assert_eq!(read(&mut consumer, 1).await, ["new 199"]);
 }
+
+#[tokio::test]
+async fn latest_skips_no_record_of_an_added_partition() {
+    let Some(node) = Node::start() else { return };
+    node.create_with("t", 1, &values("old", 10)).await;
+    let mut options = Consumer::builder(node.address()).group_id("g");
+    assert!(options.set("metadata.max.age.ms", "2000").unwrap());
+    let mut consumer = options.build().await.unwrap();
+    consumer.subscribe(["t"]).unwrap();
+    while consumer.assignment().is_empty() {
+        assert!(consumer.poll(POLL).await.unwrap().is_empty());
+    }
+    assert_eq!(consumer.position(&TopicPartition::new("t", 0)).await.unwrap(), Offset(10));
+    node.admin().await.create_partitions("t", 2, &[]).await.unwrap();
+    let producer = Producer::builder(node.address()).build().await.unwrap();
+    producer.send(Record::new("t").partition(1).value("new")).await.unwrap().await.unwrap();
+    assert_eq!(read(&mut consumer, 1).await, ["new"]);
+}

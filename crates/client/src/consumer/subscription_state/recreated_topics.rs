@@ -39,6 +39,7 @@ impl SubscriptionState {
         let assigned = self.partitions.keys().map(|partition| &partition.topic);
         let names: BTreeSet<_> =
             assigned.chain(&self.subscribed).chain(self.topics.keys()).cloned().collect();
+        self.partition_counts.update(&names, metadata);
         let mut has_changed = false;
         for name in names {
             let id = metadata.topic_id(&name);
@@ -69,10 +70,16 @@ impl SubscriptionState {
     }
 
     /// Returns where a partition without a committed offset starts. All records of a topic that was
-    /// re-created while the consumer ran are new to it, so `latest` does not skip them.
-    pub(in crate::consumer) fn initial_position(&self, topic: &str, reset: AutoOffsetReset) -> Position {
+    /// re-created while the consumer ran are new to it, as are those of an added partition, so `latest` does not skip them.
+    pub(in crate::consumer) fn initial_position(
+        &self,
+        partition: &TopicPartition,
+        reset: AutoOffsetReset,
+    ) -> Position {
         match reset {
-            AutoOffsetReset::Latest if self.was_recreated(topic) => {
+            AutoOffsetReset::Latest
+                if self.was_recreated(&partition.topic) || self.partition_counts.was_added(partition) =>
+            {
                 Position::Unresolved(OffsetSpec::Earliest)
             }
             _ => reset.spec().map_or(Position::Missing, Position::Unresolved),
@@ -99,7 +106,7 @@ impl SubscriptionState {
         let previous = identity.previous.replace((old_id, positions));
         let restored = previous.filter(|(previous, _)| *previous == id).unwrap_or_default().1;
         tracing::warn!(%topic, %old_id, new_id = %id, "the topic was re-created: resetting its positions");
-        let start = self.initial_position(topic, reset);
+        let start = self.initial_position(&TopicPartition::new(topic.clone(), 0), reset);
         for (partition, assigned) in self.partitions.iter_mut().filter(|(key, _)| key.topic == *topic) {
             self.versions += 1;
             let (position, is_reset) = match (restored.get(partition), assigned.position) {
