@@ -33,6 +33,10 @@ impl RecordCache {
         self.next += 1;
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.records.len()
+    }
+
     /// Removes the least recently updated record, if the cache has more than `limit` bytes.
     pub(crate) fn evict(&mut self, limit: usize) -> Option<Record> {
         let (_, record) = (self.size > limit).then(|| self.records.pop_first())??;

@@ -26,6 +26,8 @@ mod process_id;
 mod producer;
 mod repartition_in_flight;
 mod restore;
+mod source_changelog;
+mod state_checks;
 mod state_file;
 mod stream_thread;
 mod task_and_topic_layout;
@@ -33,15 +35,17 @@ mod task_idling;
 mod topic_creation;
 mod topic_watch;
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
+use base::ids::TopicId;
 use client::Admin;
 use tokio::sync::watch;
 
 use crate::error::{Error, Result};
+use crate::task::TaskId;
 use crate::topology::Topology;
 use config::Guarantee;
 pub use config::{DefaultStore, OutputOrder, StreamsOptions};
@@ -82,10 +86,15 @@ pub(crate) struct Shared {
     pub(crate) cluster_id: Option<String>,
     /// The tasks and topics as last described. It signals a change of the tasks' partitions.
     pub(crate) layout: watch::Sender<Arc<task_and_topic_layout::Layout>>,
+    /// The ids of the topics when the instance started.
+    first_topic_ids: BTreeMap<String, TopicId>,
+    /// What the tasks' state files said when this instance first opened them.
+    provenance: std::sync::Mutex<BTreeMap<TaskId, state_checks::Provenance>>,
     /// The instances of the last assignment.
     pub(crate) hosts: std::sync::Mutex<assignor::Hosts>,
     pub(crate) stop: watch::Sender<bool>,
-    failed: AtomicBool,
+    /// The message of the first fatal error.
+    failed: OnceLock<String>,
     /// The first fatal error, until it is returned to the caller.
     failure: std::sync::Mutex<Option<Error>>,
 }
@@ -93,6 +102,15 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn application_id(&self) -> &str {
         &self.options.application_id
+    }
+
+    /// Returns whether a topic was created while this instance ran.
+    fn is_new_topic(&self, topic: &str, layout: &task_and_topic_layout::Layout) -> bool {
+        self.first_topic_ids.get(topic) != layout.topic_ids.get(topic)
+    }
+
+    fn provenance(&self, task: TaskId) -> Option<state_checks::Provenance> {
+        self.provenance.lock().unwrap_or_else(std::sync::PoisonError::into_inner).get(&task).copied()
     }
 
     /// Waits until the application is to stop.
@@ -103,7 +121,7 @@ impl Shared {
     /// Stops the application. Only the first error is kept.
     pub(crate) fn fail(&self, error: Error) {
         tracing::error!(application = self.application_id(), %error, "the application stops");
-        if !self.failed.swap(true, Ordering::Relaxed) {
+        if self.failed.set(error.to_string()).is_ok() {
             *self.failure.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(error);
         }
         self.stop.send_replace(true);
@@ -183,7 +201,9 @@ impl Streams {
             layout: watch::Sender::new(layout.clone()),
             hosts: std::sync::Mutex::default(),
             stop,
-            failed: AtomicBool::new(false),
+            first_topic_ids: layout.topic_ids.clone(),
+            provenance: std::sync::Mutex::default(),
+            failed: OnceLock::new(),
             failure: std::sync::Mutex::default(),
         });
         let (done, ended) = watch::channel(0);
@@ -224,7 +244,7 @@ impl Streams {
 
     /// Returns the current state.
     pub fn state(&self) -> StreamsState {
-        let failed = self.shared().failed.load(Ordering::Relaxed);
+        let failed = self.shared().failed.get().is_some();
         let over = *self.ended.borrow() == self.threads.len();
         match (*self.shared().stop.borrow(), over, failed) {
             (true, true, true) => StreamsState::Error,
@@ -238,8 +258,15 @@ impl Streams {
     /// Waits until the application has stopped, which it does by itself only after a failure.
     ///
     /// # Errors
-    /// The error that stopped the application.
+    /// The error that stopped the application. Further calls return its message.
     pub async fn wait(&self) -> Result<()> {
+        self.join().await?;
+        let failed = self.shared().failed.get();
+        failed.map_or(Ok(()), |message| Err(Error::Config(format!("the application has failed: {message}"))))
+    }
+
+    /// Waits for the threads, and takes the first fatal error.
+    async fn join(&self) -> Result<()> {
         let mut ended = self.ended.clone();
         let threads = self.threads.len();
         self.shared().stopped().await;
@@ -253,10 +280,10 @@ impl Streams {
     /// Shuts down gracefully: commits the processed records and releases the tasks to other instances.
     ///
     /// # Errors
-    /// An earlier fatal error, or a failure of the final commit.
+    /// An earlier fatal error that [`wait`](Self::wait) has not returned, or a failure of the final commit.
     pub async fn close(self) -> Result<()> {
         self.shared().stop.send_replace(true);
-        self.wait().await
+        self.join().await
     }
 
     /// Returns this instance's address for interactive queries over HTTP, if configured.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use client::{Record, RecordHeader};
 
 use crate::dsl::consumed_and_produced::{Partitioner, Produced, TimestampExtractor, Untimed};
@@ -51,6 +52,14 @@ impl<K: 'static, V: 'static> Source for TopicSource<K, V> {
             timestamp,
             headers: &input.headers,
         })
+    }
+
+    fn reserialize(&self, input: &Input) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
+        let (key, value) = self.decode(input)?;
+        Ok((
+            to_bytes(&*self.keys, &input.topic, key.as_ref())?,
+            to_bytes(&*self.values, &input.topic, value.as_ref())?,
+        ))
     }
 }
 
@@ -119,7 +128,7 @@ impl<K: 'static, V: 'static> Node for TopicSink<K, V> {
 pub(crate) fn outgoing(
     topic: Arc<str>,
     partition: Option<i32>,
-    (key, value): (Option<bytes::Bytes>, Option<bytes::Bytes>),
+    (key, value): (Option<Bytes>, Option<Bytes>),
     timestamp: i64,
     headers: &[RecordHeader],
 ) -> Record {

@@ -39,25 +39,63 @@ use window::WindowStore;
 pub(crate) enum Layout {
     KeyValue,
     Versioned { history: i64 },
-    Window { retention: i64, duplicates: bool, by_time: bool },
-    Session { retention: i64, by_time: bool },
+    Window { retention: i64, duplicates: bool, by_time: bool, windows: WindowShape },
+    Session { retention: i64, by_time: bool, gap: i64 },
     Suppress,
     Waiting { grace: i64 },
 }
 
+/// The windows whose start times are in a store's keys.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum WindowShape {
+    /// The keys have the timestamps of records, or times that a custom processor chooses.
+    Points,
+    Time {
+        size: i64,
+        advance: i64,
+    },
+    Sliding {
+        difference: i64,
+    },
+}
+
 impl Layout {
+    /// Describes what the entries mean. State that was built under another definition gives wrong results.
+    /// The text is hashed into stored data, so it must not change.
+    pub(crate) fn definition(&self) -> String {
+        match *self {
+            // A table may become versioned, since both have the same changelog.
+            Self::KeyValue | Self::Versioned { .. } => "table".to_owned(),
+            Self::Window { windows: WindowShape::Points, .. } => "points".to_owned(),
+            Self::Window { windows: WindowShape::Time { size, advance }, .. } => {
+                format!("time {size} {advance}")
+            }
+            Self::Window { windows: WindowShape::Sliding { difference }, .. } => {
+                format!("sliding {difference}")
+            }
+            Self::Session { gap, .. } => format!("session {gap}"),
+            Self::Suppress => "suppress".to_owned(),
+            Self::Waiting { .. } => "waiting".to_owned(),
+        }
+    }
+
+    /// Whether the changelog's retention deletes records that the store no longer needs.
+    pub(crate) fn expires(&self) -> bool {
+        matches!(self, Self::Window { .. } | Self::Session { .. })
+    }
+
     /// Describes the arrangement of the engine's keys. A state file can be read only with the same one.
     pub(crate) fn key_format(&self) -> String {
         match *self {
             Self::KeyValue | Self::Suppress | Self::Waiting { .. } => "key-value".to_owned(),
             Self::Versioned { .. } => "versioned".to_owned(),
-            Self::Window { retention, duplicates, by_time } => {
+            Self::Window { retention, duplicates, by_time, .. } => {
                 format!(
                     "window segment={} duplicates={duplicates} index={by_time}",
                     segments::length(retention)
                 )
             }
-            Self::Session { retention, by_time } => {
+            Self::Session { retention, by_time, .. } => {
                 format!("session segment={} index={by_time}", segments::length(retention))
             }
         }
@@ -215,10 +253,10 @@ impl StateStore {
             Layout::Versioned { history } => {
                 Self::Versioned(VersionedStore::new(log, engine, history).map_err(failed)?)
             }
-            Layout::Window { retention, duplicates, by_time } => {
+            Layout::Window { retention, duplicates, by_time, .. } => {
                 Self::Window(WindowStore::new(log, engine, retention, duplicates, by_time).map_err(failed)?)
             }
-            Layout::Session { retention, by_time } => {
+            Layout::Session { retention, by_time, .. } => {
                 Self::Session(SessionStore::new(log, engine, retention, by_time).map_err(failed)?)
             }
             Layout::Suppress => Self::Suppress(SuppressBuffer::new(log)),

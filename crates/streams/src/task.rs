@@ -12,7 +12,7 @@ mod pipeline;
 mod pipeline_plan;
 mod punctuation;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
@@ -64,6 +64,11 @@ pub(crate) trait Source: Send + Sync {
     fn timestamp(&self, input: &Input, partition_time: i64, now: i64) -> Result<i64, BoxError>;
 
     fn read(&self, context: &mut Context<'_>, input: &Input, timestamp: i64) -> Result<(), BoxError>;
+
+    /// Returns the record's key and value as a table's store would hold them.
+    fn reserialize(&self, input: &Input) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
+        Ok((input.key.clone(), input.value.clone()))
+    }
 }
 
 /// The immutable structure of a task. Nodes are indexed in insertion order.
@@ -73,6 +78,18 @@ pub(crate) struct Plan {
     pub(crate) is_sink: Vec<bool>,
     pub(crate) sources: Vec<Option<Arc<dyn Source>>>,
     pub(crate) resources: Vec<Vec<Resource>>,
+}
+
+impl Plan {
+    /// Returns the nodes below `start`, without those that are only reached through a node at which the walk `stops`.
+    pub(crate) fn descendants(&self, start: usize, stops: impl Fn(usize) -> bool) -> BTreeSet<usize> {
+        let (mut found, mut pending) = (BTreeSet::new(), vec![start]);
+        while let Some(node) = pending.pop() {
+            pending
+                .extend(self.children[node].iter().filter(|child| found.insert(**child) && !stops(**child)));
+        }
+        found
+    }
 }
 
 /// What a node reads or writes, so that the order of its records matters.

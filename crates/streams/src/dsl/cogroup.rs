@@ -12,7 +12,7 @@ use super::table::{KTable, TableNode};
 use super::table_store::TableSpec;
 use super::time_windows::{WindowTable, aggregate as in_windows};
 use crate::serdes::{DefaultSerde, SerdeRef, TimeWindowed};
-use crate::store::Materialized;
+use crate::store::{Materialized, WindowShape};
 use crate::topology::Make;
 use crate::window_definitions::{EmitStrategy, TimeWindows, Windowed};
 
@@ -176,13 +176,19 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> TimeWindowedCogroupedKStream<K, A
     /// Aggregates the streams per key and window, starting from `initial`.
     pub fn aggregate(&self, initial: impl Fn() -> A + Send + Sync + 'static) -> KTable<Windowed<K>, A> {
         let initial: Initial<A> = Arc::new(initial);
-        let TimeWindows { size, grace, .. } = self.windows;
+        let TimeWindows { size, advance, grace } = self.windows;
         let retention = size.saturating_add(grace);
         let materialized = self.streams.next.store(StoreUse::Windows { retention }).unwrap_or_default();
         let store = self.streams.graph.lock().store_name(&materialized, AGGREGATE);
         let keys = self.streams.keys.clone();
-        let table =
-            WindowTable::of_store(store, &materialized, retention, EmitStrategy::OnWindowUpdate, keys);
+        let table = WindowTable::of_store(
+            store,
+            &materialized,
+            WindowShape::Time { size, advance },
+            retention,
+            EmitStrategy::OnWindowUpdate,
+            keys,
+        );
         let node = |member: &dyn Member<K, A>, name: &str| {
             let make = member.make_in_windows(&table, self.windows, &initial);
             let own = stores(vec![table.spec.store.clone()]);

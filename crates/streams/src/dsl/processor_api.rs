@@ -16,7 +16,7 @@ use crate::error::{BoxError, Error};
 use crate::processor_node::{Context, Flow, Node, erase};
 use crate::serdes::{DefaultSerde, from_bytes, to_bytes};
 use crate::store::engine::Order;
-use crate::store::{Kind, Layout, StoreSpec};
+use crate::store::{Kind, Layout, StoreSpec, WindowShape};
 use crate::task::{PunctuationType, Schedule};
 use crate::topology::Make;
 use crate::window_definitions::ms;
@@ -385,7 +385,15 @@ impl StoreBuilder {
 
     /// Defines a window store with this retention period.
     pub fn window(name: &str, retention: Duration) -> Self {
-        Self::new(name, Layout::Window { retention: ms(retention), duplicates: false, by_time: false })
+        Self::new(
+            name,
+            Layout::Window {
+                retention: ms(retention),
+                duplicates: false,
+                by_time: false,
+                windows: WindowShape::Points,
+            },
+        )
     }
 
     /// Uses an in-memory store, overriding the application's default.

@@ -136,7 +136,8 @@ pub(crate) fn session_spec<K, A: DefaultSerde>(
     keys: SerdeRef<K>,
 ) -> WindowSpec<K, A> {
     let retention = materialized.retention.unwrap_or(windows.gap.saturating_add(windows.grace));
-    let layout = Layout::Session { retention, by_time: emit == EmitStrategy::OnWindowClose };
+    let layout =
+        Layout::Session { retention, by_time: emit == EmitStrategy::OnWindowClose, gap: windows.gap };
     let store = StoreSpec { name, layout, kind: materialized.kind, logged: materialized.logged };
     WindowSpec { store, keys, values: A::default_serde() }
 }

@@ -21,8 +21,8 @@ use super::time_windows::{Closing, Found, IntoWindowed, TypedWindows, WindowTabl
 use crate::error::BoxError;
 use crate::processor_node::{Context, Flow, step};
 use crate::serdes::DefaultSerde;
-use crate::store::Materialized;
 use crate::store::engine::Order;
+use crate::store::{Materialized, WindowShape};
 use crate::topology::Make;
 use crate::window_definitions::{EmitStrategy, SlidingWindows, Window, Windowed};
 
@@ -91,7 +91,8 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SlidingWindowedKStream<K, V> {
     fn fold<A: DefaultSerde>(&self, prefix: &str, fold: Fold<K, V, A>) -> KTable<Windowed<K>, A> {
         let SlidingWindows { difference, grace } = self.windows;
         let retention = difference.saturating_mul(2).saturating_add(grace);
-        let table = WindowTable::new(&self.stream, prefix, retention, self.emit);
+        let table =
+            WindowTable::new(&self.stream, prefix, WindowShape::Sliding { difference }, retention, self.emit);
         let make = self.make(&table, fold);
         // A sliding window includes its end, so it closes a millisecond later than a time window.
         table.add(&self.stream, make, grace.saturating_add(1), difference)

@@ -22,7 +22,7 @@ use crate::processor_node::{Context, Flow, step};
 use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::store::engine::Order;
 use crate::store::key_value::KeyValueStore;
-use crate::store::{Layout, Materialized, StoreSpec};
+use crate::store::{Layout, Materialized, StoreSpec, WindowShape};
 use crate::topology::{Make, Setup, Topology};
 use crate::window_definitions::JoinWindows;
 
@@ -174,7 +174,7 @@ fn window_store(name: &str, materialized: &Materialized, windows: JoinWindows) -
     let retention = windows.size().saturating_add(windows.grace);
     StoreSpec {
         name: name.to_owned(),
-        layout: Layout::Window { retention, duplicates: true, by_time: false },
+        layout: Layout::Window { retention, duplicates: true, by_time: false, windows: WindowShape::Points },
         kind: materialized.kind,
         logged: materialized.logged,
     }

@@ -174,6 +174,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                 topic,
                 is_cacheable: !setup.has_versioned_store(),
                 cache: Default::default(),
+                forward_time: None,
             }))
         });
         let node = GraphNode::processor(&name, make, no_stores(), Vec::new());

@@ -15,7 +15,7 @@ use crate::error::{BoxError, Error, Result};
 use crate::processor_node::{Context, Flow, step};
 use crate::serdes::{DefaultSerde, SerdeRef, TimeWindowed, from_bytes, to_bytes};
 use crate::store::engine::Order;
-use crate::store::{Layout, Materialized, StoreSpec};
+use crate::store::{Layout, Materialized, StoreSpec, WindowShape};
 use crate::topology::{Make, Setup};
 use crate::window_definitions::{EmitStrategy, TimeWindows, Window, Windowed};
 
@@ -99,8 +99,14 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> TimeWindowedKStream<K, V> {
     }
 
     fn fold<A: DefaultSerde>(&self, prefix: &str, fold: Fold<K, V, A>) -> KTable<Windowed<K>, A> {
-        let TimeWindows { size, grace, .. } = self.windows;
-        let table = WindowTable::new(&self.stream, prefix, size.saturating_add(grace), self.emit);
+        let TimeWindows { size, advance, grace } = self.windows;
+        let table = WindowTable::new(
+            &self.stream,
+            prefix,
+            WindowShape::Time { size, advance },
+            size.saturating_add(grace),
+            self.emit,
+        );
         let make = aggregate(&table, self.windows, self.emit, fold);
         table.add(&self.stream, make, grace, size)
     }
@@ -117,6 +123,7 @@ impl<K: DefaultSerde, A: DefaultSerde> WindowTable<K, A> {
     pub(crate) fn new<V>(
         stream: &KGroupedStream<K, V>,
         prefix: &str,
+        windows: WindowShape,
         retention: i64,
         emit: EmitStrategy,
     ) -> Self {
@@ -125,12 +132,13 @@ impl<K: DefaultSerde, A: DefaultSerde> WindowTable<K, A> {
         let store = graph.store_name(&materialized, prefix);
         let name = graph.name(stream.place.next.name.as_deref(), prefix);
         drop(graph);
-        Self { name, ..Self::of_store(store, &materialized, retention, emit, stream.keys.clone()) }
+        Self { name, ..Self::of_store(store, &materialized, windows, retention, emit, stream.keys.clone()) }
     }
 
     pub(crate) fn of_store(
         name: String,
         materialized: &Materialized,
+        windows: WindowShape,
         retention: i64,
         emit: EmitStrategy,
         keys: SerdeRef<K>,
@@ -139,6 +147,7 @@ impl<K: DefaultSerde, A: DefaultSerde> WindowTable<K, A> {
             retention: materialized.retention.unwrap_or(retention),
             duplicates: false,
             by_time: emit == EmitStrategy::OnWindowClose,
+            windows,
         };
         let Materialized { kind, logged, .. } = *materialized;
         let store = StoreSpec { name, layout, kind, logged };

@@ -1,11 +1,20 @@
 //! The node that turns the changes of a table into a stream, through the record cache if the application has one.
 
+use std::time::{Duration, Instant};
+
 use client::Record;
 
 use crate::error::BoxError;
 use crate::processor_node::{Context, Flow, Node, erase};
 use crate::record_cache::RecordCache;
 use crate::serdes::{SerdeRef, from_bytes, to_bytes};
+use crate::task::Resource;
+
+/// The time that a commit should need to forward the records of one cache.
+const FLUSH_TIME: Duration = Duration::from_millis(100);
+
+/// A cache may always hold this many records, also before the time to forward one is known.
+const RECORDS_MIN: usize = 8;
 
 pub(super) struct ToStream<K, V> {
     pub(super) keys: SerdeRef<K>,
@@ -15,11 +24,21 @@ pub(super) struct ToStream<K, V> {
     /// False for a versioned table, all of whose updates must be forwarded.
     pub(super) is_cacheable: bool,
     pub(super) cache: RecordCache,
+    /// The recent time to forward a cached record.
+    pub(super) forward_time: Option<Duration>,
 }
 
 impl<K: 'static, V: 'static> ToStream<K, V> {
+    /// Returns whether a commit would take too long to empty the cache.
+    fn is_too_slow(&self) -> bool {
+        let records = self.cache.len();
+        records > RECORDS_MIN
+            && self.forward_time.is_none_or(|time| time.mul_f64(records as f64) > FLUSH_TIME)
+    }
+
     fn evict(&mut self, context: &mut Context<'_>, limit: usize) -> Result<(), BoxError> {
-        while let Some(record) = self.cache.evict(limit) {
+        while let Some(record) = self.cache.evict(if self.is_too_slow() { 0 } else { limit }) {
+            let began = Instant::now();
             let key = from_bytes(&*self.keys, &self.topic, record.key.as_ref())?;
             let value = from_bytes(&*self.values, &self.topic, record.value.as_ref())?;
             let timestamp = record.timestamp.unwrap_or(0);
@@ -31,12 +50,29 @@ impl<K: 'static, V: 'static> ToStream<K, V> {
                 timestamp,
                 headers: &record.headers,
             })?;
+            // It rises slowly, so that one preemption does not empty the cache.
+            self.forward_time = Some(
+                self.forward_time
+                    .map_or(Duration::MAX, |time| time * 2 + Duration::from_micros(1))
+                    .min(began.elapsed()),
+            );
         }
         Ok(())
     }
 }
 
 impl<K: 'static, V: 'static> Node for ToStream<K, V> {
+    fn start(&mut self, context: &mut Context<'_>) -> Result<(), BoxError> {
+        // A late record would see later state, and a commit would wait for its call.
+        let needs_every_record_in_time = |node: usize| {
+            context.plan.resources[node].iter().any(|resource| matches!(resource, Resource::Store(_)))
+                || context.nodes[node].as_ref().is_some_and(|node| node.concurrency().is_some())
+        };
+        self.is_cacheable &=
+            !context.plan.descendants(context.node, |_| false).into_iter().any(needs_every_record_in_time);
+        Ok(())
+    }
+
     fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
         let limit = context.state.output_cache_bytes;
         if limit == 0 || !self.is_cacheable {

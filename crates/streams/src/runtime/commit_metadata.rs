@@ -6,7 +6,8 @@
 //!
 //! STORE    the time up to which final results were emitted
 //! ~tHASH   the stream time of a store
-//! ~cHASH   1: the changelog of a store is not empty
+//! ~cHASH   the changelog of a store is not empty; the value is a hash of the store's definition
+//! ~p       the partition count of this offset's topic when the group first committed it
 //! ```
 //! Kafka Streams has only the first kind of entry, and ignores the others. They name a store by a hash, because brokers
 //! limit the metadata to 4 KiB.
@@ -19,6 +20,8 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::{Buf, BufMut};
 use client::{OffsetAndMetadata, TopicPartition};
 
+use crate::store::StoreSpec;
+
 const VERSION: u8 = 2;
 
 /// The default of `offset.metadata.max.bytes`.
@@ -26,6 +29,7 @@ const LENGTH_MAX: usize = 4096;
 
 const STREAM_TIME: &str = "~t";
 const HAS_CHANGELOG: &str = "~c";
+const PARTITIONS: &str = "~p";
 
 /// The committed offsets of a group.
 pub(crate) type Committed = HashMap<TopicPartition, OffsetAndMetadata>;
@@ -44,9 +48,13 @@ impl Default for CommitMetadata {
     }
 }
 
+fn hash(text: &str) -> u32 {
+    let [a, b, c, d, ..] = crate::murmur3::hash128(text.as_bytes());
+    u32::from_be_bytes([a, b, c, d])
+}
+
 fn entry_name(kind: &str, store: &str) -> Arc<str> {
-    let [a, b, c, d, ..] = crate::murmur3::hash128(store.as_bytes());
-    format!("{kind}{:08x}", u32::from_be_bytes([a, b, c, d])).into()
+    format!("{kind}{:08x}", hash(store)).into()
 }
 
 impl CommitMetadata {
@@ -54,7 +62,7 @@ impl CommitMetadata {
         Self { partition_time: -1, entries }
     }
 
-    /// Merges the metadata of a task's inputs. Every value only grows, so the highest is the latest.
+    /// Merges the metadata of a task's inputs. Times only grow, so the highest is the latest.
     pub(crate) fn of_task(inputs: &[TopicPartition], committed: &Committed) -> Self {
         let mut merged = Self::default();
         for one in
@@ -85,11 +93,27 @@ impl CommitMetadata {
         self.entries.contains_key(&entry_name(HAS_CHANGELOG, store))
     }
 
-    pub(crate) fn set_has_changelog(&mut self, store: &str) {
-        self.entries.insert(entry_name(HAS_CHANGELOG, store), 1);
+    pub(crate) fn set_has_changelog(&mut self, store: &StoreSpec) {
+        self.entries.insert(entry_name(HAS_CHANGELOG, &store.name), hash(&store.layout.definition()).into());
     }
 
-    /// Encodes the metadata. A task with too many stores omits the entries that only detect a deleted changelog.
+    /// Returns whether the store's changelog was written under another definition.
+    pub(crate) fn has_other_definition(&self, store: &StoreSpec) -> bool {
+        let committed = self.entries.get(&entry_name(HAS_CHANGELOG, &store.name));
+        committed.is_some_and(|committed| *committed != i64::from(hash(&store.layout.definition())))
+    }
+
+    /// Returns the partition count of an input's topic when the group first committed this input.
+    pub(crate) fn first_partition_count(input: &TopicPartition, committed: &Committed) -> Option<i32> {
+        let count = *Self::decode(&committed.get(input)?.metadata).entries.get(PARTITIONS)?;
+        count.try_into().ok()
+    }
+
+    pub(crate) fn set_first_partition_count(&mut self, count: i32) {
+        self.entries.insert(PARTITIONS.into(), count.into());
+    }
+
+    /// Encodes the metadata. A task with too many stores omits the entries that only detect a deleted changelog or a changed store.
     pub(crate) fn encode(&self) -> String {
         let all = self.encode_entries(|_| true);
         if all.len() <= LENGTH_MAX {

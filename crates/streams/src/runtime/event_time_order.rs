@@ -13,7 +13,7 @@ use crate::topology::Subtopology;
 #[derive(Clone, Debug)]
 pub(super) struct Stage {
     pub(super) subtopology: usize,
-    /// The sub-topologies that write each repartition input, except those in a cycle with this one.
+    /// The sub-topologies that write each input which is a [link](links), except those in a cycle with this one.
     pub(super) writers: BTreeMap<String, Vec<usize>>,
     /// Whether a thread's tasks take turns by timestamp.
     pub(super) is_merged: bool,
@@ -32,7 +32,8 @@ impl Stage {
 
 /// Returns the stages, with writers before their readers.
 pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
-    let reach: Vec<_> = all.iter().map(|one| downstream(all, one)).collect();
+    let links = links(all);
+    let reach: Vec<_> = all.iter().map(|one| downstream(all, &links, one)).collect();
     let is_cyclic = |id: usize| reach[id].contains(&id);
     let is_join = |one: &Subtopology| one.sources.len() > 1 && !one.stores.is_empty() && !is_cyclic(one.id);
     let uses_time =
@@ -48,10 +49,10 @@ pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
         let is_merged = !is_cyclic(one.id) && (output != OutputOrder::Task || !reach[one.id].is_empty());
         let needs_one_thread = is_merged
             && (output == OutputOrder::Application || reach[one.id].iter().any(|id| uses_time(&all[*id])))
-            || is_join(one) && !one.repartition.is_empty();
+            || is_join(one) && !links[one.id].is_empty();
         Stage {
             subtopology: one.id,
-            writers: one.repartition.keys().map(|topic| (topic.clone(), writers(topic))).collect(),
+            writers: links[one.id].iter().map(|topic| (topic.clone(), writers(topic))).collect(),
             is_merged,
             is_time_sensitive: needs_one_thread || output != OutputOrder::Task,
             needs_one_thread,
@@ -64,13 +65,31 @@ pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
     stages
 }
 
-/// The sub-topologies that records reach through repartition topics.
-fn downstream(all: &[Subtopology], from: &Subtopology) -> BTreeSet<usize> {
+/// Returns the inputs of each sub-topology whose order the application keeps: its repartition topics, and the other topics
+/// that it writes itself, unless they close a loop.
+fn links(all: &[Subtopology]) -> Vec<BTreeSet<String>> {
+    let sources = |one: &Subtopology| if one.is_global { BTreeSet::new() } else { one.sources.clone() };
+    let sources: Vec<_> = all.iter().map(sources).collect();
+    let of = |reader: &Subtopology| {
+        let reach = downstream(all, &sources, reader);
+        let is_link = |topic: &&String| {
+            let mut writers = all.iter().filter(|writer| writer.sinks.contains(*topic)).peekable();
+            reader.repartition.contains_key(*topic)
+                || writers.peek().is_some() && writers.all(|writer| !reach.contains(&writer.id))
+        };
+        sources[reader.id].iter().filter(is_link).cloned().collect()
+    };
+    all.iter().map(of).collect()
+}
+
+/// The sub-topologies that records reach through these inputs.
+fn downstream(all: &[Subtopology], inputs: &[BTreeSet<String>], from: &Subtopology) -> BTreeSet<usize> {
     let (mut found, mut pending) = (BTreeSet::new(), vec![from]);
     while let Some(writer) = pending.pop() {
-        pending.extend(all.iter().filter(|reader| {
-            reader.repartition.keys().any(|topic| writer.sinks.contains(topic)) && found.insert(reader.id)
-        }));
+        pending.extend(
+            all.iter()
+                .filter(|reader| !inputs[reader.id].is_disjoint(&writer.sinks) && found.insert(reader.id)),
+        );
     }
     found
 }

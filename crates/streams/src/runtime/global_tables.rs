@@ -31,7 +31,7 @@ pub(crate) async fn stores(topology: &Topology, options: &StreamsOptions) -> Res
             let origin =
                 Origin { cluster: None, topics: BTreeMap::new(), key_format: spec.layout.key_format() };
             let folder = options.application_dir().join(state_file::GLOBAL);
-            StateStore::new(&spec, log, Box::new(state_file::open(&folder, &spec, &origin, true).await?))?
+            StateStore::new(&spec, log, Box::new(state_file::open(&folder, &spec, &origin, true).await?.0))?
         } else {
             StateStore::in_memory(&spec, log)
         };

@@ -41,6 +41,9 @@ const VERSION: i16 = 1;
 /// How long to wait for members with another protocol to expire. Exceeds their default session timeout.
 const STRANGERS_GO_WITHIN: Duration = Duration::from_secs(60);
 
+/// How often a join that keeps failing is logged.
+const SLOW_JOIN: Duration = Duration::from_secs(10);
+
 /// A member's state in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
@@ -135,7 +138,7 @@ impl Membership {
     /// creates missing internal topics.
     pub(crate) async fn join(&self, shared: &Shared, info: &Info) -> Result<(Share, Arc<Layout>)> {
         let mut member = self.liveness.member.lock().await;
-        let began = Instant::now();
+        let (began, mut warn_after) = (Instant::now(), SLOW_JOIN);
         let mut may_inherit = shared.options.instance_id.is_some() && member.id().is_empty();
         loop {
             match self.join_once(&mut member, shared, info).await {
@@ -162,7 +165,10 @@ impl Membership {
                         tokio::time::sleep(Duration::from_secs(1)).await;
                     }
                     _ if error.retriable() => {
-                        tracing::debug!(%error, "joining the group again");
+                        if began.elapsed() > warn_after {
+                            warn_after += SLOW_JOIN;
+                            tracing::warn!(group = shared.application_id(), %error, "cannot join the group yet");
+                        }
                         tokio::time::sleep(Duration::from_millis(200)).await;
                     }
                     _ => return Err(error.into()),

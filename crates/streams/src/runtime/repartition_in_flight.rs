@@ -1,4 +1,4 @@
-//! Tracks the records that a thread has sent to a repartition topic and not yet read back.
+//! Tracks the records that a thread has sent to a topic of its own application and not yet read back.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,9 +8,11 @@ use base::ids::Offset;
 /// The last acknowledged offset of each partition.
 type Acknowledged = Arc<Mutex<HashMap<i32, Offset>>>;
 
-/// One repartition topic.
+/// One topic.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
+    /// Whether it is a repartition topic, as opposed to one that the user has named.
+    pub(super) is_internal: bool,
     /// The first timestamp of each batch of sends. Every unacknowledged record holds its batch's receipt.
     batches: Vec<(i64, Arc<Receipt>)>,
     is_batch_open: bool,

@@ -5,8 +5,8 @@
 //! assigned.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use base::ids::Offset;
@@ -15,7 +15,9 @@ use client::{AutoOffsetReset, Consumer, OffsetSpec, TopicPartition};
 use super::Shared;
 use super::commit_metadata::{CommitMetadata, Committed};
 use super::config::DefaultStore;
-use super::state_file::{self, Origin};
+use super::source_changelog::SourceChangelog;
+use super::state_checks::{self, ChangelogState, Offsets, Provenance, progress};
+use super::state_file::{self, Found, Origin};
 use super::task_and_topic_layout::Layout;
 use crate::error::{Error, Result};
 use crate::store::engine::Engine;
@@ -34,8 +36,18 @@ struct Changelog {
     store: String,
     /// The offset of the next record to restore.
     next: Offset,
-    /// Whether the changelog is a source topic. If so, restoration must stop at the task's committed offset.
-    is_input: bool,
+    /// Whether restoration began at a state file's checkpoint.
+    has_checkpoint: bool,
+    /// Set if the changelog is a source topic. Restoration must then stop at the task's committed offset.
+    source: Option<SourceChangelog>,
+}
+
+/// The offsets of the changelogs that are to be restored.
+struct Bounds {
+    firsts: Ends,
+    /// Without open transactions, if the application reads committed records only.
+    stable_ends: Ends,
+    ends: Ends,
 }
 
 /// Reads changelogs into stores.
@@ -91,8 +103,13 @@ impl Restorer {
             let mut store = open(&shared, layout, id, spec, is_valid).await?;
             if spec.logged {
                 let next = store.committed().map_or(first[&partition], Offset);
-                let is_input = task.inputs.contains(&partition);
-                logs.push((partition, Changelog { task: id, store: spec.name.clone(), next, is_input }));
+                let has_checkpoint = store.committed().is_some();
+                let source =
+                    SourceChangelog::of(&shared, id, &partition).filter(|_| task.inputs.contains(&partition));
+                logs.push((
+                    partition,
+                    Changelog { task: id, store: spec.name.clone(), next, has_checkpoint, source },
+                ));
             }
             stores.insert(spec.name.clone(), store);
         }
@@ -110,40 +127,69 @@ impl Restorer {
         }
     }
 
+    /// Returns what the group has committed for a task.
+    async fn offsets_of(&self, id: TaskId, layout: &Layout, committed: &Committed) -> Result<Offsets> {
+        let inputs = &layout.tasks[&id].inputs;
+        let is_new = |input: &&TopicPartition| self.shared.is_new_topic(&input.topic, layout);
+        let is_own =
+            |input: &TopicPartition| committed.get(input).is_some_and(|one| !one.metadata.is_empty());
+        let known: Vec<_> = inputs.iter().filter(|input| !is_new(input) && !is_own(input)).cloned().collect();
+        // State cannot stem from a partition that never had a record.
+        if known.is_empty() || self.ends(&known).await?.values().all(|end| end.0 == 0) {
+            return Ok(Offsets::Own);
+        }
+        let is_explained =
+            inputs.iter().any(|input| committed.contains_key(input)) || self.shared.provenance(id).is_some();
+        Ok(if is_explained { Offsets::Changed } else { Offsets::Missing })
+    }
+
     /// Checks that a task's state, once restored, will be that of its committed offsets.
     async fn check_state(
         &mut self,
         id: TaskId,
         layout: &Layout,
         committed: &Committed,
-        ends: &Ends,
+        bounds: &Bounds,
     ) -> Result<()> {
-        let task = &layout.tasks[&id];
+        let (task, shared) = (&layout.tasks[&id], self.shared.clone());
+        if task.stores.is_empty() {
+            return Ok(());
+        }
+        for input in &task.inputs {
+            let before = CommitMetadata::first_partition_count(input, committed);
+            state_checks::check_partition_count(
+                &input.topic,
+                before,
+                layout.partition_counts[&*input.topic],
+            )?;
+        }
         let metadata = CommitMetadata::of_task(&task.inputs, committed);
         let progress = progress(task.inputs.iter().filter_map(|input| Some(committed.get(input)?.offset.0)));
+        let offsets = self.offsets_of(id, layout, committed).await?;
+        let policy = shared.options.topic_configs.get("cleanup.policy");
         for spec in &task.stores {
-            let partition =
-                Layout::changelog(&self.shared.topology, self.shared.application_id(), &spec.name, id);
+            let partition = Layout::changelog(&shared.topology, shared.application_id(), &spec.name, id);
             let stores = self.tasks.get_mut(&id).expect("the task was added");
             let checkpoint = stores.get_mut(&spec.name).and_then(StateStore::committed);
             let Some(log) = self.logs.get_mut(&partition).filter(|_| spec.logged) else {
-                check_unlogged(spec, id, checkpoint, progress)?;
+                state_checks::check_unlogged(spec, id, checkpoint, progress)?;
                 continue;
             };
-            if log.is_input && log.next > ends[&partition] && checkpoint.is_some() {
+            let (first, end) = (bounds.firsts[&partition], bounds.ends[&partition]);
+            if log.source.is_none() {
+                let changelog = ChangelogState {
+                    partition: &partition,
+                    offsets: first.0..end.0,
+                    has_stable_records: bounds.stable_ends[&partition].0 > 0,
+                    has_checkpoint: log.has_checkpoint,
+                    is_deletion_configured: policy.is_some_and(|policy| policy.contains("delete")),
+                };
+                state_checks::check_logged(spec, &changelog, offsets, &metadata)?;
+            } else if log.next > end && checkpoint.is_some() {
                 // The offsets were reset, so the table has rows that the task has yet to read.
                 stores.remove(&spec.name);
-                stores.insert(spec.name.clone(), open(&self.shared, layout, id, spec, |_| false).await?);
-                log.next =
-                    self.consumer.beginning_offsets(std::slice::from_ref(&partition)).await?[&partition];
-            } else if !log.is_input && ends[&partition] == Offset(0) && metadata.has_changelog(&spec.name) {
-                return Err(Error::store(
-                    &spec.name,
-                    format!(
-                        "its changelog {partition} was deleted, but the committed offsets depend on it. Reset the offsets \
-                         of all input topics with kafka-streams-application-reset"
-                    ),
-                ));
+                stores.insert(spec.name.clone(), open(&shared, layout, id, spec, |_| false).await?);
+                log.next = first;
             }
         }
         self.advance_time(id, &metadata);
@@ -161,7 +207,7 @@ impl Restorer {
 
     /// Reads the changelogs, and those inputs that are changelogs of the tasks being restored.
     fn follow(&mut self) -> Result<()> {
-        let followed = |log: &Changelog| !log.is_input || self.restoring.contains(&log.task);
+        let followed = |log: &Changelog| log.source.is_none() || self.restoring.contains(&log.task);
         let wanted: BTreeSet<_> = self
             .logs
             .iter()
@@ -205,22 +251,26 @@ impl Restorer {
         self.follow()?;
         let wanted = self.logs.iter().filter(|(_, log)| tasks.contains(&log.task));
         let wanted: Vec<_> = wanted.map(|(partition, _)| partition.clone()).collect();
+        let firsts = self.consumer.beginning_offsets(&wanted).await?;
+        let stable_ends = self.consumer.end_offsets(&wanted).await?;
         let mut ends = self.ends(&wanted).await?;
-        let inputs: Vec<_> = wanted.into_iter().filter(|partition| self.logs[partition].is_input).collect();
+        let inputs: Vec<_> =
+            wanted.into_iter().filter(|partition| self.logs[partition].source.is_some()).collect();
         for input in &inputs {
             ends.insert(
                 input.clone(),
                 committed.get(input).map_or(Offset(0), |next| next.offset.min(ends[input])),
             );
         }
+        let bounds = Bounds { firsts, stable_ends, ends };
         for id in tasks {
-            self.check_state(*id, layout, committed, &ends).await?;
+            self.check_state(*id, layout, committed, &bounds).await?;
         }
         for input in &inputs {
             // An earlier attempt may have read past the end that it had.
             self.consumer.seek(input, self.logs[input].next)?;
         }
-        Ok(ends)
+        Ok(bounds.ends)
     }
 
     /// The tasks that have not reached `ends` yet.
@@ -252,13 +302,17 @@ impl Restorer {
         let records = self.consumer.poll(wait).await?;
         self.shared.metrics.restored.fetch_add(records.len() as u64, Ordering::Relaxed);
         for record in records {
-            let partition = TopicPartition { topic: record.topic, partition: record.partition };
+            let partition = TopicPartition { topic: record.topic.clone(), partition: record.partition };
             let Some(log) = self.logs.get_mut(&partition) else { continue };
-            if log.is_input && ends.get(&partition).is_none_or(|end| record.offset >= *end) {
+            if log.source.is_some() && ends.get(&partition).is_none_or(|end| record.offset >= *end) {
                 continue;
             }
             log.next = record.offset.plus(1);
-            let restored = Restored { key: record.key, value: record.value, timestamp: record.timestamp };
+            let restored = match &mut log.source {
+                None => Some(Restored { key: record.key, value: record.value, timestamp: record.timestamp }),
+                Some(source) => source.read(record, &self.shared.options.errors)?,
+            };
+            let Some(restored) = restored else { continue };
             let store = self.tasks.get_mut(&log.task).and_then(|stores| stores.get_mut(&log.store));
             store.map_or(Ok(()), |store| store.restore(&restored))?;
         }
@@ -277,27 +331,6 @@ impl Restorer {
         }
         Ok(())
     }
-}
-
-/// Returns the checkpoint of a store without a changelog: the sum of its task's committed offsets.
-pub(super) fn progress(offsets: impl Iterator<Item = i64>) -> i64 {
-    offsets.fold(0, i64::saturating_add)
-}
-
-fn check_unlogged(spec: &StoreSpec, id: TaskId, checkpoint: Option<i64>, progress: i64) -> Result<()> {
-    match checkpoint.unwrap_or(0).cmp(&progress) {
-        std::cmp::Ordering::Equal => {}
-        std::cmp::Ordering::Less => tracing::warn!(
-            store = spec.name,
-            task = %id,
-            "the store has no changelog, and lacks the updates of records that were already processed"
-        ),
-        std::cmp::Ordering::Greater => {
-            let text = "it has no changelog and is ahead of the committed offsets. `clean_up` deletes the local state";
-            return Err(Error::store(&spec.name, text));
-        }
-    }
-    Ok(())
 }
 
 /// Opens a store. A file is emptied unless its checkpoint `is_valid`.
@@ -331,10 +364,24 @@ async fn open(
             .filter_map(|name| Some((name.to_owned(), layout.topic_ids.get(name)?.to_string())))
             .collect(),
         // The checkpoint of a store without a changelog is not an offset.
-        key_format: format!("{} logged={}", spec.layout.key_format(), spec.logged),
+        key_format: format!(
+            "{} {} logged={}",
+            spec.layout.key_format(),
+            spec.layout.definition(),
+            spec.logged
+        ),
     };
     let folder = shared.options.application_dir().join(id.to_string());
-    let mut disk = state_file::open(&folder, spec, &origin, spec.logged).await?;
+    let (mut disk, found) = state_file::open(&folder, spec, &origin, spec.logged).await?;
+    let shares = |stored: &Origin, topic: &str| stored.topics.get(topic) == origin.topics.get(topic);
+    let provenance = match found {
+        Found::Nothing => None,
+        Found::WithoutOrigin => Some(Provenance::EarlierRelease),
+        Found::From(stored) => (shares(&stored, &changelog.topic)
+            && !layout.tasks[&id].inputs.iter().any(|input| shares(&stored, &input.topic)))
+        .then_some(Provenance::OtherInputs),
+    };
+    shared.provenance.lock().unwrap_or_else(PoisonError::into_inner).extend(provenance.map(|it| (id, it)));
     if disk.committed().is_some_and(|offset| !is_valid(offset)) {
         disk.clear().map_err(|source| Error::store(&spec.name, source))?;
     }

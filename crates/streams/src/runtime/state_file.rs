@@ -39,7 +39,7 @@ impl Origin {
             ));
         }
         if self.key_format != stored.key_format {
-            return Some("the store's type, window size or retention has changed".to_owned());
+            return Some("the store's type, windows or retention has changed".to_owned());
         }
         let is_replaced =
             |(name, id): &(&String, &String)| stored.topics.get(*name).is_some_and(|old| old != *id);
@@ -48,6 +48,14 @@ impl Origin {
             .find(is_replaced)
             .map(|(name, _)| format!("topic {name} was deleted and created again"))
     }
+}
+
+/// What was in a store's place before it was opened.
+pub(super) enum Found {
+    Nothing,
+    /// A file of an earlier release.
+    WithoutOrigin,
+    From(Origin),
 }
 
 fn path(folder: &Path, store: &str) -> PathBuf {
@@ -62,11 +70,12 @@ pub(super) async fn open(
     spec: &StoreSpec,
     origin: &Origin,
     can_restore: bool,
-) -> Result<Disk> {
+) -> Result<(Disk, Found)> {
     let file = path(folder, &spec.name);
+    let existed = file.exists();
     let opened = async {
         std::fs::create_dir_all(folder)?;
-        let mut disk = open_when_released(&file, can_restore).await?;
+        let (mut disk, is_readable) = open_when_released(&file, can_restore).await?;
         // A file of an earlier release has no origin, and is adopted.
         let stored = disk.origin()?.map(|text| serde_json::from_str::<Origin>(&text)).transpose()?;
         let mismatch = stored.as_ref().and_then(|stored| origin.mismatch(stored));
@@ -83,24 +92,26 @@ pub(super) async fn open(
         if stored.as_ref() != Some(origin) {
             disk.set_origin(&serde_json::to_string(origin)?)?;
         }
-        Ok::<_, BoxError>(disk)
+        let without_origin = if existed && is_readable { Found::WithoutOrigin } else { Found::Nothing };
+        Ok::<_, BoxError>((disk, stored.map_or(without_origin, Found::From)))
     };
     opened.await.map_err(|error| Error::store(&spec.name, format!("{}: {error}", file.display())))
 }
 
-async fn open_when_released(file: &Path, mut can_restore: bool) -> Result<Disk, BoxError> {
-    let deadline = Instant::now() + HANDED_OVER_WITHIN;
+/// Also returns whether the file was readable.
+async fn open_when_released(file: &Path, can_restore: bool) -> Result<(Disk, bool), BoxError> {
+    let (deadline, mut is_readable) = (Instant::now() + HANDED_OVER_WITHIN, true);
     loop {
         match Disk::open(file) {
             Err(error) if is_open_elsewhere(&error) && Instant::now() < deadline => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            Err(error) if can_restore && !is_open_elsewhere(&error) && file.exists() => {
+            Err(error) if can_restore && is_readable && !is_open_elsewhere(&error) && file.exists() => {
                 tracing::warn!(file = %file.display(), %error, "unreadable state file; restoring from the changelog");
                 std::fs::remove_file(file)?;
-                can_restore = false;
+                is_readable = false;
             }
-            opened => return opened,
+            opened => return Ok((opened?, is_readable)),
         }
     }
 }

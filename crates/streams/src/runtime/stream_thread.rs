@@ -56,6 +56,10 @@ struct Running {
     inputs: Vec<TopicPartition>,
     /// The offset at which each input would resume after a restart, and whether the group has committed it.
     committed: Vec<(i64, bool)>,
+    /// The partition count of each input's topic when the group first committed that input.
+    first_partition_counts: Vec<i32>,
+    /// Whether the offsets must be committed before the first record.
+    awaits_first_commit: bool,
     /// One for each store.
     ends: Vec<ChangelogEnd>,
     /// Whether each store's changelog has a record.
@@ -90,8 +94,9 @@ pub(crate) struct Worker {
     sequence: u64,
     schedule: scheduler::Schedule,
     committed: Instant,
-    /// The repartition topics. `purged` is when their processed records were last deleted.
+    /// The topics that one stage writes and another reads.
     own: BTreeMap<String, InFlight>,
+    /// When the processed records of the repartition topics were last deleted.
     purged: Instant,
     stages: Arc<[Stage]>,
     /// By sub-topology.
@@ -283,10 +288,12 @@ impl Worker {
         let gone = self.tasks.extract_if(.., is_gone).count();
         self.shared.metrics.tasks_closed.fetch_add(gone as u64, Ordering::Relaxed);
         self.assign_inputs()?;
-        for topic in layout.subtopologies.iter().flat_map(|group| group.repartition.keys()) {
+        for topic in self.stages.iter().flat_map(|stage| stage.writers.keys()) {
             let is_running =
                 |partition| self.owners.contains_key(&TopicPartition::new(topic.as_str(), partition));
-            self.own.entry(topic.clone()).or_default().retain(is_running);
+            let sent = self.own.entry(topic.clone()).or_default();
+            sent.is_internal = layout.is_repartition_topic(topic);
+            sent.retain(is_running);
         }
         self.restorer.keep(|id| share.active.contains(id) || share.standby.contains(id))?;
         let new: Vec<TaskId> =
@@ -324,6 +331,9 @@ impl Worker {
             if self.is_held_back() {
                 return Ok(());
             }
+        }
+        if self.tasks.values().any(|running| running.awaits_first_commit) {
+            return self.commit().await;
         }
         let is_idle =
             !self.tasks.values().any(|running| running.task.has_records() || running.task.has_pending());
@@ -426,7 +436,7 @@ impl Worker {
     }
 }
 
-fn now() -> i64 {
+pub(super) fn now() -> i64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

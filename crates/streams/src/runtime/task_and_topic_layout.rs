@@ -33,6 +33,8 @@ pub(crate) struct Layout {
     pub(crate) subtopologies: Vec<Subtopology>,
     /// The ids of the source topics and the internal topics.
     pub(crate) topic_ids: BTreeMap<String, TopicId>,
+    /// The partition counts of the topics that are read.
+    pub(crate) partition_counts: Counts,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -80,7 +82,7 @@ pub(crate) fn plan(topology: &Topology, application_id: &str, existing: &Counts)
             layout.tasks.insert(id, TaskLayout { inputs, stores: group.stores.clone() });
         }
     }
-    layout.subtopologies = subtopologies;
+    (layout.subtopologies, layout.partition_counts) = (subtopologies, counts);
     Ok(layout)
 }
 
@@ -148,6 +150,10 @@ impl Layout {
     /// Returns whether the tasks of both layouts read the same partitions.
     pub(crate) fn has_partitions_of(&self, other: &Self) -> bool {
         self.tasks.values().map(|task| &task.inputs).eq(other.tasks.values().map(|task| &task.inputs))
+    }
+
+    pub(crate) fn is_repartition_topic(&self, topic: &str) -> bool {
+        self.subtopologies.iter().any(|group| group.repartition.contains_key(topic))
     }
 
     /// Returns the changelog partition of a task's store.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Shared;
 use super::producer::is_transient;
+use super::state_checks;
 use super::task_and_topic_layout::Layout;
 use super::topic_creation::{self, Described};
 use crate::error::{Error, Result};
@@ -36,7 +37,14 @@ async fn current_layout(shared: &Shared) -> Result<Layout> {
     let (known, application) = (shared.layout.borrow().clone(), shared.application_id());
     let topics = topic_creation::describe(&shared.admin, &shared.topology, application).await?;
     check_ids(shared, &known, &topics)?;
-    topic_creation::ensure(&shared.admin, &shared.topology, &shared.options, topics).await
+    let layout = topic_creation::ensure(&shared.admin, &shared.topology, &shared.options, topics).await?;
+    for group in layout.subtopologies.iter().filter(|group| !group.is_global && !group.stores.is_empty()) {
+        for topic in &group.sources {
+            let before = known.partition_counts.get(topic).copied();
+            state_checks::check_partition_count(topic, before, layout.partition_counts[topic])?;
+        }
+    }
+    Ok(layout)
 }
 
 fn check_ids(shared: &Shared, known: &Layout, topics: &Described) -> Result<()> {

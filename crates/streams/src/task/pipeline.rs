@@ -9,6 +9,7 @@
 //! - A node, a store and a topic receive records in the order of their sequence numbers.
 //! - The oldest record waits only for its own call, so the pipeline cannot deadlock.
 //! - Records after `effects_through` have only started calls. A commit leaves them out and need not wait for them.
+//! - A commit covers a prefix of the sequence, so a restart sees the same stream time at each record.
 
 use std::collections::VecDeque;
 
@@ -21,21 +22,25 @@ use crate::processor_node::Context;
 /// The most admitted records that wait to be read.
 const UNREAD_MAX: usize = 1000;
 
+/// The most records that are admitted behind the oldest pending one. Most of them have been filtered out.
+const UNCOMMITTABLE_MAX: usize = 100_000;
+
 /// A record's place in the pipeline.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Order {
     sequence: u64,
     /// The task's stream time with this record.
     pub(crate) stream_time: i64,
-    /// The index of the record's input, and that input's partition time before the record.
-    input: Option<(usize, i64)>,
+    /// Whether the record stems from an input, so that a restart would repeat it.
+    is_admitted: bool,
     /// The wall-clock time of its admission.
     admitted_at: i64,
 }
 
 impl Order {
     /// Of a record that was not admitted: a punctuation, a cached record, or one of a task without a pipeline.
-    pub(super) const NONE: Self = Self { sequence: 0, stream_time: i64::MAX, input: None, admitted_at: 0 };
+    pub(super) const NONE: Self =
+        Self { sequence: 0, stream_time: i64::MAX, is_admitted: false, admitted_at: 0 };
 }
 
 struct Pending {
@@ -55,6 +60,10 @@ pub(crate) struct Pipeline {
     queues: Vec<VecDeque<Pending>>,
     /// The sequence number of the last admitted record.
     last: u64,
+    /// The sequence number, the input and the position of each record from the oldest pending one on.
+    admitted: VecDeque<(u64, usize, Position)>,
+    /// The highest sequence number that a source has read.
+    last_read: u64,
     /// The sequence number of the last record that has had an effect.
     effects_through: u64,
     /// The highest admitted timestamp.
@@ -88,14 +97,9 @@ impl Pipeline {
         (0..self.queues.len()).map(|entry| self.front(entry)).min().unwrap_or(u64::MAX)
     }
 
-    /// Returns the position of an input's first pending record.
+    /// Returns the position of an input's first record that is pending, or was admitted after one that is.
     pub(super) fn first_position(&self, input: usize) -> Option<Position> {
-        let position = |pending: &Pending| {
-            let (_, partition_time) = pending.record.order.input.filter(|(index, _)| *index == input)?;
-            Some((pending.record.order.sequence, Position { offset: pending.record.offset, partition_time }))
-        };
-        let firsts = self.queues.iter().filter_map(|queue| queue.iter().find_map(position));
-        firsts.min_by_key(|(sequence, _)| *sequence).map(|(_, position)| position)
+        self.admitted.iter().find(|(_, index, _)| *index == input).map(|(.., position)| *position)
     }
 
     /// Returns whether the first record of an entry may proceed once it is ready.
@@ -125,10 +129,14 @@ impl Context<'_> {
         let Some(index) = pipeline.entries.iter().position(|entry| entry.node == self.node) else {
             return call.forward(self);
         };
-        if record.order.input.is_none() {
-            // No input record would repeat this call after a restart, so the next commit waits for it.
-            record.order = Order { sequence: pipeline.last, admitted_at: self.state.now, ..record.order };
-            pipeline.effects_through = pipeline.last;
+        if !record.order.is_admitted {
+            // No input record would repeat this call after a restart, so the next commit waits for it. It does not
+            // wait for the admitted records that are still unread.
+            if record.order.sequence == Order::NONE.sequence {
+                record.order =
+                    Order { sequence: pipeline.last_read, admitted_at: self.state.now, ..record.order };
+            }
+            pipeline.effects_through = pipeline.effects_through.max(record.order.sequence);
         }
         let queue = &mut pipeline.queues[index];
         // The call of a punctuation may be queued already, although older records had yet to arrive here.
@@ -165,7 +173,9 @@ impl Task {
             && self.state.schedules.iter().any(|schedule| {
                 schedule.kind == PunctuationType::StreamTime && schedule.at <= pipeline.stream_time
             });
-        !awaits_punctuation && sources.map(|(_, queue)| queue.len()).sum::<usize>() < UNREAD_MAX
+        !awaits_punctuation
+            && pipeline.admitted.len() < UNCOMMITTABLE_MAX
+            && sources.map(|(_, queue)| queue.len()).sum::<usize>() < UNREAD_MAX
     }
 
     /// Moves the head record with the lowest timestamp into the pipeline. `sequence` increases across a thread's tasks.
@@ -175,8 +185,9 @@ impl Task {
         let pipeline = &mut self.state.pipeline;
         assert!(sequence > pipeline.last, "records are admitted in order");
         (pipeline.last, pipeline.stream_time) = (sequence, pipeline.stream_time.max(timestamp));
-        let (stream_time, origin) = (pipeline.stream_time, Some((place, partition_time)));
-        let order = Order { sequence, stream_time, input: origin, admitted_at: now };
+        pipeline.admitted.push_back((sequence, place, Position { offset: input.offset, partition_time }));
+        let order =
+            Order { sequence, stream_time: pipeline.stream_time, is_admitted: true, admitted_at: now };
         let source = pipeline.entries.iter().position(|entry| entry.node == self.queues[place].source);
         let pending =
             Pending { record: Current { order, ..current(&input, timestamp) }, work: Work::Read(input) };
@@ -207,6 +218,7 @@ impl Task {
             call.start(&self.state.executor);
         }
         let (sequence, written) = (record.order.sequence, self.state.outbox.len());
+        pipeline.last_read = pipeline.last_read.max(sequence);
         self.state.record = record;
         let step = match work {
             Work::Read(input) => self.read(node, &input).map(|()| Step::Read)?,
@@ -215,11 +227,13 @@ impl Task {
                 Step::Forwarded
             }
         };
+        let pipeline = &mut self.state.pipeline;
         // A dead letter is an effect too.
         if has_effects || self.state.outbox.len() > written {
-            let through = &mut self.state.pipeline.effects_through;
-            *through = sequence.max(*through);
+            pipeline.effects_through = sequence.max(pipeline.effects_through);
         }
+        let oldest = pipeline.oldest();
+        while pipeline.admitted.pop_front_if(|(sequence, ..)| *sequence < oldest).is_some() {}
         if !self.has_pending() {
             self.punctuate(PunctuationType::StreamTime, self.state.stream_time)?;
         }

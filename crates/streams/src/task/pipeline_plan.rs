@@ -40,10 +40,10 @@ pub(super) fn entries(plan: &Plan, mut concurrency: Vec<Option<usize>>) -> Vec<E
         let is_async = |node: usize| concurrency[node].is_some();
         let starts: Vec<usize> =
             (0..plan.names.len()).filter(|node| is_async(*node) || plan.sources[*node].is_some()).collect();
-        let segments: Vec<_> = starts.iter().map(|node| descendants(plan, *node, is_async)).collect();
+        let segments: Vec<_> = starts.iter().map(|node| plan.descendants(*node, is_async)).collect();
         let touched: Vec<_> = segments.iter().map(resources).collect();
         let reached: Vec<_> =
-            starts.iter().map(|node| resources(&descendants(plan, *node, |_| false))).collect();
+            starts.iter().map(|node| resources(&plan.descendants(*node, |_| false))).collect();
         let all = || 0..starts.len();
         let meets = |entry: usize, other: usize| !touched[entry].is_disjoint(&reached[other]);
         let feeds = |entry: usize, other: usize| segments[entry].contains(&starts[other]);
@@ -72,13 +72,4 @@ pub(super) fn entries(plan: &Plan, mut concurrency: Vec<Option<usize>>) -> Vec<E
         };
         return all().map(entry).collect();
     }
-}
-
-/// Returns the nodes below `start`, without those that are only reached through a node at which the walk `stops`.
-fn descendants(plan: &Plan, start: usize, stops: impl Fn(usize) -> bool) -> BTreeSet<usize> {
-    let (mut found, mut pending) = (BTreeSet::new(), vec![start]);
-    while let Some(node) = pending.pop() {
-        pending.extend(plan.children[node].iter().filter(|child| found.insert(**child) && !stops(**child)));
-    }
-    found
 }

@@ -124,3 +124,23 @@ async fn a_dead_letter_is_shortened_to_fit_its_topic() {
         app.reset(&parse, &["in"]).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn latest_skips_no_record_of_added_partitions_and_topics() {
+    let Some(app) = App::new(&["in-1"]).await else { return };
+    let pattern = TopicPattern::new("in-.*").unwrap();
+    let copy = topology(|builder| builder.stream::<String, String>(pattern).to("out"));
+    let settings = [("auto.offset.reset", "latest"), ("metadata.max.age.ms", "3000")];
+    app.send([at(0, "in-1", "a", "history")]).await;
+    app.run(&settings, &copy, &["in-1"]).await;
+
+    app.admin.create_partitions("in-1", 8, &[]).await.unwrap();
+    app.send([at(1, "in-1", "a", "added partition").partition(7)]).await;
+    let streams = app.start(&settings, &copy).await;
+    app.catch_up(&["in-1"]).await;
+    app.node.create(&[("in-2", 1)]).await;
+    app.send([at(2, "in-2", "a", "added topic")]).await;
+    app.catch_up(&["in-2"]).await;
+    streams.close().await.unwrap();
+    assert_eq!(app.values().await, ["added partition", "added topic"]);
+}

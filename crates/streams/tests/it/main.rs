@@ -2,6 +2,7 @@
 
 mod app;
 mod async_order;
+mod changed_state;
 mod changed_topics;
 mod cluster;
 mod failures;

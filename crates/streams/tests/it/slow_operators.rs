@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use streams::{Streams, StreamsState, Topology};
+use streams::{PunctuationType, Streams, StreamsState, Topology};
 use testkit::eventually_async;
 
 use crate::app::{App, PATIENCE, Shape, at, failure, text, topology, wait_for_state, write_counts};
+use crate::async_order::Clock;
 
 #[derive(Clone, Default)]
 struct Calls(Arc<AtomicUsize>);
@@ -146,4 +147,51 @@ async fn a_call_that_never_returns_times_out_and_does_not_block_close() {
         let error = failure(&app.start(&[(setting, "1000")], &topology).await).await;
         assert!(error.contains("did not return within 1000 ms"), "{error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_call_of_a_wall_clock_punctuation_does_not_wait_for_the_backlog() {
+    let Some(app) = backlog(2000).await else { return };
+    let calls = Calls::default();
+    let counter = calls.0.clone();
+    let topology = topology(|builder| {
+        let call = move |value| {
+            counter.fetch_add(1, Ordering::Relaxed);
+            async {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                Ok(value)
+            }
+        };
+        let clock = || Clock(PunctuationType::WallClockTime, Duration::from_millis(200));
+        text(builder, "in").process(clock, &[]).map_values_async(5, call).to("out");
+    });
+    let streams = app.start(&[("commit.interval.ms", "30000")], &topology).await;
+    calls.reach(100).await;
+    let before = calls.count();
+    streams.close().await.unwrap();
+    assert!(calls.count() - before < 500, "{} further calls", calls.count() - before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_record_cache_holds_few_records_for_a_slow_operator() {
+    let Some(app) = backlog(1000).await else { return };
+    let (counted, forwarded) = (Calls::default(), Calls::default());
+    let topology = topology(|builder| {
+        let (counted, forwarded) = (counted.0.clone(), forwarded.0.clone());
+        let input = text(builder, "in").peek(move |_, _| _ = counted.fetch_add(1, Ordering::Relaxed));
+        let slow = move |count: &i64| {
+            forwarded.fetch_add(1, Ordering::Relaxed);
+            std::thread::sleep(Duration::from_millis(20));
+            count.to_string()
+        };
+        input.group_by_key().count().to_stream().map_values(slow).to("out");
+    });
+    let streams = app
+        .start(&[("statestore.cache.max.bytes", "10485760"), ("commit.interval.ms", "30000")], &topology)
+        .await;
+    counted.reach(100).await;
+    let cached = counted.count() - forwarded.count().min(counted.count());
+    assert!(cached < 50, "a commit would forward {cached} records");
+    streams.close().await.unwrap();
+    assert_eq!(app.values().await.len(), counted.count());
 }

@@ -11,8 +11,9 @@ use client::OffsetAndMetadata;
 use super::{Running, Worker};
 use crate::error::Result;
 use crate::runtime::commit_metadata::{CommitMetadata, Committed};
-use crate::runtime::restore::progress;
+use crate::runtime::state_checks::progress;
 use crate::task::TaskId;
+use crate::topology::Topology;
 
 impl Worker {
     /// Commits the processed offsets and the resulting output.
@@ -44,7 +45,8 @@ impl Worker {
                 if self.consumer.lag(input).is_some() {
                     running.task.skip_to(index, self.consumer.position(input).await?.0);
                 }
-                running.changed |= running.task.position(index).offset != running.committed[index].0;
+                running.changed |= running.awaits_first_commit
+                    || running.task.position(index).offset != running.committed[index].0;
             }
         }
         let changed: Vec<_> =
@@ -67,7 +69,11 @@ impl Worker {
         let (mut offsets, topics) = (Committed::new(), self.shared.layout.borrow().clone());
         let mut has_advanced = false;
         for id in changed {
-            has_advanced |= self.tasks.get_mut(id).expect("the task runs").add_offsets(&mut offsets);
+            has_advanced |= self
+                .tasks
+                .get_mut(id)
+                .expect("the task runs")
+                .add_offsets(&self.shared.topology, &mut offsets);
         }
         // A topic that matched a pattern may be gone.
         offsets.retain(|input, _| topics.topic_ids.contains_key(&*input.topic));
@@ -96,7 +102,7 @@ impl Worker {
 
     /// Deletes processed records from the repartition topics, which have infinite retention.
     fn purge(&self, committed: &Committed) {
-        let own = committed.iter().filter(|(input, _)| self.own.contains_key(&*input.topic));
+        let own = committed.iter().filter(|(input, _)| self.layout.is_repartition_topic(&input.topic));
         let before: BTreeMap<_, _> = own.map(|(input, next)| (input.clone(), next.offset)).collect();
         if before.is_empty() {
             return;
@@ -115,7 +121,7 @@ impl Worker {
 
 impl Running {
     /// Adds the offsets to commit. Returns whether one of them has moved.
-    fn add_offsets(&mut self, offsets: &mut Committed) -> bool {
+    fn add_offsets(&mut self, topology: &Topology, offsets: &mut Committed) -> bool {
         assert!(self.task.is_drained(), "no record is partly processed at a commit");
         let mut metadata = CommitMetadata::with_close_times(self.task.state.closed.clone());
         for (store, has_changelog) in self.task.state.stores.iter_mut().zip(&self.has_changelog) {
@@ -123,17 +129,20 @@ impl Running {
             if let Some(time) = store.time() {
                 metadata.set_stream_time(&name, time.now);
             }
-            if *has_changelog {
-                metadata.set_has_changelog(&name);
+            if let Some(spec) = topology.store(&name).filter(|_| *has_changelog) {
+                metadata.set_has_changelog(spec);
             }
         }
         let has_moved = |index: &usize| self.task.position(*index).offset != self.committed[*index].0;
         let moved: Vec<_> = (0..self.inputs.len()).filter(has_moved).collect();
         // A punctuation changes the metadata without moving an offset.
-        let is_wanted = |index: &usize| moved.contains(index) || moved.is_empty() && self.committed[*index].1;
+        let is_wanted = |index: &usize| {
+            self.awaits_first_commit || moved.contains(index) || moved.is_empty() && self.committed[*index].1
+        };
         for index in (0..self.inputs.len()).filter(is_wanted) {
             let position = self.task.position(index);
             metadata.partition_time = position.partition_time;
+            metadata.set_first_partition_count(self.first_partition_counts[index]);
             let next = OffsetAndMetadata {
                 metadata: metadata.encode(),
                 ..OffsetAndMetadata::new(Offset(position.offset))
@@ -145,7 +154,7 @@ impl Running {
 
     /// Persists the stores after these offsets were committed.
     fn checkpoint(&mut self, offsets: &Committed) -> Result<()> {
-        self.changed = false;
+        (self.changed, self.awaits_first_commit) = (false, false);
         for (input, committed) in self.inputs.iter().zip(&mut self.committed) {
             *committed = offsets.get(input).map_or(*committed, |next| (next.offset.0, true));
         }

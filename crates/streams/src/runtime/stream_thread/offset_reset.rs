@@ -5,6 +5,7 @@ use client::{AutoOffsetReset, TopicPartition};
 
 use super::{Worker, now};
 use crate::error::{Error, Result};
+use crate::runtime::commit_metadata::CommitMetadata;
 use crate::runtime::topic_watch;
 use crate::topology::{Kind, OffsetReset, Topics, matches};
 
@@ -21,17 +22,27 @@ impl Worker {
         });
         Ok(match reset {
             Some(OffsetReset::Latest) => AutoOffsetReset::Latest,
-            None if !self.own.contains_key(&*input.topic) => {
+            None if !self.layout.is_repartition_topic(&input.topic) => {
                 self.shared.options.consumer()?.auto_offset_reset
             }
             _ => AutoOffsetReset::Earliest,
         })
     }
 
+    /// Returns whether a partition is newer than the application, so that none of its records is history.
+    async fn was_added(&self, input: &TopicPartition) -> Result<bool> {
+        let first = TopicPartition::new(input.topic.clone(), 0);
+        let committed = self.committed_offsets_of(std::slice::from_ref(&first)).await?;
+        let count = CommitMetadata::first_partition_count(&first, &committed);
+        Ok(self.shared.is_new_topic(&input.topic, &self.layout)
+            || count.is_some_and(|count| input.partition.0 >= count))
+    }
+
     /// Where an input without a committed offset starts; `None` for its beginning.
     pub(super) async fn initial_offset(&self, input: &TopicPartition) -> Result<Option<Offset>> {
         let since = match self.reset_policy(input)? {
             AutoOffsetReset::Earliest => return Ok(None),
+            AutoOffsetReset::Latest if self.was_added(input).await? => return Ok(None),
             AutoOffsetReset::Latest => None,
             AutoOffsetReset::ByDuration(age) => {
                 Some(now() - i64::try_from(age.as_millis()).unwrap_or(i64::MAX))

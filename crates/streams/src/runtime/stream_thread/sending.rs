@@ -51,10 +51,11 @@ impl Worker {
                 }
                 continue;
             }
-            let receipt =
-                self.own.get_mut(&*record.topic).map(|topic| topic.send(record.timestamp.unwrap_or(0)));
+            let own = self.own.get_mut(&*record.topic);
+            let is_internal = own.as_ref().is_some_and(|topic| topic.is_internal);
+            let receipt = own.map(|topic| topic.send(record.timestamp.unwrap_or(0)));
             let is_letter = self.shared.options.errors.dead_letter_topic.as_ref() == Some(&record.topic);
-            let result_of = (receipt.is_none() && !is_letter).then_some(running.id);
+            let result_of = (!is_internal && !is_letter).then_some(running.id);
             let blocks_changelogs = (holds_changelogs && !stores.is_empty()).then(|| self.held.output());
             let delivered = move |metadata: &RecordMetadata| {
                 drop(blocks_changelogs);

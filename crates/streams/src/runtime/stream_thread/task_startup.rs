@@ -15,6 +15,7 @@ use crate::error::{Error, Result};
 use crate::record_cache::RecordCache;
 use crate::runtime::commit_metadata::{CommitMetadata, Committed};
 use crate::runtime::restore::Ends;
+use crate::runtime::state_checks::Provenance;
 use crate::runtime::task_idling::Arrivals;
 use crate::store::StoreSpec;
 use crate::task::{Executor, Position, Task, TaskId};
@@ -66,9 +67,11 @@ impl Worker {
         }
         for id in ids {
             let mut running = self.begin(*id, |input| starts[input])?;
-            for (input, (offset, _)) in running.inputs.iter().zip(&mut running.committed) {
-                if skipped.contains(input) {
-                    *offset = -1;
+            for input in &running.inputs {
+                // Otherwise a restart would reset again, past the records that arrived in between.
+                running.awaits_first_commit |= skipped.contains(input);
+                if let Some(sent) = self.own.get_mut(&*input.topic) {
+                    sent.mark_read(input.partition.0, starts[input].plus(-1));
                 }
             }
             self.tasks.insert(*id, running);
@@ -76,8 +79,7 @@ impl Worker {
         self.shared.metrics.tasks_created.fetch_add(ids.len() as u64, Ordering::Relaxed);
         self.assign_inputs()?;
         inputs.iter().try_for_each(|input| self.consumer.seek(input, starts[input]))?;
-        // Otherwise a restart would reset again, past the records that arrived in between.
-        if skipped.is_empty() { Ok(()) } else { self.commit().await }
+        if ids.iter().any(|id| self.tasks[id].awaits_first_commit) { self.commit().await } else { Ok(()) }
     }
 
     /// Instantiates a task with its restored stores.
@@ -130,8 +132,12 @@ impl Worker {
         }
         let metadata = CommitMetadata::of_task(&inputs, committed);
         task.state.closed = metadata.close_times();
-        // Only under at-least-once can a changelog be ahead of the committed offsets.
-        let is_exact = self.output.is_all_or_nothing() && metadata.partition_time < 0;
+        // Only under at-least-once can a changelog be ahead of the committed offsets. Offsets that a tool has set
+        // say nothing about the state.
+        let is_foreign =
+            inputs.iter().filter_map(|input| committed.get(input)).all(|one| one.metadata.is_empty())
+                && self.shared.provenance(id) != Some(Provenance::EarlierRelease);
+        let is_exact = (self.output.is_all_or_nothing() || is_foreign) && metadata.partition_time < 0;
         for store in
             task.state.stores.iter_mut().filter(|store| metadata.stream_time(&store.log().store).is_none())
         {
@@ -143,8 +149,15 @@ impl Worker {
             let changelog = TopicPartition::new(store.log().topic.clone(), id.partition);
             store.log().enabled && self.restoring.ends.get(&changelog).is_some_and(|end| end.0 > 0)
         });
+        let first_count = |input: &TopicPartition| CommitMetadata::first_partition_count(input, committed);
+        let count = |input: &TopicPartition| {
+            first_count(input).unwrap_or(self.layout.partition_counts[&*input.topic])
+        };
         Ok(Running {
             id,
+            first_partition_counts: inputs.iter().map(count).collect(),
+            awaits_first_commit: !task.state.stores.is_empty()
+                && inputs.iter().any(|input| first_count(input).is_none()),
             committed: inputs.iter().map(|input| (start(input).0, committed.contains_key(input))).collect(),
             ends: task.state.stores.iter().map(|_| Arc::new(AtomicI64::new(-1))).collect(),
             has_changelog: has_changelog.collect(),
@@ -168,10 +181,14 @@ impl Worker {
 
     pub(super) async fn committed_offsets(&self, ids: &[TaskId]) -> Result<Committed> {
         let inputs: Vec<_> = ids.iter().flat_map(|id| &self.layout.tasks[id].inputs).cloned().collect();
+        self.committed_offsets_of(&inputs).await
+    }
+
+    pub(super) async fn committed_offsets_of(&self, inputs: &[TopicPartition]) -> Result<Committed> {
         if inputs.is_empty() {
             return Ok(Committed::new());
         }
-        let committed = self.consumer.committed(&inputs).await?;
+        let committed = self.consumer.committed(inputs).await?;
         Ok(committed.into_iter().filter_map(|(partition, offset)| Some((partition, offset?))).collect())
     }
 
