@@ -197,7 +197,7 @@ impl Quorum {
                 "Request timed out waiting for leader to handle previous voter change request",
             );
         }
-        let Some(committed) = self.high_watermark.filter(|offset| *offset > leader.epoch_start) else {
+        let Some(committed) = self.leader_high_watermark() else {
             return refuse(
                 ErrorCode::REQUEST_TIMED_OUT,
                 "Request timed out waiting for leader to establish HWM and fence previous voter changes",

@@ -155,7 +155,7 @@ impl MetadataReplica {
         };
         let bytes = bytes.map_err(|error| super::io_error("read", &self.log.dir(), error))?;
         self.record_fetch(request, Some(offset), now)?;
-        Ok(Payload::Batches { bytes, high_watermark: self.quorum.high_watermark() })
+        Ok(Payload::Batches { bytes, high_watermark: self.quorum.leader_high_watermark() })
     }
 }
 

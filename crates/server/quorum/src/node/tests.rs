@@ -101,6 +101,17 @@ fn nothing_is_committed_before_it_is_durable() {
 }
 
 #[test]
+fn a_new_leader_reports_no_high_watermark_until_it_commits_in_its_epoch() {
+    let mut quorum = open(formatted(&[voter(1, 9093)]), None, 45, 4);
+    start(&mut quorum);
+    // As it was known to the follower.
+    quorum.high_watermark = Some(Offset(40));
+    assert_eq!(quorum.leader_high_watermark(), None);
+    durable(&mut quorum, 46);
+    assert_eq!(quorum.leader_high_watermark(), Some(Offset(46)));
+}
+
+#[test]
 fn a_later_start_writes_the_voters_only_when_they_changed() {
     let mut history = formatted(&[voter(1, 9093)]);
     history.set_voters(Offset(2), [voter(1, 9093)].into_iter().collect());

@@ -172,6 +172,13 @@ impl Quorum {
         self.advance_high_watermark(effects);
     }
 
+    /// Returns the high watermark of a leader that has committed a record of its epoch. Before that, an earlier leader
+    /// may have committed more than this one knows, and a replica that had reached it would not be up to date.
+    pub fn leader_high_watermark(&self) -> Option<Offset> {
+        let Role::Leader(leader) = &self.role else { return None };
+        self.high_watermark.filter(|offset| *offset > leader.epoch_start)
+    }
+
     pub(crate) fn advance_high_watermark(&mut self, effects: &mut Vec<Effect>) {
         let Role::Leader(leader) = &self.role else { return };
         let durable = |voter: &Voter| match voter.key.id == self.local.key.id {
