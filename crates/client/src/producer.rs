@@ -5,11 +5,13 @@
 //!   ▲ waits for buffer memory                                         │
 //!   └────────────── batch completes, memory is released ◄─────────────┘
 //! ```
-//! Invariant: the records in incomplete batches reserve at most `buffer_memory` bytes in total. A semaphore
-//! with one permit per byte enforces this; no test measures the total. A record reserves its estimated
-//! uncompressed size, or all of `buffer_memory` if it is larger than that. Spare batch capacity is not
-//! counted. When a batch is split, the second half takes the whole reservation, so the first half is not
-//! counted if it completes later.
+//! Invariant: `send` appends a record only after reserving memory for it, and the reservations never total
+//! more than `buffer_memory`. A semaphore with one permit per byte enforces this; no test measures the total.
+//! A record reserves its estimated uncompressed size until its batch completes.
+//!
+//! Actual memory use can be higher. A record larger than `buffer_memory` reserves only that much, and spare
+//! batch capacity is not counted. When a batch is split, the whole reservation is released with the second
+//! half, even if the first is still incomplete.
 
 mod accumulator;
 mod batch;

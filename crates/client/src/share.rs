@@ -5,11 +5,15 @@
 //!                    ▲ assignment
 //!                  membership task ──► the group's coordinator
 //! ```
-//! Invariant: only a poll that finds no records permits a fetch, though the fetch may be sent, and acquire
-//! records, after that poll has returned. An acknowledgement is reported as successful only after the leader
-//! has confirmed it; otherwise the record may be delivered again. The test
-//! `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch` checks both, but not a poll
-//! that times out or is cancelled.
+//! Invariants:
+//! - A ShareFetch is sent only on behalf of a poll that found no buffered records, because fetching starts
+//!   the records' acquisition locks. Records can still be acquired between polls: the request may be sent or
+//!   answered after that poll has returned. They are buffered for a later poll.
+//! - `commit` and `acknowledgement_results` report success only after the partition leader has confirmed the
+//!   acknowledgement. After a failure, the record may be delivered again.
+//!
+//! The test `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch` checks both, but not a
+//! poll that times out or is cancelled.
 //!
 //! ```no_run
 //! use client::share::{AcknowledgeType, AcknowledgementMode, ShareConsumer};

@@ -19,10 +19,11 @@
 //! transaction implicitly, and a late request cannot be mistaken for part of the next transaction. This needs
 //! `transaction.version` 2, the default in new clusters since Apache Kafka 4.0.
 //!
-//! Invariant: a transaction commits only after every record sent in it is acknowledged. A commit flushes the
-//! producer, and fails if any record of the transaction failed. The `streams` test
-//! `only_complete_transactions_commit` covers a record that `send` rejects, not one whose delivery fails
-//! later.
+//! Invariant: EndTxn commits a transaction only after every record that `send` accepted for it has been
+//! acknowledged, so `read_committed` consumers never see a partial transaction. A commit first flushes the
+//! producer, and fails if a delivery failed or a `send` returned an error. A cancelled `send` adds no record
+//! and does not prevent the commit. The `streams` test `only_complete_transactions_commit` covers a record
+//! that `send` rejects, not one whose delivery fails later.
 
 mod offsets;
 mod state;
@@ -229,7 +230,7 @@ impl TransactionalProducer {
         }
     }
 
-    /// Completes a commit whose outcome is unknown, and aborts any other open transaction.
+    /// Resends EndTxn for a commit whose outcome is unknown, and aborts any other open transaction.
     async fn finish_previous(&mut self) -> TransactionResult<()> {
         if self.state == TransactionState::Committing {
             match self.end(true).await {
@@ -345,7 +346,8 @@ impl Transaction<'_> {
         self.producer.state.sent(self.producer.producer.send_then(record, delivered).await)
     }
 
-    /// Adds a consumer group's offsets to the transaction, like Java's `sendOffsetsToTransaction`.
+    /// Adds a consumer group's offsets to the transaction with TxnOffsetCommit, like Java's
+    /// `sendOffsetsToTransaction`.
     ///
     /// # Errors
     /// [`TransactionError::Abortable`] if `group` describes a stale member or generation.

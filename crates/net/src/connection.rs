@@ -1,11 +1,14 @@
 //! The task that drives one socket and its session: reads frames, passes them to the session and writes its
 //! output.
 //!
-//! Invariant (backpressure): nothing is read while the session accepts no frames, `SEND_QUEUE_LIMIT` bytes of
-//! responses are queued, or a partly read large frame waits for its memory permit (none is needed before a
-//! login). TCP flow control therefore stalls a client that sends without reading, although responses to
-//! requests already dispatched may exceed the limit. `read` is the only reader and checks all three first; no
-//! unit test covers it.
+//! Invariant (backpressure): the socket is not read while any of these holds:
+//! - The session accepts no frames, for example because its client is throttled.
+//! - At least `SEND_QUEUE_LIMIT` bytes of output are queued. Responses to requests that were already
+//!   dispatched can take the queue beyond that limit.
+//! - A partly read large frame waits for its memory permit. No permit is needed before authentication.
+//!
+//! TCP flow control therefore stalls a client that lets its responses pile up unread. `read` is the only
+//! reader and checks all three conditions first; no unit test covers it.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -196,7 +199,8 @@ impl<S: Session> Connection<S> {
         while let Some(output) = self.session.next_output() {
             match output {
                 Ok(output) => self.sending.push(output)?,
-                // Earlier responses, such as the reason for a failed login, get one attempt to be sent.
+                // Earlier responses, such as the reason for a failed authentication, get one attempt to be
+                // sent.
                 Err(close) => return self.write(cx, now).and(Err(close.into())),
             }
         }

@@ -1,12 +1,18 @@
 //! Listening sockets: the accept loop, connection limits and eviction of idle connections.
 //!
-//! Invariants (the tests check the admission decisions, not the accept loop):
-//! - While the node or a listener is at `max.connections`, its accept loop holds one connection unserved and
-//!   accepts no more. The protected listener is exempt from the node's limit (tests
-//!   `admission_waits_until_a_connection_closes` and
-//!   `listeners_have_own_limits_and_the_protected_one_may_exceed_the_nodes`).
-//! - Otherwise, a connection from an address at its per-IP limit is closed before any byte is read (test
-//!   `connections_are_counted_in_all_and_per_address`).
+//! Invariant: a connection is served only if, when it is admitted, these three counts are below their limits:
+//! - The listener's connections, against the listener's `max.connections`.
+//! - The connections of all listeners that share a [`Connections`], against the node's `max.connections`. The
+//!   inter-broker listener is exempt from this check if the broker has other listeners.
+//! - The connections from the client's address to those listeners, against its per-IP limit.
+//!
+//! At either `max.connections`, the accept loop holds one connection unserved until there is room, and later
+//! ones wait in the listen backlog. At the per-IP limit, it closes the connection without reading from it.
+//! Lowering a limit closes no connection.
+//!
+//! The tests check the admission decisions, not the accept loop: `admission_waits_until_a_connection_closes`,
+//! `listeners_have_own_limits_and_the_protected_one_may_exceed_the_nodes` and
+//! `connections_are_counted_in_all_and_per_address`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -23,7 +29,7 @@ use tokio::sync::Notify;
 /// A node's connection limits.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimits {
-    /// `max.connections` of the whole node, counted over all its listeners.
+    /// `max.connections` of the node, counted over all listeners that share a [`Connections`].
     pub max_connections: usize,
     /// `max.connections` of individual listeners, by name.
     pub per_listener: HashMap<String, usize>,
@@ -35,7 +41,8 @@ pub struct ConnectionLimits {
     pub per_ip_overrides: HashMap<IpAddr, usize>,
 }
 
-/// A node's open connection counts, shared by its listeners, like Kafka's `ConnectionQuotas`.
+/// Open connection counts, like Kafka's `ConnectionQuotas`. A node has one instance for its broker listeners
+/// and another for its controller listeners.
 #[derive(Clone, Debug)]
 pub struct Connections {
     open: Arc<Mutex<ConnectionCounts>>,

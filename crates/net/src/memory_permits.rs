@@ -1,8 +1,12 @@
 //! The memory pool from which a large frame reserves its size before it is read.
 //!
-//! Invariant: reserved bytes never exceed the budget, except that a frame larger than the whole budget is
-//! admitted when nothing else is reserved (test `the_budget_holds_and_waiters_are_woken`). A release wakes
-//! all waiters in arrival order, and each tries again.
+//! Invariant: the reserved bytes exceed the budget only while a single frame that is larger than the whole
+//! budget holds the only permit (test `the_budget_holds_and_waiters_are_woken`). For requests,
+//! `queued.max.request.bytes` sets the budget if it is positive. The pool does not bound all request memory:
+//! frames of up to [`FREE`] bytes, and frames read before authentication, take no permit.
+//!
+//! The pool is not fair. A release wakes all waiters and each tries again, so smaller frames can overtake a
+//! large one indefinitely.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

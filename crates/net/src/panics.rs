@@ -1,8 +1,9 @@
 //! Decides what a panic ends: a request, a query or task, a service, or the process.
 //!
-//! Invariant: after [`abort_by_default`], a panic unwinds only where code has opted in. The broker's request
-//! and replication threads do not; its tiered storage I/O threads and the services do. The test
-//! `a_thread_that_has_not_opted_in_aborts_the_process` checks the default, not who opts in.
+//! Invariant: after [`abort_by_default`], a panic aborts the process unless it happens inside [`catch`], or
+//! on a thread that has called [`unwind_on_this_thread`] or [`report_to`]. A panic on the broker's request or
+//! replication threads therefore aborts. One on the tiered storage I/O threads or in a service unwinds. The
+//! test `a_thread_that_has_not_opted_in_aborts_the_process` checks the default, not which threads opt in.
 #![expect(clippy::disallowed_methods, reason = "failpoints are files, and the test starts a process")]
 
 use std::cell::RefCell;

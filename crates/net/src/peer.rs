@@ -9,10 +9,12 @@
 //! one connection driver serves both ends.
 //!
 //! Invariants:
-//! - A peer has at most one connection (asserted in [`Peer::connected`]).
+//! - A [`Peer`] has at most one connection (asserted in [`Peer::connected`]). Separate `Peer`s for the same
+//!   node have separate connections.
 //! - A call's callback runs at most once, since it is an `FnOnce`.
-//! - A request that was sent and got no response may have been processed, and fails with [`PeerError::Lost`]
-//!   (test `an_in_flight_request_fails_as_lost`).
+//! - A call's request is never resent. If its connection closes or times out while it is in flight, it fails
+//!   with [`PeerError::Lost`], and the other node may have processed it (test
+//!   `an_in_flight_request_fails_as_lost`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -120,7 +122,8 @@ pub struct PeerSession {
     handshake_deadline: Option<MonoTime>,
     now: MonoTime,
     close_reason: Option<String>,
-    /// When the login is about to expire. Requests in flight complete, and later ones use a new connection.
+    /// When the SASL session is about to expire. Requests in flight complete, and later ones use a new
+    /// connection.
     pub(crate) retire_at: Option<MonoTime>,
     /// The node that responded, if it identified itself.
     node: Option<NodeId>,

@@ -1,10 +1,13 @@
 //! A TCP connection, with or without TLS.
 //!
-//! Invariant: from [`Transport::accept`] until [`Transport::finish_login`], a connection reads more than
-//! `LOGIN_BYTES_FREE` bytes only while it holds a permit of the [`LoginBudget`]. `Socket::poll_read` enforces
-//! this, with or without TLS. With a permit, this module sets no limit: rustls bounds the memory of the
-//! handshake, and the caller's frame limit bounds the rest. The `ottla` test
-//! `ten_thousand_stalled_logins_cost_little_and_time_out` checks the resulting memory use.
+//! Invariant: from [`Transport::accept`] until [`Transport::finish_login`], a connection reads at most
+//! `LOGIN_BYTES_FREE` bytes in total, TLS handshake included, unless it holds one of the [`LoginBudget`]'s
+//! permits. Without a free permit, its read waits. Only a few unauthenticated connections per listener can
+//! therefore hold much memory. `Socket::poll_read` enforces this, with or without TLS.
+//!
+//! With a permit, this module sets no limit: rustls bounds the memory of the handshake, and the caller's
+//! frame limit bounds the rest. The `ottla` test `ten_thousand_stalled_logins_cost_little_and_time_out`
+//! checks the resulting memory use.
 
 mod unauthenticated_limits;
 

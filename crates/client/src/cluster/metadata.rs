@@ -1,9 +1,12 @@
 //! Immutable snapshots of cluster metadata: brokers, topics and partition leaders.
 //!
-//! Invariant: while a partition stays cached under one topic ID, its leader epoch never decreases (KIP-320),
-//! so a lagging broker cannot restore a former leader (tests `a_leader_epoch_never_goes_back` and
-//! `a_leader_hint_is_applied_only_with_a_newer_epoch`). The epochs outlast a topic error if the topic has an
-//! ID (test `leader_epochs_outlast_a_topic_error`), and are discarded when the ID changes.
+//! Invariant: if a topic is cached without an error, no Metadata response or leader hint for the same topic
+//! ID lowers a partition's leader epoch (KIP-320). This keeps a lagging broker from restoring a former leader
+//! (tests `a_leader_epoch_never_goes_back` and `a_leader_hint_is_applied_only_with_a_newer_epoch`).
+//!
+//! After a topic-level error, a response is compared with the topic's last error-free metadata, if the topic
+//! has an ID (test `leader_epochs_outlast_a_topic_error`). A partition's epoch is forgotten when the topic ID
+//! changes, or when an error-free response lists the topic without that partition.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

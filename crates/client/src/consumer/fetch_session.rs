@@ -5,10 +5,14 @@
 //! id 7, epoch 1: changed and forgotten partitions ──► only partitions with new data
 //! id 7, epoch 2: …
 //! ```
-//! Invariant: in an open session, `session_partitions` equals the broker's session state once the last
-//! request built has succeeded (test `incremental_fetches_send_only_changes`, which checks only the
-//! requests). After a failed request or a top-level error, but not a partition error, the next request is a
-//! full one (test `a_session_that_is_gone_begins_anew`).
+//! Invariants:
+//! - An incremental Fetch lists each partition passed to `build` that the session lacks or whose fetch
+//!   parameters have changed, because the broker reuses the parameters last sent. It forgets the session's
+//!   partitions that were not passed, such as paused ones, so they are listed again when they return (test
+//!   `incremental_fetches_send_only_changes`).
+//! - After a failed request or a top-level error code, the next Fetch is a full one (epoch 0), because the
+//!   broker's session state is unknown (test `a_session_that_is_gone_begins_anew`). A partition-level error
+//!   does not reset the session.
 
 use std::collections::BTreeMap;
 

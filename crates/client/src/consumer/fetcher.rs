@@ -1,8 +1,9 @@
 //! The consumer's fetch task: keeps a Fetch request in flight to each leader or preferred read replica,
 //! buffers the responses and resolves fetch positions.
 //!
-//! Invariant: at most one Fetch is in flight per broker (asserted when it completes). A broker serves a
-//! connection's requests in order, so a second one would only wait behind the first.
+//! Invariant: a consumer awaits at most one Fetch response per broker (asserted when the request completes).
+//! A broker serves a connection's requests in order, so a second Fetch would only wait behind the first. A
+//! request that has timed out is no longer awaited, although the broker may still hold it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -173,8 +174,8 @@ impl Fetcher {
             Some((partition.clone(), (version, wanted.offset)))
         });
         let requested: RequestedPositions = requested.collect();
-        // An incremental response omits unchanged end offsets, even those that a seek or a reassignment has
-        // discarded since.
+        // An incremental response omits a partition with no records and an unchanged high watermark, even if
+        // the consumer has discarded that high watermark since.
         let lacks_end =
             |partition| state.partitions.get(partition).is_some_and(|one| one.high_watermark == Offset::NONE);
         if wanted.keys().any(|partition| lacks_end(partition) && link.session.contains(partition)) {

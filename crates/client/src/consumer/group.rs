@@ -4,9 +4,12 @@
 //! Consumer ──subscribe, poll──► member (state machine, either protocol) ◄──► driver task ──► coordinator
 //!          ──commit───────────► commit task, in order ─────────────────────────────────────► coordinator
 //! ```
-//! Invariant: a subscribed consumer's assignment changes only inside `poll`, `unsubscribe` and `close`,
-//! because the member has no access to it and only queues rebalance events. The test
-//! `an_eager_member_gives_up_everything_before_it_joins_again` checks only the member's side.
+//! Invariant: for a subscribed consumer, the result of `Consumer::assignment` changes only inside `poll`,
+//! `unsubscribe` and `close`. The background task only queues rebalance events, which `poll` applies. The
+//! test `an_eager_member_gives_up_everything_before_it_joins_again` checks only the queued events.
+//!
+//! That local assignment can be stale. If the member is removed from the group between two polls, the
+//! coordinator reassigns its partitions while `assignment` still lists them.
 
 mod assignor;
 mod classic;

@@ -5,9 +5,10 @@
 //!                │ buffered records   │ next fetch
 //! ──────────────▼────────────────────▼──────────► offsets
 //! ```
-//! Invariant: no record fetched before a seek is returned after it. A seek discards the buffered records and
-//! changes the partition's `version` (asserted in `seek`; test `a_seek_drops_what_was_fetched_ahead`). The
-//! fetcher discards a response that was requested under another version, which that test does not cover.
+//! Invariant: after a seek, `poll` returns that partition's records only from Fetch requests sent after the
+//! seek. A seek discards the partition's buffered records and changes its `version` (asserted in `seek`; test
+//! `a_seek_drops_what_was_fetched_ahead`). The fetcher ignores the partition in the response to a Fetch that
+//! was sent under an older version, which that test does not cover.
 
 mod added_partitions;
 mod records_before_errors;

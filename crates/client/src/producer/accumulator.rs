@@ -5,13 +5,13 @@
 //!            append ──► [ …, closed, closed, open ]        new batches enter at the back
 //! drain ◄── [ retried, retried, closed, … ]                retries are reinserted in batch ID order
 //! ```
-//! Invariants:
-//! - Each queue is sorted by batch ID, which follows append order (debug assertion in
+//! Invariants, each within one partition:
+//! - The queue is sorted by batch ID, which follows append order (debug assertion in
 //!   `PartitionQueue::reenqueue`).
-//! - A batch is retried only when no earlier batch of its partition is in flight, so retries are sent in
-//!   order (test `retries_keep_the_order`). A later batch may already be in flight, and without idempotence
-//!   the broker may append that one first.
-//! - Sequence numbers are assigned in batch ID order (asserted in `SequenceTracker::assign_sequence`).
+//! - A batch is retried only when no earlier batch is queued or in flight (test `retries_keep_the_order`). A
+//!   later batch may already have been sent, and without idempotence the broker may append that one first.
+//! - With idempotence, sequence numbers are assigned in batch ID order (asserted in
+//!   `SequenceTracker::assign_sequence`).
 
 mod idempotence;
 mod partition_queue;
@@ -279,8 +279,8 @@ impl RecordAccumulator {
         self.queue(&batch.partition).reenqueue(batch, at);
     }
 
-    /// Handles an out-of-order sequence error for `batch`, and returns whether it requests an epoch bump
-    /// (KIP-360). See `SequenceTracker::request_epoch_bump`.
+    /// Handles OUT_OF_ORDER_SEQUENCE_NUMBER or UNKNOWN_PRODUCER_ID for `batch`, and returns whether it
+    /// requests an epoch bump (KIP-360). See `SequenceTracker::request_epoch_bump`.
     pub(crate) fn request_epoch_bump(&mut self, batch: &ProducerBatch) -> bool {
         self.queue(&batch.partition).request_epoch_bump(batch)
     }

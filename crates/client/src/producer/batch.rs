@@ -1,8 +1,10 @@
 //! A producer batch: the records for one partition that are sent, retried and acknowledged together.
 //!
-//! Invariant: a retry is byte-identical, so the broker can deduplicate it, unless an epoch bump or a new
-//! producer ID has rewritten the producer ID, epoch, base sequence and CRC (test
-//! `a_retry_has_the_same_bytes_and_a_new_stamp_a_valid_checksum`). A split creates new batches.
+//! Invariant: a batch is serialized once, and a retry sends the same record bytes (test
+//! `a_retry_has_the_same_bytes_and_a_new_stamp_a_valid_checksum`). With idempotence, a retry also keeps the
+//! producer ID, epoch and base sequence, by which the broker detects a duplicate. Only an epoch bump or a new
+//! producer ID rewrites those fields and the CRC, and the broker then takes the batch for a new one. A split
+//! after MESSAGE_TOO_LARGE creates two new batches.
 
 use std::fmt;
 use std::sync::Arc;

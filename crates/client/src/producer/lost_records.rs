@@ -1,8 +1,10 @@
 //! Failed records whose error reached neither a `Delivery` nor a callback. They are logged, and kept for
 //! `try_flush` and `close`.
 //!
-//! Invariant: each such record is counted in one log event and in at most one returned error (test
-//! `a_failure_is_reported_once`).
+//! Invariant: a record added here is counted once in the log, and in at most one error from `try_flush` or
+//! `close` (test `a_failure_is_reported_once`). The rate limit can delay the log event until a later loss, a
+//! flush or the end of the producer. A transactional producer adds no records, because its commit fails
+//! instead.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -1,9 +1,10 @@
 //! The producer's background task: drains the accumulator, sends Produce requests and handles the responses.
 //!
-//! Invariant: requests on one connection are written in drain order, because only this task enqueues them.
-//! Spawned tasks only wait for the responses. A request on a failed connection may still be handled after
-//! those on its replacement. The test `every_record_is_appended_once_and_in_order` checks only the resulting
-//! log order, with idempotence and under faults.
+//! Invariant: a producer writes its Produce requests to a connection in the order in which it drained them
+//! from the accumulator. Only this task enqueues them; spawned tasks only wait for the responses. There is no
+//! order across connections: a broker may handle a request from a failed connection after those on its
+//! replacement. The test `every_record_is_appended_once_and_in_order` checks only the resulting log order,
+//! with idempotence and under faults.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -8,8 +8,8 @@
 //! - It prepares a release if the offset lies beyond what could be read (test
 //!   `records_that_cannot_be_read_are_released`).
 //!
-//! The prepared acknowledgements are not sent if the [`Delivery`] loses its share session, or if its locks
-//! expire before a poll returns it.
+//! A prepared acknowledgement is not always sent. It is discarded with its [`Delivery`], for example if the
+//! share session is lost, or if the acquisition locks expire before a poll returns the records.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
 //! Decides which request goes to which leader, and applies the responses. No I/O.
 //!
-//! Invariant: a fetch is sent only while the application holds no records and none are buffered for it.
-//! Acknowledgements therefore never queue behind a fetch that waits for data, although piggybacked ones get
-//! their result only with its response. The test
+//! Invariant: no ShareFetch is started while the application holds records from a poll, or records are
+//! buffered for it. The leader of those records therefore has no ShareFetch waiting for data that would delay
+//! their acknowledgements. An earlier ShareFetch to another leader may still be in flight. An acknowledgement
+//! that is piggybacked on a ShareFetch gets its result only when that fetch returns. The test
 //! `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch` covers held records, not
 //! buffered ones.
 
@@ -126,7 +127,7 @@ impl ShareConsumeState {
         (partitions, is_complete)
     }
 
-    /// Takes the oldest delivery whose locks have not expired, or else requests a fetch.
+    /// Takes the oldest delivery whose acquisition locks have not expired, or else requests a fetch.
     pub(super) fn poll(&mut self, now: Instant) -> Result<Option<(Delivery, Vec<ShareRecord>)>> {
         if let Some(error) = self.error.take() {
             return Err(error);

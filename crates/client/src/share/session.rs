@@ -1,8 +1,8 @@
 //! The share session with one leader: its epoch, its partitions and the requests that continue it.
 //!
-//! Invariant: at most one request is in flight, because each request advances the epoch (asserted in
-//! `take_queued`). A session is bound to one connection; when that closes, the leader releases the session's
-//! records.
+//! Invariant: a session has at most one ShareFetch or ShareAcknowledge in flight, because each must carry the
+//! next share session epoch (asserted in `take_queued`). A session is bound to the connection that opened it;
+//! when that closes, the leader releases the session's acquired records.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

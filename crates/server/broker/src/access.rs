@@ -1,8 +1,13 @@
 //! Authentication and authorization: the principal behind a request, and the operations it may perform.
 //!
-//! Invariant: with an authorizer, only super users are served until the node has loaded the cluster's ACLs,
-//! except for ApiVersions and the SASL exchange. `BrokerSession::admit` and the Envelope handler enforce it,
-//! and [`Rights::allows`] also returns false for other users until then. No unit test covers it.
+//! Invariant: with an authorizer, a node serves only super users until [`AccessControl::mark_loaded`] is
+//! called, because an incomplete set of ACLs could lack a DENY. ApiVersions, SaslHandshake and
+//! SaslAuthenticate are exempt. For any other request, `BrokerSession::admit` closes the connection, and the
+//! Envelope handler refuses a forwarded one with NOT_CONTROLLER. [`Rights::allows`] also returns false. No
+//! unit test covers it.
+//!
+//! This guards only the initial load, which ends when the node's metadata first catches up with the quorum.
+//! Afterwards the node authorizes with the ACLs that it has, even if they lag behind the controller's.
 
 mod acl_checks;
 pub(crate) mod audit;
@@ -23,7 +28,8 @@ pub use sasl_login::SaslListener;
 
 /// The parts of a node's security that do I/O, implemented by the runtime.
 pub trait SecurityHost: Send + Sync {
-    /// Returns whether an audit log is configured. Without one, only failed logins and denials are reported.
+    /// Returns whether an audit log is configured. Without one, only failed authentications and denials are
+    /// reported.
     fn is_auditing(&self) -> bool;
 
     /// Records an audit event.

@@ -7,12 +7,13 @@
 //!    └── unknown member, illegal generation, ◄────┘
 //!        poll timeout
 //! ```
-//! Invariant: a member moves from Unjoined or Stable to Joining only after the application has revoked what
-//! the protocol requires: all partitions if eager, and those of unsubscribed topics if cooperative (KIP-429).
-//! A JoinGroup that follows a failed JoinGroup or SyncGroup revokes nothing more. If the application has
-//! unsubscribed from a topic in between, that request may still list the topic's partitions as owned. The
-//! tests `an_eager_member_gives_up_everything_before_it_joins_again` and
-//! `a_cooperative_member_keeps_what_it_has_until_others_need_it` cover no such retry.
+//! Invariant: under the eager protocol, a member owns no partitions when it sends JoinGroup. It first waits
+//! until `poll` has revoked them all or reported them lost, so that the rebalance cannot reassign a partition
+//! that it still consumes (test `an_eager_member_gives_up_everything_before_it_joins_again`).
+//!
+//! Under the cooperative protocol (KIP-429), a member keeps its partitions while it rejoins (test
+//! `a_cooperative_member_keeps_what_it_has_until_others_need_it`). It revokes those of unsubscribed topics
+//! before the first JoinGroup of a rebalance, but does not check again before a retry.
 
 mod responses;
 

@@ -1,8 +1,11 @@
 //! The task that sends a consumer's offset commits, one at a time.
 //!
-//! Invariant: commits are sent in call order, each after the previous one has completed, retries included.
-//! The last one therefore wins, except that a request that timed out or lost its connection may still be
-//! applied later. The test `commits_are_ordered_and_keep_their_metadata` covers no retry or timeout.
+//! Invariant: a consumer sends its offset commits in call order, and starts one only after the previous one
+//! has succeeded or finally failed. A retry is therefore never sent after a later commit. The test
+//! `commits_are_ordered_and_keep_their_metadata` covers no retry or timeout.
+//!
+//! This orders the sending only: the coordinator may apply an OffsetCommit that timed out or lost its
+//! connection after a later one. Transactional commits (TxnOffsetCommit) do not use this queue.
 
 use std::sync::Arc;
 

@@ -9,12 +9,15 @@
 //! target assignment ──► application revokes and assigns ──► owned, acknowledged immediately
 //! ```
 //! Invariants:
-//! - Whenever a heartbeat reports the owned partitions, it includes all that the application has or is being
-//!   assigned, so the coordinator reassigns none that is still consumed (test
-//!   `a_target_that_changes_on_the_way_is_reached_in_steps`). The exception is a member that is fenced, fails
-//!   or times out: it loses its partitions before the application learns of it in the next `poll`.
-//! - Every new target is acknowledged with the owned partitions, even if they are unchanged (test
-//!   `a_target_is_answered_even_when_it_changes_nothing`).
+//! - When a heartbeat lists the owned partitions, the list has every partition that the application has or is
+//!   being assigned. A revoked partition stays listed until `poll` has completed its revocation, because the
+//!   coordinator takes its absence as permission to reassign it (test
+//!   `a_target_that_changes_on_the_way_is_reached_in_steps`).
+//! - After the target assignment changes, the next heartbeat lists the owned partitions even if they are
+//!   unchanged, unless it leaves the group (test `a_target_is_answered_even_when_it_changes_nothing`).
+//!
+//! The coordinator does not wait for a member that was fenced, or whose session or poll timer has expired. It
+//! reassigns the partitions, and the application learns of the loss in a later `poll`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

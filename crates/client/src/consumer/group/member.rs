@@ -70,7 +70,8 @@ pub(super) enum ActionResult {
     Topics(BTreeSet<Arc<str>>),
     PartitionCounts(PartitionCounts),
     Names(BTreeMap<TopicId, Arc<str>>),
-    /// The leave request was attempted. Its outcome is ignored.
+    /// The LeaveGroup request, or the ConsumerGroupHeartbeat that leaves, was attempted. Its outcome is
+    /// ignored.
     Left,
     /// There is no result, because the member started leaving.
     Done,

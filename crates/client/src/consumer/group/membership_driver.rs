@@ -1,9 +1,10 @@
 //! The task that performs a member's actions: coordinator requests, metadata lookups and waits.
 //!
-//! Invariant: the driver awaits at most one membership request, because `run` performs one action at a time.
-//! No assertion checks this. When the member has a leave request to send, the driver stops waiting for the
-//! current request, because a JoinGroup response can take minutes. The coordinator may then have both
-//! requests in progress.
+//! Invariant: the driver awaits at most one JoinGroup, SyncGroup, heartbeat or LeaveGroup response at a time,
+//! because `run` performs one action at a time. No assertion checks this. Offset commits use another task.
+//!
+//! The coordinator can still have two of these requests in progress. A leaving member abandons its current
+//! request instead of awaiting it, because a JoinGroup response can take minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

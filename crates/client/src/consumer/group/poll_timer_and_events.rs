@@ -4,10 +4,11 @@
 //! ```text
 //! member: revoke, lose, assign ──► event queue ──► poll runs the events in order ──► member continues
 //! ```
-//! Invariant: `partitions` is a subscribed consumer's assignment once the queue is empty. Each method that
-//! changes it queues the matching event, except `forget`, before which the consumer clears its own
-//! assignment. The test `a_target_that_changes_on_the_way_is_reached_in_steps` checks only the `Revoke` and
-//! `Assign` events, not that `poll` applies them.
+//! Invariant: `partitions` is the assignment that a subscribed consumer will have once `poll` has applied all
+//! queued events. `revoke`, `lose_all` and `assign` change it immediately and queue the matching event.
+//! `forget` clears both, and the consumer clears its own assignment just before. The test
+//! `a_target_that_changes_on_the_way_is_reached_in_steps` checks only the `Revoke` and `Assign` events, not
+//! that `poll` applies them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

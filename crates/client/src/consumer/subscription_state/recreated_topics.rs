@@ -1,10 +1,14 @@
 //! Detects that a topic was deleted and created again, by its topic ID (KIP-516). No I/O.
 //!
-//! Invariant: a position belongs to one topic ID, and is reset when the ID changes (tests in
-//! `tests/it/recreated_topic.rs`). If the previous ID returns, its positions are restored. Fetch and
-//! OffsetCommit carry the ID, so the broker rejects a position in a deleted topic. Their older versions carry
-//! only the name, and are used if the broker lacks the newer ones or any topic in the request has no known
-//! ID. The consumer then checks the ID in refreshed metadata, which can lag behind a re-creation.
+//! Invariant: once the cached metadata shows a different ID for a topic, the consumer discards the positions
+//! and buffered records that it had under the old ID, because they belong to another log (tests in
+//! `tests/it/recreated_topic.rs`). It restarts as `auto.offset.reset` specifies, except that `latest` acts as
+//! `earliest`. A lagging broker can report the previous ID again, which restores that ID's positions.
+//!
+//! While the cached metadata is stale, Fetch and OffsetCommit carry the old ID, which a broker that knows of
+//! the deletion rejects. Their older versions carry only the name, and are used if the broker lacks the newer
+//! ones or any topic in the request has no known ID. The consumer then checks the ID in refreshed metadata,
+//! which can lag behind a re-creation.
 //!
 //! A newly assigned topic has no ID until the next metadata update or successful fetch, because the cached
 //! metadata may describe a topic that was deleted before the assignment.
@@ -70,7 +74,8 @@ impl SubscriptionState {
     }
 
     /// Returns where a partition without a committed offset starts. All records of a topic that was
-    /// re-created while the consumer ran are new to it, as are those of an added partition, so `latest` does not skip them.
+    /// re-created while the consumer ran are new to it, as are those of an added partition, so `latest` does
+    /// not skip them.
     pub(in crate::consumer) fn initial_position(
         &self,
         partition: &TopicPartition,

@@ -5,13 +5,13 @@
 //!     window [ unacked, acked, acked, unacked ] ◄── next
 //! ```
 //! Invariants:
-//! - `window` starts with an unacknowledged batch (asserted in `request_epoch_bump`).
-//! - A new batch is sent only while `window` is shorter than the number of batches that a broker retains per
-//!   producer (test `retries_stay_within_the_brokers_five_retained_batches`).
+//! - `window` is empty or starts with an unacknowledged batch (asserted in `request_epoch_bump`).
+//! - A batch is sent for the first time only while `window` has fewer than five batches, acknowledged ones
+//!   included (test `retries_stay_within_the_brokers_five_retained_batches`).
 //!
-//! The broker therefore deduplicates a retry, unless it has lost the producer's state or an epoch bump has
-//! reassigned the batch's sequence numbers. An out-of-order error for the oldest batch is taken as a sequence
-//! gap before it, unless a later batch was acknowledged.
+//! A broker detects duplicates only among a producer's last five batches in a partition. The second rule
+//! keeps an appended but unacknowledged batch among those five. Its retry can still be appended twice if the
+//! broker has lost the producer's state, or if an epoch bump has reassigned its sequence numbers.
 
 use std::collections::VecDeque;
 
@@ -126,10 +126,10 @@ impl SequenceTracker {
         self.window.insert(index + 1, (halves[1], true));
     }
 
-    /// Handles an out-of-order sequence error for `batch`, and returns whether it newly requests an epoch
-    /// bump (KIP-360). It does so only for the oldest unacknowledged batch, since no retry can then fill the
-    /// gap. If a later batch was acknowledged there is no gap: the broker appended this batch and no longer
-    /// retains its metadata.
+    /// Handles OUT_OF_ORDER_SEQUENCE_NUMBER or UNKNOWN_PRODUCER_ID for `batch`, and returns whether it newly
+    /// requests an epoch bump (KIP-360). It does so only for the oldest unacknowledged batch, since no retry
+    /// can then fill the gap. If a later batch was acknowledged there is no gap: the broker appended this
+    /// batch and no longer retains its metadata.
     pub(super) fn request_epoch_bump(&mut self, batch: &ProducerBatch) -> bool {
         assert!(
             self.window.front().is_none_or(|(_, unacked)| *unacked),

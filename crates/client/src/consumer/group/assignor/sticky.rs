@@ -3,8 +3,10 @@
 //! ```text
 //! keep owned partitions ──► assign the rest to the least loaded members ──► move partitions until balanced
 //! ```
-//! Invariant: in the result of `assign`, no partition can move to another subscriber and improve the balance
-//! (test `sticky_stays_balanced_whatever_comes`).
+//! Invariant: if `assign` gives a partition to a member, every other subscriber of that topic has at most one
+//! partition fewer than that member, counted over all topics (test `sticky_stays_balanced_whatever_comes`).
+//! With different subscriptions, a better balance may still exist. `assign_cooperatively` withholds the
+//! partitions that change owner, so its result can be unbalanced until the next rebalance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
