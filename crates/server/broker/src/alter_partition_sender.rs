@@ -4,10 +4,13 @@
 //! ```text
 //!  a follower catches up or lags ─► pending ─► in flight ─► new metadata, or a rejection ─► shard
 //! ```
-//! Invariant: unless a newer change for the partition is pending, a change is retried if the request fails as
-//! a whole or the partition gets NOT_CONTROLLER, because the active controller may have committed it. No
-//! other partition error is retried. The test `only_a_stale_controller_causes_a_retry` covers partition
-//! errors, not a failed request.
+//! Invariant: an ISR change is sent again if AlterPartition gets no response or a top-level error, or if its
+//! partition gets NOT_CONTROLLER. The change may have been committed in these cases, so the leader cannot
+//! treat it as rejected. A newer change for the same partition replaces the retry.
+//!
+//! No other partition error is retried: `notify_rejected` reports a definite rejection to the shard, and
+//! otherwise the leader waits for new metadata. The test `only_a_stale_controller_causes_a_retry` covers only
+//! partition errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,7 +34,7 @@ use crate::shard::Op;
 /// The backoff after a failed request.
 const RETRY_MS: i64 = 50;
 
-/// An ISR change that a leader proposes.
+/// An ISR change that a leader sends in AlterPartition.
 #[derive(Clone, Debug)]
 pub struct InSyncChange {
     /// The partition.
@@ -78,8 +81,9 @@ impl InSync {
         self.state().image = Some(image);
     }
 
-    /// Returns whether a follower may join the ISR: it is active in this broker epoch, and its directory is
-    /// online. The controller rejects the whole change for one ineligible member.
+    /// Returns whether a follower may join the ISR: its broker has this broker epoch and is neither fenced
+    /// nor in controlled shutdown, and its directory is online. One ineligible member fails the whole change
+    /// with INELIGIBLE_REPLICA.
     pub(crate) fn is_eligible(
         &self,
         (topic, index): TopicIdPartition,

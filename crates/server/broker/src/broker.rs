@@ -1,10 +1,10 @@
 //! The state that all connections of a node share: the metadata image, the hosted partitions, the fetch
 //! sessions, and the handles to the controller and the coordinators.
 //!
-//! Invariant: on a node with the broker role, only [`crate::replica_manager`] changes the image and the
-//! partition table. It adds a replica to the table before it publishes the image that assigns the replica
-//! here. It removes a replica after it publishes the image that no longer does. That module describes the
-//! exceptions (a log that is not created, and a recreated topic) and the tests.
+//! Invariant: on a node with the broker role, only [`crate::replica_manager::Hosting::publish`] replaces the
+//! metadata image or adds and removes hosted partitions. The image and the partition table have separate
+//! locks, so a request can find a partition in one and not in the other. [`crate::replica_manager`] describes
+//! the order of the changes.
 
 mod directories;
 mod endpoints;
@@ -296,7 +296,7 @@ impl Broker {
         image.topic_by_name(&topic.name).map(|topic| topic.id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }
 
-    /// Publishes a new metadata image. The caller must keep the order in the module's invariant.
+    /// Publishes a new metadata image. On a broker, only [`crate::replica_manager`] may call this.
     pub fn set_image(&self, image: Arc<Image>) {
         if image.topic_count() < self.image().topic_count() {
             self.metrics.retain_topics(&image);

@@ -1,9 +1,12 @@
 //! Collects the results of a Produce request's partitions, which shards complete on their own threads.
 //!
-//! Invariant: a partition keeps its first result, and the response is sent only when every partition has one.
-//! A result comes from validation, from the partition's shard or, with `acks=all`, from the timeout. A batch
-//! that timed out may still be committed. In debug builds, `PendingProduce::finish_if_complete` asserts that
-//! no result is missing. No unit test covers partitions that complete concurrently.
+//! Invariant: the response is sent only when every partition of the request has a result, and a partition
+//! keeps its first result. With `acks=all`, the request's timeout gives the remaining partitions
+//! REQUEST_TIMED_OUT, even though their batches may still be committed.
+//!
+//! With `acks=1`, the timeout does not apply. With `acks=0`, there is no response, and an error closes the
+//! connection. In debug builds, `PendingProduce::finish_if_complete` asserts that no result is missing. No
+//! unit test covers partitions that complete concurrently.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;

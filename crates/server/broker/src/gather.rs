@@ -1,7 +1,8 @@
 //! Collects partial results from several threads, and calls a completion with all of them.
 //!
-//! Invariant: every part completes exactly once, explicitly or with its default when it is dropped (for
-//! example, because its partition is gone). Checked by the test
+//! Invariant: the completion runs once, when every part has been completed or dropped, and gets one result
+//! per part. A dropped part (for example, because its partition is gone) yields the fallback that was passed
+//! to `gather`. There is no timeout. Checked by the test
 //! `last_part_runs_the_completion_and_a_dropped_part_uses_its_fallback`.
 
 use std::sync::{Arc, Mutex, PoisonError};

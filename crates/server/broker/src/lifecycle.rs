@@ -2,11 +2,14 @@
 //!
 //! ```text
 //!  Starting ─metadata loaded─► Registering ─accepted─► Registered: heartbeats; fenced at first, then serving
-//!                                └─no response, or the previous incarnation's session is alive─► retry
+//!                                └─no response, or DUPLICATE_BROKER_REGISTRATION─► retry
 //!  Registered ─shut_down─► the controller moves leaderships away ─► may_stop
 //! ```
-//! The state machine does no I/O: the caller sends what [`Lifecycle::next_request`] returns and passes back
-//! the response. Invariant: at most one request is in flight. Checked by the test
+//! The state machine does no I/O: the caller sends what [`Lifecycle::next_request`] returns and passes the
+//! response or failure to [`Lifecycle::on_answer`].
+//!
+//! Invariant: after `next_request` returns a BrokerRegistration or BrokerHeartbeat, it returns nothing until
+//! `on_answer` is called, so each response belongs to the last request. Checked by the test
 //! `broker_retries_registration_and_heartbeats_until_unfenced`.
 
 use std::sync::Arc;
@@ -110,12 +113,12 @@ impl Lifecycle {
         self.predecessor = predecessor;
     }
 
-    /// Sets whether the broker asks to stay fenced.
+    /// Sets `WantFence` in the following heartbeats.
     pub fn stay_fenced(&mut self, stays_fenced: bool) {
         self.stays_fenced = stays_fenced;
     }
 
-    /// Starts a controlled shutdown: heartbeats now ask the controller to move leaderships away.
+    /// Starts a controlled shutdown: heartbeats now set `WantShutDown`.
     pub fn shut_down(&mut self) {
         self.wants_shutdown = true;
         match &mut self.state {

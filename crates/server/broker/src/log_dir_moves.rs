@@ -1,16 +1,18 @@
 //! Moves replicas between this broker's log directories (AlterReplicaLogDirs, KIP-113 and KIP-858).
 //!
 //! ```text
-//!  Copying ─almost caught up─► Assigning ─controller accepts─► Accepted ─► Swapping ─► Hosting cleans up
-//!     ▲                           │                                      (on the replica's shard)
+//!  Copying ─almost caught up─► Assigning ─AssignReplicasToDirs─► Accepted ─► Swapping ─► Hosting cleans up
+//!     ▲                           │                                        (on the replica's shard)
 //!     └───────── Refused ◄────────┘
 //! ```
 //! A mover thread copies into a future replica, while the current one keeps serving until the swap.
 //!
 //! Invariants:
-//! - The swap starts only after the controller has accepted the new directory, so that the controller takes
-//!   the replica offline if that directory fails. Asserted in [`ReplicaMove::turn`].
-//! - A cancelled move is never swapped, because the cancellation and the swap both hold the `outcome` lock.
+//! - The swap starts only after AssignReplicasToDirs for the target directory has succeeded. The controller
+//!   needs the assignment to take the replica offline if that directory fails. Asserted in
+//!   [`ReplicaMove::turn`].
+//! - The swap and a cancellation both hold the `outcome` lock, and only the first of them takes effect. A
+//!   move that is cancelled first is not swapped, and a later cancellation does not undo a swap.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

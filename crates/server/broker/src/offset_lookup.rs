@@ -1,10 +1,13 @@
 //! Looks up a partition's offset by timestamp, or a special offset such as earliest or latest, for
 //! ListOffsets and for tiered storage.
 //!
-//! Invariants, for a consumer:
-//! - The latest offset and the result of a search by timestamp respect the isolation level.
-//! - After a clean election, the new leader never returns a lower latest offset than the previous leader did.
-//!   It returns OFFSET_NOT_AVAILABLE until its high watermark reaches the start of its epoch (KIP-207).
+//! Invariants, for a consumer's request (replica id -1):
+//! - The latest offset is the high watermark, or the last stable offset with `read_committed`. A search by
+//!   timestamp or for the maximum timestamp returns only an offset below that. The other special offsets
+//!   ignore the isolation level.
+//! - A request for the latest offset gets OFFSET_NOT_AVAILABLE while the high watermark is below the start
+//!   offset of the current leader epoch, because the previous leader may have returned a higher one
+//!   (KIP-207). After an unclean election, the latest offset can still decrease.
 //!
 //! The test `new_leader_returns_offset_not_available_until_its_high_watermark_catches_up` checks the high
 //! watermark bound and the leader change, but not `read_committed`.

@@ -1,7 +1,11 @@
-//! Allocates producer ids from blocks that the controller grants, like Kafka's `RPCProducerIdManager`.
+//! Allocates producer ids from AllocateProducerIds blocks, like Kafka's `RPCProducerIdManager`.
 //!
-//! Invariant: no id is issued twice. Requests that arrive while a block is being fetched wait in FIFO order.
-//! The simulator tests in `seeds.rs` check that ids are unique across crashes.
+//! Invariant: [`ProducerIds::take`] never returns the same producer id twice in one cluster.
+//! AllocateProducerIds returns disjoint blocks, and a block is kept only in memory, so a restart abandons its
+//! unused ids. The simulator tests in `seeds.rs` check that no pair of producer id and epoch is issued twice.
+//!
+//! Calls that find no free id wait in FIFO order for the next block. If AllocateProducerIds fails, they all
+//! get its error.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -51,7 +55,7 @@ impl ProducerIds {
         lock(&self.allocator).block.take_if(|block| block.first < least);
     }
 
-    /// Calls `callback` with a new id, immediately or once the controller has granted a block.
+    /// Calls `callback` with a new id, immediately or once AllocateProducerIds has returned a block.
     pub fn take(&self, callback: IdCallback) {
         let must_serve = {
             let mut allocator = lock(&self.allocator);

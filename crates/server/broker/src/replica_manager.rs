@@ -4,12 +4,15 @@
 //! ```text
 //!  publish(image, delta):  create new logs ─► publish the image ─► release and rename deleted logs
 //! ```
-//! Invariants:
-//! - A replica's log is created before the image that assigns it here is published, so a Produce that follows
-//!   finds its partition. The image is published without the log if the creation fails, or if the log may
-//!   already exist in an offline directory.
-//! - A deleted topic's logs are released after the image without the topic is published. If a new topic in
-//!   the same update takes its name, they are released first.
+//! Invariants, for the order in which [`Hosting::publish`] makes changes visible to request handlers:
+//! - A newly assigned replica is added to the partition table before the image is published, so a request
+//!   that sees the assignment finds the log. The exception is a log that cannot be created, or that may
+//!   already exist in an offline directory: the image is then published without it.
+//! - A deleted or reassigned replica is removed from the partition table after the image is published. The
+//!   exception is a topic that is deleted and recreated in one update: its old replicas are removed first,
+//!   because the new logs need their directory names.
+//!
+//! A hosted replica's new leader and leader epoch take effect before the image is published.
 //!
 //! The test `topic_recreated_in_one_update_gets_a_new_log` checks the recreated topic. No test checks the
 //! order relative to the image.
@@ -86,7 +89,7 @@ pub struct Hosting {
     is_published: bool,
     /// Logs were renamed or moved, and the checkpoint files still list them.
     has_stale_checkpoints: bool,
-    /// Directory assignments that the controller does not know yet.
+    /// Directory assignments that remain to be sent in AssignReplicasToDirs.
     assignments: Assignments,
     repairs: Repairs,
     /// The AlterPartition requests of this node's leaders.

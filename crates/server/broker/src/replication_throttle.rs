@@ -1,8 +1,11 @@
 //! Replication throttling during partition reassignments (KIP-73).
 //!
-//! Invariant: a replica that is in the ISR in this broker's metadata is not throttled. If its fetches were
-//! already delayed when it joined the ISR, that delay is not cut short. The `ottla` test
-//! `an_in_sync_follower_is_not_throttled` checks the follower side; no test checks the leader side.
+//! Invariant: the leader and follower throttles apply only to a follower that is outside the partition's ISR
+//! in this broker's metadata. An in-sync follower's traffic does not count toward the rate either. A fetch
+//! delay that began before the follower joined the ISR still runs to its end.
+//!
+//! The `ottla` test `an_in_sync_follower_is_not_throttled` checks the follower side; no test checks the
+//! leader side.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -8,7 +8,8 @@
 //! connection is woken when its oldest ticket is fulfilled, unless it is running and will poll before it
 //! sleeps.
 //!
-//! Invariant: each ticket is fulfilled at most once; a second reply, such as one after a timeout, is dropped.
+//! Invariant: the connection gets only the first reply to each ticket, and only after the replies to all
+//! earlier tickets. A second reply, such as a result that arrives after the timeout's reply, is dropped.
 //! Checked by the tests `second_reply_is_dropped` and `replies_are_released_in_request_order`.
 
 use std::collections::VecDeque;

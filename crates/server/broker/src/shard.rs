@@ -6,10 +6,12 @@
 //!  sync pool   ──►    (ops)                                        └─► fsync jobs ──► sync pool
 //! ```
 //! It has no thread or clock: the caller supplies the operations and the time, and executes the [`Effects`].
-//! Wake-ups are among them, so a connection sees all replies of a run at once. Invariant: a partition has at
-//! most one fsync job in the sync pool; a truncation or a directory swap may also fsync on the shard's
-//! thread. `HostedReplica::settle` starts a job only while its `syncing` flag is clear, and the log returns
-//! none while one is in flight.
+//! Wake-ups are among them, so a connection is woken only after all replies of a run are stored.
+//!
+//! Invariant: a hosted replica has at most one job queued or running in the sync pool, so appends that arrive
+//! meanwhile share a later fsync. `HostedReplica::settle` starts a job only while its `syncing` flag is
+//! clear. Other fsyncs of the same log can overlap with that job: a truncation or a log directory swap, for
+//! example, fsyncs on the shard's thread.
 
 mod appender;
 mod queue;
@@ -72,12 +74,12 @@ pub enum Op {
     TakeOffline(Slot),
     /// A follower has fetched at an offset.
     Fetched(Slot, Fetched),
-    /// The metadata shows this broker as active in this broker epoch, so it may join the ISR of any
-    /// partition.
+    /// In the metadata, this broker has this broker epoch and is neither fenced nor in controlled shutdown,
+    /// so it may join the ISR of any partition.
     IsAlive(NodeId, BrokerEpoch),
     /// Applies a fetch response from the leader of this epoch to the follower's log.
     Follow(Slot, LeaderEpoch, Follow, OnFollowed),
-    /// The controller rejected the ISR change that was proposed in this partition epoch.
+    /// The AlterPartition that was sent in this partition epoch was rejected or changed nothing.
     InSyncRefused(Slot, i32),
     /// Shrinks every ISR by the followers that have lagged for longer than this many ms.
     CheckInSync(i64),
@@ -118,7 +120,7 @@ pub struct Adopt {
     pub config: Arc<LogConfig>,
     /// The initial leader and ISR state.
     pub standing: Standing,
-    /// Where the leader submits ISR changes.
+    /// The leader's AlterPartition sender.
     pub in_sync: Arc<InSync>,
 }
 

@@ -3,9 +3,11 @@
 //! ```text
 //!  [ApiVersions] ─► SaslHandshake ─► SaslAuthenticate … ─► other requests ─► SaslHandshake (KIP-368) …
 //! ```
-//! Invariant: on a SASL listener, every request except ApiVersions, SaslHandshake and SaslAuthenticate needs
-//! a login that has not expired. Checked by the `ottla` tests
-//! `no_api_discloses_or_changes_anything_without_a_login_or_rights` and
+//! Invariant: on a SASL listener, a request other than ApiVersions, SaslHandshake and SaslAuthenticate starts
+//! only if the connection is authenticated and its SASL session has not expired. Otherwise the connection is
+//! closed. Expiry is checked only when a request starts, so a request in progress still completes.
+//!
+//! Checked by the `ottla` tests `no_api_discloses_or_changes_anything_without_a_login_or_rights` and
 //! `a_login_expires_unless_the_same_user_renews_it`.
 
 use std::sync::Arc;

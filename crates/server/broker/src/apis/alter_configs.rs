@@ -5,8 +5,12 @@
 //!  resources ─► duplicates, null values ─► broker configs: valid here? ─► controller ─► results in order
 //!                     └─ rejected ─────────────────┴─ rejected, or applied (loggers) ─────►┘
 //! ```
-//! Invariant: the response has one result per resource, in request order, provided that the controller's
-//! does: `merge_results` matches by position, and asserts only the number of local results.
+//! Invariant: a result that the broker decides itself has the position of its resource in the request. The
+//! controller's results fill the other positions in the order in which it returns them, which for Ottla's
+//! controller is request order. `merge_results` does not match them by name.
+//!
+//! A duplicate resource is rejected only in IncrementalAlterConfigs. In AlterConfigs it closes the
+//! connection, as in Kafka.
 
 pub mod incremental;
 mod preprocess;

@@ -1,8 +1,11 @@
 //! ApiVersions: the APIs, versions and features that this listener supports.
 //!
-//! Invariant: a client that is newer than the broker can still parse the response. The response header is
-//! always version 0, and a request of an unknown version gets a version 0 response. The test
-//! `other_keys_and_versions_close_the_connection` checks that such a request reaches this handler.
+//! Invariant: an ApiVersions request of an unsupported version gets a version 0 response with
+//! UNSUPPORTED_VERSION and the supported range of ApiVersions, so that a newer client can parse it and retry
+//! (KIP-511). For any other API, an unsupported version closes the connection. The test
+//! `other_keys_and_versions_close_the_connection` checks only the routing.
+//!
+//! The response header is version 0 for every version of the request.
 
 use base::error_code::ErrorCode;
 use net::node_identity::{Identity, NODE_SOFTWARE};

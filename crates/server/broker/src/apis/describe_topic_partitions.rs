@@ -1,7 +1,8 @@
 //! DescribeTopicPartitions: topics and their partitions, paginated (KIP-966).
 //!
-//! Invariant: every page but the last has at least one partition and a cursor to the next page. Checked by
-//! the test `pagination_matches_kafka`.
+//! Invariant: a response with a next cursor has at least one partition, even if the partition limit is 0 or
+//! negative, so a client that follows the cursors makes progress. Checked by the test
+//! `pagination_matches_kafka`.
 
 use std::collections::BTreeSet;
 

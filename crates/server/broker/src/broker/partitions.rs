@@ -1,7 +1,8 @@
 //! The table of hosted partitions, and the errors for partitions that cannot be served here.
 //!
-//! Invariant: a partition is inserted only while absent, so its log has one owner. Asserted in
-//! `insert_partition`, in debug builds only.
+//! Invariant: `insert_partition` is called only for a topic id and partition index that the table does not
+//! have. Replacing an entry would leave the old log open in its shard, with no handle to release it. The
+//! caller checks this, and `insert_partition` asserts it in debug builds only.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};

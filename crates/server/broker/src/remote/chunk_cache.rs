@@ -1,9 +1,12 @@
 //! An LRU cache of downloaded chunks and indexes.
 //!
-//! Invariant: after each eviction pass, the size exceeds the limit only by parts that are pinned for a
-//! waiting read. A pin expires [`PIN_MS`] after the read's last attempt. The test
-//! `the_least_recently_used_part_is_evicted_unless_a_read_waits_for_it` checks a pin and its expiry, but
-//! never exceeds the limit.
+//! Invariant: after `insert` or `expire`, either the cached parts fit the size limit or all of them are
+//! pinned. Downloads in flight do not count toward the limit.
+//!
+//! A read that waits for a download pins the parts that it needs, because it needs them all at once. Pins are
+//! not counted per read: a pin ends when any read is done with the part, or [`PIN_MS`] after it was last set.
+//! The test `the_least_recently_used_part_is_evicted_unless_a_read_waits_for_it` checks a pin and its expiry,
+//! but never exceeds the limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,10 +1,18 @@
-//! Deletes remote segments: `DeleteStarted` is recorded first, so that no reader finds a segment without its
-//! objects.
+//! Deletes the remote segments that `__remote_log_metadata` lists. DELETE_SEGMENT_STARTED is written first,
+//! so that brokers stop choosing a segment for reads before its objects disappear.
 //!
-//! Invariant: while a topic is tiered, a deletion starts only for a segment below the log start offset, or an
-//! unfinished upload that other uploaded segments cover. An uncovered one may have finished on a former
-//! leader, and replicas may rely on it. The simulator test `tiered_topics_keep_their_records` checks that the
-//! store has every record between the log start offset and a replica's local log.
+//! Invariant: `delete_expired` starts a deletion only in two cases:
+//! - The whole segment is below the log start offset.
+//! - The segment is in COPY_SEGMENT_STARTED, and finished segments cover all its offsets from the log start
+//!   offset on. Otherwise it is kept, because its upload may have finished on a former leader, and replicas
+//!   may have deleted their local copies.
+//!
+//! Two other paths delete from the store. `clean_up` deletes all segments of a topic that was deleted, or
+//! whose tiering was disabled with `remote.log.delete.on.disable=true`. The sweep in `restore_and_orphans`
+//! deletes objects that `__remote_log_metadata` does not list.
+//!
+//! The simulator test `tiered_topics_keep_their_records` checks that the store has every record between the
+//! log start offset and a replica's local log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,7 +34,7 @@ use crate::partition::TopicIdPartition;
 const BATCH: usize = 16;
 
 impl Context {
-    /// Deletes the segments below the log start offset, and unfinished uploads that a later upload covers.
+    /// Deletes the segments below the log start offset, and unfinished uploads that finished ones cover.
     pub(super) async fn delete_expired(&self, replica: &Replica) -> Result<(), Failure> {
         replica.check_leads(&self.broker)?;
         let (reader, remote) = (replica.shared().reader(), self.remote_log(replica.shared())?);
@@ -41,8 +49,8 @@ impl Context {
         self.delete(expired).await
     }
 
-    /// On the leader of a partition of the metadata topic: deletes the segments of topics that are deleted or
-    /// no longer tiered.
+    /// On the leader of a `__remote_log_metadata` partition: deletes the segments of topics that were
+    /// deleted, or whose tiering was disabled with `remote.log.delete.on.disable=true`.
     pub(super) async fn clean_up(&self, index: PartitionIndex) {
         let leads = || {
             self.broker

@@ -1,10 +1,14 @@
-//! The leader compares the remote store with the catalog. This restores a topic, repairs a metadata topic
-//! that lost records, and deletes orphaned objects.
+//! A partition's leader compares the remote store with the catalog, the in-memory state of
+//! `__remote_log_metadata`. This restores a topic, adds segments that `__remote_log_metadata` has lost, and
+//! deletes orphaned objects.
 //!
-//! Invariant: a complete segment that is not in the catalog is deleted only below the log start offset,
-//! because it may be the only copy. `sweep` enforces it. The `ottla` test
-//! `a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept` covers only segments that
-//! return to the catalog and an incomplete orphan.
+//! Invariant: `sweep` deletes a complete segment that the catalog does not list only if the whole segment is
+//! below the log start offset, because it may be the only copy of its records. A segment is complete if the
+//! store has its log, indexes and manifest. An incomplete one is deleted at any offset. In both cases, all
+//! its objects must be older than the orphan grace period.
+//!
+//! The `ottla` test `a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept` covers only
+//! segments that return to the catalog and an incomplete orphan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

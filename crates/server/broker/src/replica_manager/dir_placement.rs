@@ -1,9 +1,13 @@
 //! Chooses the log directory for a new log.
 //!
-//! Invariant: while a directory is offline, a log is created only for a partition that was assigned to this
-//! broker after startup, or for which AlterReplicaLogDirs named a directory. Any other log may be in the
-//! offline directory, and an empty one would hide it. The test
-//! `only_new_partitions_are_created_while_a_directory_is_offline` checks this, except for
+//! Invariant: while any log directory is offline, `choose_dir` returns a directory only in two cases:
+//! - The current metadata update assigns the partition to this broker, and it is not the first update since
+//!   startup.
+//! - AlterReplicaLogDirs has named an online directory for the partition. This is honored even if the offline
+//!   directory has a log of that partition.
+//!
+//! Any other partition may have its log in the offline directory, and a new, empty log would hide that data.
+//! The test `only_new_partitions_are_created_while_a_directory_is_offline` does not cover
 //! AlterReplicaLogDirs.
 
 use base::ids::{DirectoryId, PartitionIndex, TopicId};

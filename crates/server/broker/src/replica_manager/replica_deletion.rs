@@ -1,9 +1,14 @@
 //! Removes replicas from this node: releases the log, renames its directory immediately, and deletes the
 //! files later.
 //!
-//! Invariant: a deleted log's checkpoint entries are dropped before another log of the same name is created,
-//! which would inherit them at a restart. The exception is the first metadata update, which drops them at its
-//! end. The test `topic_recreated_in_one_update_gets_a_new_log` checks a later update.
+//! Invariant: after the first metadata update, the offset checkpoint files are rewritten between the rename
+//! of a removed replica's directory and the creation of a log with the same name. The files are keyed by
+//! topic name, so after a crash the new log would otherwise inherit the old log start offset and recovery
+//! point. A failed rewrite is reported as an error of that log directory, and does not itself stop the
+//! creation.
+//!
+//! The first update creates its logs before the rewrite, which must wait until every log found at startup is
+//! claimed. The test `topic_recreated_in_one_update_gets_a_new_log` checks a later update.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,11 @@
 //! Matches the logs found at startup to the topics in the first metadata update.
 //!
-//! Invariant: after that update, each of them is hosted or has been renamed as stray or deleted, unless its
-//! directory is offline or the rename failed. [`Hosting::publish`] asserts only that none is left unclaimed.
+//! Invariant: after that update, each log that was passed to [`Hosting::found`] is either in use as a replica
+//! of this broker, or its directory has been renamed with a `-stray` or `-delete` suffix. If its log
+//! directory is offline or the rename fails, an unused log keeps its name until the next startup.
+//! [`Hosting::publish`] asserts only that every log was handled.
+//!
+//! A `-delete` directory is removed later. A `-stray` directory is kept for an operator.
 
 use std::collections::BTreeSet;
 

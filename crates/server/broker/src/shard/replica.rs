@@ -6,8 +6,12 @@
 //!                                          ▲                                                │
 //!                                          └───────────────── synced ◄──────────────────────┘
 //! ```
-//! Invariants: the leader epoch never decreases, and each queue of pending appends is sorted by the offset
-//! that each append waits for. Both are asserted, the second in debug builds only.
+//! Invariants:
+//! - The leader epoch that is applied to a hosted replica never decreases, so stale metadata cannot make a
+//!   fenced leader append again. Asserted in `apply_leader_state`.
+//! - Each of the two queues of pending appends (`acks=all`, and all others) is sorted by the offset that the
+//!   append waits for, so `acknowledge` can stop at the first one that must still wait. Asserted there, in
+//!   debug builds only.
 
 mod follower;
 mod high_watermark;
@@ -59,13 +63,13 @@ pub(super) struct HostedReplica {
     waiting: [VecDeque<PendingAppend>; 2],
     /// DeleteRecords requests that wait for the ISR's log start offsets, with their deadlines.
     log_start_waiters: Vec<(Offset, MonoTime, OnLogStart)>,
-    /// The followers' fetch positions, while this node leads.
+    /// The followers' fetch offsets, while this node leads.
     followers: Followers,
     leader_since: MonoTime,
-    /// The ISR (without this node) that was proposed to the controller and is neither in the metadata nor
-    /// rejected yet.
+    /// The ISR (without this node) that was sent in AlterPartition, until the request is rejected or the
+    /// partition epoch advances.
     proposed_isr: Option<Vec<NodeId>>,
-    /// The members of proposed ISRs that the controller rejected. Cleared by the next follower fetch or ISR
+    /// The members of the ISRs in rejected AlterPartition requests. Cleared by the next follower fetch or ISR
     /// check.
     rejected_members: Vec<NodeId>,
     in_sync: Arc<InSync>,
@@ -282,8 +286,8 @@ impl HostedReplica {
         self.shared.wake_all();
     }
 
-    /// Starts a leader epoch. Follower positions are reset, because followers may have truncated since an
-    /// earlier epoch.
+    /// Starts a leader epoch. The followers' fetch offsets are reset, because followers may have truncated
+    /// since an earlier epoch.
     fn become_leader(&mut self, now: Now) {
         let Role::Leader { replicas, .. } = &self.standing.role else { return };
         if !replicas.is_empty() {

@@ -5,12 +5,13 @@
 //!  batch ─► the producer has an open transaction here ───────────────────────────► staged
 //!      └──► it has none: verify ─► its later batches queue behind it ─► result: staged or rejected
 //! ```
-//! Invariants, for each partition:
-//! - A producer's transactional batches are staged in arrival order.
-//! - A batch is rejected if this leader appends the marker that ends its transaction while the batch awaits
-//!   verification. If the marker bumps the producer epoch, the log's epoch check rejects the batch.
+//! Invariants, for the batches of one producer id and partition that reach this module:
+//! - They are staged or rejected in arrival order.
+//! - If this leader appends the marker that ends a transaction while a batch of it awaits verification, that
+//!   batch is rejected. It would otherwise start a hanging transaction. If the marker bumps the producer
+//!   epoch, the log's epoch check rejects the batch; otherwise it gets INVALID_TXN_STATE.
 //!
-//! Before transaction version 2, there are three gaps:
+//! For a producer that does not use transaction version 2 (Produce below version 12), there are three gaps:
 //! - With `transaction.partition.verification.enable=false`, batches bypass this module.
 //! - A delayed batch can join the producer's next transaction, because both have the same producer epoch.
 //! - A verification outlives a leader change, and does not see a marker that is replicated from another
@@ -33,7 +34,7 @@ use crate::partition::Slot;
 #[doc(alias = "VerificationResult")]
 pub type Verdict = Result<(), AppendRefusal>;
 
-/// A pending check with the transaction coordinator, whose result comes back as [`super::Op::Verified`].
+/// An AddPartitionsToTxn call to the coordinator, whose result comes back as [`super::Op::Verified`].
 pub struct Verification {
     /// The batch's producer id and epoch.
     pub producer: Producer,

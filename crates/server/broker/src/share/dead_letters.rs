@@ -1,9 +1,16 @@
 //! Writes rejected and exhausted records to a group's dead-letter topic (KIP-1191).
 //!
-//! Invariant: while the group has a dead-letter topic, a rejected or exhausted record is archived only after
-//! its dead letter is committed. Dead letters are therefore written at least once, unless the log start
-//! offset passes the record first, or the group's offsets are reset or deleted. The simulator test
-//! `share_groups_keep_their_promises` checks that every record ends accepted or in that topic.
+//! Invariant: while the group has a dead-letter topic, a record that is rejected or reaches the delivery
+//! count limit moves from Archiving to Archived only after the `acks=all` write of its dead letter has
+//! succeeded. A failed write is retried, so a dead letter can be written more than once.
+//!
+//! A record in Archiving gets no dead letter if one of these happens first:
+//! - `errors.deadletterqueue.topic.name` is removed from the group's config.
+//! - The log start offset passes the record, or its topic is deleted.
+//! - The group is deleted, or its offsets are reset or deleted.
+//!
+//! The simulator test `share_groups_keep_their_promises` checks that every record ends accepted or in the
+//! dead-letter topic.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

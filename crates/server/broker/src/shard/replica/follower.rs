@@ -1,15 +1,16 @@
 //! The follower side of a replica: appends the leader's batches unchanged, or truncates the log where it
 //! diverges from the leader's.
 //!
-//! Invariant: with `flush.messages=1`, the replica fetcher is notified of an append only after the fsync,
-//! because the leader treats the next fetch offset as an acknowledgement. `notify_fetcher` enforces it. The
-//! simulator test `clusters_keep_their_promises` checks only that the ISR has each acknowledged record.
+//! Invariant: with `flush.messages=1`, `notify_fetcher` reports an append to the replica fetcher only once
+//! the log is fsynced up to its end. The fetcher waits for that report before its next Fetch, because the
+//! leader treats the fetch offset as an acknowledgement. The simulator test `clusters_keep_their_promises`
+//! checks only that the ISR has each acknowledged record.
 //!
-//! The fetch offset is the log end offset, so it can still cover records that await their fsync in these
-//! cases:
-//! - The response has a stale leader epoch or causes a storage error. The fetcher is notified at once.
-//! - The response lists a partition twice. The second entry triggers the notification for the first.
-//! - The replica has just stopped leading. Its first fetch does not wait for an fsync.
+//! This does not guarantee that every fetch offset is fsynced. The fetch offset is the log end offset, and a
+//! Fetch does not wait for an fsync in cases such as these:
+//! - It is the first one after a restart, or after the replica has stopped leading.
+//! - The last response had a stale leader epoch or caused a storage error, which is reported at once.
+//! - The last response listed a partition twice. The second entry triggers the report for the first.
 
 use std::sync::atomic::Ordering;
 

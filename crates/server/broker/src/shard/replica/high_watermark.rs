@@ -1,8 +1,13 @@
-//! Advances a leader's high watermark, which stops while the ISR is below `min.insync.replicas`.
+//! Advances a leader's high watermark. It does not advance while the ISR in the metadata is smaller than
+//! `min.insync.replicas`, which is capped at the number of replicas.
 //!
-//! Invariant: the high watermark waits for the union of the current and the proposed ISR (Kafka's maximal
-//! ISR) until the controller has decided. The shrinking case is checked by the test
-//! `lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed`.
+//! Invariant: the high watermark advances only to an offset that every member of the maximal ISR has reached.
+//! That is the ISR in the metadata, plus the followers that a pending AlterPartition adds. The controller may
+//! commit that request at any time, and a member of either ISR can be elected. The request is pending until
+//! it is rejected or the leader sees a higher partition epoch.
+//!
+//! The test `lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed` checks a pending
+//! shrink.
 
 use base::ids::Offset;
 use base::time::Now;
@@ -24,8 +29,8 @@ impl HostedReplica {
         }
     }
 
-    /// Returns the high watermark candidate: the minimum of `own` and the offsets of the current and proposed
-    /// ISR. Returns `None` if a follower's offset is unknown or the ISR is below `min.insync.replicas`.
+    /// Returns the high watermark candidate: the minimum of `own` and the fetch offsets of the maximal ISR.
+    /// Returns `None` if a follower's offset is unknown or the ISR is below `min.insync.replicas`.
     pub(super) fn high_watermark_candidate(&self, own: Offset) -> Option<Offset> {
         let Role::Leader { in_sync, .. } = &self.standing.role else { return None };
         if in_sync.is_empty() && self.proposed_isr.is_none() {

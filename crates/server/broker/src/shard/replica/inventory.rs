@@ -1,10 +1,12 @@
-//! Keeps a replica's entry in the [`storage::inventory`] current.
+//! Keeps a replica's entry in the [`storage::inventory`] current. The entry records the log end offset, the
+//! size of the closed segments and the high watermark. The next startup uses it to detect data loss.
 //!
 //! Invariants:
-//! - The entry covers a record before that record is acknowledged: `HostedReplica::settle` writes the entry
-//!   first. The exception is a partition with a single replica, whose entry stays empty.
-//! - The entry claims more than the log holds only after files were lost or the power failed. To keep this
-//!   true, the entry is lowered before segments are deleted or truncated, and written again afterwards.
+//! - `HostedReplica::settle` writes the new log end offset to the entry, without an fsync, before it
+//!   acknowledges an append. A partition with a single replica is exempt: its entry stays empty.
+//! - Retention, compaction and truncation lower the entry before they shrink the log, and write it again
+//!   afterwards, so that a crash in between does not look like data loss. The exception is an empty follower
+//!   log that restarts at a lower offset (`Log::begin_with`): its entry is lowered only afterwards.
 //!
 //! The `ottla` test `a_leader_with_a_shortened_segment_is_not_elected` checks only that a loss is detected.
 
