@@ -1,7 +1,9 @@
 //! Client telemetry (KIP-714): subscriptions, and the latest metrics of each client instance.
 //!
-//! Invariant: the instances and their payloads are bounded. No compression is offered, so a payload is never
-//! inflated. The bounds are asserted in `Telemetry::push`.
+//! Invariant: a broker keeps at most `INSTANCES_MAX` client instances, and at most `PAYLOAD_BYTES_MAX` bytes
+//! of their metrics in total. `Telemetry::push` asserts both, and fails a PushTelemetry that would exceed
+//! either with THROTTLING_QUOTA_EXCEEDED. Compressed payloads are rejected, so none can expand past the
+//! limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -6,8 +6,9 @@
 //!       ▼
 //!  assignments  [[(0, 0), (0, 1)], …]                  each member's new target, as (topic, partition)
 //! ```
-//! The assignors are pure functions. Invariant: every partition of a subscribed topic is assigned to exactly
-//! one of its subscribers. The test `every_partition_goes_to_one_subscriber` checks it.
+//! The assignors are pure functions. Invariant: every partition of a subscribed topic is in the new target
+//! assignment of exactly one member, and that member subscribes to the topic. The test
+//! `every_partition_goes_to_one_subscriber` checks it.
 
 pub(crate) mod java_order;
 mod range;

@@ -2,10 +2,12 @@
 //! SyncGroup (KIP-62, KIP-345, KIP-394, KIP-429).
 //!
 //! Rebalance state is in memory only and is lost when the coordinator moves. The log holds each group's last
-//! completed generation. Invariant: on the active coordinator, a group that is not in memory is Empty and
-//! fully described by its record. `ClassicGroups::load` and `ClassicGroups::restore` load every record that
-//! has members. Nothing asserts it; `tests/recovery.rs` checks the responses after failovers and failed
-//! appends.
+//! completed generation, in its GroupMetadata record.
+//!
+//! Invariant: on the active coordinator, every classic group that has members is in [`ClassicGroups`], so a
+//! handler may treat any other classic group as Empty. `ClassicGroups::load` ensures it after an election,
+//! and `ClassicGroups::restore` after a failed append. Nothing asserts it; `tests/recovery.rs` checks the
+//! responses in both cases.
 
 mod group;
 mod join_group;

@@ -9,14 +9,17 @@
 //! one stopped. Only timers and [`Upkeep`] are not persisted.
 //!
 //! Invariants:
-//! - A partition enters a member's current assignment only after its previous owner has revoked it, left, or
-//!   been removed after a timeout. Conversions do not check this: an upgrade copies the classic assignments,
-//!   and a downgrade gives each member its target assignment, even if a revocation is pending.
-//! - The committed group epoch never decreases until the group is deleted or downgraded. A member's epoch
-//!   never decreases until it leaves or rejoins.
+//! - Reconciliation never gives a member a partition that another member of the group is assigned or is still
+//!   revoking. The partitions of a removed member are free at once, although its process may still consume
+//!   them.
+//! - In the committed records, the group epoch never decreases while the consumer group exists, and a
+//!   member's epoch never decreases until it leaves or rejoins.
 //!
 //! The test `a_partition_belongs_to_one_member_whatever_fails` checks both, without static or classic
 //! members.
+//!
+//! Migration bypasses reconciliation. An upgrade copies the classic group's assignments unchecked, and a
+//! downgrade gives each member its target assignment, even if a revocation is pending.
 
 pub(crate) mod classic_members;
 mod describe;

@@ -3,9 +3,11 @@
 //! Requests must have passed [`crate::admit()`]. Classic groups are kept in [`ClassicGroups`], because most
 //! of their state is never persisted; the other types are defined by their records ([`Groups`]).
 //!
-//! Invariant: a group id has at most one type. Replay does not assert this, because a bad record in the log
-//! must not cause a panic. The test `a_downgraded_group_rebalances_after_a_failover` and the
-//! `groups/migration` scenarios check conversions.
+//! Invariant: no request makes a group id belong to two group types (classic, consumer, share, streams) at
+//! once. A request for another type either fails, is served by the existing group, or converts it. A
+//! conversion writes the old group's tombstones and the new group's records in one batch. The test
+//! `a_downgraded_group_rebalances_after_a_failover` and the `groups/migration` scenarios check conversions.
+//! Replay does not assert the invariant, because a bad record in the log must not cause a panic.
 
 use base::time::{MonoTime, Now};
 use machine::{InTransaction, Soft, Ticket, TimerChange, View};

@@ -1,8 +1,9 @@
 //! Committed offsets by group, topic and partition, and the pending offsets of open transactions.
 //!
-//! Invariant: a transactional offset takes effect when its transaction commits, unless a later record has
-//! already replaced or deleted the partition's offset. The log order of the offset records decides which is
-//! later, not that of the transaction markers. The tests at the end of this file check it.
+//! Invariant: a group's committed offset for a partition comes from its last OffsetCommit record in the log,
+//! not counting the records of open or aborted transactions. A record's own position counts, not that of its
+//! transaction marker, so a transaction that commits late does not overwrite a newer offset. A tombstone
+//! deletes the committed offset and all pending ones before it. The tests at the end of this file check it.
 
 pub mod commit;
 pub mod delete;

@@ -1,12 +1,15 @@
 //! Share groups (KIP-932): members, their assignment, and which partitions have stored state.
 //!
 //! Partitions are shared, so nothing is revoked and a member moves to its target assignment at once. The
-//! state of the partitions is the share coordinator's. The broker calls it between two requests to this
-//! coordinator.
+//! share coordinator stores the partitions' state, but this module never calls it. A [`ShareReply`] tells the
+//! broker to send InitializeShareGroupState or DeleteShareGroupState, and the broker reports the result with
+//! another [`ShareVerb`].
 //!
-//! Invariant: a partition is assigned only after its state is initialized. The test
-//! `only_the_latest_initialization_lets_partitions_be_assigned` checks it. An offset reset does not undo an
-//! earlier initialization, so a member that joins during the reset can be assigned the partition.
+//! Invariant: a partition is assigned only after an InitializeShareGroupState has succeeded for it, because
+//! its leader cannot read the state before that. The test
+//! `only_the_latest_initialization_lets_partitions_be_assigned` checks it. AlterShareGroupOffsets initializes
+//! a partition again, but the earlier success still counts, so a member that joins meanwhile can be assigned
+//! the partition.
 
 mod assign;
 mod describe;
@@ -104,7 +107,7 @@ impl InitializationAttempts {
     }
 }
 
-/// Whether the cluster has share groups.
+/// Whether `share.version` enables share groups.
 pub fn is_enabled(image: &Image) -> bool {
     image.feature(SHARE_VERSION) >= 1
 }

@@ -1,9 +1,13 @@
 //! Groups and offsets, replayed from one partition of `__consumer_offsets`.
 //!
-//! Invariant: replay is deterministic. It depends on the records alone, not on the node or the feature level.
+//! Invariant: replaying the same records at the same offsets gives the same state, on any node and at any
+//! feature level. A compacted log has other records, so its state may differ: for example, it may lack a
+//! group that has neither members nor offsets.
+//!
 //! The simulator's test `groups_keep_their_promises_through_crashes_and_failed_appends` compares each
-//! coordinator's state with a second run of this replay over the log. That finds divergence between them, but
-//! not a mistake in the replay itself.
+//! coordinator's state with a second run of this replay over the log. After compaction it compares only
+//! consumer groups and committed offsets. It finds divergence between the two, but not a mistake in the
+//! replay itself.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -4,13 +4,12 @@
 //! ```text
 //!  heartbeat ─► topology and metadata ─► tasks ─► group epoch ─► target assignment ─► reconciliation
 //! ```
-//! Invariants:
-//! - A task is active in at most one member.
-//! - A process has a task in at most one role, except that a member that changes its process id keeps its
-//!   tasks until it revokes them.
+//! Invariants, where a member holds the tasks that it is assigned or is still revoking:
+//! - At most one member holds a task as active.
+//! - A member is not given a task, active or standby, while another member with the same process id holds it.
 //!
-//! Both hold for the coordinator's assignments. The tasks of a member that is removed after a timeout are
-//! free at once, although it may still run them. The test
+//! Both describe the coordinator's state, not the clients. The tasks of a member that is removed after a
+//! timeout are free at once, although it may still run them. The test
 //! `no_task_is_ever_active_twice_and_the_group_converges` checks both across joins, leaves and failovers, but
 //! not timeouts or failed appends.
 

@@ -15,8 +15,11 @@
 //!
 //! Invariants:
 //! - Uncommitted writes are in offset order and do not overlap. Asserted in `push_write`.
-//! - The committed state is the state before the first uncommitted write, and successful replies are sent in
-//!   decision order. Tested by `replies_wait_for_a_lagging_high_watermark_in_the_order_of_decisions`.
+//! - [`Shard::committed`] is the state before the first uncommitted write.
+//! - A successful reply is released only when the write of its decision and all earlier writes are committed.
+//!   A decision that writes nothing waits too, because it may have read uncommitted state. Successful replies
+//!   therefore leave in decision order, but failures may overtake them. Tested by
+//!   `replies_wait_for_a_lagging_high_watermark_in_the_order_of_decisions`.
 //! - [`Shard::committed_to`] and [`Shard::append_failed`] ignore a call for another leader epoch. Tested by
 //!   `other_epochs_have_no_effect`.
 

@@ -8,13 +8,15 @@
 //! It has no thread and no clock, so the `ottla` binary and the simulator run the same code.
 //!
 //! Invariants:
-//! - The controller's reply is sent only after the image with its changes is published. A failed append, a
-//!   loss of leadership and AddRaftVoter with `ack_when_committed=false` do not wait. Tested by
-//!   `a_reply_waits_for_the_sync_and_comes_after_its_image`.
-//! - Only committed metadata records are published; `kraft.version` applies on append. Tested by
+//! - If a request writes metadata records, its successful reply comes after they are committed, and after the
+//!   [`NodeEffect::Publish`] of an image that has them. Voter changes write only Raft control records, and
+//!   are not covered. Tested by `a_reply_waits_for_the_sync_and_comes_after_its_image`.
+//! - A published image has only committed metadata records, and none of an open metadata transaction. Its
+//!   `kraft.version` comes from a control record, which may be uncommitted. Tested by
 //!   `uncommitted_records_are_never_published`.
-//! - The first published image includes everything known to be committed, except an open metadata
-//!   transaction. Tested by `the_first_image_after_a_restart_has_all_committed_records`.
+//! - After startup, no image is published until this replica has reached the high watermark that the leader
+//!   last reported, or has committed a record as the leader. The broker would treat the logs of topics that
+//!   an older image lacks as strays. Tested by `the_first_image_after_a_restart_has_all_committed_records`.
 
 #[cfg(test)]
 mod apache_interop_tests;

@@ -7,10 +7,10 @@
 //!                             Follow ▼  │ Applied
 //!                                   shard
 //! ```
-//! Invariant: a partition has at most one fetcher. When the number of fetchers changes, all of them release
-//! their partitions and wait for their pending shard operations before any gets a new assignment.
-//! `FetcherManager::run` waits for all releases. Each fetcher asserts on a new assignment that its own
-//! release is complete.
+//! Invariant: two replica fetchers never append to or truncate the same partition at the same time. When
+//! `num.replica.fetchers` changes, `FetcherManager::run` assigns partitions again only after every fetcher
+//! has dropped its own, and the shards have finished its appends and truncations. Each fetcher asserts that
+//! for itself on a new assignment. A Fetch in flight is not awaited: the data in its response is ignored.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

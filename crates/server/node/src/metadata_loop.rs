@@ -8,12 +8,13 @@
 //! It has no thread of its own. The runtime calls [`Metadata::run`] when it is woken or at
 //! [`Metadata::next_timeout`], and executes the fsync that [`Metadata::take_sync`] returns.
 //!
-//! Invariant: the local controller's reply is sent only after the image with the request's changes is
-//! published. Two kinds of reply do not wait: the error after a failed append or a loss of leadership, and
-//! the reply to AddRaftVoter with `ack_when_committed=false`.
+//! Invariant: if the controller on this node writes metadata records for a request, the successful reply is
+//! sent only after they are committed and this node's broker has an image with them. Other brokers may still
+//! lag. [`Metadata::run`] ensures it by executing the replica's effects in the order returned. The `metadata`
+//! test `a_reply_waits_for_the_sync_and_comes_after_its_image` checks that order.
 //!
-//! [`Metadata::run`] executes the replica's effects in the order returned. The `metadata` test
-//! `a_reply_waits_for_the_sync_and_comes_after_its_image` checks that order.
+//! Voter changes write only Raft control records, and are not covered. For a request that is forwarded to
+//! another node, see `read_your_writes`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -107,15 +108,15 @@ struct LocalRequest {
 
 /// A response to a request that this node sent.
 pub(crate) enum Event {
-    /// The response to this broker's registration or heartbeat.
+    /// The response to this broker's BrokerRegistration or BrokerHeartbeat.
     Membership(ControllerAnswer),
-    /// The response to this controller's registration.
+    /// The response to this controller's ControllerRegistration.
     Registered(ControllerAnswer),
     /// The response to the Raft request with this number.
     Quorum(u64, Result<Response, PeerError>),
     /// The response to a request forwarded to the active controller.
     Forwarded(Box<ForwardedRequest>, Result<Response, PeerError>),
-    /// The response to a liveness probe of a broker.
+    /// The response to the ApiVersions request that probes whether a broker is alive.
     Probed(NodeId, BrokerEpoch, Result<Response, PeerError>),
 }
 
@@ -217,7 +218,7 @@ impl Metadata {
         self.replica.run(now, &mut effects).map_err(|error| failed(&error))?;
         if self.handle.active() != self.replica.leader().0 {
             self.handle.set_active(self.replica.leader().0);
-            // Run again: a new active controller needs a heartbeat at once.
+            // Run again: a new active controller needs a BrokerHeartbeat at once.
             self.handle.waker().wake();
         }
         for effect in effects {

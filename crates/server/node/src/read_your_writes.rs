@@ -4,11 +4,12 @@
 //! ```text
 //!  controller's response ─► DescribeQuorum for its high watermark ─► local image reaches it ─► client
 //! ```
-//! Invariant: a delayed response is sent once and unchanged, unless the node stops first. Tested by
+//! Invariant: the delay never changes, drops or repeats a response, and ends after [`DELAY_MS_MAX`] at the
+//! latest. If the node stops first, the response is lost. Tested by
 //! `a_response_is_sent_once_when_the_metadata_catches_up_or_at_the_deadline`.
 //!
-//! Read-your-writes is best effort: the response is sent before the metadata has caught up if DescribeQuorum
-//! fails or [`DELAY_MS_MAX`] passes.
+//! Read-your-writes is best effort. The response can be sent before the metadata has caught up: at the
+//! deadline, if DescribeQuorum fails, or if a newly elected controller reports a stale high watermark.
 
 use std::sync::{Arc, OnceLock};
 

@@ -5,14 +5,15 @@
 //!  metadata update ─► Fetch to each leader ─► response ─► shards append or truncate ─► next Fetch …
 //! ```
 //! Invariants, asserted in `ReplicaFetcher::run` and `ReplicaFetcher::on_completion`:
-//! - A fetcher has at most one Fetch in flight per leader, and sends the next only after the shards have
-//!   applied or rejected the whole previous response.
-//! - After a leader change, a partition is not fetched while its shard is applying the old leader's response,
-//!   so that the fetch offset is the true log end offset (a debug assertion). A response that arrives from
-//!   the old leader after the change is discarded; this is not asserted.
-//! - After a shard reports a truncation (`Followed::Cut`), the checkpoint files are rewritten before this
-//!   fetcher's next Fetch. Otherwise the old recovery point would mark the records appended next as fsynced.
-//!   A failed write is reported to its log directory, and the fetcher continues.
+//! - A fetcher awaits at most one Fetch per leader, and sends the next only after the shards have applied or
+//!   rejected the whole previous response.
+//! - A partition is not fetched from its new leader while its shard is still applying the old leader's
+//!   response, because the fetch offset would not be the final log end offset (a debug assertion).
+//! - After a shard reports a truncation (`Followed::Cut`), the fetcher tries to rewrite the checkpoint files
+//!   before its next Fetch. Otherwise the old recovery point would mark the records that it appends next as
+//!   fsynced. A failed write is reported to its log directory, and the fetcher continues.
+//!
+//! Once the fetcher knows of a leader change, it ignores the old leader's responses for that partition.
 
 mod fetch_session;
 

@@ -13,8 +13,10 @@
 //! - A new epoch or vote is persisted before any request or response depends on it, if the caller executes
 //!   [`Effect::WriteState`] first. `the_first_start_bumps_the_epoch_and_writes_the_voters` and
 //!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected` test the effects, not the caller.
-//! - The epoch only increases: `advance_epoch` asserts it, and `start_election` adds one.
-//! - The high watermark never decreases while the process runs. It is unknown after a restart.
+//! - The epoch never decreases, unless the `quorum-state` file is lost. `advance_epoch` asserts it, and
+//!   `start_election` adds one.
+//! - This replica's high watermark never decreases while the process runs. It is unknown after a restart, and
+//!   a new leader's may be lower than the old leader's until it commits a record of its own epoch.
 //! - The leader counts each voter's log, including its own, only up to the fsynced offset. Apache Kafka's
 //!   leader counts its own log before the fsync, so Kafka can lose acknowledged records with a single voter.
 //!   `nothing_is_committed_before_it_is_durable` tests a sole voter.
@@ -198,7 +200,7 @@ impl Quorum {
         let Settings { local, servers, is_controller, auto_join, timing, seed } = settings;
         check_voters(history.voters(), local.key, is_controller, !servers.is_empty())?;
         let mut state = state.unwrap_or(StateFile::NOTHING);
-        // The log has a higher epoch than the state file, so the file was lost or restored. Use the log's.
+        // The log has a higher epoch than `quorum-state`, so that file was lost or restored. Use the log's.
         if state.leader_epoch < last_epoch {
             state = StateFile { leader_epoch: last_epoch, leader_id: None, voted: None };
         }

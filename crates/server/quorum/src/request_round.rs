@@ -1,8 +1,8 @@
 //! A round of requests: one to each of several voters, retried with backoff until it gets a response.
 //!
-//! Invariant: a round awaits at most one request per voter, and each response counts at most once. A request
-//! that timed out may still reach the voter, but its response is ignored. Tested by
-//! `each_request_is_retried_until_it_gets_a_response`.
+//! Invariant: a round awaits at most one request per voter and keeps at most one result per voter, so a retry
+//! cannot make a vote count twice. A request that timed out may still reach the voter, but the round ignores
+//! its response. Tested by `each_request_is_retried_until_it_gets_a_response`.
 
 use std::collections::BTreeMap;
 

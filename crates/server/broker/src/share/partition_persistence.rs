@@ -1,13 +1,16 @@
-//! One share partition in the worker: loads its state, stores its changes, and writes its dead letters.
+//! A [`Delivery`] is one share partition on its leader. It reads and writes the partition's state at the
+//! share coordinator, and writes its dead letters.
 //!
 //! Invariants:
-//! - A `Delivery` has at most one state write in flight, and the changes made meanwhile go into the next one.
-//!   `Delivery::flush` enforces it. An attempt that timed out may still reach the share coordinator after a
-//!   later write.
-//! - No record is delivered before the start offset is stored, unless `group.share.persister.class.name`
-//!   disables persistence. `Delivery::deliverable` enforces it.
+//! - A `Delivery` awaits at most one WriteShareGroupState, and the changes made meanwhile go into the next
+//!   one. `Delivery::flush` enforces it. This does not order the writes at the coordinator: one that timed
+//!   out may still arrive after a later one.
+//! - A share partition without a stored start offset delivers no record until it has written the one that
+//!   `share.auto.offset.reset` chose. Otherwise the next leader would choose again, and could skip records.
+//!   `Delivery::deliverable` enforces it. Later moves of the start offset do not hold up delivery.
 //!
-//! The simulator test `share_groups_keep_their_promises` checks only the resulting deliveries.
+//! If `group.share.persister.class.name` disables persistence, a write succeeds without storing anything. The
+//! simulator test `share_groups_keep_their_promises` checks only the resulting deliveries.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -31,9 +34,10 @@ use super::{ShareQueue, dead_letters, read};
 use crate::broker::Broker;
 use crate::partition::{FetchWaiter, PartitionHandle, PartitionShared};
 
-/// How long a state operation is retried before its failure is logged and it starts over.
+/// How long a ReadShareGroupState or WriteShareGroupState is retried before its failure is logged and it
+/// starts over.
 const CALL_TIMEOUT_MS: i32 = 10_000;
-/// The backoff after a state write that failed with a non-retriable error.
+/// The backoff after a WriteShareGroupState that failed with a non-retriable error.
 const WRITE_BACKOFF_MS: i64 = 1_000;
 const DEAD_LETTER_BACKOFF_MS: Range<i64> = 50..5_000;
 /// Failed dead-letter writes are logged from this attempt on, because a new topic or leader takes a few.
@@ -228,7 +232,7 @@ impl Delivery {
         }
     }
 
-    /// Starts a state write and a dead-letter write, if they are needed.
+    /// Starts a WriteShareGroupState and a dead-letter write, if they are needed.
     pub(super) fn flush(&mut self, services: &mut Services<'_>) {
         let now = services.now;
         for after in [&mut self.write_after, &mut self.dead_letter_after] {

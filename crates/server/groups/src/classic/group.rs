@@ -7,10 +7,10 @@
 //!    └────────┘   └─────────────────┴──────────────────┘
 //!  no member left    a member joins, leaves or changes its metadata
 //! ```
-//! Invariant: a group enters Completing only with a leader that is a member and has rejoined.
-//! `next_generation` asserts it in debug builds. The invariant does not cover every generation: the
-//! transition to Empty also bumps the generation, and has no leader. A group loaded from a record with
-//! members starts in Stable, with no check that the record's leader is a member.
+//! Invariant: at the moment when a group enters CompletingRebalance, its leader is a member with a pending
+//! JoinGroup. Only the leader's JoinGroup response has the member list, so otherwise no member could compute
+//! the assignment. Other members need not have rejoined: a static member stays in the group without doing so.
+//! `next_generation` asserts it in debug builds.
 
 use std::collections::BTreeSet;
 

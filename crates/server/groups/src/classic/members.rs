@@ -1,8 +1,11 @@
 //! The members of a classic group, in join order.
 //!
-//! Invariants: all members support a common protocol, which JoinGroup validation ensures
-//! (`every_state_has_its_responses` tests it for new members only). The protocol and join counters, which
-//! save a scan per request, agree with the members (`take_joins` asserts it in debug builds).
+//! Invariants:
+//! - A group with members has at least one protocol (assignor) that all of them support, so `select_protocol`
+//!   finds one. The caller ensures it: a JoinGroup that would break it gets INCONSISTENT_GROUP_PROTOCOL.
+//!   `every_state_has_its_responses` tests this for new members only.
+//! - The counters `Members::protocols` and `Members::joining` equal a recount of the members. They save a
+//!   scan per request. `take_joins` asserts it in debug builds.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

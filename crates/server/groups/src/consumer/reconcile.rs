@@ -6,10 +6,13 @@
 //!     ▲                                             ▼
 //!     └── all released ◄── Unreleased ◄── other members still own part of its target
 //! ```
-//! Invariant: a member gets a partition only when no other member owns it or is revoking it, and moves to the
-//! assignment epoch only after it has reported every partition outside its target as revoked. The first part
-//! is asserted in `GroupUpdate::reconcile` in debug builds, and tested by
-//! `a_partition_belongs_to_one_member_whatever_fails`, which does not check the second.
+//! Invariants:
+//! - A step adds a partition to a member's assignment only if no other member is assigned it or is revoking
+//!   it. `GroupUpdate::reconcile` asserts it in debug builds, and
+//!   `a_partition_belongs_to_one_member_whatever_fails` tests it.
+//! - A member that must revoke partitions keeps its member epoch, and gets no new partition, until one of its
+//!   requests lists its owned partitions without them. A heartbeat that omits the list confirms nothing. That
+//!   test does not check this.
 
 use base::uuid::Uuid;
 use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;

@@ -3,8 +3,8 @@
 //! ```text
 //!  group ─► topic ─► [(partition, offset), …]   sorted, one allocation for each topic of a group
 //! ```
-//! Invariant: no group or topic entry is empty. It is asserted when an entry is created, and removal drops
-//! entries that become empty.
+//! Invariant: no group or topic entry is empty, so a group is in the table exactly when it has an offset
+//! there. It is asserted when an entry is created, and removal drops entries that become empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! AlterPartition (56): a partition's leader shrinks or expands the ISR (KIP-497, KIP-903).
 //!
-//! Invariant: a change applies only if the request has the current leader epoch and partition epoch, so a
-//! stale leader cannot change the ISR. A partition that is listed twice is checked both times against the
-//! state before the request. `alter_partition_requires_the_current_leader_and_partition_epochs` tests the
-//! error codes.
+//! Invariant: an AlterPartition entry is accepted only from the partition's leader, and only if its leader
+//! epoch and partition epoch equal the controller's from before the request. So a deposed leader, or one that
+//! has missed an ISR change, cannot change the ISR. If a request lists a partition twice, both entries can be
+//! accepted. `alter_partition_requires_the_current_leader_and_partition_epochs` tests the error codes.
 
 use std::collections::BTreeSet;
 
@@ -84,8 +84,8 @@ impl Brokers<'_> {
         let change_record = record.clone().unwrap_or_default();
         let partition_epoch = partition.partition_epoch + i32::from(record.is_some());
         records.extend(record.map(MetadataRecord::PartitionChange));
-        // Completing a reassignment may remove the leader. The change applies, and the sender learns that it
-        // was replaced.
+        // Completing a reassignment may remove the leader. The change still applies, and the sender gets
+        // NEW_LEADER_ELECTED.
         if change_record.leader != NO_LEADER_CHANGE && change_record.leader != leader.0 {
             return Err(ErrorCode::NEW_LEADER_ELECTED);
         }
@@ -101,8 +101,9 @@ impl Brokers<'_> {
         })
     }
 
-    /// Returns the new ISR if it is a subset of the replicas, includes the leader, and has only active
-    /// brokers with matching broker epochs. New members must be in an online directory.
+    /// Returns the new ISR if it is a subset of the replicas and includes the leader. Each member must be
+    /// unfenced, not in controlled shutdown, and have a matching broker epoch. New members must be in an
+    /// online log directory.
     fn checked_isr(
         &self,
         leader: NodeId,

@@ -1,8 +1,9 @@
 //! UpdateFeatures (57): upgrades feature levels, or downgrades them if no metadata is lost (KIP-584,
 //! KIP-778).
 //!
-//! Invariant: a request finalizes a level only if this controller and every registered broker and controller
-//! support it. A voter that has not registered is not checked here. Only the case of a broker is tested, by
+//! Invariant: UpdateFeatures finalizes a level only if it is supported by this controller, and by every
+//! broker and controller that is registered at that time, fenced brokers included. A voter that has not sent
+//! ControllerRegistration is not checked here. Only the case of a broker is tested, by
 //! `a_feature_level_is_finalized_only_if_every_broker_supports_it`.
 
 use std::collections::BTreeMap;

@@ -2,13 +2,16 @@
 //! snapshots. Committed records are published as on the leader.
 //!
 //! Invariants:
-//! - A fetched record or snapshot that cannot be decoded is not stored, so that the log stays readable and an
-//!   upgraded binary fetches it again. Tested by `an_undecodable_record_is_not_appended` and
-//!   `an_undecodable_snapshot_is_not_stored`.
-//! - Neither a truncation nor a snapshot discards records that this replica knows to be committed: it halts
-//!   instead. Tested by `committed_records_are_never_discarded`.
-//! - The offset of the published image never decreases. `Hosting::publish` asserts it on a broker, and
-//!   `no_topic_seems_deleted_during_truncation_or_voter_changes` checks that no delta deletes a topic.
+//! - If a fetched record or snapshot cannot be decoded, the node halts without storing it. So the log stays
+//!   readable, and an upgraded binary fetches it again. Tested by `an_undecodable_record_is_not_appended` and
+//!   `an_undecodable_snapshot_is_not_stored`. A record that decodes but fails to replay is already in the log
+//!   when the node halts.
+//! - The node halts rather than truncate below its high watermark, or install a snapshot that ends below it.
+//!   The high watermark is not persisted: after a restart it starts at the end of the latest snapshot. Tested
+//!   by `committed_records_are_never_discarded`.
+//! - While the process runs, the offset of the published image never decreases. `Hosting::publish` asserts it
+//!   on a broker, and `no_topic_seems_deleted_during_truncation_or_voter_changes` checks that no delta
+//!   deletes a topic.
 
 use base::ids::{LeaderEpoch, Offset};
 use base::time::Now;

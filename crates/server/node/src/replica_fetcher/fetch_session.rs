@@ -3,12 +3,16 @@
 //!
 //! ```text
 //!  (0, 0) full ─► the leader assigns an id ─► (id, 1) incremental ─► (id, 2) …
-//!       ▲                                           │ session error, or no response
+//!       ▲                                           │ top-level error, or no response
 //!       └────────────────── (id, 0) full ◄──────────┘
 //! ```
-//! Invariant: if a partition's fetch offset differs from the one last sent to the leader, the next request
-//! lists the partition. This relies on the caller to call `Session::mark` whenever the offset changes, which
-//! no test here covers. After an error or a lost response, the next request is full and lists all partitions.
+//! Invariant: if a partition's fetch offset has changed, the next request either lists the partition or
+//! removes it from the session. Otherwise the leader would keep using the offset that it has cached. This
+//! relies on the caller, which no test here covers: it calls `Session::mark` when the offset changes, and
+//! `Session::forget` while the partition is throttled or backs off after an error.
+//!
+//! After a top-level error or a lost response, the next request is a full fetch of the partitions still in
+//! the session. A partition-level error does not reset the session.
 //!
 //! A partition that is removed and added again takes two incremental requests: the first makes the leader
 //! forget it, and the second lists it. Otherwise the leader would not resend data that the follower
@@ -45,7 +49,7 @@ impl Session {
         self.to_list.insert(replica);
     }
 
-    /// Removes a partition from the session.
+    /// Removes a partition from the session. An incremental request sends it in `forgotten_topics_data`.
     pub(super) fn forget(&mut self, replica: TopicIdPartition) {
         self.to_list.remove(&replica);
         if self.known.remove(&replica) {
@@ -84,7 +88,7 @@ impl Session {
         self.id = id;
     }
 
-    /// Makes the next request a full fetch, after an error or a lost response.
+    /// Makes the next request a full fetch, after a top-level error or a lost response.
     pub(super) fn reset(&mut self) {
         self.epoch = 0;
     }

@@ -6,12 +6,16 @@
 //!         └─► snapshot id ─► FetchSnapshot … ─► install ────► Fetch …
 //! ```
 //! Invariants:
-//! - At most one fetch is awaited; a role change abandons it. Asserted in `next_fetch`.
-//! - A controller fetches only when its whole log is fsynced, because the leader counts the fetch offset
-//!   toward the high watermark. Asserted in `next_fetch`.
-//! - The log is not truncated below the high watermark, if the leader has every committed record. Tested by
-//!   `node::simulation_tests`. A diverging epoch that ends below the known high watermark is a fatal error.
-//!   The truncation offset can be lower still, so the caller checks it when it executes [`Effect::Cut`].
+//! - At most one Fetch or FetchSnapshot is awaited; a role change abandons it. Asserted in `next_fetch`.
+//! - A node with the controller role fetches only when its whole log is fsynced, because the leader counts a
+//!   voter's fetch offset toward the high watermark. A broker-only node does not wait. Asserted in
+//!   `next_fetch`.
+//! - A diverging epoch that ends below this replica's high watermark is a fatal error and causes no
+//!   truncation, because the leader then lacks committed records. `node::simulation_tests` checks that
+//!   committed records are kept.
+//!
+//! The truncation offset can be lower than the end of the diverging epoch, so the caller must also check it
+//! against the high watermark when it executes [`Effect::Cut`].
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
@@ -44,11 +48,12 @@ pub(crate) struct Follower {
     /// Whether a fetch has succeeded in this role, and the leader is not known to be down or resigned since.
     /// While true, pre-votes are rejected.
     pub(crate) has_live_leader: bool,
-    /// The earliest time for the next membership request (see `next_membership_request`).
+    /// The earliest time for the next AddRaftVoter, RemoveRaftVoter or UpdateRaftVoter request about this
+    /// replica (see `next_membership_request`).
     pub(crate) membership_request_at: MonoTime,
-    /// The number of the membership request in flight.
+    /// The number of that request while it is in flight.
     pub(crate) membership_request: Option<u64>,
-    /// Whether the leader accepted the last membership request.
+    /// Whether the leader accepted the last such request.
     pub(crate) is_update_acknowledged: bool,
 }
 
@@ -260,7 +265,7 @@ impl Quorum {
             self.advance_epoch(reported.epoch, leader, now, effects);
         } else {
             let is_discovering = match &self.role {
-                // After a restart the state file may name a leader whose endpoint only the response gives.
+                // After a restart `quorum-state` may name a leader whose endpoint only the response gives.
                 Role::Unattached(_) => endpoint.is_some() || self.leader().is_none(),
                 Role::Prospective(_) | Role::Candidate(_) => self.leader().is_none(),
                 Role::Follower(_) | Role::Leader(_) | Role::Resigned(_) => false,

@@ -2,10 +2,12 @@
 //! to the offset that a majority has fsynced.
 //!
 //! Invariants:
-//! - The high watermark advances only once a record of the current epoch is committed (Raft, section 5.4.2).
-//!   Tested by `a_later_start_writes_the_voters_only_when_they_changed`.
-//! - Check quorum: a leader that gets no fetch from a majority for 1.5 fetch timeouts resigns, so that
-//!   clients do not wait for records that it cannot commit. Tested by
+//! - A new leader does not advance the high watermark until a majority has fsynced a record of its own epoch.
+//!   Records of older epochs commit only with that one (Raft, section 5.4.2). Tested by
+//!   `a_later_start_writes_the_voters_only_when_they_changed`.
+//! - Check quorum: the leader resigns if the voters that fetched in the last 1.5 fetch timeouts are not a
+//!   majority, so that clients do not wait for records that it cannot commit. It counts itself if it is a
+//!   voter, and checks four times per fetch timeout. Tested by
 //!   `a_leader_resigns_when_a_majority_stops_fetching`.
 
 use std::collections::BTreeMap;
@@ -172,8 +174,9 @@ impl Quorum {
         self.advance_high_watermark(effects);
     }
 
-    /// Returns the high watermark of a leader that has committed a record of its epoch. Before that, an earlier leader
-    /// may have committed more than this one knows, and a replica that had reached it would not be up to date.
+    /// Returns the high watermark of a leader that has committed a record of its epoch. Before that, an
+    /// earlier leader may have committed more than this one knows, and a replica that had reached it would
+    /// not be up to date.
     pub fn leader_high_watermark(&self) -> Option<Offset> {
         let Role::Leader(leader) = &self.role else { return None };
         self.high_watermark.filter(|offset| *offset > leader.epoch_start)

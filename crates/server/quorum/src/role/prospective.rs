@@ -1,8 +1,11 @@
 //! The prospective role: requests pre-votes, so that a voter that is partitioned from the leader does not
 //! disrupt the quorum (KIP-996).
 //!
-//! Invariant: starting a pre-vote changes neither the epoch nor the persisted vote, except that a sole voter
-//! goes straight to an election. `a_pre_vote_changes_no_persistent_state` tests the case with other voters.
+//! Invariant: becoming prospective and sending pre-votes changes neither the epoch nor the persisted vote.
+//! `a_pre_vote_changes_no_persistent_state` tests it.
+//!
+//! The replica becomes a candidate, which does increment the epoch, when a majority grants its pre-vote. It
+//! does so without that majority if another voter does not support pre-vote. A sole voter skips this role.
 
 use base::time::{MonoTime, Now};
 

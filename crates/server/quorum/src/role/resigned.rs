@@ -1,9 +1,10 @@
 //! The resigned role: a former leader sends EndQuorumEpoch, so that the other voters elect a successor
 //! without waiting for the fetch timeout.
 //!
-//! Invariant: a resigned leader appends nothing more in its epoch. Control batches assert the leader role,
-//! and `Quorum::appended` does so in debug builds. `transition_to` asserts that only a candidate, which has a
-//! new epoch, becomes the leader.
+//! Invariant: a leader that has resigned appends nothing more in that epoch, and never leads it again. Each
+//! append of a control batch asserts that this replica is the leader, and `Quorum::appended` does so for the
+//! caller's batches in debug builds. `transition_to` asserts that only a candidate, which has a new epoch,
+//! becomes the leader.
 
 use base::time::{MonoTime, Now};
 

@@ -3,11 +3,13 @@
 //! ```text
 //!  check the session ─► apply acknowledgements ─► wait until they are stored ─► wait for records ─► respond
 //! ```
-//! Invariant: an accept, release or reject succeeds only after the share coordinator has committed it, unless
-//! `group.share.persister.class.name` disables persistence. Offsets below the start offset are ignored, so
-//! acknowledging them can succeed without any effect. An acknowledgement that times out may still be
-//! committed later. A lock renewal is never persisted. The simulator test `share_groups_keep_their_promises`
-//! checks that later deliveries respect the successful acknowledgements.
+//! Invariant: the response reports success for an accept, release or reject of acquired records only after
+//! WriteShareGroupState has succeeded for it, so that it survives a leader change. An error does not mean
+//! that it had no effect: after a timeout the write may still commit. The simulator test
+//! `share_groups_keep_their_promises` checks that later deliveries respect the successful acknowledgements.
+//!
+//! Nothing is written for a lock renewal, for offsets below the share partition's start offset, or if
+//! `group.share.persister.class.name` disables persistence.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -229,7 +231,7 @@ impl ShareWorker {
             delivery.partition.iter_mut().for_each(|partition| partition.release_member(member, now.mono));
             self.touched.insert(key.clone());
         }
-        // A member that was over the session limit can now retry.
+        // A member that got SHARE_SESSION_LIMIT_REACHED can now retry.
         let refused = self.pending.iter().find(|(_, pending)| pending.response.is_err()).map(|(id, _)| *id);
         if let Some(pending) = refused.and_then(|id| self.take(id)) {
             self.respond(pending);
@@ -280,7 +282,7 @@ impl ShareWorker {
             return self.respond(pending);
         };
         let mut partitions: Vec<TopicIdPartition> = session.partitions.keys().copied().collect();
-        // The limits favor the first partition, so the order rotates with each request.
+        // `max_records` and `max_bytes` favor the first partition, so the order rotates with each request.
         let first = usize::try_from(request.session_epoch).unwrap_or(0) % partitions.len().max(1);
         partitions.rotate_left(first);
         let mut has_moved = false;
