@@ -1,12 +1,14 @@
 //! Handles inbound Vote, BeginQuorumEpoch and EndQuorumEpoch requests.
 //!
 //! Invariants:
-//! - A replica votes for at most one candidate per epoch, unless it loses its `quorum-state` file, and
-//!   persists the vote before responding. `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected`
-//!   tests it, except that the caller writes before it responds.
-//! - Leader completeness: a vote goes only to a candidate whose log is at least as up to date as the voter's.
-//!   A majority has every committed record, so every leader has it too (Raft, section 5.4.1). Tested by
-//!   `node::simulation_tests`.
+//! - A replica votes for at most one candidate per epoch. Pre-votes do not count. The vote survives a
+//!   restart, because the caller writes it to the `quorum-state` file before it responds.
+//!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected` tests this, but not the caller.
+//! - A replica votes only for a candidate whose log is at least as up to date as its own, comparing the last
+//!   epoch and then the log end offset. A majority has every committed record, so every elected leader has it
+//!   too (leader completeness; Raft, section 5.4.1). Tested by `node::simulation_tests`.
+//!
+//! Both assume that a voter's `quorum-state` file and fsynced log are not lost or damaged.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};

@@ -4,10 +4,13 @@
 //!  add ─► check ApiVersions ─► check caught up ─► append VotersRecord (takes effect) ─► commit ─► respond
 //!  remove, update ──────────────────────────────► append VotersRecord …
 //! ```
-//! Invariant: a requested change starts only after the previous change and a record of the current epoch are
-//! committed, so that the old and the new majority always overlap. `check_change_allowed` enforces this,
-//! `append_voters` asserts that no change is pending, and `node::simulation_tests` adds and removes voters
-//! under faults.
+//! With `ack_when_committed=false`, AddRaftVoter responds without waiting for the commit.
+//!
+//! Invariant: the leader adds or removes a voter only after the previous `VotersRecord` and a record of its
+//! own epoch are committed. Each change adds or removes at most one voter, so the old and the new majority
+//! overlap. A request that comes too early fails with REQUEST_TIMED_OUT. `check_change_allowed` enforces
+//! this, `append_voters` asserts that no change is pending, and `node::simulation_tests` adds and removes
+//! voters under faults.
 //!
 //! A new leader updates its own entry in the voter set without waiting. That is safe, because it adds or
 //! removes no voter.

@@ -7,12 +7,14 @@
 //!   1   | log end offset   | fsynced offset
 //!  all  | high watermark   | high watermark, to which the leader contributes its fsynced offset
 //! ```
-//! Invariant: with `flush.messages=1`, the leader fsyncs a record that it appends before it acknowledges it,
-//! for both `acks=1` and `acks=all`. Raising `flush.messages` also lifts this for pending requests.
+//! Invariant: while a topic has `flush.messages=1`, the leader acknowledges a newly appended batch only after
+//! it has fsynced it, with both `acks=1` and `acks=all`. The config at the time of the acknowledgement
+//! applies, not the one at the time of the append.
 //!
-//! With `acks=all`, a retry of a batch that is already below the high watermark is acknowledged even if the
-//! leader has not fsynced that batch. `each_acks_level_waits_for_its_offset` tests only the choice of offset,
-//! not the wait.
+//! A duplicate from an idempotent producer is not newly appended. With `acks=all` it is acknowledged if the
+//! original is below the high watermark, whether or not this broker has fsynced it.
+//!
+//! `each_acks_level_waits_for_its_offset` tests only the choice of offset, not the wait.
 
 use base::ids::Offset;
 

@@ -1,12 +1,14 @@
 //! The set of changed partitions of a follower's fetch session, with the waker of its delayed fetch.
 //!
 //! ```text
-//!  append to a log ─► add ─► wakes the delayed fetch ─► take ─► only these partitions are read
+//!  append to a log ─► add ─► wakes the delayed fetch ─► take ─► these partitions are read
 //! ```
-//! A fetch therefore costs time in proportion to the changes, not to the size of the session.
+//! An incremental fetch reads these partitions and those that its request lists. It therefore costs time in
+//! proportion to the changes, not to the size of the session.
 //!
-//! Invariant: a change made after one `take` is returned by the next. Tested by
-//! `changes_are_returned_once_and_urgent_ones_wake`.
+//! Invariant: a partition passed to [`News::add`] is returned by the next [`News::take`], once, however often
+//! it was added. That holds even if the change is not urgent, and so does not wake the delayed fetch. Tested
+//! by `changes_are_returned_once_and_urgent_ones_wake`.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -8,12 +8,14 @@
 //!  (id, -1)      full fetch; closes the session
 //!  (id, n > 0)   incremental fetch; n must be the session's next epoch
 //! ```
-//! Invariant: an incremental response includes each partition that was read and has any of these:
+//! Invariant: an incremental response includes each partition that was read and whose result has any of
+//! these:
 //! - records, an error, a diverging epoch or a preferred read replica;
 //! - a high watermark or log start offset that differs from the one last sent.
 //!
-//! A change of the last stable offset alone does not count.
-//! `an_incremental_response_has_only_changed_partitions` tests records and the high watermark.
+//! A change of the last stable offset alone does not count. Neither do records that a quota or a size limit
+//! keeps out of the result. `an_incremental_response_has_only_changed_partitions` tests records and the high
+//! watermark.
 //!
 //! An incremental fetch normally reads every partition of its session. For a follower that uses topic ids, it
 //! reads only those that the request lists or that the session's [`News`] reports as changed. If that

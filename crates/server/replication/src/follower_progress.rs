@@ -4,16 +4,18 @@
 //!  a fetch at offset x shows that the follower's log end offset is x
 //!  high watermark = minimum of the leader's offset and the log end offsets of the maximal ISR
 //! ```
-//! The maximal ISR is the ISR plus the replicas whose addition is pending.
+//! The maximal ISR is the union of the current ISR and the one sent in a pending AlterPartition request. The
+//! caller also holds the high watermark while the ISR is below `min.insync.replicas`.
 //!
-//! Invariant: the high watermark does not advance until every follower in the maximal ISR has a fetch
-//! recorded in the current leader epoch. An older fetch offset proves nothing, because the follower may have
-//! truncated its log since then. `the_high_watermark_is_the_minimum_over_the_isr` tests this.
+//! Invariant: [`Followers::committed`] returns no high watermark until this [`Followers`] has recorded a
+//! fetch from every follower in the maximal ISR. `the_high_watermark_is_the_minimum_over_the_isr` tests this.
 //!
-//! This module does not check leader epochs. The caller must create a new [`Followers`] for each epoch, which
-//! the `broker` test `follower_positions_are_reset_in_a_new_leader_epoch` checks. The caller also validates a
-//! fetch's epoch before it queues the [`Fetched`]. If the epoch changes in between, that fetch counts in the
-//! new epoch.
+//! The caller creates a new [`Followers`] for each leader epoch, because a follower may have truncated its
+//! log since a fetch in an earlier epoch. The `broker` test
+//! `follower_positions_are_reset_in_a_new_leader_epoch` checks that.
+//!
+//! This module does not check leader epochs. The caller validates a fetch's epoch and then queues the
+//! [`Fetched`]. If the epoch changes in between, that fetch counts in the new epoch.
 
 use std::collections::BTreeMap;
 
@@ -116,7 +118,7 @@ impl Followers {
             .is_some_and(|follower| follower.is_alive && !follower.is_stalled && follower.end >= least)
     }
 
-    /// Keeps a lagging follower from rejoining until it advances: the high watermark may be waiting at its
+    /// Keeps a lagging follower out of the ISR until it advances: the high watermark may be waiting at its
     /// position.
     pub fn mark_stalled(&mut self, node: NodeId) {
         self.known.entry(node).and_modify(|follower| follower.is_stalled = true);

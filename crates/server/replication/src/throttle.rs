@@ -1,13 +1,14 @@
-//! The replication throttle: limits throttled replicas to a rate in bytes per second. Each transfer incurs a
-//! debt, which is paid off at that rate before the next may start.
+//! A byte rate limiter, used for replication throttling (KIP-73), the log cleaner, log directory moves,
+//! tiered storage and the scrubber. Each transfer incurs a debt, which is paid off at the configured rate.
 //!
-//! Invariant: if the caller checks the throttle first, a transfer starts only when all earlier completed ones
-//! are paid off. A transfer is charged on arrival, when its size is known, so a burst can exceed the rate by
-//! the transfers that were in flight together. `the_debt_is_paid_off_before_the_next_transfer` tests only the
-//! arithmetic.
+//! Invariant: the throttle allows a transfer only when all bytes recorded by [`Throttle::take`] are paid off.
+//! Removing the rate cancels the debt. `the_debt_is_paid_off_before_the_next_transfer` tests the arithmetic.
 //!
-//! A replica fetcher sends its first fetch of a partition regardless of the debt. That happens in each new
-//! leader epoch, and when the partition moves to another fetcher.
+//! This limits the average rate, not bursts:
+//! - An allowed transfer may have any size.
+//! - Most callers record a transfer only after it has completed, so several can start together.
+//! - A replica fetcher sends its first fetch of a partition regardless of the debt. That happens in each new
+//!   leader epoch, and when the partition moves to another fetcher.
 
 use base::time::{MonoTime, Now};
 

@@ -3,8 +3,12 @@
 //! The topic is not compacted. Each share partition has a snapshot and the updates after it, and the log is
 //! pruned up to the oldest snapshot that is still needed.
 //!
-//! Invariant: only an initialization moves a start offset back. The test
-//! `late_duplicates_do_not_undo_progress` checks it.
+//! Invariant: WriteShareGroupState never lowers a share partition's stored start offset. A write that timed
+//! out may arrive after its successor, so a write with a lower start offset succeeds but keeps the stored
+//! one. The test `late_duplicates_do_not_undo_progress` checks this.
+//!
+//! InitializeShareGroupState can lower the start offset, as in an offset reset. DeleteShareGroupState removes
+//! it.
 
 mod store;
 #[cfg(test)]
@@ -35,20 +39,20 @@ type Decision = machine::Decision<ShareCoordinator>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Operation {
-    /// Creates or resets the state.
+    /// InitializeShareGroupState: creates or resets the state.
     Initialize {
         /// The new state epoch.
         state_epoch: i32,
         /// The new start offset, or [`NO_START_OFFSET`].
         start_offset: i64,
     },
-    /// Returns the state, and fences leaders below this leader epoch.
+    /// ReadShareGroupState: returns the state, and fences leaders below this leader epoch.
     Read(i32),
-    /// Returns the state without its batches.
+    /// ReadShareGroupStateSummary: returns the state without its batches.
     ReadSummary,
-    /// Applies an update.
+    /// WriteShareGroupState: applies an update.
     Write(State),
-    /// Removes the state.
+    /// DeleteShareGroupState: removes the state.
     Delete,
 }
 
@@ -70,7 +74,7 @@ pub enum Verb {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Timer {
-    /// Deletes the head of the log.
+    /// Advances the log start offset to the oldest snapshot that is still needed.
     Prune,
     /// Snapshots idle share partitions, so that they do not prevent pruning.
     SnapshotCold,

@@ -1,4 +1,4 @@
-//! A share partition on its leader: which records are available, locked or complete.
+//! A share partition on its leader: which records are available, acquired or complete.
 //!
 //! ```text
 //!  Delayed ─► Available ─► Acquired ─┬─► Acknowledged
@@ -9,10 +9,14 @@
 //! [`SharePartition::take_update`], and the caller confirms an acknowledgement only after that update is
 //! committed.
 //!
-//! Invariant: the start offset never passes a record that is not complete, unless the log no longer has it:
-//! `Window::advance` skips only complete spans, and only [`SharePartition::truncate_below`] forces it
-//! further. The test `records_that_retention_removed_are_counted` checks that exception. The test
-//! `one_open_record_stops_the_window_unless_it_is_delayed` checks that a locked record stops the window.
+//! A record is complete when it is Acknowledged or Archived. Offsets with nothing to deliver (compacted
+//! records, transaction markers and, with `read_committed`, aborted records) are archived without a delivery.
+//!
+//! Invariant: after loading, the start offset (SPSO) advances in only two ways:
+//! - Over complete records. `one_open_record_stops_the_window_unless_it_is_delayed` checks that an acquired
+//!   record holds it back.
+//! - Up to the log start offset, in [`SharePartition::truncate_below`]. This drops the records that retention
+//!   or DeleteRecords removed, complete or not (`records_that_retention_removed_are_counted`).
 
 mod acknowledge;
 mod acquire;
@@ -145,12 +149,12 @@ impl SharePartition {
         self.window.advance(0);
     }
 
-    /// Delivery is complete below this offset.
+    /// The share-partition start offset (SPSO).
     pub fn start_offset(&self) -> i64 {
         self.window.start
     }
 
-    /// The number of locked records.
+    /// The number of acquired records.
     pub fn acquired_count(&self) -> i64 {
         self.window.acquired
     }
@@ -210,7 +214,7 @@ impl SharePartition {
         !self.unwritten.is_empty() || self.written_start != self.window.start
     }
 
-    /// Returns the changes since the last call, for the share coordinator.
+    /// Returns the changes since the last call, to be sent in WriteShareGroupState.
     pub fn take_update(&mut self) -> State {
         debug_assert!(self.window.is_consistent(), "the spans cover the window and agree with its counts");
         self.written_start = self.window.start;

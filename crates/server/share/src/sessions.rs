@@ -1,8 +1,10 @@
 //! Share sessions: the partitions that each member fetches from this broker.
 //!
-//! Invariant: a session is removed when the connection that opened it closes, even if other connections use
-//! it. The caller enforces this by removing the sessions that [`Sessions::of_connection`] returns. In debug
-//! builds, [`Sessions::remove`] asserts that the session was listed under that connection.
+//! Invariant: each session is listed under the connection that opened it, even if other connections use it
+//! later. In debug builds, [`Sessions::remove`] asserts this.
+//!
+//! When a connection closes, the caller closes the sessions that [`Sessions::of_connection`] returns, which
+//! releases their members' acquired records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -11,13 +11,14 @@
 //! in by renames.
 //!
 //! Invariants:
-//! - Records keep their offsets (`compaction_changes_no_keys_last_value`).
-//! - After a crash, recovery finds either a group's old segments or its new segment. Old segments that start
-//!   above the new one's last batch may remain beside it. This assumes that a directory's changes become
-//!   durable in order. The first dirty offset advances only after the renames are durable
-//!   (`every_crash_state_keeps_the_last_values`).
-//! - Once a log is truncated or closed, it accepts no further segment from the running job
-//!   (`a_swap_is_rejected_after_the_log_changed`, `a_closed_log_ends_its_compaction`).
+//! - Compaction never changes the offset of a record that it keeps (`compaction_changes_no_keys_last_value`).
+//! - A crash during a swap loses no record that compaction keeps: recovery either keeps all of the group's
+//!   old segments or completes the swap (`every_crash_state_keeps_the_last_values`). This assumes that a
+//!   directory's changes become durable in order. A swap that recovery completes can leave the old segments
+//!   that start above the new segment's last batch, so removed records can reappear.
+//! - A job advances the first dirty offset only after its renames are durable.
+//! - Once a log is closed, or a truncation has removed records, the log accepts no further segment from the
+//!   running job (`a_swap_is_rejected_after_the_log_changed`, `a_closed_log_ends_its_compaction`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,13 +1,16 @@
 //! Flushing: fsyncs a log on another thread than its owner's.
 //!
 //! The owner creates a [`SyncJob`], another thread runs it, and [`Log::synced`] applies the result. At most
-//! one such job is in flight, which `Log::job` asserts. The closing job is exempt: it runs on the owner's
-//! thread, possibly beside that one. Later appends wait for the next job, so a busy log gets group commit and
-//! an idle one no delay.
+//! one such job is in flight, which `Log::job` asserts. Later appends wait for the next job, so a busy log
+//! gets group commit and an idle one no delay.
 //!
-//! Invariant: a job advances `durable_end` only over bytes that were written before the job was created, in
-//! files whose directory entries are durable. Checked by `crashes_leave_a_prefix_and_all_that_was_durable`
-//! and `a_new_segments_directory_entry_is_synced`.
+//! Invariant: such a job advances `durable_end` only over records that were written before the job was
+//! created, and only after their segment files and those files' directory entries are fsynced. Checked by
+//! `crashes_leave_a_prefix_and_all_that_was_durable` and `a_new_segments_directory_entry_is_synced`.
+//!
+//! [`Log::close`] runs a closing job on the calling thread, without waiting for a job in flight or learning
+//! whether it failed. The closing job fsyncs all unflushed files again. It fsyncs the partition directory
+//! only if the directory has changed since the previous job was created.
 //!
 //! `durable_end` also changes without a job:
 //! - Loading sets it to the log end offset after a clean shutdown. After a crash, it is the recovery point,

@@ -7,11 +7,12 @@
 //!                               ─► rename /a/orders-3 to /a/…-delete
 //! ```
 //! Invariants:
-//! - Offsets, the high watermark, the producer state and existing readers carry over
-//!   (`a_move_preserves_offsets_producers_and_readers`).
-//! - After a crash, the partition is in the source log directory, the target or both, under its normal name.
-//!   If it is in both, startup keeps the log with the higher end offset, which holds all durable records
-//!   (`every_crash_state_has_the_replica_with_all_that_was_durable`).
+//! - A move changes neither the records' offsets, the high watermark nor the producer state, and existing
+//!   readers stay valid (`a_move_preserves_offsets_producers_and_readers`).
+//! - A crash during a move loses no fsynced record: the future replica is fsynced and renamed before the
+//!   source is renamed for deletion (`every_crash_state_has_the_replica_with_all_that_was_durable`). A crash
+//!   between the renames leaves the partition in both log directories, and startup keeps the log with the
+//!   higher log end offset.
 //!
 //! A failed rename or directory fsync can also leave both logs while the broker keeps running. The unused one
 //! then goes stale. If the live log is later truncated below the stale one's end offset, startup may keep the

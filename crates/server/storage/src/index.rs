@@ -7,8 +7,9 @@
 //! Most lookups hit the newest entries, and recovery rebuilds or completes the index of an unflushed segment,
 //! so entries are written in blocks. A lookup holds the lock only to search the tail, not the file.
 //!
-//! Invariant: unless the file is corrupt, keys strictly increase across the file and the tail
-//! (`a_healthy_directory_has_no_finding`). It is not asserted, because a corrupt file can break it.
+//! Invariant: an index's keys (offsets, or timestamps in the time index) strictly increase through the file
+//! and then the tail, so that lookups can use binary search (`a_healthy_directory_has_no_finding`). Callers
+//! of `append` must keep this order. It is not asserted, because a corrupt file can break it.
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

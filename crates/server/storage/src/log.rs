@@ -5,17 +5,22 @@
 //!    |.................|..............................|.....................|............|
 //!    segments: [closed][closed] ......... [active]                            in memory
 //! ```
+//! The durable end (`durable_end`) can also be above the high watermark: fsync and replication are
+//! independent.
+//!
 //! [`Log::stage`] validates batches and assigns offsets; [`Log::write_staged`] writes and publishes them.
 //!
 //! Invariants:
-//! - Readers see only written batches (`staged_batches_are_written_and_become_visible_together`).
+//! - Readers see a batch only after it is written to its segment file, though not necessarily fsynced
+//!   (`staged_batches_are_written_and_become_visible_together`).
 //! - Local records from the log start offset up to `durable_end` are fsynced
 //!   (`crashes_leave_a_prefix_and_all_that_was_durable`). After a truncation, the caller must write the
 //!   checkpoints before it appends, because recovery derives `durable_end` from the checkpointed recovery
 //!   point.
-//! - After a failed segment write or sync job the log accepts no appends, because the kernel may have dropped
-//!   the dirty pages and a retry would hide that (`a_failed_write_or_sync_is_final`). Some other I/O errors,
-//!   such as those of [`Log::advance_log_start`], are returned without taking the log offline.
+//! - Once a segment write fails or [`Log::synced`] receives a failed fsync, the log is offline and accepts no
+//!   appends until it is reopened. The kernel may have dropped the dirty pages, and a retry would hide that
+//!   (`a_failed_write_or_sync_is_final`). Some other I/O errors, such as those of [`Log::advance_log_start`],
+//!   are returned without taking the log offline.
 
 use std::path::Path;
 use std::path::PathBuf;

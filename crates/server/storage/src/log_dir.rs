@@ -8,11 +8,13 @@
 //! write_checkpoints  periodically
 //! stop               after closing every log: write the checkpoints ─► write the marker
 //! ```
-//! Invariant: the marker is absent while a log is in use. `open_log` asserts that it was removed. The caller
-//! must close every log before `stop` writes it again, because closing fsyncs the log and its producer state.
-//! `every_crash_state_opens_with_all_that_was_durable` checks that this order is crash-safe.
+//! Invariant: the clean shutdown marker is durably removed before any current replica's log is opened, which
+//! `open_log` asserts. `stop` writes it again, and the caller must first close all those logs, because
+//! closing fsyncs a log and its producer state. A startup that finds the marker can therefore skip their
+//! recovery. `every_crash_state_opens_with_all_that_was_durable` checks that this order is crash-safe.
 //!
-//! Future replicas need not be closed: if the broker reopens one, it recovers it in full despite the marker.
+//! The marker does not cover future replicas or the metadata log. Whenever the node reopens one of those, it
+//! recovers it in full.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,7 +36,7 @@ use crate::partition_metadata;
 
 /// Kafka's name for the file that is locked.
 pub const LOCK_FILE: &str = ".lock";
-/// Where Kafka's tiered storage keeps indexes; not a partition.
+/// The directory of Kafka's `RemoteIndexCache`; not a partition.
 pub(crate) const REMOTE_INDEX_CACHE: &str = "remote-log-index-cache";
 
 /// The directory that some file systems create in their root.

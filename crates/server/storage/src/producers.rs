@@ -3,16 +3,18 @@
 //! ```text
 //! producer 4711, epoch 3    last five batches: [20..29] [30..34] [35..35] [36..49] [50..59]   next: 60
 //! ```
-//! A batch that matches one of the last five is a duplicate: it gets its original offsets and is not
-//! appended. Any other batch of a known producer must have the next sequence number, or 0 with a higher
-//! producer epoch.
+//! A client's batch with the epoch and sequence range of one of the last five is a duplicate: it gets its
+//! original offsets and is not appended. Any other client batch of a known producer must have the next
+//! sequence number, or 0 with a higher producer epoch. Followers do not check sequence numbers.
 //!
-//! Invariant: the state reflects every batch below `end`, apart from those of expired producers. That
-//! includes staged batches, which have offsets but are not written yet.
+//! Invariant: a batch is applied to the state when it is staged, that is, when it gets its offsets and before
+//! it is written. The next batch is therefore checked against it even if both go into the same write. `end`
+//! (Kafka's `mapEndOffset`) is the offset after the last batch applied.
 //!
-//! State that is reloaded after a restart or a truncation can be less complete:
-//! - A snapshot has only each producer's last batch. A retry of an earlier one is detected by scanning the
-//!   log.
+//! Idle producers expire from the state. After a restart or a truncation, it can also be incomplete:
+//! - A snapshot has only each producer's last batch. A retry of one of the four before it is detected by
+//!   scanning the local log, up to 1,000,000 offsets back. Beyond that, it fails with
+//!   OUT_OF_ORDER_SEQUENCE_NUMBER.
 //! - A snapshot omits completed transactions whose marker is not yet below the high watermark
 //!   (`unreplicated`). After a reload, those no longer hold back the last stable offset.
 //! - Without a snapshot, the log is replayed, which misses batches that retention or compaction deleted.
@@ -47,7 +49,7 @@ pub struct Producers {
     /// The first offset and marker offset of each completed transaction whose marker is not yet below the
     /// high watermark. These still hold back the last stable offset.
     unreplicated: BTreeMap<Offset, Offset>,
-    /// The state reflects every batch below this offset.
+    /// The offset after the last batch applied (Kafka's `mapEndOffset`).
     end: Offset,
 }
 
@@ -79,7 +81,7 @@ pub struct Marker {
     pub producer_id: ProducerId,
     /// The producer epoch in the marker.
     pub producer_epoch: ProducerEpoch,
-    /// The epoch of the coordinator that ended it.
+    /// The coordinator epoch in the marker.
     pub coordinator_epoch: i32,
     /// The marker's own offset.
     pub offset: Offset,
@@ -147,7 +149,7 @@ impl Producers {
         Self { end, ..Self::default() }
     }
 
-    /// Returns the offset below which the state reflects every batch.
+    /// Returns the offset after the last batch applied.
     pub fn end(&self) -> Offset {
         self.end
     }

@@ -12,12 +12,15 @@
 //!                     producer snapshot and replay the batches after it
 //! ```
 //! Invariants:
-//! - A segment that is recovered in full holds only complete batches with valid CRCs and increasing offsets
+//! - After a power loss, the segment that contains the recovery point and all later ones are recovered in
+//!   full (`recovery_starts_at_the_recovery_point`). Earlier segments were fsynced before the recovery point
+//!   was checkpointed.
+//! - Full recovery leaves a segment with only complete batches that have valid CRCs and increasing offsets
 //!   (`a_torn_tail_is_truncated_at_every_byte`, `a_damaged_segment_ends_the_log`).
-//! - Segments that lie entirely below the recovery point are trusted, because they were fsynced before it was
-//!   checkpointed (`recovery_starts_at_the_recovery_point`). After a clean shutdown, all segments are
-//!   trusted. A trusted segment is still recovered in full if its indexes fail the sanity check, if the
-//!   leader epoch checkpoint is corrupt, or if it is the active segment and its tail cannot be parsed.
+//!
+//! Other segments are not scanned in full, so corruption in them can go unnoticed. Loading falls back to full
+//! recovery for a segment whose indexes fail the sanity check, for an active segment whose tail cannot be
+//! parsed, and for all segments if the leader epoch checkpoint is corrupt.
 
 use std::io;
 use std::sync::Arc;

@@ -6,12 +6,15 @@
 //!     |───── remote only ─────|──── both tiers ────|───────── local only ───────────|
 //! ```
 //! Invariants:
-//! - Only records below the last stable offset are uploaded
+//! - A segment is uploaded only if it is closed and lies entirely below the last stable offset
 //!   (`an_abort_is_found_in_a_later_segment_of_either_tier`).
-//! - Retention deletes local records at or above the log start offset only when remote segments of this log's
-//!   leader epoch lineage cover them. `records_and_timestamps_are_found_in_both_tiers` checks that it waits
-//!   for the upload; `records_that_an_unclean_election_removed_are_not_read` checks the lineage only for
-//!   reads.
+//! - Local retention (`local.retention.*`) deletes a segment only if its records from the log start offset on
+//!   are in remote segments of this log's leader epoch lineage.
+//!   `records_and_timestamps_are_found_in_both_tiers` checks that it waits for the upload;
+//!   `records_that_an_unclean_election_removed_are_not_read` checks the lineage only for reads.
+//!
+//! Total retention (`retention.*`) and DeleteRecords do not wait for uploads. They advance the log start
+//! offset, and segments below it are deleted even if they were never uploaded.
 
 mod indexes;
 mod lineage;

@@ -13,12 +13,14 @@
 //! | normal crash residue | none: the next startup recovers it |
 //!
 //! Invariants:
-//! - A log keeps its valid data before a corruption, unless its whole directory is moved away. Removed data
-//!   is backed up first (`every_planted_corruption_is_repaired` checks only the corrupted file's backup).
-//! - The clean shutdown marker is removed before the first change and, if it existed, restored after the
-//!   last. No test checks that.
-//! - Running the repair again finishes an interrupted one (`an_interrupted_repair_can_be_resumed`). Starting
-//!   the broker does not always finish it, because recovery trusts the segments below the recovery point.
+//! - Data is backed up before it is overwritten or removed (`every_planted_corruption_is_repaired` checks
+//!   only the corrupted file's backup). That includes the valid batches after a corrupt one, which the
+//!   truncation also removes.
+//! - The clean shutdown marker is absent while a repair changes files, so an interrupted repair is followed
+//!   by log recovery. A repair that completes restores the marker if it found one. No test checks that.
+//! - An interrupted repair can be finished by verifying and repairing again
+//!   (`an_interrupted_repair_can_be_resumed`). Starting the broker does not always finish it, because
+//!   recovery trusts the segments below the recovery point.
 
 mod identity;
 mod run;

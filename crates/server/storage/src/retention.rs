@@ -3,9 +3,12 @@
 //! A segment is removed from the readers' view, then renamed with `.deleted`, and unlinked after
 //! `file.delete.delay.ms`, so that in-flight reads can finish.
 //!
-//! Invariant: retention deletes only segments below the high watermark, oldest first, and rolls before it
-//! deletes the active segment. `delete_segments` asserts the bound; for a tiered log, `count_below_log_start`
-//! and `plan_retention` enforce it without an assertion.
+//! Invariant: retention deletes a segment only if all its records are below the high watermark. It does not
+//! wait for the last stable offset. `delete_segments` asserts the bound; for a tiered log,
+//! `count_below_log_start` and `plan_retention` enforce it without an assertion.
+//!
+//! Segments are deleted oldest first. If the active segment has expired too, the log is rolled first, so it
+//! always has a segment.
 
 use std::path::PathBuf;
 use std::sync::Arc;

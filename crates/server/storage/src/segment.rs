@@ -1,12 +1,14 @@
 //! A log segment: a `.log` file with its offset, time and transaction indexes.
 //!
 //! The log's owner appends to the active segment, and readers share all segments. Reads of the active segment
-//! are bounded by the size in the view, never by the file's length.
+//! stop at the size that the owner last published, never at the file's length.
 //!
-//! Invariant: an append raises `size` only after its batches are completely written
-//! (`staged_batches_are_written_and_become_visible_together` checks what readers see). A failed write or
-//! truncation may leave the file longer. A closed segment that recovery does not scan takes `size` from its
-//! file's length, unchecked, so readers must expect a corrupt or partial batch.
+//! Invariant: an append raises `size` only after its batches are completely written to the file, though not
+//! necessarily fsynced (`staged_batches_are_written_and_become_visible_together` checks what readers see).
+//! After an I/O error in a write or a truncation, the file may be longer than `size`.
+//!
+//! The bytes below `size` are not always valid batches. A closed segment that recovery does not scan takes
+//! `size` from its file's length, so readers must expect a corrupt or partial batch.
 
 use std::io;
 use std::path::PathBuf;

@@ -6,14 +6,17 @@
 //! verify::segment    every batch's CRC, offsets and records
 //! verify::indexes    the index entries, compared with the batches during the same scan
 //! ```
-//! Invariant: after a clean shutdown, every invalid batch is reported as corruption
-//! (`every_planted_corruption_is_found`). After a crash, an invalid batch is reported as harmless crash
-//! residue (`crash_residue_is_not_corruption`) only if both of these hold:
-//! - It is in the last segment, and is incomplete or fails its header or CRC check.
+//! Invariant: an invalid batch is reported as harmless crash residue (`crash_residue_is_not_corruption`) only
+//! if all of these hold, and otherwise as corruption (`every_planted_corruption_is_found`):
+//! - The log directory has no clean shutdown marker.
+//! - The batch is in the last segment, and is incomplete or fails its header or CRC check.
 //! - It extends to the end of the file, or the file holds only zeros from the batch's first byte on.
 //!
-//! The rule can err both ways. Real corruption of the last batch passes as residue. Unflushed data that a
-//! power loss damaged in any other way is reported as corruption.
+//! The rule can err both ways. After a crash, real corruption of the last batch passes as residue, and
+//! unflushed data that a power loss damaged in any other way is reported as corruption.
+//!
+//! A segment's scan stops at the first batch with an invalid length, header, CRC or offset, so later invalid
+//! batches in that segment are not reported.
 
 mod indexes;
 mod log_dir;

@@ -9,14 +9,16 @@
 //! There is one state machine for each partition of `__transaction_state`, and a transactional id belongs to
 //! the partition that it hashes to. The crate does no I/O, reads no clock and draws no random numbers.
 //!
-//! Invariants, with the tests that check them:
-//! - A committed PrepareCommit or PrepareAbort record fixes the result, across coordinator failovers
+//! Invariants, with the tests that check them. A record is committed once it is below the high watermark of
+//! `__transaction_state`.
+//! - Once a PrepareCommit or PrepareAbort record is committed, the coordinator never changes the
+//!   transaction's result. After a failover, the new coordinator sends markers with the same result
 //!   (`unwritten_markers_are_retried_also_after_a_failover`).
-//! - No marker is sent before that record is committed
+//! - The coordinator sends no marker before that record is committed
 //!   (`no_marker_is_sent_before_the_prepare_record_is_committed`).
-//! - The id's next transaction begins only after all markers are written, except to partitions that are
-//!   deleted or have an old message format (asserted in `Transaction::with_partitions`, and when the Complete
-//!   record is built).
+//! - A transactional id's next transaction begins only after every partition of the previous one has
+//!   acknowledged its marker (asserted in `Transaction::with_partitions`, and when the Complete record is
+//!   built). A partition that was deleted or has an old message format needs no marker.
 
 pub mod coordinator;
 pub mod record;

@@ -5,9 +5,12 @@
 //!    ▲         ▲  └──► PrepareAbort ──► CompleteAbort ──┤
 //!    └─────────┴────────────────────────────────────────┘
 //! ```
-//! Invariant: replay is deterministic: it reads only the records, not the node's settings or the feature
-//! level. No test compares two replays. `a_record_survives_encoding_and_replay` checks that value version 1
-//! restores a transaction exactly; version 0 omits `previous_id`, `next_id` and `version`.
+//! Invariant: an id's replayed metadata depends only on its last record, not on earlier records, the node's
+//! settings or the feature level. Compaction and coordinator failover therefore do not change it. No test
+//! compares two replays.
+//!
+//! `a_record_survives_encoding_and_replay` checks that value version 1 restores a transaction exactly.
+//! Version 0 omits `previous_id`, `next_id` and `version`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

@@ -1,8 +1,11 @@
 //! The states of the offsets in flight, as spans of offsets with equal state.
 //!
-//! Invariants: the spans cover `start..end` without gaps, and the indexes and counts agree with the spans.
-//! `set` asserts that it leaves no gap. Debug builds also check each index change, and check the coverage and
-//! counts in `SharePartition::take_update`.
+//! Invariants:
+//! - Every offset in `start..end` is in exactly one span. `set` asserts that it leaves no gap.
+//! - The indexes (`available`, `archiving`, `deadlines`) and the record counts (`complete`, `delayed`,
+//!   `acquired`) equal what a scan of the spans would find.
+//!
+//! Debug builds check each index change, and check the coverage and counts in `SharePartition::take_update`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,7 +18,7 @@ pub(super) enum RecordState {
     Available,
     /// Becomes available at this time.
     Delayed(MonoTime),
-    /// Locked by a member until this time.
+    /// Acquired by a member, whose acquisition lock expires at this time.
     Acquired(Arc<str>, MonoTime),
     /// Waits to be written to the dead-letter topic.
     Archiving,

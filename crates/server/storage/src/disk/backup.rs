@@ -5,9 +5,9 @@
 //! /data/t-0/000.log      truncated to 400 bytes  ->  <kept>/t-0/000.log.from-400     the tail
 //! /data/t-0/000.index    overwritten             ->  <kept>/t-0/000.index            the whole file
 //! ```
-//! Invariant: a backup and its directory are fsynced before the original is changed. Files created through
-//! this wrapper are not backed up. `every_planted_corruption_is_repaired` checks the corrupted file's backup;
-//! no test checks durability.
+//! Invariant: before a file's original bytes are overwritten or removed, a backup of them is written, and it
+//! and its directory are fsynced. Appends and files created through this wrapper need no backup.
+//! `every_planted_corruption_is_repaired` checks the corrupted file's backup; no test checks durability.
 //!
 //! The guarantee has three limits:
 //! - The ancestors of the backup's directory are not fsynced, so a power loss can still lose the backup.

@@ -1,11 +1,13 @@
-//! The durable log start of a tiered log, in a file of the partition's directory.
+//! The `tiered-log-start` file, which persists a tiered log's log start offset in its partition directory.
 //!
-//! An untiered log never reopens below its first segment. A tiered one does, and the periodic checkpoint may
-//! be older than the deletion of records that were never uploaded: the log would start with a hole.
+//! An untiered log never reopens with a log start offset below its first segment, but a tiered log does. The
+//! periodic `log-start-offset-checkpoint` may predate the deletion of records that were never uploaded. With
+//! only that checkpoint, the log would reopen with offsets that neither tier has.
 //!
-//! Invariant: a tiered log writes its start offset to the file before retention deletes a local segment, and
-//! before retention or DeleteRecords publishes a higher start offset. The test
-//! `a_crash_does_not_reopen_a_log_below_records_that_were_deleted_without_an_upload` covers local deletion.
+//! Invariant: a tiered log fsyncs its log start offset to this file before retention deletes a local segment.
+//! When retention or DeleteRecords raises that offset, the new value is fsynced before readers see it. The
+//! test `a_crash_does_not_reopen_a_log_below_records_that_were_deleted_without_an_upload` covers local
+//! deletion.
 //!
 //! [`Log::start_after_remote`] also writes the file. Other truncations do not, and neither does enabling
 //! tiering, so the file can be stale or missing after those.

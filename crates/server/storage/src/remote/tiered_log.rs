@@ -1,10 +1,10 @@
-//! The local side of a tiered log: a log start below the first segment, and a start after the remote
-//! segments.
+//! The local side of a tiered log, whose log start offset may be below its first local segment.
 //!
-//! Invariant: before local retention or [`Log::start_after_remote`] leaves the log start offset below the
-//! first local segment, it fsyncs a producer snapshot at that segment's base offset. Without the snapshot, a
-//! transaction that began in a remote segment and was aborted in a local one would be indexed from the wrong
-//! offset. Checked by `the_start_and_an_open_transaction_survive_a_power_loss_and_a_move`.
+//! Invariant: before retention deletes a tiered log's oldest local segments, it fsyncs a producer snapshot at
+//! the base offset of the first segment that remains. [`Log::start_after_remote`] does the same for the
+//! segment that it creates. Recovery replays only local segments. Without the snapshot, a transaction that
+//! began in a remote segment and was aborted in a local one would get the wrong first offset in the
+//! transaction index. Checked by `the_start_and_an_open_transaction_survive_a_power_loss_and_a_move`.
 //!
 //! [`Log::open_tiered`] does not check that the snapshot exists. It can be missing if its file was removed,
 //! or if a stale checkpoint puts the log start offset below the first segment.
@@ -51,7 +51,7 @@ pub struct Tiering {
 pub struct LocalSegment {
     /// Its base offset.
     pub start: Offset,
-    /// The next segment's base offset, or the log end.
+    /// The next segment's base offset, or the log end offset.
     pub end: Offset,
     /// Its size in bytes.
     pub size: u64,
@@ -69,7 +69,7 @@ pub struct LocalSegment {
 pub struct RemoteStart {
     /// The log start offset.
     pub log_start: Offset,
-    /// The first local offset.
+    /// The local log start offset.
     pub offset: Offset,
     epochs: Epochs,
     snapshot: Bytes,

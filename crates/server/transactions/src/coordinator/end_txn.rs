@@ -1,8 +1,11 @@
 //! EndTxn: commits or aborts a transaction.
 //!
-//! With transaction version 2 every EndTxn bumps the producer epoch (KIP-890), so a delayed request carries a
-//! stale epoch. Invariant: with version 2 a request ends the transaction that it was sent for, or none. The
-//! test `the_next_transaction_waits_until_the_previous_one_completes` checks it.
+//! With transaction version 2 (KIP-890), ending a transaction bumps the producer epoch. A retry of the EndTxn
+//! does not bump it again.
+//!
+//! Invariant: once a version 2 EndTxn has ended a transaction, a delayed duplicate of it cannot end a later
+//! one, because its epoch is stale. The test `the_next_transaction_waits_until_the_previous_one_completes`
+//! checks this. Below version 2 the epoch stays the same, so a duplicate can end the next transaction.
 
 use base::error_code::ErrorCode;
 use base::ids::ProducerId;

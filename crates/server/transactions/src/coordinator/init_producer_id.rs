@@ -1,9 +1,15 @@
 //! InitProducerId: assigns a producer id and epoch, and fences the previous holder of the transactional id.
 //!
-//! The producer id and epoch in the request (KIP-360) distinguish a producer that recovers from an error from
-//! one that was fenced. Invariant: InitProducerId never gives two producer instances the same id and epoch,
-//! provided that the caller allocates unique ids. `init_producer_id` asserts only that a request without an
-//! id and epoch gets a pair other than the current one.
+//! A new producer instance sends no producer id and epoch. A producer that recovers from an error sends its
+//! own (KIP-360), so that the coordinator can tell whether it was fenced. A retry of that request can get the
+//! same id and epoch again.
+//!
+//! Invariant: a successful request from a new instance gets a higher epoch than the transactional id's
+//! current one, or a newly allocated producer id. It therefore never shares an id and epoch with an earlier
+//! instance. `init_producer_id` asserts that the pair differs from the current one.
+//!
+//! If a transaction is ongoing, the request aborts it, and fails with CONCURRENT_TRANSACTIONS until the abort
+//! has completed.
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId};
