@@ -1,9 +1,13 @@
-//! The memory pool from which a large frame reserves its size before it is read.
+//! The memory pool from which a large, partly read frame reserves its size before the rest is read.
 //!
 //! Invariant: the reserved bytes exceed the budget only while a single frame that is larger than the whole
 //! budget holds the only permit (test `the_budget_holds_and_waiters_are_woken`). For requests,
-//! `queued.max.request.bytes` sets the budget if it is positive. The pool does not bound all request memory:
-//! frames of up to [`FREE`] bytes, and frames read before authentication, take no permit.
+//! `queued.max.request.bytes` sets the budget if it is positive.
+//!
+//! The pool does not bound all request memory. A frame takes a permit only if it is larger than [`FREE`]
+//! bytes, follows authentication, and is still incomplete when the connection examines its size prefix. One
+//! read can fill the read buffer, which holds 64 KiB, or up to 1 MiB if it is reused. Frames that are
+//! complete in that buffer take no permit.
 //!
 //! The pool is not fair. A release wakes all waiters and each tries again, so smaller frames can overtake a
 //! large one indefinitely.

@@ -1,9 +1,13 @@
 //! Decides what a panic ends: a request, a query or task, a service, or the process.
 //!
-//! Invariant: after [`abort_by_default`], a panic aborts the process unless it happens inside [`catch`], or
-//! on a thread that has called [`unwind_on_this_thread`] or [`report_to`]. A panic on the broker's request or
-//! replication threads therefore aborts. One on the tiered storage I/O threads or in a service unwinds. The
+//! Invariant: the hook that [`abort_by_default`] installs aborts the process, unless the panic happens inside
+//! [`catch`], or on a thread that has called [`unwind_on_this_thread`] or [`report_to`]. A panic on the
+//! broker's request or replication threads therefore aborts, so that half-updated state is not served. The
 //! test `a_thread_that_has_not_opted_in_aborts_the_process` checks the default, not which threads opt in.
+//!
+//! The tiered storage I/O threads and the runtime threads of a supervised service opt in. A thread that they
+//! spawn does not inherit that. Connect installs a second hook, which handles panics on connector and task
+//! threads without calling this one, so those do not abort either.
 #![expect(clippy::disallowed_methods, reason = "failpoints are files, and the test starts a process")]
 
 use std::cell::RefCell;

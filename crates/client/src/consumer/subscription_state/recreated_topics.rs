@@ -2,8 +2,10 @@
 //!
 //! Invariant: once the cached metadata shows a different ID for a topic, the consumer discards the positions
 //! and buffered records that it had under the old ID, because they belong to another log (tests in
-//! `tests/it/recreated_topic.rs`). It restarts as `auto.offset.reset` specifies, except that `latest` acts as
-//! `earliest`. A lagging broker can report the previous ID again, which restores that ID's positions.
+//! `tests/it/recreated_topic.rs`). A partition that had a position restarts as `auto.offset.reset` specifies,
+//! except that `latest` acts as `earliest`. One that was awaiting its committed offset or the log start
+//! offset repeats that lookup. A lagging broker can report the previous ID again, which restores that ID's
+//! positions.
 //!
 //! While the cached metadata is stale, Fetch and OffsetCommit carry the old ID, which a broker that knows of
 //! the deletion rejects. Their older versions carry only the name, and are used if the broker lacks the newer

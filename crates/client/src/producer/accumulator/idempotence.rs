@@ -6,8 +6,9 @@
 //! ```
 //! Invariants:
 //! - `window` is empty or starts with an unacknowledged batch (asserted in `request_epoch_bump`).
-//! - A batch is sent for the first time only while `window` has fewer than five batches, acknowledged ones
-//!   included (test `retries_stay_within_the_brokers_five_retained_batches`).
+//! - A batch without sequence numbers is sent only while `window` has fewer than five batches, acknowledged
+//!   ones included (test `retries_stay_within_the_brokers_five_retained_batches`). A split can take `window`
+//!   beyond five, because its halves inherit their sequence numbers. They are sent as retries, one at a time.
 //!
 //! A broker detects duplicates only among a producer's last five batches in a partition. The second rule
 //! keeps an appended but unacknowledged batch among those five. Its retry can still be appended twice if the
