@@ -4,7 +4,7 @@
 //! Invariant: on a node with the broker role, only [`crate::replica_manager::Hosting::publish`] replaces the
 //! metadata image or adds and removes hosted partitions. The image and the partition table have separate
 //! locks, so a request can find a partition in one and not in the other. [`crate::replica_manager`] describes
-//! the order of the changes.
+//! the order of the changes. No assertion or test checks that there is only one writer.
 
 mod directories;
 mod endpoints;

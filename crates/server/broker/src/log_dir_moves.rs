@@ -12,7 +12,11 @@
 //!   needs the assignment to take the replica offline if that directory fails. Asserted in
 //!   [`ReplicaMove::turn`].
 //! - The swap and a cancellation both hold the `outcome` lock, and only the first of them takes effect. A
-//!   move that is cancelled first is not swapped, and a later cancellation does not undo a swap.
+//!   move that is cancelled first is not swapped, and a later cancellation does not undo a swap. No test
+//!   checks this.
+//!
+//! A cancelled move's future replica is kept if the source directory has failed, because it may be the only
+//! copy left. After a restart, `Hosting::promote` can make it the current replica, even if it is incomplete.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

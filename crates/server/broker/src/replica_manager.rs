@@ -12,7 +12,8 @@
 //!   exception is a topic that is deleted and recreated in one update: its old replicas are removed first,
 //!   because the new logs need their directory names.
 //!
-//! A hosted replica's new leader and leader epoch take effect before the image is published.
+//! Request handlers see a hosted replica's new role and leader epoch before the image is published. Its shard
+//! applies them asynchronously, so it can still append earlier batches in the old epoch after that.
 //!
 //! The test `topic_recreated_in_one_update_gets_a_new_log` checks the recreated topic. No test checks the
 //! order relative to the image.

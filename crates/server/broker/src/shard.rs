@@ -11,7 +11,7 @@
 //! Invariant: a hosted replica has at most one job queued or running in the sync pool, so appends that arrive
 //! meanwhile share a later fsync. `HostedReplica::settle` starts a job only while its `syncing` flag is
 //! clear. Other fsyncs of the same log can overlap with that job: a truncation or a log directory swap, for
-//! example, fsyncs on the shard's thread.
+//! example, fsyncs on the shard's thread. No assertion or test checks the `syncing` flag.
 
 mod appender;
 mod queue;

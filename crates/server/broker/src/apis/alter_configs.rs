@@ -7,7 +7,8 @@
 //! ```
 //! Invariant: a result that the broker decides itself has the position of its resource in the request. The
 //! controller's results fill the other positions in the order in which it returns them, which for Ottla's
-//! controller is request order. `merge_results` does not match them by name.
+//! controller is request order. `merge_results` does not match them by name. It asserts only that there is
+//! one row per resource, and has no unit test.
 //!
 //! A duplicate resource is rejected only in IncrementalAlterConfigs. In AlterConfigs it closes the
 //! connection, as in Kafka.

@@ -7,11 +7,12 @@
 //!                                          └───────────────── synced ◄──────────────────────┘
 //! ```
 //! Invariants:
-//! - The leader epoch that is applied to a hosted replica never decreases, so stale metadata cannot make a
-//!   fenced leader append again. Asserted in `apply_leader_state`.
-//! - Each of the two queues of pending appends (`acks=all`, and all others) is sorted by the offset that the
-//!   append waits for, so `acknowledge` can stop at the first one that must still wait. Asserted there, in
-//!   debug builds only.
+//! - The leader epoch that is applied to a hosted replica never decreases, so stale metadata cannot restore
+//!   an earlier leadership. Asserted in `apply_leader_state`. Until it applies the newer epoch, a deposed
+//!   leader can still append, and can acknowledge `acks=1` records that it later truncates.
+//! - Pending appends are in two queues: one for `acks=0` and `acks=1`, and one for `acks=all`. Each is sorted
+//!   by the offset that the append waits for, so `acknowledge` can stop at the first one that must still
+//!   wait. Asserted there, in debug builds only.
 
 mod follower;
 mod high_watermark;

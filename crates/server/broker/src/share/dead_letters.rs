@@ -4,10 +4,12 @@
 //! count limit moves from Archiving to Archived only after the `acks=all` write of its dead letter has
 //! succeeded. A failed write is retried, so a dead letter can be written more than once.
 //!
-//! A record in Archiving gets no dead letter if one of these happens first:
+//! A record leaves Archiving without a dead letter if one of these happens first:
 //! - `errors.deadletterqueue.topic.name` is removed from the group's config.
 //! - The log start offset passes the record, or its topic is deleted.
 //! - The group is deleted, or its offsets are reset or deleted.
+//! - The leader epoch changes before the Archiving state is stored, so the record may be delivered again. If
+//!   `group.share.persister.class.name` disables persistence, the state is never stored.
 //!
 //! The simulator test `share_groups_keep_their_promises` checks that every record ends accepted or in the
 //! dead-letter topic.

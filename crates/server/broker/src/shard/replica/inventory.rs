@@ -1,5 +1,7 @@
 //! Keeps a replica's entry in the [`storage::inventory`] current. The entry records the log end offset, the
-//! size of the closed segments and the high watermark. The next startup uses it to detect data loss.
+//! size of the closed segments and the high watermark. The next startup uses it to detect data loss, but only
+//! after a clean shutdown or a process crash. It proves nothing after a power loss, because it is fsynced
+//! only at a clean shutdown.
 //!
 //! Invariants:
 //! - `HostedReplica::settle` writes the new log end offset to the entry, without an fsync, before it
