@@ -17,6 +17,7 @@
 //!   `start_election` adds one.
 //! - This replica's high watermark never decreases while the process runs. It is unknown after a restart, and
 //!   a new leader's may be lower than the old leader's until it commits a record of its own epoch.
+//!   `advance_high_watermark` and [`Quorum::follow_to`] ignore a lower offset. No assertion checks it.
 //! - The leader counts each voter's log, including its own, only up to the fsynced offset. Apache Kafka's
 //!   leader counts its own log before the fsync, so Kafka can lose acknowledged records with a single voter.
 //!   `nothing_is_committed_before_it_is_durable` tests a sole voter.

@@ -5,9 +5,9 @@
 //! - A `Delivery` awaits at most one WriteShareGroupState, and the changes made meanwhile go into the next
 //!   one. `Delivery::flush` enforces it. This does not order the writes at the coordinator: one that timed
 //!   out may still arrive after a later one.
-//! - A share partition without a stored start offset delivers no record until it has written the one that
-//!   `share.auto.offset.reset` chose. Otherwise the next leader would choose again, and could skip records.
-//!   `Delivery::deliverable` enforces it. Later moves of the start offset do not hold up delivery.
+//! - If no share-partition start offset is stored, no record is delivered until the one that
+//!   `share.auto.offset.reset` chose is written. Otherwise the next leader would choose again, and could skip
+//!   records. `Delivery::deliverable` enforces it. Later moves of that offset do not hold up delivery.
 //!
 //! If `group.share.persister.class.name` disables persistence, a write succeeds without storing anything. The
 //! simulator test `share_groups_keep_their_promises` checks only the resulting deliveries.

@@ -10,9 +10,13 @@
 //! - A step adds a partition to a member's assignment only if no other member is assigned it or is revoking
 //!   it. `GroupUpdate::reconcile` asserts it in debug builds, and
 //!   `a_partition_belongs_to_one_member_whatever_fails` tests it.
-//! - A member that must revoke partitions keeps its member epoch, and gets no new partition, until one of its
-//!   requests lists its owned partitions without them. A heartbeat that omits the list confirms nothing. That
-//!   test does not check this.
+//! - While a member is revoking partitions, a step neither changes its member epoch nor adds a partition. A
+//!   step ends the revocation only if the request lists the owned partitions without them, because the member
+//!   may consume them until then. A heartbeat that omits the list confirms nothing. That test does not check
+//!   this.
+//!
+//! Leaving is not a step. It frees the partitions that the member is revoking without a confirmation, even
+//! when a static member leaves temporarily (member epoch -2).
 
 use base::uuid::Uuid;
 use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;

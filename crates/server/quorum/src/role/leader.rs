@@ -7,8 +7,8 @@
 //!   `a_later_start_writes_the_voters_only_when_they_changed`.
 //! - Check quorum: the leader resigns if the voters that fetched in the last 1.5 fetch timeouts are not a
 //!   majority, so that clients do not wait for records that it cannot commit. It counts itself if it is a
-//!   voter, and checks four times per fetch timeout. Tested by
-//!   `a_leader_resigns_when_a_majority_stops_fetching`.
+//!   voter, and checks four times per fetch timeout. Its election counts as a fetch by every voter, to give
+//!   them time to find it. Tested by `a_leader_resigns_when_a_majority_stops_fetching`.
 
 use std::collections::BTreeMap;
 
