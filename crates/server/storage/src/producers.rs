@@ -10,6 +10,7 @@
 //! Invariant: a batch is applied to the state when it is staged, that is, when it gets its offsets and before
 //! it is written. The next batch is therefore checked against it even if both go into the same write. `end`
 //! (Kafka's `mapEndOffset`) is the offset after the last batch applied.
+//! `duplicates_get_their_original_offsets` tests that a staged batch counts for the sequence check.
 //!
 //! Idle producers expire from the state. After a restart or a truncation, it can also be incomplete:
 //! - A snapshot has only each producer's last batch. A retry of one of the four before it is detected by

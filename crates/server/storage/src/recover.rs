@@ -7,7 +7,7 @@
 //!    power loss       from the recovery point's segment on, verify every batch and rebuild the indexes;
 //!                     truncate at the first invalid batch and remove all later segments
 //!    process crash    only the last segment's tail can be torn: scan its headers from the last index entry
-//!                     and verify the last batch; on any inconsistency, recover as after a power loss
+//!                     and verify the last batch; only a segment found inconsistent is recovered in full
 //! 4  derived state    truncate leader epochs and snapshots to the log end offset; load the latest
 //!                     producer snapshot and replay the batches after it
 //! ```
@@ -17,6 +17,12 @@
 //!   was checkpointed.
 //! - Full recovery leaves a segment with only complete batches that have valid CRCs and increasing offsets
 //!   (`a_torn_tail_is_truncated_at_every_byte`, `a_damaged_segment_ends_the_log`).
+//!
+//! After an unclean shutdown, an offset gap between a fully recovered segment and the next one also ends the
+//! log, because that segment may have lost its last batches (`a_hole_between_segments_ends_the_log`).
+//! Compaction leaves such gaps too, so the rule skips a log that has a cleaner checkpoint entry or is opened
+//! with `cleanup.policy=compact`. At startup the broker does not know the topic configs yet, so only the
+//! entry counts. A follower has none until its own cleaner has started on the log.
 //!
 //! Other segments are not scanned in full, so corruption in them can go unnoticed. Loading falls back to full
 //! recovery for a segment whose indexes fail the sanity check, for an active segment whose tail cannot be

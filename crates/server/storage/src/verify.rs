@@ -10,10 +10,12 @@
 //! if all of these hold, and otherwise as corruption (`every_planted_corruption_is_found`):
 //! - The log directory has no clean shutdown marker.
 //! - The batch is in the last segment, and is incomplete or fails its header or CRC check.
-//! - It extends to the end of the file, or the file holds only zeros from the batch's first byte on.
+//! - By its length field, it ends at or beyond the end of the file. A header that the end of the file cuts
+//!   short also counts, and so do only zeros from the batch's first byte on.
 //!
-//! The rule can err both ways. After a crash, real corruption of the last batch passes as residue, and
-//! unflushed data that a power loss damaged in any other way is reported as corruption.
+//! The rule can err both ways. After a crash, real corruption of the last batch passes as residue. So does an
+//! earlier batch of the last segment whose corrupt length field reaches the end of the file, even if valid
+//! batches follow it. Unflushed data that a power loss damaged in any other way is reported as corruption.
 //!
 //! A segment's scan stops at the first batch with an invalid length, header, CRC or offset, so later invalid
 //! batches in that segment are not reported.

@@ -3,9 +3,10 @@
 //! With transaction version 2 (KIP-890), ending a transaction bumps the producer epoch. A retry of the EndTxn
 //! does not bump it again.
 //!
-//! Invariant: once a version 2 EndTxn has ended a transaction, a delayed duplicate of it cannot end a later
-//! one, because its epoch is stale. The test `the_next_transaction_waits_until_the_previous_one_completes`
-//! checks this. Below version 2 the epoch stays the same, so a duplicate can end the next transaction.
+//! Invariant: with transaction version 2 (EndTxn version 5 and later), a delayed duplicate of the EndTxn that
+//! ended a transaction cannot end a later one, because its epoch is stale. The test
+//! `the_next_transaction_waits_until_the_previous_one_completes` checks this. With an older EndTxn version
+//! the epoch stays the same, so a duplicate can end the next transaction.
 
 use base::error_code::ErrorCode;
 use base::ids::ProducerId;

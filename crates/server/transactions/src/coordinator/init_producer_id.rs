@@ -119,7 +119,8 @@ impl TransactionCoordinator {
     }
 
     /// Returns the epoch before the last bump, if its holder may recover: the producer requested the bump, or
-    /// the bump ended a transaction with version 2 (which includes an abort by the coordinator).
+    /// the bump ended a transaction under transaction version 2 (KIP-890). That includes an abort by the
+    /// coordinator.
     fn last_epoch(&self, id: &TransactionalId, transaction: &Transaction) -> Option<ProducerEpoch> {
         let is_complete = matches!(transaction.state, State::CompleteCommit | State::CompleteAbort);
         if is_complete && transaction.version >= EPOCH_A_TRANSACTION {
