@@ -84,7 +84,8 @@ impl RemoteThreads {
                 self.key_prefix.clone(),
                 broker.node(),
                 config.ottla_backup_compacted_max_bytes,
-            );
+            )
+            .with_interval_ms(config.ottla_backup_interval_ms);
             let target = Target::take(&mut client.clone()).map_err(io::Error::other)?;
             self.runtime.spawn(back_up(backup, target, Duration::from_millis(interval_ms), broker.clone()));
         }

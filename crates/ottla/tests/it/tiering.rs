@@ -1,6 +1,7 @@
 //! Tiered storage on real processes, with a directory or MinIO as the store.
 
 mod restore;
+mod restore_safety;
 
 use std::collections::BTreeMap;
 use std::fs;

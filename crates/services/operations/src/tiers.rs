@@ -5,7 +5,10 @@ mod backup_format;
 mod compacted;
 mod configs;
 mod inventory;
+mod journal;
 mod restore;
+mod retrying_store;
+mod selection;
 mod store;
 
 use std::collections::BTreeMap;

@@ -195,7 +195,9 @@ async fn on_cluster(command: Command, session: &Session, output: &Output) -> Res
         Command::Connector(command) => return connector::run(command, session, output).await,
         command => command,
     };
-    profile::check_reachable(session.target()).await?;
+    if !matches!(&command, Command::Restore(restore) if restore.verify) {
+        profile::check_reachable(session.target()).await?;
+    }
     match command {
         Command::Topic(command) => topic::run(command, session, output).await,
         Command::Group(command) => group::run(command, session, output).await,

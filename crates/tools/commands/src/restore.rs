@@ -21,12 +21,15 @@ pub(crate) struct Command {
     /// A setting in addition to those of the file; may be repeated
     #[arg(long = "override", value_name = "NAME=VALUE", value_parser = crate::pair)]
     overrides: Vec<(String, String)>,
-    /// The backup to restore [default: the newest]
+    /// The backup to restore [default: the latest, unless the store has backups of unrelated clusters]
     #[arg(long, value_name = "ID", allow_hyphen_values = true, value_parser = topic_id)]
     from: Option<TopicId>,
     /// Only show what the store holds
     #[arg(long)]
     dry_run: bool,
+    /// Read and check every object that a restore needs. Needs no cluster, and changes nothing
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) verify: bool,
 }
 
 fn topic_id(text: &str) -> Result<TopicId, String> {
@@ -34,27 +37,30 @@ fn topic_id(text: &str) -> Result<TopicId, String> {
 }
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
-    let settings = settings(&command)?;
+    let (settings, backup_interval_ms) = settings(&command)?;
     let store = ObjectStorage::open(&settings, tokio::runtime::Handle::current())
         .map_err(|error| Error::invalid(error.to_string()))?;
-    let plan = Restore::plan(session.admin().await?, store, &settings, command.from).await?;
+    let cluster = (!command.verify).then_some(session);
+    let plan = Restore::plan(cluster, store, &settings, command.from, backup_interval_ms).await?;
     if command.dry_run {
         return output.print(plan.to_json(), describe);
     }
-    output.confirm(
-        "The cluster that wrote the store must be gone: two clusters delete each other's objects. Restore?",
-    )?;
-    let report = plan.execute(session, |step| eprintln!("{}", printable(step, false))).await?;
+    let progress = |step: &str| eprintln!("{}", printable(step, false));
+    let (report, verdict) = if command.verify {
+        (plan.verify(progress).await?, "A restore would be incomplete")
+    } else {
+        output.confirm(
+            "The cluster that wrote the store must be gone: two clusters delete each other's objects. Restore?",
+        )?;
+        (plan.execute(session, progress).await?, "The restore is incomplete")
+    };
     let problems = strings(&report["problems"]).count();
     output.print(report, describe)?;
-    if problems == 0 {
-        Ok(())
-    } else {
-        Err(Error::invalid(format!("The restore is incomplete. Problems: {problems}.")))
-    }
+    if problems == 0 { Ok(()) } else { Err(Error::invalid(format!("{verdict}. Problems: {problems}."))) }
 }
 
-fn settings(command: &Command) -> Result<RemoteSettings> {
+/// Returns the store's settings, and the interval of backups.
+fn settings(command: &Command) -> Result<(RemoteSettings, i64)> {
     let invalid = |error: &dyn std::fmt::Display| Error::invalid(error.to_string());
     let mut given = match &command.file {
         Some(file) => properties::read(&std::fs::read(file).map_err(crate::io_error(file))?)
@@ -66,11 +72,12 @@ fn settings(command: &Command) -> Result<RemoteSettings> {
     // Only the configs of tiered storage matter here; the file need not describe a node of this machine.
     let own = given
         .iter()
-        .filter(|(name, _)| name.starts_with("remote.log."))
+        .filter(|(name, _)| name.starts_with("remote.log.") || *name == "ottla.backup.interval.ms")
         .map(|(name, value)| (name.clone(), value.clone()));
     let node =
         NodeConfig::parse(NodeConfig::without_file(".", own.collect())).map_err(|error| invalid(&error))?;
-    RemoteSettings::parse(&node.broker, &given).map_err(|error| invalid(&error))
+    let settings = RemoteSettings::parse(&node.broker, &given).map_err(|error| invalid(&error))?;
+    Ok((settings, node.broker.ottla_backup_interval_ms))
 }
 
 fn describe(report: &Json) -> String {

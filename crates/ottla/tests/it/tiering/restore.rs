@@ -11,11 +11,11 @@ fn cluster(store: &Path) -> Rig {
     Rig::new(1, 3, &format!("{SETTINGS} {AUTHORIZER} rsm.config.storage.root={} ottla.backup.interval.ms=300 min.insync.replicas=2", store.display())).started()
 }
 
-fn restore(rig: &Rig, flags: &str) -> (bool, String) {
+pub(super) fn restore(rig: &Rig, flags: &str) -> (bool, String) {
     ottla(&format!("restore {} {flags} -b {}", rig.file(1), rig.address(1)))
 }
 
-fn put(address: &str, topic: &str, records: impl IntoIterator<Item = (String, String)>) {
+pub(super) fn put(address: &str, topic: &str, records: impl IntoIterator<Item = (String, String)>) {
     block_on(async {
         let producer = Producer::builder(address).build().await.unwrap();
         for (key, value) in records {
@@ -29,12 +29,12 @@ fn put(address: &str, topic: &str, records: impl IntoIterator<Item = (String, St
     });
 }
 
-fn all(address: &str, topic: &str, partition: i32) -> Records {
+pub(super) fn all(address: &str, topic: &str, partition: i32) -> Records {
     read_for(address, topic, (partition, None), IsolationLevel::ReadUncommitted, Duration::from_secs(90))
 }
 
 /// Waits for a backup that began after now.
-fn await_backup(store: &Path) {
+pub(super) fn await_backup(store: &Path) {
     let now = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
     let time = |path: PathBuf| {
         serde_json::from_slice::<Value>(&fs::read(path).ok()?).ok()?["cluster"]["time"].as_i64()

@@ -186,11 +186,41 @@ impl Context {
         Ok(())
     }
 
+    async fn former_log_start(&self, replica: &Replica) -> Result<Option<Offset>, StoreError> {
+        let key = replica.partition().log_start_key(&self.tiers.settings.key_prefix);
+        let bytes = match self.tiers.store.get(&key, None).await {
+            Err(StoreError::NotFound(_)) => return Ok(None),
+            bytes => bytes?,
+        };
+        let offset = str::from_utf8(&bytes).ok().and_then(|text| text.parse().ok());
+        let offset = offset.filter(|offset| (0..i64::MAX / 2).contains(offset)).map(Offset);
+        offset.map(Some).ok_or_else(|| StoreError::Unusable { key, reason: "it holds no offset".to_owned() })
+    }
+
+    /// Restarts an empty log at its former log start offset, so that no offset is used twice.
+    async fn restore_empty(&self, replica: &Replica, offset: Offset) -> Result<(), Failure> {
+        let (own, broker) = (replica.clone(), self.broker.clone());
+        let begin = move |log: &mut storage::log::Log, now| {
+            let ends = log.ends();
+            if own.check_leads(&broker).is_ok() && ends.log_start == ends.log_end && ends.log_end < offset {
+                log.truncate_fully_and_start_at(offset, now)?;
+                log.begin_epoch(own.epoch);
+            }
+            Ok(())
+        };
+        replica.visit(begin).await?;
+        replica.shared().wake_all();
+        Ok(())
+    }
+
     /// Restarts an empty log after its remote segments, and aborts the transactions that are open there,
     /// because their outcome is lost.
     async fn restore(&self, replica: &Replica) -> Result<(), Failure> {
         let ends = replica.shared().reader().ends();
         if ends.log_start == ends.log_end {
+            if let Some(offset) = self.former_log_start(replica).await? {
+                return self.restore_empty(replica, offset).await;
+            }
             let complete: Vec<_> =
                 self.list_unknown(replica).await?.into_iter().filter_map(|unknown| unknown.segment).collect();
             self.record(&complete, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;

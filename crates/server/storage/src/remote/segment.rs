@@ -92,6 +92,12 @@ impl RemotePartition {
     pub fn folder(&self, prefix: &str) -> String {
         format!("{prefix}{}-{}/{}/", self.topic, self.topic_id.0, self.index.0)
     }
+
+    /// The key of an object that exists during a restore if no stored segment reaches the partition's former log start
+    /// offset. It holds that offset in decimal, and the partition continues there.
+    pub fn log_start_key(&self, prefix: &str) -> String {
+        format!("{}log-start", self.folder(prefix))
+    }
 }
 
 impl RemoteSegment {

@@ -8,16 +8,19 @@ use base::ids::NodeId;
 use client::admin::acl::AclFilter;
 use client::admin::{ConfigEntry, ConfigSource, GroupType, OffsetSpec, ResourceType, TopicDescription};
 use client::{Admin, TopicPartition};
-use storage::remote::{RemoteStore, StoreError};
+use storage::remote::{RemoteStore, StoreError, StoredObject};
 
 use super::backup_format::{Cluster, Configs, Folder, Group, Partition, Topic};
 use super::compacted::Place;
 use super::store::ObjectStorage;
-use super::{configs, describe, incarnation, value};
+use super::{configs, describe, incarnation, journal, value};
 use crate::{Error, ErrorKind, Result, Session, access, time};
 
 /// A piece that no backup names is deleted after this long. Another broker may be about to name it.
 const UNUSED_MS: i64 = 600_000;
+
+/// How many generations of a backup are kept.
+const GENERATIONS: usize = 5;
 
 /// The backup task of one broker. Only the live broker with the lowest id writes.
 pub struct Backup {
@@ -25,12 +28,19 @@ pub struct Backup {
     prefix: String,
     broker: NodeId,
     compacted_max_bytes: i64,
+    interval_ms: i64,
 }
 
 impl Backup {
     /// `compacted_max_bytes` is the largest partition of a compacted topic that is saved.
     pub fn new(store: ObjectStorage, prefix: String, broker: NodeId, compacted_max_bytes: i64) -> Self {
-        Self { store, prefix, broker, compacted_max_bytes }
+        Self { store, prefix, broker, compacted_max_bytes, interval_ms: 0 }
+    }
+
+    /// Records the time between two backups, from which a restore learns how long a running cluster can be silent.
+    #[must_use]
+    pub fn with_interval_ms(self, interval_ms: i64) -> Self {
+        Self { interval_ms, ..self }
     }
 
     /// Saves the cluster, if that is this broker's turn and a topic was ever tiered. Returns what was left out.
@@ -46,10 +56,12 @@ impl Backup {
         let Some(folder) = incarnation(&topics).map(|id| Folder::of(&self.prefix, id)) else {
             return Ok(Vec::new());
         };
+        let (topics, tombstone_retention_ms) = saved_topics(admin, topics).await?;
         let mut cluster = Cluster {
             cluster_id: described.cluster_id.to_string(),
             time,
-            topics: saved_topics(admin, topics).await?,
+            interval_ms: self.interval_ms,
+            topics,
             ..Cluster::default()
         };
         if cluster.topics.values().any(|topic| topic.configs.contains_key(RESTORE)) {
@@ -60,30 +72,50 @@ impl Backup {
         save_rules(session, &mut cluster).await?;
         let previous = match folder.read(&self.store).await {
             Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => Cluster::default(),
-            read => read?,
+            read => read?.0,
         };
         let objects = self.store.list(&folder.0).await?;
         let mut left_out = save_offsets(admin, &mut cluster, &previous).await?;
         let stored = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
         left_out.extend(
-            self.save_compacted(session, &folder, (&mut cluster, &previous), &stored, &brokers).await?,
+            self.save_compacted(
+                session,
+                &folder,
+                (&mut cluster, &previous),
+                (&stored, &tombstone_retention_ms),
+                &brokers,
+            )
+            .await?,
         );
         folder.write(&self.store, &cluster).await?;
-        let mut used = BTreeSet::from([folder.cluster_key()]);
-        for (topic, (index, partition)) in cluster
-            .topics
-            .values()
-            .flat_map(|topic| topic.partitions.iter().enumerate().map(move |one| (topic, one)))
-        {
-            used.extend(partition.pieces.iter().map(|piece| folder.piece_key(&topic.id, index, piece)));
+        self.delete_unused(&folder, &cluster, &objects).await?;
+        Ok(left_out)
+    }
+
+    /// Deletes the oldest generations, and the pieces that no other needs. `objects` was listed before `latest` was written.
+    async fn delete_unused(&self, folder: &Folder, latest: &Cluster, objects: &[StoredObject]) -> Result<()> {
+        let mut used =
+            BTreeSet::from_iter(folder.pieces_of(latest).into_iter().chain([folder.cluster_key()]));
+        for (age, key) in folder.generations(objects).into_iter().enumerate() {
+            match if age + 1 < GENERATIONS {
+                Some(Folder::read_file(&self.store, key.clone()).await)
+            } else {
+                None
+            } {
+                Some(Ok(earlier)) => used.extend(folder.pieces_of(&earlier)),
+                Some(Err(StoreError::NotFound(_) | StoreError::Unusable { .. })) => {}
+                Some(Err(error)) => return Err(error.into()),
+                None => self.store.delete(&key).await?,
+            }
+            used.insert(key);
         }
         for object in objects
             .iter()
-            .filter(|object| !used.contains(&object.key) && object.modified.0 < time - UNUSED_MS)
+            .filter(|object| !used.contains(&object.key) && object.modified.0 < latest.time - UNUSED_MS)
         {
             self.store.delete(&object.key).await?;
         }
-        Ok(left_out)
+        Ok(())
     }
 
     async fn save_compacted(
@@ -91,7 +123,7 @@ impl Backup {
         session: &Session,
         folder: &Folder,
         (cluster, previous): (&mut Cluster, &Cluster),
-        stored: &BTreeMap<&str, u64>,
+        (stored, tombstone_retention_ms): (&BTreeMap<&str, u64>, &BTreeMap<String, i64>),
         brokers: &BTreeSet<NodeId>,
     ) -> Result<Vec<String>> {
         let (mut left_out, mut too_large) = (Vec::new(), BTreeSet::new());
@@ -128,9 +160,10 @@ impl Backup {
                 if let Some(before) = before.and_then(|before| before.partitions.get(index)).filter(is_intact)
                 {
                     (partition.pieces, partition.base) = (before.pieces.clone(), before.base);
+                    partition.complete_at = before.complete_at;
                 }
                 let mut updated = partition.clone();
-                match place.save(session, &mut updated).await {
+                match place.save(session, &mut updated, cluster.time, tombstone_retention_ms[name]).await {
                     Ok(()) => *partition = updated,
                     Err(error) => left_out.push(format!("new records of {name}-{index}: {error}")),
                 }
@@ -140,9 +173,20 @@ impl Backup {
     }
 }
 
-async fn saved_topics(admin: &Admin, mut topics: Vec<TopicDescription>) -> Result<BTreeMap<String, Topic>> {
-    topics.retain(|topic| !topic.internal && *topic.name != *METADATA_TOPIC);
+/// Returns the topics, and the `delete.retention.ms` of each.
+async fn saved_topics(
+    admin: &Admin,
+    mut topics: Vec<TopicDescription>,
+) -> Result<(BTreeMap<String, Topic>, BTreeMap<String, i64>)> {
+    topics.retain(|topic| !topic.internal && ![METADATA_TOPIC, journal::TOPIC].contains(&&*topic.name));
     let configs = configs(admin, ResourceType::Topic, topics.iter().map(|topic| &*topic.name)).await?;
+    let tombstone_retention = |(topic, configs): (&TopicDescription, &Vec<ConfigEntry>)| {
+        (
+            topic.name.to_string(),
+            value(configs, "delete.retention.ms").and_then(|ms| ms.parse().ok()).unwrap_or(0),
+        )
+    };
+    let tombstone_retention_ms = topics.iter().zip(&configs).map(tombstone_retention).collect();
     let saved = topics.iter().zip(configs).map(|(topic, configs)| {
         let mut own = overrides(&configs, ConfigSource::DynamicTopic);
         // The next cluster may have other defaults, with which it would delete restored records.
@@ -174,7 +218,7 @@ async fn saved_topics(admin: &Admin, mut topics: Vec<TopicDescription>) -> Resul
         };
         (topic.name.to_string(), saved)
     });
-    Ok(saved.collect())
+    Ok((saved.collect(), tombstone_retention_ms))
 }
 
 /// The configs that were set at one level. Throttles belong to a reassignment of this cluster.
@@ -234,7 +278,9 @@ async fn save_groups(admin: &Admin, cluster: &mut Cluster) -> Result<()> {
             id,
             false,
             rows.map(|rows| {
-                rows.into_iter().map(|(partition, committed)| row(partition, committed.offset)).collect()
+                rows.into_iter()
+                    .map(|(partition, committed)| (row(partition, committed.offset), None))
+                    .collect()
             }),
         )
     });
@@ -244,13 +290,20 @@ async fn save_groups(admin: &Admin, cluster: &mut Cluster) -> Result<()> {
             id,
             true,
             rows.map(|rows| {
-                rows.into_iter().map(|(partition, start, _)| row(partition, start)).collect::<Vec<_>>()
+                rows.into_iter()
+                    .map(|(partition, start, lag)| (row(partition, start), lag))
+                    .collect::<Vec<_>>()
             }),
         )
     });
     for (id, is_share, offsets) in consumers.chain(shares) {
         match offsets.map_err(Error::from) {
-            Ok(offsets) if !offsets.is_empty() => _ = cluster.groups.insert(id, Group { is_share, offsets }),
+            Ok(rows) if !rows.is_empty() => {
+                let (offsets, lags) = rows.into_iter().unzip();
+                cluster
+                    .groups
+                    .insert(id, Group { is_share, offsets, lags: if is_share { lags } else { Vec::new() } });
+            }
             Err(error) if error.kind != ErrorKind::NotFound => {
                 return Err(error.at(format_args!("group {id}")));
             }

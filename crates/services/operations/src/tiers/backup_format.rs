@@ -2,23 +2,25 @@
 //!
 //! ```text
 //! <key.prefix>ottla-backup/<incarnation>/cluster.json                              {"format": 1, "crc32c": …, "cluster": {…}}
+//! <key.prefix>ottla-backup/<incarnation>/cluster-<time>.json                       the last generations of that file
 //! <key.prefix>ottla-backup/<incarnation>/<topic id>/<partition>-<from>-<to>-<crc>.jsonl   records of a compacted topic, as an export
 //! ```
 //! Each incarnation of a cluster has its own folder, so a new cluster never overwrites the backup that it is restored from.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::TopicId;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
-use storage::remote::{RemoteStore, StoreError};
+use storage::remote::{RemoteStore, StoreError, StoredObject};
 use wire::crc::crc32c;
 
 use crate::{Error, Result};
 
 const FORMAT: u32 = 1;
-const FOLDER: &str = "ottla-backup/";
+pub(super) const FOLDER: &str = "ottla-backup/";
 const FILE: &str = "cluster.json";
 
 pub(super) type Configs = BTreeMap<String, String>;
@@ -28,6 +30,9 @@ pub(super) struct Cluster {
     pub(super) cluster_id: String,
     /// When the backup began, in milliseconds since 1970.
     pub(super) time: i64,
+    /// The time between two backups; 0 if an earlier release wrote this one.
+    #[serde(default)]
+    pub(super) interval_ms: i64,
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) group_configs: BTreeMap<String, Configs>,
@@ -58,6 +63,16 @@ pub(super) struct Partition {
     /// How many of the pieces the last complete copy wrote.
     #[serde(default)]
     pub(super) base: usize,
+    /// When the pieces last had every record, in milliseconds since 1970; 0 if an earlier release wrote them.
+    #[serde(default)]
+    pub(super) complete_at: i64,
+}
+
+impl Partition {
+    /// Returns whether the records of a compacted partition were left out.
+    pub(super) fn lacks_records(&self) -> bool {
+        self.pieces.is_empty() && self.start < self.end
+    }
 }
 
 /// The records of the offsets `from..to`.
@@ -74,6 +89,9 @@ pub(super) struct Group {
     pub(super) is_share: bool,
     /// Each with its topic and partition.
     pub(super) offsets: Vec<(String, i32, i64)>,
+    /// Of a share group: how many records after each start offset were not completed, if that was known.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) lags: Vec<Option<i64>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -95,13 +113,8 @@ impl Folder {
 
     /// The incarnation whose backup has this key.
     pub(super) fn incarnation(prefix: &str, key: &str) -> Option<TopicId> {
-        key.strip_prefix(prefix)?
-            .strip_prefix(FOLDER)?
-            .strip_suffix(FILE)?
-            .strip_suffix('/')?
-            .parse()
-            .ok()
-            .map(TopicId)
+        let (id, file) = key.strip_prefix(prefix)?.strip_prefix(FOLDER)?.split_once('/')?;
+        id.parse().ok().map(TopicId).filter(|_| file == FILE || generation_time(file).is_some())
     }
 
     pub(super) fn cluster_key(&self) -> String {
@@ -112,8 +125,36 @@ impl Folder {
         format!("{}{topic_id}/{partition}-{}-{}-{:08x}.jsonl", self.0, piece.from, piece.to, piece.crc32c)
     }
 
-    pub(super) async fn read(&self, store: &dyn RemoteStore) -> Result<Cluster, StoreError> {
-        let key = self.cluster_key();
+    fn generation_key(&self, time: i64) -> String {
+        format!("{}cluster-{time}.json", self.0)
+    }
+
+    /// Returns the keys of the generations in a listing, newest first.
+    pub(super) fn generations(&self, objects: &[StoredObject]) -> Vec<String> {
+        let time = |object: &StoredObject| generation_time(object.key.strip_prefix(&self.0)?);
+        let times: BTreeSet<i64> = objects.iter().filter_map(time).collect();
+        times.into_iter().rev().map(|time| self.generation_key(time)).collect()
+    }
+
+    /// Reads the backup, or else its newest readable generation. Also returns why it had to fall back.
+    pub(super) async fn read(
+        &self,
+        store: &dyn RemoteStore,
+    ) -> Result<(Cluster, Option<StoreError>), StoreError> {
+        let damage = match Self::read_file(store, self.cluster_key()).await {
+            Err(damage @ (StoreError::NotFound(_) | StoreError::Unusable { .. })) => damage,
+            read => return Ok((read?, None)),
+        };
+        for key in self.generations(&store.list(&self.0).await?) {
+            match Self::read_file(store, key).await {
+                Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => {}
+                read => return Ok((read?, Some(damage))),
+            }
+        }
+        Err(damage)
+    }
+
+    pub(super) async fn read_file(store: &dyn RemoteStore, key: String) -> Result<Cluster, StoreError> {
         let bytes = store.get(&key, None).await?;
         let parse = || {
             let Envelope { format, crc32c: stored, cluster } =
@@ -131,9 +172,26 @@ impl Folder {
 
     pub(super) async fn write(&self, store: &dyn RemoteStore, cluster: &Cluster) -> Result<()> {
         let invalid = |error: serde_json::Error| Error::invalid(error.to_string());
-        let cluster = serde_json::value::to_raw_value(cluster).map_err(invalid)?;
+        let (time, cluster) = (cluster.time, serde_json::value::to_raw_value(cluster).map_err(invalid)?);
         let envelope =
             Envelope { format: FORMAT, crc32c: crc32c(cluster.get().as_bytes()), cluster: &cluster };
-        Ok(store.put(&self.cluster_key(), serde_json::to_vec(&envelope).map_err(invalid)?.into()).await?)
+        let bytes = Bytes::from(serde_json::to_vec(&envelope).map_err(invalid)?);
+        store.put(&self.generation_key(time), bytes.clone()).await?;
+        Ok(store.put(&self.cluster_key(), bytes).await?)
     }
+
+    /// Returns the keys of the pieces that a backup needs.
+    pub(super) fn pieces_of(&self, cluster: &Cluster) -> Vec<String> {
+        let mut keys = Vec::new();
+        for topic in cluster.topics.values() {
+            for (index, partition) in topic.partitions.iter().enumerate() {
+                keys.extend(partition.pieces.iter().map(|piece| self.piece_key(&topic.id, index, piece)));
+            }
+        }
+        keys
+    }
+}
+
+fn generation_time(file: &str) -> Option<i64> {
+    file.strip_prefix("cluster-")?.strip_suffix(".json")?.parse().ok()
 }

@@ -5,12 +5,13 @@ use client::admin::{ConfigChange, ConfigEntry};
 use super::backup_format::Configs;
 use super::inventory::Extent;
 
-/// Lets a compacted topic take its saved records with their timestamps. No operator chooses these limits, so they also show that a
+/// Lets a compacted topic take its saved records with their timestamps, uncompressed. No operator chooses these limits, so they also show that a
 /// restore was interrupted.
-pub(super) const WHILE_WRITING: [(&str, &str); 3] = [
+pub(super) const WHILE_WRITING: [(&str, &str); 4] = [
     ("message.timestamp.before.max.ms", "9223372036854775806"),
     ("message.timestamp.after.max.ms", "9223372036854775806"),
     ("message.timestamp.type", "CreateTime"),
+    ("max.message.bytes", "2147483646"),
 ];
 
 fn value<'a>(present: &'a [ConfigEntry], name: &str) -> Option<&'a str> {

@@ -1,6 +1,6 @@
 //! What a store holds: backups, and the complete segments of each partition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use base::config::remote::RemoteSettings;
 use base::ids::{Offset, TopicId};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use storage::remote::{
-    Manifest, ObjectKind, ObjectName, RemoteLog, RemotePartition, RemoteStart, RemoteStore, SegmentIndexes,
-    StoreError,
+    Manifest, ObjectKind, ObjectName, RemoteLog, RemotePartition, RemoteSegment, RemoteStart, RemoteStore,
+    SegmentIndexes, StoreError,
 };
 
 use super::backup_format::Folder;
@@ -20,8 +20,10 @@ const CONCURRENCY: usize = 32;
 /// A listing of the store.
 #[derive(Default)]
 pub(super) struct Inventory {
-    pub(super) backups: Vec<TopicId>,
+    pub(super) backups: BTreeSet<TopicId>,
     pub(super) topics: BTreeMap<(Arc<str>, TopicId), StoredTopic>,
+    /// The manifests whose log or indexes are missing. A manifest is stored last and deleted first.
+    pub(super) incomplete: Vec<ObjectName>,
 }
 
 #[derive(Default)]
@@ -41,6 +43,7 @@ pub(super) struct Extent {
     /// The size and the largest timestamp of the first segment with records.
     pub(super) oldest: Option<(u64, i64)>,
     pub(super) leader_epoch: i32,
+    pub(super) segments: Vec<Arc<RemoteSegment>>,
 }
 
 impl Inventory {
@@ -56,9 +59,11 @@ impl Inventory {
             .filter_map(|object| Some((ObjectName::parse(prefix, &object.key)?, object)))
             .collect();
         named.iter().for_each(|(name, _)| *counts.entry(name.id).or_insert(0) += 1);
-        for (name, object) in named.into_iter().filter(|(name, _)| {
-            name.kind == ObjectKind::Manifest && counts[&name.id] == ObjectKind::ALL.len()
-        }) {
+        for (name, object) in named.into_iter().filter(|(name, _)| name.kind == ObjectKind::Manifest) {
+            if counts[&name.id] < ObjectKind::ALL.len() {
+                inventory.incomplete.push(name);
+                continue;
+            }
             let topic =
                 inventory.topics.entry((name.partition.topic.clone(), name.partition.topic_id)).or_default();
             topic.modified = topic.modified.max(object.modified.0);
@@ -103,6 +108,7 @@ impl StoredTopic {
                     .find(|span| span.segment.size > 0)
                     .map(|span| (span.size(), span.segment.max_timestamp)),
                 leader_epoch: newest.last_epoch().0,
+                segments: spans.iter().map(|span| span.segment.clone()).collect(),
             };
             extents.insert(partition.index.0 as usize, extent);
         }

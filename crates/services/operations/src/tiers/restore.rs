@@ -1,22 +1,31 @@
 //! Rebuilds a cluster from the store. Tiered topics get their former ids, so their objects stay where they are.
 //!
-//! Invariant: nothing that the cluster already has is replaced, so an interrupted restore can be run again.
+//! Invariant: another run replaces nothing that the cluster has, and repeats no step that the journal lists. So it finishes an
+//! interrupted restore, and undoes no later change.
 
-use std::collections::BTreeMap;
+mod groups_and_rules;
+mod plan;
+mod report;
+mod verify;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use base::config::remote::{self, RESTORE, RemoteSettings};
-use base::ids::{LeaderEpoch, ProducerId, TopicId};
-use client::admin::{ConfigChange, NewTopic, OffsetSpec, ResourceType, TopicDescription};
+use base::ids::{LeaderEpoch, PartitionIndex, ProducerId, TopicId};
+use client::admin::{ConfigChange, ConfigEntry, NewTopic, OffsetSpec, ResourceType, TopicDescription};
 use client::{Admin, Offset, TopicPartition};
-use serde_json::{Value as Json, json};
-use storage::remote::StoreError;
+use serde_json::Value as Json;
+use storage::remote::{RemotePartition, RemoteStore};
 
-use super::backup_format::{Cluster, Configs, Folder, Group, Topic};
+use super::backup_format::{Cluster, Folder, Topic};
 use super::compacted::Place;
-use super::inventory::{Extent, Inventory};
-use super::store::ObjectStorage;
-use super::{configs, describe, incarnation, status_of};
+use super::inventory::Extent;
+use super::journal::{Journal, JournalWriter};
+use super::retrying_store::RetryingStore;
+use super::selection::{self, Heartbeat};
+use super::{configs, describe, status_of};
 use crate::records::Writer;
 use crate::{Error, Result, Session, access, time};
 
@@ -30,19 +39,28 @@ const FAILURE_PATIENCE: Duration = Duration::from_secs(60);
 /// How long no partition may finish.
 const STALL_PATIENCE: Duration = Duration::from_secs(1800);
 
+const NOT_SAVED: &str = "its records were not saved; see ottla.backup.compacted.max.bytes";
+
 /// What a restore will do.
 pub struct Restore {
-    store: ObjectStorage,
+    store: RetryingStore,
+    settings: RemoteSettings,
     folder: Option<(TopicId, Folder)>,
     saved: Cluster,
     /// The stored partitions of each tiered topic.
     extents: BTreeMap<String, BTreeMap<usize, Extent>>,
+    /// The tiered topics that a damaged object keeps from being restored.
+    unreadable: BTreeSet<String>,
+    /// The other clusters that have a backup in the store.
+    others: Vec<Heartbeat>,
+    journal: Journal,
     notes: Vec<String>,
+    problems: Vec<String>,
 }
 
 /// How the former offsets of a partition map to its present ones.
 enum Offsets {
-    Same(std::ops::Range<i64>),
+    Same(Range<i64>),
     /// The former offset of each record.
     Renumbered(Vec<i64>),
 }
@@ -51,7 +69,7 @@ enum Offsets {
 #[derive(Default)]
 struct Outcome {
     partitions: BTreeMap<(String, usize), Offsets>,
-    /// Tiered topics that this run did not restore: what follows their stored records is not abort markers.
+    /// Topics whose segments this run did not restore: what follows their stored records is not abort markers.
     already_open: Vec<String>,
     notes: Vec<String>,
     problems: Vec<String>,
@@ -59,99 +77,6 @@ struct Outcome {
 }
 
 impl Restore {
-    /// Reads the store. `from` chooses a backup; the default is the newest of another cluster.
-    ///
-    /// # Errors
-    /// The store is unavailable, has nothing to restore, or has an unusable object.
-    pub async fn plan(
-        admin: &Admin,
-        store: ObjectStorage,
-        settings: &RemoteSettings,
-        from: Option<TopicId>,
-    ) -> Result<Self> {
-        let (prefix, present) = (&settings.key_prefix, describe(admin, &[]).await?);
-        let (inventory, mut backups) = (Inventory::list(&store, prefix).await?, Vec::new());
-        for id in inventory
-            .backups
-            .iter()
-            .filter(|id| from.map_or(Some(**id) != incarnation(&present), |from| from == **id))
-        {
-            backups.push((Folder::of(prefix, *id).read(&store).await?, *id));
-        }
-        backups.sort_by_key(|(saved, _)| saved.time);
-        let (saved, id) = backups.pop().unzip();
-        if let (Some(from), None) = (from, id) {
-            return Err(Error::invalid(format!("The store has no backup {}.", from.0)));
-        }
-        let notes = backups.iter().map(|(older, id)| {
-            format!("--from {} would restore the older backup of {}.", id.0, time::format(older.time))
-        });
-        let (folder, notes) = (id.map(|id| (id, Folder::of(prefix, id))), notes.collect());
-        let mut plan =
-            Self { store, folder, saved: saved.unwrap_or_default(), extents: BTreeMap::new(), notes };
-        // Of several topics with one name, the latest comes last.
-        let mut stored: Vec<_> = inventory.topics.iter().collect();
-        stored.sort_by_key(|(_, topic)| topic.modified);
-        for ((name, id), topic) in stored {
-            let (id_text, name) = (id.0.to_string(), name.to_string());
-            let known = plan.saved.topics.get(&name).filter(|known| known.id == id_text);
-            let is_leftover = topic.modified < plan.saved.time && known.is_none_or(|known| !known.is_tiered);
-            if is_leftover || known.is_some_and(|known| known.is_compacted) {
-                plan.notes.push(format!("Objects of topic {name} ({id_text}) are ignored: it was deleted or not tiered at the time of the backup."));
-                continue;
-            }
-            if known.is_none() {
-                let is_own = present.iter().any(|topic| topic.id == *id);
-                if is_own && plan.saved.topics.contains_key(&name) {
-                    continue;
-                }
-                plan.notes.extend((!is_own).then(|| {
-                    format!("Topic {name} is in no backup: it gets unlimited retention and default configs.")
-                }));
-                let configs = [
-                    ("retention.ms", "-1"),
-                    ("retention.bytes", "-1"),
-                    ("local.retention.ms", "86400000"),
-                    ("cleanup.policy", "delete"),
-                ];
-                let configs =
-                    configs.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-                plan.saved.topics.insert(name.clone(), Topic { id: id_text, configs, ..Topic::default() });
-            }
-            let extents = topic
-                .extents(&plan.store, settings)
-                .await
-                .map_err(|error| match error {
-                    StoreError::Unusable { .. } => Error::invalid(format!("Nothing was changed: {error}. Repair the object, or delete it to restore without its segment.")),
-                    error => Error::from(error).at("Nothing was changed"),
-                })?;
-            let saved = plan.saved.topics.get_mut(&name).expect("it was added");
-            saved.is_tiered = true;
-            saved.partitions.resize(
-                saved.partitions.len().max(extents.keys().last().map_or(1, |last| last + 1)),
-                Default::default(),
-            );
-            plan.extents.insert(name, extents);
-        }
-        let brokers = admin.describe_cluster().await?.brokers.len();
-        if let Some(factor) = plan
-            .saved
-            .topics
-            .values()
-            .map(|topic| topic.replication_factor)
-            .max()
-            .filter(|factor| *factor > brokers)
-        {
-            plan.notes.push(format!("Topics had up to {factor} replicas, and get at most {brokers}. Start the other brokers first, or run `ottla cluster replicate {factor}` later."));
-        }
-        match plan.folder.is_none() && plan.saved.topics.is_empty() {
-            true => Err(Error::invalid(
-                "The store has no segments and no backup of another cluster. Check the bucket and rsm.config.key.prefix.",
-            )),
-            false => Ok(plan),
-        }
-    }
-
     /// What would be restored.
     pub fn to_json(&self) -> Json {
         self.report(None)
@@ -160,71 +85,99 @@ impl Restore {
     /// Restores everything that it can. The report lists the rest under `problems`.
     ///
     /// # Errors
-    /// The cluster is unavailable.
+    /// The cluster is unavailable, or another cluster still writes to the store.
     pub async fn execute(&self, session: &Session, progress: impl Fn(&str)) -> Result<Json> {
+        if !self.journal.has_begun(self.backup()) {
+            selection::check_all_stopped(&self.store, &self.settings.key_prefix, &self.others, &progress)
+                .await?;
+        }
         let (admin, mut outcome) = (session.admin().await?, Outcome::default());
-        let set = |configs: &Configs| {
-            configs
-                .iter()
-                .map(|(name, value)| (name.clone(), ConfigChange::Set(value.clone())))
-                .collect::<Vec<_>>()
-        };
-        if !self.saved.broker_configs.is_empty() {
-            let present = admin.describe_config(ResourceType::Broker, "", false).await?;
-            for change in set(&self.saved.broker_configs)
-                .into_iter()
-                .filter(|(name, _)| present.iter().all(|entry| entry.name != *name))
+        let journal = JournalWriter::begin(session, self.backup()).await?;
+        self.restore_broker_configs(admin, &journal, &mut outcome).await;
+        let mut closed = Vec::new();
+        for topic in self.create_topics(admin, &mut outcome).await? {
+            let (name, saved) = (topic.name.to_string(), &self.saved.topics[&*topic.name]);
+            if saved.is_tiered && is_closed(&admin.describe_config(ResourceType::Topic, &name, false).await?)
             {
-                outcome.note(
-                    format!("broker config {}", change.0),
-                    admin.alter_config(ResourceType::Broker, "", &[change]).await,
-                );
+                closed.push(topic);
+            } else if saved.is_compacted {
+                progress(&format!("writing the records of {name}"));
+                let written = self.write_compacted(session, &name, &journal, &mut outcome).await;
+                outcome.note(topic_step(&name), written);
+            } else {
+                let offsets =
+                    |index| ((name.clone(), index), Offsets::Same(self.restored_offsets(&name, index)));
+                outcome
+                    .partitions
+                    .extend((0..saved.partitions.len().min(topic.partitions.len())).map(offsets));
+                self.once(topic_step(&name), async { Ok(()) }, &journal, &mut outcome).await;
+                outcome.already_open.push(name);
             }
         }
-        let topics = self.create_topics(admin, &mut outcome).await?;
-        let (tiered, others): (Vec<_>, Vec<_>) =
-            topics.into_iter().partition(|topic| self.saved.topics[&*topic.name].is_tiered);
-        for topic in others.iter().filter(|topic| self.saved.topics[&*topic.name].is_compacted) {
-            progress(&format!("writing the records of {}", topic.name));
-            let written = self.write_compacted(session, &topic.name, &mut outcome).await;
-            outcome.note(format!("topic {}", topic.name), written);
-        }
-        let ready = self.await_partitions(admin, tiered, &mut outcome, &progress).await?;
-        for (id, configs) in &self.saved.group_configs {
-            outcome.note(
-                format!("configs of group {id}"),
-                admin.alter_config(ResourceType::Group, id, &set(configs)).await,
-            );
-        }
-        for (id, group) in &self.saved.groups {
-            let committed = commit(admin, id, group, &outcome.partitions).await;
-            outcome.groups += usize::from(committed.is_ok());
-            outcome.note(format!("offsets of group {id}"), committed);
-        }
-        for quota in &self.saved.quotas {
-            outcome.note(
-                format!("quota {quota}"),
-                access::set_quota(session, quota, quota["value"].as_f64()).await,
-            );
-        }
+        let ready = self.await_partitions(admin, closed, &mut outcome, &progress).await?;
+        self.restore_groups(admin, &journal, &mut outcome).await;
+        self.restore_quotas(session, &journal, &mut outcome).await?;
         for name in ready {
-            let opened = self.open(admin, &name, &mut outcome).await;
-            outcome.note(format!("topic {name}"), opened);
+            let opened = self.open(admin, &name, &journal, &mut outcome).await;
+            outcome.note(topic_step(&name), opened);
         }
         // Last, because they may take away this command's own rights.
         if !self.saved.acls.is_empty() {
-            outcome.note("ACLs".to_owned(), access::create_acls(session, &self.saved.acls).await);
+            self.once(
+                "ACLs".to_owned(),
+                access::create_acls(session, &self.saved.acls),
+                &journal,
+                &mut outcome,
+            )
+            .await;
         }
         Ok(self.report(Some(&outcome)))
     }
 
-    /// Lets a tiered topic take records, and retention begin.
-    async fn open(&self, admin: &Admin, name: &str, outcome: &mut Outcome) -> Result<()> {
-        let present = admin.describe_config(ResourceType::Topic, name, false).await?;
-        if !present.iter().any(|entry| entry.name == RESTORE && entry.value.is_some()) {
-            outcome.already_open.push(name.to_owned());
-            return Ok(());
+    fn backup(&self) -> Option<TopicId> {
+        self.folder.as_ref().map(|(id, _)| *id)
+    }
+
+    fn is_done(&self, step: &str) -> bool {
+        self.journal.get(self.backup(), step).is_some()
+    }
+
+    /// Returns the offsets with which a topic that is not compacted comes back. A tiered one never restarts below its saved log start.
+    fn restored_offsets(&self, name: &str, index: usize) -> Range<i64> {
+        let topic = &self.saved.topics[name];
+        let start = topic.partitions.get(index).filter(|_| topic.is_tiered).map_or(0, |saved| saved.start);
+        let stored = self
+            .extents
+            .get(name)
+            .and_then(|extents| extents.get(&index))
+            .map_or(0..0, |extent| extent.offsets.clone());
+        stored.start.max(start)..stored.end.max(start)
+    }
+
+    /// Returns the key and the offset of each object that tells a partition without records where to continue.
+    fn log_starts(&self, name: &str) -> Result<Vec<(String, i64)>> {
+        let (topic, mut starts) = (&self.saved.topics[name], Vec::new());
+        for index in 0..topic.partitions.len() {
+            let (offsets, partition) = (
+                self.restored_offsets(name, index),
+                RemotePartition::new(name.into(), id_of(name, topic)?, PartitionIndex(index as i32)),
+            );
+            if offsets.is_empty() && offsets.start > 0 {
+                starts.push((partition.log_start_key(&self.settings.key_prefix), offsets.start));
+            }
         }
+        Ok(starts)
+    }
+
+    /// Lets a tiered topic take records, and retention begin.
+    async fn open(
+        &self,
+        admin: &Admin,
+        name: &str,
+        journal: &JournalWriter,
+        outcome: &mut Outcome,
+    ) -> Result<()> {
+        let present = admin.describe_config(ResourceType::Topic, name, false).await?;
         let extents = self.extents.get(name).into_iter().flat_map(BTreeMap::values);
         let (lifted, mut changes) = configs::lift_retention(&present, extents, time::now_ms());
         changes.push((RESTORE.to_owned(), ConfigChange::Delete));
@@ -232,6 +185,10 @@ impl Restore {
         outcome.notes.extend(lifted.iter().map(|limit| {
             format!("Topic {name}: {limit} would delete restored records at once, so it is -1 now. Set it again if that is intended.")
         }));
+        journal.record(&topic_step(name), &[]).await?;
+        for (key, _) in self.log_starts(name)? {
+            self.store.delete(&key).await?;
+        }
         Ok(())
     }
 
@@ -241,7 +198,14 @@ impl Restore {
             (admin.list_topics(true).await?, admin.describe_cluster().await?.brokers.len());
         let producer_id = ProducerId(time::now_ms() * PRODUCER_IDS_PER_MS);
         let mut names = Vec::new();
-        for (name, topic) in &self.saved.topics {
+        for (name, topic) in self.saved.topics.iter().filter(|(name, _)| !self.unreadable.contains(*name)) {
+            let exists = present.iter().any(|other| **other == **name);
+            if !exists && self.is_done(&topic_step(name)) {
+                outcome
+                    .notes
+                    .push(format!("Topic {name} was restored before and deleted since. It stays deleted."));
+                continue;
+            }
             let mut new = NewTopic {
                 configs: topic.configs.clone(),
                 ..NewTopic::new(name).partitions(topic.partitions.len() as i32)
@@ -257,15 +221,15 @@ impl Restore {
                     self.extents.get(name).into_iter().flatten().map(|(_, extent)| extent.leader_epoch);
                 let epoch =
                     LeaderEpoch(epochs.fold(topic.leader_epoch, i32::max).saturating_add(EPOCH_MARGIN));
-                let id =
-                    TopicId(topic.id.parse().map_err(|_| {
-                        Error::invalid(format!("The backup has no valid id for topic {name}."))
-                    })?);
+                let id = id_of(name, topic)?;
+                for (key, offset) in self.log_starts(name)?.into_iter().filter(|_| !exists) {
+                    self.store.put(&key, offset.to_string().into()).await?;
+                }
                 new = new
                     .config("remote.storage.enable", "true")
                     .config(RESTORE, remote::Restore::new(id, epoch, producer_id).to_string());
             }
-            let created = match present.iter().any(|other| **other == **name) {
+            let created = match exists {
                 true => Ok(()),
                 false => admin
                     .create_topics(&[new], false)
@@ -274,7 +238,7 @@ impl Restore {
                     .try_for_each(|created| created.map(drop)),
             };
             names.extend(created.is_ok().then(|| name.clone()));
-            outcome.note(format!("topic {name}"), created);
+            outcome.note(topic_step(name), created);
         }
         // Another broker may not know a new topic yet.
         let deadline = Instant::now() + FAILURE_PATIENCE;
@@ -288,7 +252,7 @@ impl Restore {
             let saved = &self.saved.topics[&*topic.name];
             let is_other = (saved.is_tiered && topic.id.0.to_string() != saved.id)
                 || (saved.is_compacted && topic.partitions.len() != saved.partitions.len());
-            outcome.problems.extend(is_other.then(|| {
+            outcome.problems.extend((is_other && !self.is_done(&topic_step(&topic.name))).then(|| {
                 format!(
                     "topic {}: another topic has this name; delete that one and run the restore again",
                     topic.name
@@ -299,17 +263,28 @@ impl Restore {
         Ok(topics)
     }
 
-    async fn write_compacted(&self, session: &Session, name: &str, outcome: &mut Outcome) -> Result<()> {
+    async fn write_compacted(
+        &self,
+        session: &Session,
+        name: &str,
+        journal: &JournalWriter,
+        outcome: &mut Outcome,
+    ) -> Result<()> {
         let (Some((_, folder)), topic) = (&self.folder, &self.saved.topics[name]) else { return Ok(()) };
+        let (done, mut markers) = (self.journal.get(self.backup(), &topic_step(name)), Vec::new());
         for (index, partition) in topic.partitions.iter().enumerate() {
             let (place, key) = (
                 Place { store: &self.store, folder, topic: name, topic_id: &topic.id, index },
                 TopicPartition::new(name, index as i32),
             );
-            if partition.pieces.is_empty() && partition.start < partition.end {
-                return Err(Error::invalid(
-                    "its records were not saved; see ottla.backup.compacted.max.bytes",
-                ));
+            if partition.lacks_records() {
+                return Err(Error::invalid(NOT_SAVED));
+            }
+            if let Some(done) = done {
+                let mut offsets = vec![-1; done.get(index).copied().unwrap_or(0) as usize];
+                offsets.extend(place.restore(partition, None).await?);
+                outcome.partitions.insert((name.to_owned(), index), Offsets::Renumbered(offsets));
+                continue;
             }
             let listed =
                 session.admin().await?.list_offsets(&[(key.clone(), OffsetSpec::Latest)]).await?.remove(&key);
@@ -321,6 +296,7 @@ impl Restore {
                 None
             };
             let mut offsets = place.restore(partition, writer).await?;
+            markers.push(if is_unused { present } else { 0 });
             if is_unused {
                 offsets.splice(..0, std::iter::repeat_n(-1, present as usize));
             } else if present != offsets.len() as i64 {
@@ -330,6 +306,9 @@ impl Restore {
             }
             outcome.partitions.insert((name.to_owned(), index), Offsets::Renumbered(offsets));
         }
+        if done.is_some() {
+            return Ok(());
+        }
         let admin = session.admin().await?;
         let changes = configs::after_writing(
             &admin.describe_config(ResourceType::Topic, name, false).await?,
@@ -338,7 +317,7 @@ impl Restore {
         if !changes.is_empty() {
             admin.alter_config(ResourceType::Topic, name, &changes).await?;
         }
-        Ok(())
+        journal.record(&topic_step(name), &markers).await
     }
 
     /// Waits until all in-sync replicas continue after the stored records. Returns the topics where they do.
@@ -363,12 +342,13 @@ impl Restore {
                 for row in rows.clone().filter(|row| row["leads"] == true) {
                     let number = |field: &str| row[field].as_i64().unwrap_or(-1);
                     let index = number("partition") as usize;
-                    let end = self
-                        .extents
-                        .get(&name)
-                        .and_then(|extents| extents.get(&index))
-                        .map_or(0, |extent| extent.offsets.end);
-                    if number("last_stable") >= end {
+                    let end = self.restored_offsets(&name, index).end;
+                    // A partition without records has its high watermark before its followers have moved.
+                    let is_behind = |other: &Json| {
+                        other["partition"] == row["partition"]
+                            && other["log_end"].as_i64().is_some_and(|at| at < end)
+                    };
+                    if number("last_stable") >= end && !rows.clone().any(is_behind) {
                         done.insert(index, number("log_start")..number("last_stable"));
                     }
                 }
@@ -410,7 +390,7 @@ impl Restore {
         &self,
         admin: &Admin,
         name: &str,
-        partitions: &mut BTreeMap<usize, std::ops::Range<i64>>,
+        partitions: &mut BTreeMap<usize, Range<i64>>,
     ) -> Result<()> {
         for (index, offsets) in partitions {
             let start = self.saved.topics[name]
@@ -427,110 +407,25 @@ impl Restore {
         }
         Ok(())
     }
+}
 
-    fn report(&self, outcome: Option<&Outcome>) -> Json {
-        let (mut partitions, mut problems) =
-            (Vec::new(), outcome.map(|outcome| outcome.problems.clone()).unwrap_or_default());
-        for (name, topic) in &self.saved.topics {
-            for (index, saved) in topic.partitions.iter().enumerate() {
-                let extent = self
-                    .extents
-                    .get(name)
-                    .and_then(|extents| extents.get(&index))
-                    .cloned()
-                    .unwrap_or_default();
-                let saved_end = saved.pieces.last().map_or(0, |last| last.to);
-                let (source, offsets, bytes) = match () {
-                    () if topic.is_tiered => (
-                        "segments",
-                        extent.offsets.start.max(saved.start).min(extent.offsets.end)..extent.offsets.end,
-                        extent.bytes,
-                    ),
-                    () if topic.is_compacted => (
-                        "backup",
-                        saved.start.min(saved_end)..saved_end,
-                        saved.pieces.iter().map(|piece| piece.size as u64).sum(),
-                    ),
-                    () => ("nothing", 0..0, 0),
-                };
-                let done = outcome.map(|outcome| outcome.partitions.get(&(name.clone(), index)));
-                let aborted = match done {
-                    Some(Some(Offsets::Same(now)))
-                        if outcome.is_some_and(|outcome| !outcome.already_open.contains(name)) =>
-                    {
-                        Some(now.end - offsets.end)
-                    }
-                    _ => None,
-                };
-                problems.extend(extent.holes.iter().map(|hole| {
-                    format!(
-                        "{name}-{index}: the store lacks the offsets {} to {}; consumers stop there",
-                        hole.start,
-                        hole.end - 1
-                    )
-                }));
-                partitions.push(json!({
-                    "topic": name, "partition": index, "from": source, "start": offsets.start, "end": offsets.end, "bytes": bytes,
-                    "lost": (saved.end - offsets.end.max(saved.start)).max(0), "aborted": aborted,
-                    "restored": done.map(|done| done.is_some() || source == "nothing"),
-                }));
-            }
-        }
-        let notes: Vec<&String> =
-            self.notes.iter().chain(outcome.iter().flat_map(|outcome| &outcome.notes)).collect();
-        json!({
-            "backup": self.folder.as_ref().map(|(id, _)| json!({"id": id.0.to_string(), "time": time::format(self.saved.time), "cluster_id": self.saved.cluster_id})),
-            "topics": self.saved.topics.len(), "groups": outcome.map_or(self.saved.groups.len(), |outcome| outcome.groups),
-            "acls": self.saved.acls.len(), "quotas": self.saved.quotas.len(),
-            "partitions": partitions, "notes": notes, "problems": problems,
-        })
-    }
+/// Names the journal's step for a topic.
+fn topic_step(name: &str) -> String {
+    format!("topic {name}")
+}
+
+fn id_of(name: &str, topic: &Topic) -> Result<TopicId> {
+    let id = topic.id.parse().map(TopicId);
+    id.map_err(|_| Error::invalid(format!("The backup has no valid id for topic {name}.")))
+}
+
+/// Returns whether a tiered topic is being restored, and takes no records.
+fn is_closed(configs: &[ConfigEntry]) -> bool {
+    super::value(configs, RESTORE).is_some()
 }
 
 impl Outcome {
     fn note<E: std::fmt::Display>(&mut self, what: String, result: Result<(), E>) {
         self.problems.extend(result.err().map(|error| format!("{what}: {error}")));
     }
-}
-
-/// Commits a group's former offsets, lowered to what was restored, where it has none yet.
-async fn commit(
-    admin: &Admin,
-    id: &str,
-    group: &Group,
-    partitions: &BTreeMap<(String, usize), Offsets>,
-) -> Result<()> {
-    let translated = group.offsets.iter().filter_map(|(topic, index, offset)| {
-        let offset = match partitions.get(&(topic.clone(), *index as usize))? {
-            Offsets::Same(offsets) => (*offset).clamp(offsets.start, offsets.end),
-            Offsets::Renumbered(former) => former.partition_point(|former| former < offset) as i64,
-        };
-        Some((TopicPartition::new(topic.as_str(), *index), Offset(offset)))
-    });
-    let mut offsets: BTreeMap<_, _> = translated.collect();
-    let present: Vec<TopicPartition> = match group.is_share {
-        true => admin
-            .list_share_group_offsets(&[id])
-            .await
-            .into_values()
-            .flatten()
-            .flatten()
-            .map(|(partition, ..)| partition)
-            .collect(),
-        false => admin
-            .list_consumer_group_offsets(&[id])
-            .await
-            .into_values()
-            .flatten()
-            .flatten()
-            .map(|(partition, _)| partition)
-            .collect(),
-    };
-    offsets.retain(|partition, _| !present.contains(partition));
-    let results = match group.is_share {
-        _ if offsets.is_empty() => return Ok(()),
-        true => admin.alter_share_group_offsets(id, &offsets).await?,
-        false => admin.alter_consumer_group_offsets(id, &offsets).await?,
-    };
-    Ok(results.into_values().collect::<Result<(), client::Error>>()?)
 }

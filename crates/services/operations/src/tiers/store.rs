@@ -1,7 +1,9 @@
 //! A bucket or a directory as the store of tiered storage. Every request runs on a Tokio runtime, and has a deadline.
 
+use std::fs::Permissions;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +19,8 @@ use object_store::{
 };
 use storage::remote::{Call, RemoteStore, StoreError, StoredObject, Upload};
 use tokio::runtime::Handle;
+
+use super::backup_format::FOLDER;
 
 /// Retries within one request. The caller retries for as long as it takes.
 const RETRIES: usize = 3;
@@ -87,6 +91,18 @@ impl ObjectStorage {
         tokio::task::spawn_blocking(check).await?
     }
 
+    /// Lets only the owner into the folder of the backups, which hold secrets, and returns the path of an object in it.
+    async fn protect_backups(&self, key: &Key) -> object_store::Result<Option<PathBuf>> {
+        let (Some((root, _)), Some(at)) = (&self.root, key.as_ref().find(FOLDER)) else { return Ok(None) };
+        let folder = Path::new(&**root).join(&key.as_ref()[..at + FOLDER.len()]);
+        on_files(move || {
+            std::fs::create_dir_all(&folder)?;
+            std::fs::set_permissions(&folder, Permissions::from_mode(0o700))
+        })
+        .await?;
+        Ok(Some(Path::new(&**root).join(key.as_ref())))
+    }
+
     fn attributes(&self, key: &str) -> Attributes {
         if key.ends_with(".log") { self.attributes.clone() } else { Attributes::new() }
     }
@@ -125,6 +141,11 @@ impl ObjectStorage {
             ))),
         }
     }
+}
+
+async fn on_files(run: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> object_store::Result<()> {
+    let done = tokio::task::spawn_blocking(run).await?;
+    done.map_err(|error| object_store::Error::Generic { store: "directory", source: error.into() })
 }
 
 fn bucket(s3: &S3) -> Result<Arc<dyn ObjectStore>, String> {
@@ -176,7 +197,13 @@ impl RemoteStore for ObjectStorage {
     fn put(&self, key: &str, bytes: Bytes) -> Call<()> {
         let options = self.attributes(key).into();
         self.spawn(key, |own, key| async move {
-            own.timed("write", &key, own.store.put_opts(&key, bytes.into(), options)).await.map(drop)
+            let write = async {
+                let secret = own.protect_backups(&key).await?;
+                own.store.put_opts(&key, bytes.into(), options).await?;
+                let Some(path) = secret else { return Ok(()) };
+                on_files(|| std::fs::set_permissions(path, Permissions::from_mode(0o600))).await
+            };
+            own.timed("write", &key, write).await
         })
     }
 

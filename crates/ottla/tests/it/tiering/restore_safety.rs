@@ -1,0 +1,227 @@
+//! A restore destroys nothing, can be repeated and rehearsed, and survives damage to the store.
+
+use std::os::unix::fs::PermissionsExt;
+
+use super::restore::{all, await_backup, put, restore};
+use super::*;
+use crate::operations::rig::ottla;
+
+fn start(store: &Path) -> Rig {
+    let quick = "ottla.backup.interval.ms=100 log.cleaner.backoff.ms=100 log.initial.task.delay.ms=100";
+    Rig::new(1, 1, &format!("{SETTINGS} {ONE_REPLICA} {quick} rsm.config.storage.root={}", store.display()))
+        .started()
+}
+
+/// Creates a tiered topic with this many records of 1 KB, and waits until its closed segments are uploaded.
+fn fill(rig: &Rig, topic: &str, records: usize) {
+    rig.tool(&format!("kafka-topics --create --topic {topic} {TIERED}"));
+    put(&rig.address(1), topic, (0..records).map(|index| (index.to_string(), "v".repeat(1000))));
+    let earliest = || rig.tool(&format!("kafka-get-offsets --topic {topic} --time earliest-local"));
+    let is_offloaded =
+        |text: &String| text.trim().rsplit(':').next().unwrap().parse::<usize>().unwrap() + 40 > records;
+    eventually("the segments are uploaded", TIMEOUT, earliest, is_offloaded);
+}
+
+fn pairs<const N: usize>(pairs: [(&str, &str); N]) -> [(String, String); N] {
+    pairs.map(|(key, value)| (key.to_owned(), value.to_owned()))
+}
+
+fn verify(store: &Path) -> (bool, String) {
+    ottla(&format!("restore --verify --override rsm.config.storage.root={} -b 127.0.0.1:1", store.display()))
+}
+
+#[test]
+fn a_second_run_undoes_nothing_and_no_offset_is_used_twice() {
+    let store = tempfile::tempdir().unwrap();
+    let old = start(store.path());
+    fill(&old, "t", 50);
+    let plan = old.home.path().join("delete.json");
+    fs::write(&plan, r#"{"version":1,"partitions":[{"topic":"t","partition":0,"offset":50}]}"#).unwrap();
+    old.tool(&format!("kafka-delete-records --offset-json-file {}", plan.display()));
+    old.tool("kafka-topics --create --topic orders");
+    old.tool("kafka-topics --create --topic scratch");
+    old.tool("kafka-topics --create --topic state --config cleanup.policy=compact");
+    put(&old.address(1), "orders", pairs([("a", "1"), ("b", "2")]));
+    put(&old.address(1), "state", pairs([("a", "1")]));
+    old.tool("group reset billing --topic orders --to 1 --yes");
+    let quota =
+        "kafka-configs --alter --entity-type users --entity-name alice --add-config producer_byte_rate";
+    old.tool(&format!("{quota}=11111"));
+    await_backup(store.path());
+    drop(old);
+
+    let mut new = start(store.path());
+    let (is_done, output) = restore(&new, "--yes");
+    assert!(is_done, "{output}");
+    let billing = new.tool("kafka-consumer-groups --describe --group billing");
+    assert!(
+        billing.split_whitespace().collect::<Vec<_>>().join(" ").contains("billing orders 0 0 0"),
+        "{billing}"
+    );
+    new.end(1, "-KILL");
+    new.start(&[1]);
+    put(&new.address(1), "t", pairs([("new", "1"), ("new", "2")]));
+    put(&new.address(1), "state", pairs([("a", "2")]));
+    new.tool(&format!("{quota}=22222"));
+    new.tool("kafka-topics --delete --topic scratch");
+    new.tool("kafka-consumer-groups --delete --group billing");
+
+    let (is_done, output) = restore(&new, "--yes");
+    assert!(is_done && output.contains("Topic scratch was restored before and deleted since"), "{output}");
+    let values = |topic| {
+        all(&new.address(1), topic, 0)
+            .into_iter()
+            .map(|(offset, _, value)| format!("{offset}={value}"))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(values("t"), ["50=1", "51=2"]);
+    assert_eq!(values("state"), ["0=1", "1=2"]);
+    assert!(new.partitions("scratch").is_empty());
+    assert!(new.tool("kafka-configs --describe --entity-type users").contains("=22222"));
+    assert!(!new.tool("kafka-consumer-groups --list").contains("billing"));
+    assert!(files(store.path(), "log-start").is_empty());
+}
+
+#[test]
+fn a_running_cluster_is_refused_and_unrelated_backups_need_a_choice() {
+    let store = tempfile::tempdir().unwrap();
+    let production = start(store.path());
+    fill(&production, "t", 60);
+    await_backup(store.path());
+    let scratch = start(store.path());
+    assert!(matches!(restore(&scratch, "--yes"), (false, output) if output.contains("still runs")));
+    assert!(scratch.partitions("t").is_empty());
+    let (is_intact, output) = verify(store.path());
+    assert!(is_intact && output.contains("segments"), "{output}");
+
+    drop(production);
+    scratch.tool(&format!("kafka-topics --create --topic trial {TIERED}"));
+    eventually(
+        "both have a backup",
+        TIMEOUT,
+        || files(store.path(), "cluster.json").len(),
+        |count| *count == 2,
+    );
+    drop(scratch);
+    let (is_done, output) = restore(&start(store.path()), "--yes");
+    assert!(
+        !is_done && output.contains("unrelated clusters") && output.matches("--from").count() == 2,
+        "{output}"
+    );
+}
+
+#[test]
+fn deleted_keys_stay_deleted_large_records_return_and_secrets_are_protected() {
+    let store = tempfile::tempdir().unwrap();
+    let old = start(store.path());
+    let address = old.address(1);
+    old.tool(&format!("kafka-topics --create --topic t {TIERED}"));
+    let compacted =
+        "--config cleanup.policy=compact --config segment.ms=100 --config min.cleanable.dirty.ratio=0.0001";
+    // The backups are closer together than the first retention, and further apart than the second.
+    let topics = [("merged", 3000), ("missed", 1)];
+    for (topic, retention_ms) in topics {
+        old.tool(&format!(
+            "kafka-topics --create --topic {topic} {compacted} --config delete.retention.ms={retention_ms}"
+        ));
+        put(&address, topic, pairs([("deleted", "1"), ("kept", "1")]));
+    }
+    old.tool("kafka-topics --create --topic large --config cleanup.policy=compact");
+    put(
+        &address,
+        "large",
+        pairs([("session-key", r#"{"key":"hunter2","algorithm":"HmacSHA256","creation-timestamp":0}"#)]),
+    );
+    await_backup(store.path());
+    block_on(async {
+        let mut options = Producer::builder(&address).compression(client::CompressionType::Zstd);
+        assert!(options.set("max.request.size", "5000000").unwrap());
+        let producer = options.build().await.unwrap();
+        let large = Record::new("large").key("k").value("v".repeat(3_000_000));
+        for record in [Record::new("merged").key("deleted"), Record::new("missed").key("deleted"), large] {
+            producer.send(record).await.unwrap().await.unwrap();
+        }
+    });
+    let update = || {
+        topics.iter().for_each(|(topic, _)| put(&address, topic, pairs([("kept", "2")])));
+        await_backup(store.path());
+    };
+    let first_offset = || {
+        update();
+        all(&address, "merged", 0)[0].0
+    };
+    eventually("the tombstone is compacted away", TIMEOUT, first_offset, |offset| *offset > 2);
+    (0..18).for_each(|_| update());
+    drop(old);
+    assert!(files(store.path(), "cluster-").len() <= 6);
+    for file in files(store.path(), ".jsonl").into_iter().filter(|file| !file.to_string_lossy().contains('#'))
+    {
+        assert!(!fs::read_to_string(&file).unwrap().contains("hunter2"));
+    }
+    assert_eq!(fs::metadata(store.path().join("ottla-backup")).unwrap().permissions().mode() & 0o777, 0o700);
+
+    let new = start(store.path());
+    let (is_done, output) = restore(&new, "--yes");
+    assert!(is_done, "{output}");
+    for (topic, _) in topics {
+        let table = new.tool(&format!("kafka-console-consumer --topic {topic} --from-beginning --timeout-ms 3000 --formatter-property print.key=true"));
+        let last =
+            |key: &str| table.lines().filter_map(|line| line.strip_prefix(key)).next_back().map(str::trim);
+        assert!(
+            matches!((last("deleted"), last("kept")), (None | Some("null"), Some("2"))),
+            "{topic}: {table}"
+        );
+    }
+    assert_eq!(
+        all(&new.address(1), "large", 0).iter().map(|record| record.2.len()).collect::<Vec<_>>(),
+        [3_000_000]
+    );
+    let configs = || new.tool("kafka-configs --describe --topic large");
+    eventually("the size limit is the saved one", TIMEOUT, configs, |configs| {
+        !configs.contains("max.message.bytes")
+    });
+}
+
+#[test]
+fn a_damaged_object_is_found_by_a_rehearsal_and_costs_only_its_topic() {
+    let store = tempfile::tempdir().unwrap();
+    let old = start(store.path());
+    fill(&old, "intact", 80);
+    fill(&old, "damaged", 80);
+    await_backup(store.path());
+    drop(old);
+    let of_damaged = |suffix: &str| {
+        files(store.path(), "/damaged-")
+            .into_iter()
+            .filter(|file| file.to_string_lossy().ends_with(suffix))
+            .collect::<Vec<_>>()
+    };
+    let logs = of_damaged(".log");
+    for log in [&logs[0], &logs[1], logs.last().unwrap()] {
+        let bytes = fs::read(log).unwrap();
+        for damage in [Some(vec![7; bytes.len()]), Some(bytes[..100].to_vec()), None] {
+            damage.map_or_else(|| fs::remove_file(log), |bytes| fs::write(log, bytes)).unwrap();
+            let (is_intact, output) = verify(store.path());
+            assert!(!is_intact && output.contains("Problem: damaged-0"), "{}: {output}", log.display());
+        }
+        fs::write(log, bytes).unwrap();
+    }
+    assert!(verify(store.path()).0);
+
+    let manifest = &of_damaged(".rsm-manifest")[1];
+    let bytes = fs::read(manifest).unwrap();
+    fs::write(manifest, &bytes[..20]).unwrap();
+    fs::write(&files(store.path(), "cluster.json")[0], "{").unwrap();
+    let new = start(store.path());
+    let (is_done, output) = restore(&new, "--yes");
+    assert!(
+        !is_done
+            && output.contains("Problem: topic damaged")
+            && output.contains("newest readable generation"),
+        "{output}"
+    );
+    assert!(all(&new.address(1), "intact", 0).len() > 40);
+    fs::write(manifest, bytes).unwrap();
+    let (is_done, output) = restore(&new, "--yes");
+    assert!(is_done && all(&new.address(1), "damaged", 0).len() > 40, "{output}");
+}
