@@ -234,6 +234,27 @@ impl Context<'_> {
             .advance(timestamp)
     }
 
+    /// Returns the time up to which a record closes a store's windows, which is `delay` behind the stream time and never
+    /// decreases. It does not advance the stream time.
+    pub(crate) fn close_time(
+        &mut self,
+        store: usize,
+        timestamp: i64,
+        delay: i64,
+        emits_on_close: bool,
+    ) -> i64 {
+        let store = &mut self.state.stores[store];
+        let time = store.time().expect("an operator that depends on time has such a store");
+        let close_time = time.closed.unwrap_or(i64::MIN).max(time.now.max(timestamp) - delay);
+        time.closed = Some(close_time);
+        if std::mem::take(&mut time.lacks_emit_time) && emits_on_close && time.now >= 0 {
+            // Each window was emitted with the record that closed it.
+            let emitted = time.now - delay;
+            self.state.closed.entry(store.log().store.clone()).or_insert(emitted);
+        }
+        close_time
+    }
+
     /// Drops a record whose window is closed.
     pub(crate) fn drop_late_record(&mut self, reason: &str) {
         self.state.late += 1;

@@ -10,11 +10,12 @@ use client::Record;
 /// The memory overhead of an entry, in addition to its key and value.
 const ENTRY_OVERHEAD: usize = 256;
 
+/// Holds each record with a `T` of the caller's.
 #[derive(Default)]
-pub(crate) struct RecordCache {
+pub(crate) struct RecordCache<T = ()> {
     /// The sequence number of the last update of each topic and key.
     updates: HashMap<(std::sync::Arc<str>, Option<Bytes>), u64>,
-    records: BTreeMap<u64, Record>,
+    records: BTreeMap<u64, (Record, T)>,
     next: u64,
     size: usize,
 }
@@ -23,13 +24,14 @@ fn size(record: &Record) -> usize {
     ENTRY_OVERHEAD + [&record.key, &record.value].into_iter().flatten().map(Bytes::len).sum::<usize>()
 }
 
-impl RecordCache {
+impl<T> RecordCache<T> {
     /// Replaces the record of the same topic and key.
-    pub(crate) fn put(&mut self, record: Record) {
+    pub(crate) fn put(&mut self, record: Record, extra: T) {
         let replaced = self.updates.insert((record.topic.clone(), record.key.clone()), self.next);
         self.size += size(&record);
-        self.size -= replaced.and_then(|update| self.records.remove(&update)).map_or(0, |old| size(&old));
-        self.records.insert(self.next, record);
+        self.size -=
+            replaced.and_then(|update| self.records.remove(&update)).map_or(0, |(old, _)| size(&old));
+        self.records.insert(self.next, (record, extra));
         self.next += 1;
     }
 
@@ -38,11 +40,11 @@ impl RecordCache {
     }
 
     /// Removes the least recently updated record, if the cache has more than `limit` bytes.
-    pub(crate) fn evict(&mut self, limit: usize) -> Option<Record> {
-        let (_, record) = (self.size > limit).then(|| self.records.pop_first())??;
+    pub(crate) fn evict(&mut self, limit: usize) -> Option<(Record, T)> {
+        let (_, (record, extra)) = (self.size > limit).then(|| self.records.pop_first())??;
         self.updates.remove(&(record.topic.clone(), record.key.clone()));
         self.size -= size(&record);
-        Some(record)
+        Some((record, extra))
     }
 }
 
@@ -54,9 +56,9 @@ mod tests {
     fn the_last_update_of_each_key_leaves_in_order() {
         let mut cache = RecordCache::default();
         for (topic, key, value) in [("t", "a", "1"), ("t", "b", "2"), ("u", "a", "3"), ("t", "a", "4")] {
-            cache.put(Record::new(topic).key(key).value(value));
+            cache.put(Record::new(topic).key(key).value(value), ());
         }
-        let mut values = |limit| std::iter::from_fn(|| cache.evict(limit)?.value).collect::<Vec<_>>();
+        let mut values = |limit| std::iter::from_fn(|| cache.evict(limit)?.0.value).collect::<Vec<_>>();
         assert_eq!(values(2 * (ENTRY_OVERHEAD + 2)), ["2"]);
         assert_eq!(values(0), ["3", "4"]);
     }

@@ -35,7 +35,7 @@ mod task_idling;
 mod topic_creation;
 mod topic_watch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
@@ -89,7 +89,7 @@ pub(crate) struct Shared {
     /// The ids of the topics when the instance started.
     first_topic_ids: BTreeMap<String, TopicId>,
     /// What the tasks' state files said when this instance first opened them.
-    provenance: std::sync::Mutex<BTreeMap<TaskId, state_checks::Provenance>>,
+    provenance: std::sync::Mutex<BTreeSet<(TaskId, state_checks::Provenance)>>,
     /// The instances of the last assignment.
     pub(crate) hosts: std::sync::Mutex<assignor::Hosts>,
     pub(crate) stop: watch::Sender<bool>,
@@ -109,8 +109,11 @@ impl Shared {
         self.first_topic_ids.get(topic) != layout.topic_ids.get(topic)
     }
 
-    fn provenance(&self, task: TaskId) -> Option<state_checks::Provenance> {
-        self.provenance.lock().unwrap_or_else(std::sync::PoisonError::into_inner).get(&task).copied()
+    fn has_provenance(&self, task: TaskId, provenance: state_checks::Provenance) -> bool {
+        self.provenance
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+            .contains(&(task, provenance))
     }
 
     /// Waits until the application is to stop.
@@ -175,6 +178,15 @@ impl Streams {
         }
         #[cfg(feature = "http")]
         let listener = http_queries::listen(&mut options).await?;
+        let process = Process::of(&options.application_dir());
+        if process.shares_directory && options.standbys > 0 {
+            // A standby would hold the file of the other instance's task.
+            let folder = options.application_dir();
+            return Err(Error::Config(format!(
+                "another instance uses {}; with standby replicas, each needs its own state.dir",
+                folder.display()
+            )));
+        }
         let cluster = options.connect().await?;
         let admin = Admin::of(cluster.clone());
         let topics = topic_creation::describe(&admin, &topology, &options.application_id).await?;
@@ -191,7 +203,7 @@ impl Streams {
         let sources = groups.flat_map(|group| group.sources.iter().cloned());
         let shared = Arc::new(Shared {
             metrics: Metrics::new(&topology, threads),
-            process: Process::of(&options.application_dir()),
+            process,
             sources: sources.collect(),
             admin,
             globals,
@@ -212,7 +224,14 @@ impl Streams {
         let shared = started.shared();
         tokio::spawn(topic_watch::run(shared.clone()));
         if !layout.global.is_empty() {
-            tokio::spawn(GlobalReader::restored(shared, &layout.global).await?.run(shared.clone()));
+            let reader =
+                tokio::spawn(GlobalReader::restored(shared, &layout.global).await?.run(shared.clone()));
+            let shared = shared.clone();
+            tokio::spawn(async move {
+                if let Err(Ok(panic)) = reader.await.map_err(tokio::task::JoinError::try_into_panic) {
+                    shared.fail(Error::panicked(&*panic));
+                }
+            });
         }
         for number in 1..=threads {
             let (queries, asked) = tokio::sync::mpsc::unbounded_channel();

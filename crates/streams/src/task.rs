@@ -415,6 +415,10 @@ impl Task {
         Some(head.offset..queue.waiting.back().unwrap_or(head).offset + 1)
     }
 
+    pub(crate) fn head_timestamp(&self, input: usize) -> Option<i64> {
+        self.queues[input].head.as_ref().map(|(timestamp, _)| *timestamp)
+    }
+
     pub(crate) fn peek(&self) -> Option<Next> {
         let &(timestamp, input) = self.ready.0.first()?;
         Some(Next { timestamp, input, offset: self.queues[input].head.as_ref()?.1.offset })

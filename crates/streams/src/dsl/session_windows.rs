@@ -253,7 +253,13 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             return Ok(());
         }
         let (time, gap) = (flow.timestamp, self.windows.gap);
-        let close_time = context.advance_time(self.store.store, time) - self.windows.grace - gap;
+        let close_time = context.close_time(
+            self.store.store,
+            time,
+            self.windows.grace.saturating_add(gap),
+            self.closing.is_some(),
+        );
+        context.advance_time(self.store.store, time);
         self.close(context, flow, close_time)?;
         let bytes = self.store.keys.serialize(&self.store.topic, key)?;
         let near = context.state.stores[self.store.store].session().find(&bytes, time - gap, time + gap)?;

@@ -138,7 +138,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             return Ok(());
         };
         let (difference, time) = (self.windows.difference, flow.timestamp);
-        let close_time = self.store.stream_time(context).max(time) - self.windows.grace;
+        let close_time = self.store.close_time(context, time, self.windows.grace, self.closing.as_ref());
         if time.saturating_add(difference) < close_time {
             context.drop_late_record("its windows are closed");
             return Ok(());

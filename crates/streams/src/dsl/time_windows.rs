@@ -239,9 +239,15 @@ impl<K, A> TypedWindows<K, A> {
         self.keys.serialize(&self.topic, key)
     }
 
-    /// Returns the stream time that the store shares with its operators.
-    pub(crate) fn stream_time(&self, context: &mut Context<'_>) -> i64 {
-        context.advance_time(self.store, -1)
+    /// See [`Context::close_time`].
+    pub(crate) fn close_time(
+        &self,
+        context: &mut Context<'_>,
+        timestamp: i64,
+        grace: i64,
+        closing: Option<&Closing>,
+    ) -> i64 {
+        context.close_time(self.store, timestamp, grace, closing.is_some())
     }
 
     /// Advances the stream time to a record's timestamp, and returns it.
@@ -341,7 +347,7 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
                 context.drop_record("it has no value");
                 return Ok(());
             }
-            let close_time = store.stream_time(context).max(flow.timestamp) - windows.grace;
+            let close_time = store.close_time(context, flow.timestamp, windows.grace, closing.as_ref());
             if let Some(closing) = &closing {
                 let last = close_time - windows.size;
                 let first = |closed: i64| (closed - windows.size).max(0) + 1;

@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use client::Record;
 
 use crate::error::BoxError;
 use crate::processor_node::{Context, Flow, Node, erase};
 use crate::record_cache::RecordCache;
 use crate::serdes::{SerdeRef, from_bytes, to_bytes};
-use crate::task::Resource;
+use crate::task::{Current, Resource};
 
 /// The time that a commit should need to forward the records of one cache.
 const FLUSH_TIME: Duration = Duration::from_millis(100);
@@ -23,7 +24,8 @@ pub(super) struct ToStream<K, V> {
     pub(super) topic: std::sync::Arc<str>,
     /// False for a versioned table, all of whose updates must be forwarded.
     pub(super) is_cacheable: bool,
-    pub(super) cache: RecordCache,
+    /// With each update, the input record that caused it, which an error is attributed to.
+    pub(super) cache: RecordCache<Option<Current>>,
     /// The recent time to forward a cached record.
     pub(super) forward_time: Option<Duration>,
 }
@@ -37,19 +39,22 @@ impl<K: 'static, V: 'static> ToStream<K, V> {
     }
 
     fn evict(&mut self, context: &mut Context<'_>, limit: usize) -> Result<(), BoxError> {
-        while let Some(record) = self.cache.evict(if self.is_too_slow() { 0 } else { limit }) {
+        while let Some((record, cause)) = self.cache.evict(if self.is_too_slow() { 0 } else { limit }) {
             let began = Instant::now();
             let key = from_bytes(&*self.keys, &self.topic, record.key.as_ref())?;
             let value = from_bytes(&*self.values, &self.topic, record.value.as_ref())?;
             let timestamp = record.timestamp.unwrap_or(0);
-            context.forward(&Flow {
+            let current = cause.map(|cause| std::mem::replace(&mut context.state.record, cause));
+            let forwarded = context.forward(&Flow {
                 key: erase(key.as_ref()),
                 value: erase(value.as_ref()),
                 old: None,
                 is_latest: true,
                 timestamp,
                 headers: &record.headers,
-            })?;
+            });
+            current.into_iter().for_each(|current| context.state.record = current);
+            forwarded?;
             // It rises slowly, so that one preemption does not empty the cache.
             self.forward_time = Some(
                 self.forward_time
@@ -82,7 +87,13 @@ impl<K: 'static, V: 'static> Node for ToStream<K, V> {
         record.key = to_bytes(&*self.keys, &self.topic, flow.key::<K>())?;
         record.value = to_bytes(&*self.values, &self.topic, flow.value::<V>())?;
         (record.timestamp, record.headers) = (Some(flow.timestamp), flow.headers.to_vec());
-        self.cache.put(record);
+        // Copies, so that the cache does not keep whole fetch responses in memory.
+        let (errors, mut cause) = (&context.state.errors, context.state.record.clone());
+        let is_needed = errors.handler.is_some() || errors.dead_letter_topic.is_some();
+        for bytes in [&mut cause.key, &mut cause.value] {
+            *bytes = bytes.as_deref().filter(|_| is_needed).map(Bytes::copy_from_slice);
+        }
+        self.cache.put(record, Some(cause));
         self.evict(context, limit)
     }
 

@@ -6,7 +6,9 @@
 //!
 //! STORE    the time up to which final results were emitted
 //! ~tHASH   the stream time of a store
-//! ~cHASH   the changelog of a store is not empty; the value is a hash of the store's definition
+//! ~gHASH   the time up to which a store's windows are closed
+//! ~cHASH   a store has state; the value is a hash of its definition and of what restores it
+//! ~rHASH   a hash of the id of a repartition topic that the task writes
 //! ~p       the partition count of this offset's topic when the group first committed it
 //! ```
 //! Kafka Streams has only the first kind of entry, and ignores the others. They name a store by a hash, because brokers
@@ -15,12 +17,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use base::ids::TopicId;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Buf, BufMut};
 use client::{OffsetAndMetadata, TopicPartition};
 
-use crate::store::StoreSpec;
+use crate::topology::Topology;
 
 const VERSION: u8 = 2;
 
@@ -28,7 +31,9 @@ const VERSION: u8 = 2;
 const LENGTH_MAX: usize = 4096;
 
 const STREAM_TIME: &str = "~t";
-const HAS_CHANGELOG: &str = "~c";
+const CLOSE_TIME: &str = "~g";
+const HAS_STATE: &str = "~c";
+const REPARTITION_ID: &str = "~r";
 const PARTITIONS: &str = "~p";
 
 /// The committed offsets of a group.
@@ -51,6 +56,17 @@ impl Default for CommitMetadata {
 fn hash(text: &str) -> u32 {
     let [a, b, c, d, ..] = crate::murmur3::hash128(text.as_bytes());
     u32::from_be_bytes([a, b, c, d])
+}
+
+/// Hashes what a store's state means, and what restores it.
+fn definition(topology: &Topology, store: &str) -> Option<i64> {
+    let spec = topology.store(store)?;
+    let restored_from = match (topology.is_logged(store), spec.logged) {
+        (true, _) => "changelog",
+        (false, true) => "source",
+        (false, false) => "nothing",
+    };
+    Some(hash(&format!("{} from {restored_from}", spec.layout.definition())).into())
 }
 
 fn entry_name(kind: &str, store: &str) -> Arc<str> {
@@ -89,18 +105,36 @@ impl CommitMetadata {
         self.entries.insert(entry_name(STREAM_TIME, store), time);
     }
 
-    pub(crate) fn has_changelog(&self, store: &str) -> bool {
-        self.entries.contains_key(&entry_name(HAS_CHANGELOG, store))
+    pub(crate) fn close_time(&self, store: &str) -> Option<i64> {
+        self.entries.get(&entry_name(CLOSE_TIME, store)).copied()
     }
 
-    pub(crate) fn set_has_changelog(&mut self, store: &StoreSpec) {
-        self.entries.insert(entry_name(HAS_CHANGELOG, &store.name), hash(&store.layout.definition()).into());
+    pub(crate) fn set_close_time(&mut self, store: &str, time: Option<i64>) {
+        self.entries.extend(time.map(|time| (entry_name(CLOSE_TIME, store), time)));
     }
 
-    /// Returns whether the store's changelog was written under another definition.
-    pub(crate) fn has_other_definition(&self, store: &StoreSpec) -> bool {
-        let committed = self.entries.get(&entry_name(HAS_CHANGELOG, &store.name));
-        committed.is_some_and(|committed| *committed != i64::from(hash(&store.layout.definition())))
+    pub(crate) fn has_state(&self, store: &str) -> bool {
+        self.entries.contains_key(&entry_name(HAS_STATE, store))
+    }
+
+    pub(crate) fn set_has_state(&mut self, topology: &Topology, store: &str) {
+        self.entries.extend(definition(topology, store).map(|hash| (entry_name(HAS_STATE, store), hash)));
+    }
+
+    /// Returns whether the store's state was built under another definition.
+    pub(crate) fn has_other_definition(&self, topology: &Topology, store: &str) -> bool {
+        let committed = self.entries.get(&entry_name(HAS_STATE, store));
+        committed.is_some_and(|committed| Some(*committed) != definition(topology, store))
+    }
+
+    pub(crate) fn set_repartition_topic(&mut self, topic: &str, id: TopicId) {
+        self.entries.insert(entry_name(REPARTITION_ID, topic), hash(&id.to_string()).into());
+    }
+
+    /// Returns whether the committed records were written to an earlier topic of this name.
+    pub(crate) fn has_other_repartition_topic(&self, topic: &str, id: TopicId) -> bool {
+        let committed = self.entries.get(&entry_name(REPARTITION_ID, topic));
+        committed.is_some_and(|committed| *committed != i64::from(hash(&id.to_string())))
     }
 
     /// Returns the partition count of an input's topic when the group first committed this input.
@@ -113,13 +147,15 @@ impl CommitMetadata {
         self.entries.insert(PARTITIONS.into(), count.into());
     }
 
-    /// Encodes the metadata. A task with too many stores omits the entries that only detect a deleted changelog or a changed store.
+    /// Encodes the metadata. A task with too many stores omits the entries that only detect changes.
     pub(crate) fn encode(&self) -> String {
         let all = self.encode_entries(|_| true);
         if all.len() <= LENGTH_MAX {
             all
         } else {
-            self.encode_entries(|name| !name.starts_with(HAS_CHANGELOG))
+            self.encode_entries(|name| {
+                ![HAS_STATE, CLOSE_TIME, REPARTITION_ID].iter().any(|kind| name.starts_with(kind))
+            })
         }
     }
 

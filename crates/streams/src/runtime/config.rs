@@ -426,6 +426,10 @@ impl StreamsOptions {
         options.linger = Duration::from_millis(100);
         // Keep this short: after a crash, the task's next owner waits for the open transaction to time out.
         options.transaction_timeout = Duration::from_secs(10);
+        if self.guarantee == Guarantee::ExactlyOnce {
+            options.transaction_timeout =
+                options.transaction_timeout.max(self.commits_every().saturating_add(Duration::from_secs(5)));
+        }
         for (name, value) in &self.clients {
             let name = name.strip_prefix("producer.").unwrap_or(name);
             options.set(name, value)?;
@@ -442,6 +446,13 @@ impl StreamsOptions {
     pub async fn start(self, topology: Topology) -> Result<Streams> {
         if self.threads == 0 {
             return Err(Error::Config("Invalid value 0 for configuration num.stream.threads".to_owned()));
+        }
+        if self.guarantee == Guarantee::ExactlyOnce
+            && self.producer()?.transaction_timeout <= self.commits_every()
+        {
+            return Err(Error::Config(
+                "transaction.timeout.ms must exceed commit.interval.ms, or no transaction commits".to_owned(),
+            ));
         }
         for name in self.unused_settings()? {
             tracing::warn!(

@@ -15,6 +15,10 @@ pub(super) struct Stage {
     pub(super) subtopology: usize,
     /// The sub-topologies that write each input which is a [link](links), except those in a cycle with this one.
     pub(super) writers: BTreeMap<String, Vec<usize>>,
+    /// The inputs of a merged stage that it also writes, directly or through other stages. The merge does not wait for them.
+    pub(super) loop_inputs: BTreeSet<String>,
+    /// Whether records that have been through the loop meet the other records in a store, so that those must not run ahead.
+    pub(super) waits_for_loop: bool,
     /// Whether a thread's tasks take turns by timestamp.
     pub(super) is_merged: bool,
     /// Whether windows or joins depend on its order, so that waiting for a slow partition is worth some latency.
@@ -35,7 +39,11 @@ pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
     let links = links(all);
     let reach: Vec<_> = all.iter().map(|one| downstream(all, &links, one)).collect();
     let is_cyclic = |id: usize| reach[id].contains(&id);
-    let is_join = |one: &Subtopology| one.sources.len() > 1 && !one.stores.is_empty() && !is_cyclic(one.id);
+    let is_join = |one: &Subtopology| {
+        one.sources.len() > 1
+            && !one.stores.is_empty()
+            && !one.sources.iter().any(|topic| is_foreign_key_topic(one, topic))
+    };
     let uses_time =
         |one: &Subtopology| is_join(one) || one.stores.iter().any(|store| store.layout != Layout::KeyValue);
     let stage = |one: &Subtopology| {
@@ -46,13 +54,26 @@ pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
                 .collect()
         };
         // A foreign-key join reads what it writes. Its result does not depend on order.
-        let is_merged = !is_cyclic(one.id) && (output != OutputOrder::Task || !reach[one.id].is_empty());
+        let writes_ordered_topic = all.iter().any(|reader| {
+            links[reader.id].intersection(&one.sinks).any(|topic| !is_foreign_key_topic(reader, topic))
+        });
+        let is_merged = writes_ordered_topic
+            || !is_cyclic(one.id) && (output != OutputOrder::Task || !reach[one.id].is_empty());
+        let is_in_loop =
+            |topic: &&String| is_merged && reach[one.id].iter().any(|id| all[*id].sinks.contains(*topic));
+        let loop_inputs: BTreeSet<_> = links[one.id].iter().filter(is_in_loop).cloned().collect();
+        let meets_loop = |topics: &BTreeSet<String>| {
+            topics.intersection(&loop_inputs).any(|topic| !is_foreign_key_topic(one, topic))
+                && !topics.is_subset(&loop_inputs)
+        };
         let needs_one_thread = is_merged
             && (output == OutputOrder::Application || reach[one.id].iter().any(|id| uses_time(&all[*id])))
             || is_join(one) && !links[one.id].is_empty();
         Stage {
             subtopology: one.id,
             writers: links[one.id].iter().map(|topic| (topic.clone(), writers(topic))).collect(),
+            waits_for_loop: one.store_sources.values().any(meets_loop),
+            loop_inputs,
             is_merged,
             is_time_sensitive: needs_one_thread || output != OutputOrder::Task,
             needs_one_thread,
@@ -63,6 +84,28 @@ pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
         std::cmp::Reverse(reach[stage.subtopology].len() - usize::from(is_cyclic(stage.subtopology)))
     });
     stages
+}
+
+fn is_foreign_key_topic(reader: &Subtopology, topic: &str) -> bool {
+    reader.repartition.contains_key(topic) && !topic.ends_with("-repartition")
+}
+
+/// Returns the sub-topologies that the records of one reach.
+pub(super) fn fed_by(all: &[Subtopology], id: usize) -> BTreeSet<usize> {
+    downstream(all, &links(all), &all[id])
+}
+
+/// Returns the topics that feed a window or a join out of order, because several sub-topologies write them.
+pub(super) fn unordered_topics(all: &[Subtopology], stages: &[Stage]) -> BTreeSet<String> {
+    let needs_order =
+        |id: &usize| stages.iter().any(|stage| stage.subtopology == *id && stage.needs_one_thread);
+    let writers = stages.iter().flat_map(|stage| &stage.writers);
+    let shared = writers.filter(|(topic, writers)| {
+        writers.len() > 1
+            && writers.iter().any(needs_order)
+            && !all.iter().any(|one| is_foreign_key_topic(one, topic))
+    });
+    shared.map(|(topic, _)| topic.clone()).collect()
 }
 
 /// Returns the inputs of each sub-topology whose order the application keeps: its repartition topics, and the other topics

@@ -286,6 +286,12 @@ fn assign_tasks(
     let tasks: BTreeSet<TaskId> = layout.tasks.keys().copied().collect();
     let stateful = tasks.iter().copied().filter(|id| !layout.tasks[id].stores.is_empty()).collect();
     let stages = super::event_time_order::plan(&layout.subtopologies, options.output_order);
+    for topic in super::event_time_order::unordered_topics(&layout.subtopologies, &stages) {
+        tracing::warn!(
+            application = shared.application_id(),
+            "several streams write {topic}, so a backlog reaches a window or a join out of order: `merge` them before `to`"
+        );
+    }
     let mut ordered = tasks.clone();
     ordered.retain(|id| {
         stages.iter().any(|stage| stage.subtopology == id.subtopology && stage.needs_one_thread)

@@ -9,6 +9,8 @@ use std::sync::{Mutex, PoisonError};
 /// The process id, and the locked file that reserves it.
 pub(crate) struct Process {
     pub(crate) id: String,
+    /// Whether another instance has locked the state directory.
+    pub(crate) shares_directory: bool,
     file: Mutex<Option<File>>,
 }
 
@@ -26,10 +28,14 @@ impl Process {
     /// directory is not writable.
     pub(crate) fn of(folder: &Path) -> Self {
         match kept(folder) {
-            Ok((id, file)) => Self { id, file: Mutex::new(Some(file)) },
+            Ok((id, file)) => Self { id, shares_directory: false, file: Mutex::new(Some(file)) },
             Err(error) => {
                 tracing::debug!(folder = %folder.display(), %error, "the process has a new id");
-                Self { id: random_id(), file: Mutex::default() }
+                Self {
+                    id: random_id(),
+                    shares_directory: error.kind() == std::io::ErrorKind::WouldBlock,
+                    file: Mutex::default(),
+                }
             }
         }
     }

@@ -64,6 +64,10 @@ impl InFlight {
         self.batches.iter().map(|(timestamp, _)| *timestamp).min().unwrap_or(i64::MAX)
     }
 
+    pub(super) fn has_unacknowledged(&self) -> bool {
+        !self.batches.is_empty()
+    }
+
     pub(super) fn has_unread(&self, partition: i32) -> bool {
         self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).get(&partition)
             > self.read.get(&partition)

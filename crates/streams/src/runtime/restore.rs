@@ -15,6 +15,7 @@ use client::{AutoOffsetReset, Consumer, OffsetSpec, TopicPartition};
 use super::Shared;
 use super::commit_metadata::{CommitMetadata, Committed};
 use super::config::DefaultStore;
+use super::event_time_order;
 use super::source_changelog::SourceChangelog;
 use super::state_checks::{self, ChangelogState, Offsets, Provenance, progress};
 use super::state_file::{self, Found, Origin};
@@ -138,9 +139,41 @@ impl Restorer {
         if known.is_empty() || self.ends(&known).await?.values().all(|end| end.0 == 0) {
             return Ok(Offsets::Own);
         }
-        let is_explained =
-            inputs.iter().any(|input| committed.contains_key(input)) || self.shared.provenance(id).is_some();
+        let is_explained = inputs.iter().any(|input| committed.contains_key(input))
+            || [Provenance::EarlierRelease, Provenance::OtherInputs]
+                .iter()
+                .any(|it| self.shared.has_provenance(id, *it));
         Ok(if is_explained { Offsets::Changed } else { Offsets::Missing })
+    }
+
+    /// Checks a task's offsets against the state that it feeds through repartition topics.
+    async fn check_downstream(
+        &self,
+        id: TaskId,
+        layout: &Layout,
+        committed: &Committed,
+        metadata: &CommitMetadata,
+    ) -> Result<()> {
+        for (topic, topic_id) in layout.repartition_sinks(id.subtopology) {
+            state_checks::check_repartition_topic(topic, topic_id, metadata)?;
+        }
+        let mut offsets = layout.tasks[&id].inputs.iter().filter_map(|input| committed.get(input));
+        if !offsets.any(|offset| offset.metadata.is_empty()) {
+            return Ok(());
+        }
+        let (topology, fed) =
+            (&self.shared.topology, event_time_order::fed_by(&layout.subtopologies, id.subtopology));
+        let mut changelogs = Vec::new();
+        for (id, task) in layout.tasks.iter().filter(|(id, _)| fed.contains(&id.subtopology)) {
+            let logged = task.stores.iter().filter(|spec| topology.is_logged(&spec.name));
+            changelogs.extend(
+                logged.map(|spec| Layout::changelog(topology, self.shared.application_id(), &spec.name, *id)),
+            );
+        }
+        if let Some((changelog, _)) = self.ends(&changelogs).await?.iter().find(|(_, end)| end.0 > 0) {
+            state_checks::warn_of_kept_state(changelog);
+        }
+        Ok(())
     }
 
     /// Checks that a task's state, once restored, will be that of its committed offsets.
@@ -152,10 +185,13 @@ impl Restorer {
         bounds: &Bounds,
     ) -> Result<()> {
         let (task, shared) = (&layout.tasks[&id], self.shared.clone());
+        let metadata = CommitMetadata::of_task(&task.inputs, committed);
+        self.check_downstream(id, layout, committed, &metadata).await?;
         if task.stores.is_empty() {
             return Ok(());
         }
-        for input in &task.inputs {
+        let has_state = task.stores.iter().any(|spec| metadata.has_state(&spec.name));
+        for input in task.inputs.iter().filter(|_| has_state) {
             let before = CommitMetadata::first_partition_count(input, committed);
             state_checks::check_partition_count(
                 &input.topic,
@@ -163,7 +199,6 @@ impl Restorer {
                 layout.partition_counts[&*input.topic],
             )?;
         }
-        let metadata = CommitMetadata::of_task(&task.inputs, committed);
         let progress = progress(task.inputs.iter().filter_map(|input| Some(committed.get(input)?.offset.0)));
         let offsets = self.offsets_of(id, layout, committed).await?;
         let policy = shared.options.topic_configs.get("cleanup.policy");
@@ -172,7 +207,9 @@ impl Restorer {
             let stores = self.tasks.get_mut(&id).expect("the task was added");
             let checkpoint = stores.get_mut(&spec.name).and_then(StateStore::committed);
             let Some(log) = self.logs.get_mut(&partition).filter(|_| spec.logged) else {
-                state_checks::check_unlogged(spec, id, checkpoint, progress)?;
+                if !shared.has_provenance(id, Provenance::FewerInputs) {
+                    state_checks::check_unlogged(spec, id, checkpoint, progress)?;
+                }
                 continue;
             };
             let (first, end) = (bounds.firsts[&partition], bounds.ends[&partition]);
@@ -184,7 +221,7 @@ impl Restorer {
                     has_checkpoint: log.has_checkpoint,
                     is_deletion_configured: policy.is_some_and(|policy| policy.contains("delete")),
                 };
-                state_checks::check_logged(spec, &changelog, offsets, &metadata)?;
+                state_checks::check_logged(&shared.topology, spec, &changelog, offsets, &metadata)?;
             } else if log.next > end && checkpoint.is_some() {
                 // The offsets were reset, so the table has rows that the task has yet to read.
                 stores.remove(&spec.name);
@@ -377,6 +414,11 @@ async fn open(
     let provenance = match found {
         Found::Nothing => None,
         Found::WithoutOrigin => Some(Provenance::EarlierRelease),
+        Found::From(stored) if !spec.logged => stored
+            .topics
+            .keys()
+            .any(|topic| !origin.topics.contains_key(topic))
+            .then_some(Provenance::FewerInputs),
         Found::From(stored) => (shares(&stored, &changelog.topic)
             && !layout.tasks[&id].inputs.iter().any(|input| shares(&stored, &input.topic)))
         .then_some(Provenance::OtherInputs),

@@ -5,22 +5,26 @@
 
 use std::ops::Range;
 
+use base::ids::TopicId;
 use client::TopicPartition;
 
 use super::commit_metadata::CommitMetadata;
 use crate::error::{Error, Result};
 use crate::store::StoreSpec;
 use crate::task::TaskId;
+use crate::topology::Topology;
 
 const RESET: &str = "Reset the application with kafka-streams-application-reset";
 
-/// Why a task may have state, but no committed offsets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why a task may have state that its committed offsets do not account for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Provenance {
     /// An earlier release wrote it, and may have crashed before its first commit.
     EarlierRelease,
     /// It was built from other topics, so no record is processed twice.
     OtherInputs,
+    /// A topic that matched the pattern is gone, and its offsets with it.
+    FewerInputs,
 }
 
 /// What the group has committed for a task.
@@ -58,6 +62,7 @@ pub(super) fn check_partition_count(topic: &str, before: Option<i32>, now: i32) 
 }
 
 pub(super) fn check_logged(
+    topology: &Topology,
     spec: &StoreSpec,
     changelog: &ChangelogState<'_>,
     offsets: Offsets,
@@ -65,15 +70,15 @@ pub(super) fn check_logged(
 ) -> Result<()> {
     let (partition, Range { start, end }) = (changelog.partition, changelog.offsets.clone());
     let refuse = |text: String| Err(Error::store(&spec.name, text));
-    if end == 0 && metadata.has_changelog(&spec.name) {
+    if metadata.has_other_definition(topology, &spec.name) {
+        return refuse(format!(
+            "its type or its windows have changed, or it had no changelog of its own before. {RESET}, or rename the store"
+        ));
+    }
+    if end == 0 && metadata.has_state(&spec.name) {
         return refuse(format!(
             "its changelog {partition} was deleted, but the committed offsets depend on it. Reset the offsets \
              of all input topics with kafka-streams-application-reset"
-        ));
-    }
-    if metadata.has_other_definition(spec) {
-        return refuse(format!(
-            "its type or its windows have changed since {partition} was written. {RESET}, or rename the store"
         ));
     }
     match offsets {
@@ -84,10 +89,7 @@ pub(super) fn check_logged(
                  kafka-consumer-groups --reset-offsets"
             ));
         }
-        Offsets::Changed if changelog.has_stable_records => tracing::warn!(
-            store = spec.name,
-            "the offsets were changed, and the state in {partition} is kept: a record that is read again counts again"
-        ),
+        Offsets::Changed if changelog.has_stable_records => warn_of_kept_state(partition),
         _ => {}
     }
     if start > 0 && !changelog.has_checkpoint {
@@ -100,6 +102,23 @@ pub(super) fn check_logged(
         }
     }
     Ok(())
+}
+
+pub(super) fn warn_of_kept_state(changelog: &TopicPartition) {
+    tracing::warn!(
+        "the offsets were changed, and the state in {changelog} is kept: a record that is read again counts again"
+    );
+}
+
+/// A repartition topic holds records that are committed upstream, and the offsets of the state that they feed.
+pub(super) fn check_repartition_topic(topic: &str, id: TopicId, metadata: &CommitMetadata) -> Result<()> {
+    match metadata.has_other_repartition_topic(topic, id) {
+        false => Ok(()),
+        true => Err(Error::Topology(format!(
+            "topic {topic} was deleted, but the committed offsets depend on it. Reset the offsets of all input topics with \
+             kafka-streams-application-reset"
+        ))),
+    }
 }
 
 /// Returns the checkpoint of a store without a changelog: the sum of its task's committed offsets.

@@ -62,8 +62,8 @@ struct Running {
     awaits_first_commit: bool,
     /// One for each store.
     ends: Vec<ChangelogEnd>,
-    /// Whether each store's changelog has a record.
-    has_changelog: Vec<bool>,
+    /// Whether each store's own changelog has a record.
+    has_state: Vec<bool>,
     /// One for each input.
     arrivals: Vec<Arrivals>,
     /// The dropped-record counts already reported to the metrics.

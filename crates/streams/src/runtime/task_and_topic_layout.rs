@@ -152,6 +152,13 @@ impl Layout {
         self.tasks.values().map(|task| &task.inputs).eq(other.tasks.values().map(|task| &task.inputs))
     }
 
+    /// Returns the repartition topics that a sub-topology writes, with their ids.
+    pub(crate) fn repartition_sinks(&self, subtopology: usize) -> impl Iterator<Item = (&String, TopicId)> {
+        let sinks =
+            self.subtopologies[subtopology].sinks.iter().filter(|topic| self.is_repartition_topic(topic));
+        sinks.filter_map(|topic| Some((topic, *self.topic_ids.get(topic)?)))
+    }
+
     pub(crate) fn is_repartition_topic(&self, topic: &str) -> bool {
         self.subtopologies.iter().any(|group| group.repartition.contains_key(topic))
     }

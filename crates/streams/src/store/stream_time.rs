@@ -18,11 +18,15 @@ pub(crate) struct StreamTime {
     pub(crate) now: i64,
     /// The highest window start, session end or version in the store.
     pub(super) latest: i64,
+    /// The time up to which an aggregation has closed its windows. A longer grace period does not lower it.
+    pub(crate) closed: Option<i64>,
+    /// Whether the record of which final results were emitted is lost, because a tool has set the offsets.
+    pub(crate) lacks_emit_time: bool,
 }
 
 impl Default for StreamTime {
     fn default() -> Self {
-        Self { now: -1, latest: -1 }
+        Self { now: -1, latest: -1, closed: None, lacks_emit_time: false }
     }
 }
 
@@ -43,7 +47,10 @@ impl StreamTime {
         let bytes = engine.get(METADATA)?.unwrap_or_default();
         let number = |index: usize| bytes.as_chunks().0.get(index).map(|bytes| i64::from_be_bytes(*bytes));
         let latest = number(0).unwrap_or(-1);
-        Ok((Self { now: number(2).unwrap_or(latest), latest }, number(1).unwrap_or(0).max(0) as i32))
+        Ok((
+            Self { now: number(2).unwrap_or(latest), latest, ..Self::default() },
+            number(1).unwrap_or(0).max(0) as i32,
+        ))
     }
 
     /// Writes the time and the sequence number, to be persisted with the entries.

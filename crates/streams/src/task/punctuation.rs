@@ -4,10 +4,13 @@ use super::{Current, PunctuationType, Schedule, Task, nothing};
 use crate::error::Result;
 
 impl Task {
-    /// Runs the wall-clock punctuations that are due.
-    pub(crate) fn advance_clock(&mut self, now: i64) -> Result<()> {
+    /// Runs the wall-clock punctuations that are due. Returns whether there was one.
+    pub(crate) fn advance_clock(&mut self, now: i64) -> Result<bool> {
         self.state.now = now;
-        self.punctuate(PunctuationType::WallClockTime, now)
+        let is_due =
+            |schedule: &Schedule| schedule.kind == PunctuationType::WallClockTime && schedule.at <= now;
+        let was_due = self.state.schedules.iter().any(is_due);
+        self.punctuate(PunctuationType::WallClockTime, now).map(|()| was_due)
     }
 
     /// Moves the stream-time punctuations past the restored stream time, up to which they ran before the commit.

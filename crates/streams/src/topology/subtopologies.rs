@@ -17,6 +17,8 @@ pub(crate) struct Subtopology {
     pub(crate) repartition: BTreeMap<String, Option<i32>>,
     pub(crate) sinks: BTreeSet<String>,
     pub(crate) stores: Vec<StoreSpec>,
+    /// For each store, the source topics whose records reach it.
+    pub(crate) store_sources: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// Window changelogs are retained one day longer than their store.
@@ -27,7 +29,10 @@ impl Topology {
     /// against `topics`.
     pub(crate) fn subtopologies(&self, application_id: &str, topics: &[String]) -> Vec<Subtopology> {
         let mut found: Vec<(usize, Subtopology)> = Vec::new();
+        let mut upstream: Vec<BTreeSet<String>> = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
+            let mut sources: BTreeSet<String> =
+                node.parents.iter().flat_map(|parent| &upstream[*parent]).cloned().collect();
             let root = self.root(index);
             let place = found.iter().position(|(other, _)| *other == root).unwrap_or_else(|| {
                 let id = found.len();
@@ -44,23 +49,28 @@ impl Topology {
                         if let Some(partitions) = self.internal_topics.get(topic) {
                             one.repartition.insert(name.clone(), *partitions);
                         }
-                        one.sources.insert(name);
+                        sources.insert(name);
                     }
                 }
                 Kind::Source { topics: Topics::Pattern(pattern), .. } => {
                     let matching = topics.iter().filter(|topic| super::matches(pattern, topic));
-                    one.sources.extend(matching.cloned());
+                    sources.extend(matching.cloned());
                 }
                 Kind::Sink { topic: Some(topic), .. } => {
                     one.sinks.insert(self.topic_name(application_id, topic));
                 }
                 _ => {}
             }
+            if node.parents.is_empty() {
+                one.sources.extend(sources.iter().cloned());
+            }
             for store in &node.stores {
+                one.store_sources.entry(store.clone()).or_default().extend(sources.iter().cloned());
                 if !one.stores.iter().any(|spec| spec.name == *store) {
                     one.stores.push(self.stores[store].spec.clone());
                 }
             }
+            upstream.push(sources);
         }
         found.into_iter().map(|(_, one)| one).collect()
     }

@@ -144,6 +144,28 @@ impl App {
         streams.close().await.unwrap();
     }
 
+    /// Runs the application until it has committed these topics and, twice over, its repartition topics.
+    pub(crate) async fn run_through(&self, settings: &[(&str, &str)], topology: &Topology, inputs: &[&str]) {
+        let internal = topology.internal_topics("app");
+        let own = internal.iter().map(String::as_str).filter(|name| !name.ends_with("-changelog"));
+        self.run(
+            settings,
+            topology,
+            &inputs.iter().copied().chain(own.clone()).chain(own).collect::<Vec<_>>(),
+        )
+        .await;
+    }
+
+    /// Commits the end offsets of a topic, as a tool does.
+    pub(crate) async fn skip_to_end(&self, topic: &str) {
+        let group = self.group().await;
+        let ends = group.end_offsets(&group.partitions_of(topic).await.unwrap()).await.unwrap().into_iter();
+        group
+            .commit_offsets(ends.map(|(partition, end)| (partition, OffsetAndMetadata::new(end))).collect())
+            .await
+            .unwrap();
+    }
+
     /// Returns the committed values of `out`, by key.
     pub(crate) async fn results(&self) -> BTreeMap<String, Vec<String>> {
         let text = |bytes: Option<bytes::Bytes>| String::from_utf8(bytes.unwrap_or_default().into()).unwrap();

@@ -144,3 +144,35 @@ async fn latest_skips_no_record_of_added_partitions_and_topics() {
     streams.close().await.unwrap();
     assert_eq!(app.values().await, ["added partition", "added topic"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_while_a_global_table_is_read_stops_the_application() {
+    let Some(app) = App::new(&["rows"]).await else { return };
+    let topology = topology(|builder| {
+        let consumed =
+            streams::Consumed::<String, String>::default().timestamps_by(|_| panic!("no timestamp"));
+        builder.global_table_with("rows", consumed, "g");
+    });
+    let streams = app.start(&[], &topology).await;
+    app.send([at(0, "rows", "a", "")]).await;
+    assert!(failure(&streams).await.contains("no timestamp"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_dead_letter_of_a_cached_update_is_the_record_that_caused_it() {
+    let Some(app) = App::new(&["in", "letters"]).await else { return };
+    app.send((0..60).map(|n| at(n, "in", n, if n % 59 == 0 { "bad" } else { "1" }).partition(0))).await;
+    let topology = topology(|builder| {
+        let table = builder.table_with::<String, String>("in", streams::Consumed::default(), "t");
+        table.to_stream().try_map_values(|text| Ok(text.parse::<i64>()?)).to("out");
+    });
+    let options = app.options(&[("statestore.cache.max.bytes", "1000000")]);
+    let streams =
+        options.on_error(|_| OnError::Continue).dead_letter_topic("letters").start(topology).await.unwrap();
+    app.catch_up(&["in"]).await;
+    streams.close().await.unwrap();
+    let mut letters: Vec<_> =
+        app.node.read("letters").await.into_iter().map(|letter| (letter.key, letter.value)).collect();
+    letters.sort();
+    assert_eq!(letters, ["0", "59"].map(|key| (Some(key.into()), Some("bad".into()))));
+}

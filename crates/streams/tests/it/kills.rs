@@ -41,6 +41,7 @@ fn instance() {
     let (Some(servers), Some(state), Some(guarantee)) = (set(SERVERS), set(STATE), set(GUARANTEE)) else {
         return;
     };
+    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr).init();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let options = Streams::builder("totals", &servers).state_dir(state).standby_replicas(1);
@@ -68,7 +69,7 @@ impl Instance {
     fn run(state: &tempfile::TempDir, servers: &str, guarantee: &str) -> Child {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
-            .args(["--exact", "kills::instance", "--ignored"])
+            .args(["--exact", "kills::instance", "--ignored", "--nocapture"])
             .env(SERVERS, servers)
             .env(STATE, state.path())
             .env(GUARANTEE, guarantee);

@@ -174,3 +174,63 @@ async fn the_state_of_an_earlier_release_continues_without_a_restore() {
     assert_eq!(app.values().await, ["1", "2", "1", "2"]);
     assert!(streams.metrics().iter().any(|metric| (metric.name, metric.value) == ("restore-total", 0)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_without_a_changelog_keeps_what_a_punctuation_wrote() {
+    use streams::{BoxError, Processor, ProcessorContext, PunctuationType, StoreBuilder};
+    type Context<'a> = ProcessorContext<'a, String, String>;
+    struct Mark;
+    impl Processor<String, String, String, String> for Mark {
+        fn init(&mut self, context: &mut Context<'_>) -> Result<(), BoxError> {
+            context.schedule(Duration::from_millis(300), PunctuationType::WallClockTime);
+            Ok(())
+        }
+        fn process(
+            &mut self,
+            _: streams::Record<'_, String, String>,
+            _: &mut Context<'_>,
+        ) -> Result<(), BoxError> {
+            Ok(())
+        }
+        fn punctuate(
+            &mut self,
+            _: streams::ScheduleId,
+            time: i64,
+            context: &mut Context<'_>,
+        ) -> Result<(), BoxError> {
+            context.key_value_store::<i64, i64>("s")?.put(&time, Some(&0))
+        }
+    }
+    let Some(app) = App::new(&["in"]).await else { return };
+    let topology = topology(|builder| {
+        builder.add_state_store(StoreBuilder::key_value("s").on_disk().without_logging());
+        text(builder, "in").process(|| Mark, &["s"]).to("out");
+    });
+    let mut first_marks = Vec::new();
+    for _ in 0..2 {
+        let streams = app.start(&[], &topology).await;
+        let first =
+            async || streams.key_value_store::<i64, i64>("s").unwrap().all().await.unwrap().into_iter().min();
+        first_marks.push(
+            testkit::eventually_async("it has run", crate::app::PATIENCE, first, Option::is_some).await,
+        );
+        streams.close().await.unwrap();
+    }
+    assert_eq!(first_marks[0], first_marks[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_that_cannot_work_are_refused_at_the_start() {
+    let Some(app) = App::new(&["in"]).await else { return };
+    let refusal = async |settings: &[(&str, &str)]| {
+        app.options(settings).start(counting("n")).await.unwrap_err().to_string()
+    };
+    let slow = [
+        ("processing.guarantee", "exactly_once_v2"),
+        ("commit.interval.ms", "30000"),
+        ("transaction.timeout.ms", "30000"),
+    ];
+    assert!(refusal(&slow).await.contains("must exceed commit.interval.ms"));
+    let _first = app.start(&slow[..2], &counting("n")).await;
+    assert!(refusal(&[("num.standby.replicas", "1")]).await.contains("needs its own state.dir"));
+}

@@ -12,6 +12,7 @@ mod http;
 mod joins;
 mod kills;
 mod local_state;
+mod loops;
 mod node;
 mod queries;
 mod restarts;

@@ -12,6 +12,7 @@ use super::{Running, Worker};
 use crate::error::Result;
 use crate::runtime::commit_metadata::{CommitMetadata, Committed};
 use crate::runtime::state_checks::progress;
+use crate::runtime::task_and_topic_layout::Layout;
 use crate::task::TaskId;
 use crate::topology::Topology;
 
@@ -69,11 +70,11 @@ impl Worker {
         let (mut offsets, topics) = (Committed::new(), self.shared.layout.borrow().clone());
         let mut has_advanced = false;
         for id in changed {
-            has_advanced |= self
-                .tasks
-                .get_mut(id)
-                .expect("the task runs")
-                .add_offsets(&self.shared.topology, &mut offsets);
+            has_advanced |= self.tasks.get_mut(id).expect("the task runs").add_offsets(
+                &self.shared.topology,
+                &self.layout,
+                &mut offsets,
+            );
         }
         // A topic that matched a pattern may be gone.
         offsets.retain(|input, _| topics.topic_ids.contains_key(&*input.topic));
@@ -121,16 +122,23 @@ impl Worker {
 
 impl Running {
     /// Adds the offsets to commit. Returns whether one of them has moved.
-    fn add_offsets(&mut self, topology: &Topology, offsets: &mut Committed) -> bool {
+    fn add_offsets(&mut self, topology: &Topology, layout: &Layout, offsets: &mut Committed) -> bool {
         assert!(self.task.is_drained(), "no record is partly processed at a commit");
         let mut metadata = CommitMetadata::with_close_times(self.task.state.closed.clone());
-        for (store, has_changelog) in self.task.state.stores.iter_mut().zip(&self.has_changelog) {
+        for (topic, id) in layout.repartition_sinks(self.id.subtopology) {
+            metadata.set_repartition_topic(topic, id);
+        }
+        let has_records = self.task.state.stream_time >= 0;
+        for (store, has_state) in self.task.state.stores.iter_mut().zip(&self.has_state) {
             let name = store.log().store.clone();
             if let Some(time) = store.time() {
                 metadata.set_stream_time(&name, time.now);
+                metadata.set_close_time(&name, time.closed);
             }
-            if let Some(spec) = topology.store(&name).filter(|_| *has_changelog) {
-                metadata.set_has_changelog(spec);
+            // Without a changelog of its own, state lasts if a source topic restores it or a file keeps it.
+            let lasts = !store.log().enabled && (store.log().is_restored || store.committed().is_some());
+            if *has_state || lasts && has_records {
+                metadata.set_has_state(topology, &name);
             }
         }
         let has_moved = |index: &usize| self.task.position(*index).offset != self.committed[*index].0;

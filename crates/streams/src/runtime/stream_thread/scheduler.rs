@@ -3,7 +3,7 @@
 //! Invariant: the output of a merged stage reaches the producer in the order in which its records were processed.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,9 @@ const OUTBOX: usize = 1000;
 
 /// A turn starts no further record after this time.
 pub(super) const SLICE: Duration = Duration::from_millis(25);
+
+/// How far records may run ahead in event time of those that are in a loop. Each such step costs a round trip.
+const LOOP_LEAD_MS: i64 = 1000;
 
 /// The time slice of one turn.
 pub(super) struct Turn {
@@ -58,8 +61,26 @@ pub(super) struct Progress {
     last_timestamp: i64,
     /// When this stage or one upstream last had a backlog.
     backlog_at: Option<Instant>,
+    /// Records from this timestamp on wait until the loop has returned the earlier ones.
+    loop_horizon: i64,
+    /// Whether it has, and nothing has entered it since.
+    is_loop_empty: bool,
     /// The recent average time to forward the result of an async call.
     pub(super) forward_time: Duration,
+}
+
+impl Progress {
+    /// Returns whether a stage that waits for its loop may process a record now.
+    fn admit_to_loop(&mut self, timestamp: i64, is_looped: bool) -> bool {
+        if !is_looped && timestamp >= self.loop_horizon {
+            if !self.is_loop_empty {
+                return false;
+            }
+            self.loop_horizon = timestamp.saturating_add(LOOP_LEAD_MS);
+        }
+        self.is_loop_empty = false;
+        true
+    }
 }
 
 impl Worker {
@@ -77,6 +98,8 @@ impl Worker {
         self.schedule.rounds += usize::from(skipped.is_none());
         let mut turn = Turn::new(Instant::now() + SLICE, self.schedule.rounds);
         for (index, stage) in self.stages.clone().iter().enumerate() {
+            self.progress[stage.subtopology].is_loop_empty =
+                stage.waits_for_loop && self.is_loop_empty(stage);
             let mut tasks = std::mem::take(&mut self.tasks);
             let mut own = Self::of_stage(&mut tasks, stage);
             let result = self.process_stage((index, stage), &mut own, skipped, &mut turn).await;
@@ -86,6 +109,33 @@ impl Worker {
         }
         self.schedule.has_more = turn.has_more || turn.is_over || skipped.is_some();
         Ok(())
+    }
+
+    /// Returns whether this thread has processed all records before the horizon that are in a loop.
+    fn is_loop_empty(&self, stage: &Stage) -> bool {
+        let horizon = self.progress[stage.subtopology].loop_horizon;
+        let is_empty = |running: &Running, loop_inputs: &BTreeSet<String>| {
+            let mut inputs =
+                running.inputs.iter().enumerate().filter(|(_, input)| loop_inputs.contains(&*input.topic));
+            !running.task.has_pending()
+                && inputs.all(|(index, input)| {
+                    match (running.task.head_timestamp(index), self.own.get(&*input.topic)) {
+                        // An operator may have given it a later timestamp.
+                        (Some(head), _) => head >= horizon,
+                        (None, sent) => {
+                            self.consumer.lag(input) == Some(0)
+                                && sent.is_none_or(|sent| {
+                                    !sent.has_unacknowledged() && !sent.has_unread(input.partition.0)
+                                })
+                        }
+                    }
+                })
+        };
+        let looping = || self.stages.iter().filter(|stage| !stage.loop_inputs.is_empty());
+        looping().all(|stage| {
+            let mut tasks = self.tasks.values().filter(|running| running.id.subtopology == stage.subtopology);
+            tasks.all(|running| is_empty(running, &stage.loop_inputs))
+        })
     }
 
     async fn process_stage(
@@ -128,7 +178,9 @@ impl Worker {
                 watermark = watermark.min(timestamp);
                 has_backlog |= policy.now_ms - admitted_at >= BACKLOG_AGE.as_millis() as i64;
             }
-            running.task.advance_clock(policy.now_ms)?;
+            // Changes of a store without a changelog leave no record in the outbox.
+            running.changed |= running.task.advance_clock(policy.now_ms)?
+                && running.task.state.stores.iter().any(|store| !store.log().enabled);
             running.changed |= running.task.state.commit_requested || !running.task.state.outbox.is_empty();
             self.send(running).await?;
         }
@@ -180,12 +232,26 @@ impl Worker {
                     heads.push(Reverse((next.timestamp, index)));
                     break;
                 }
+                let is_looped =
+                    stage.waits_for_loop && stage.loop_inputs.contains(&*running.inputs[next.input].topic);
+                // A record that returns is older than any that is still to come from another input.
+                let own_gate = if is_looped && gate != Gate::Lagging { Gate::Open } else { gate };
                 if turn.is_over
                     || running.task.is_pipelined() && !running.task.can_admit()
-                    || !policy.admits(gate, next.timestamp, || {
+                    || !policy.admits(own_gate, next.timestamp, || {
                         running.arrivals[next.input].waited(next.offset, now)
                     })
                 {
+                    waiting = Some(next.timestamp);
+                    break;
+                }
+                if stage.waits_for_loop
+                    && policy.idle.is_some()
+                    && !self.progress[stage.subtopology].admit_to_loop(next.timestamp, is_looped)
+                {
+                    // A commit sends the records without lingering, and makes those of a transaction visible.
+                    running.task.state.commit_requested |=
+                        self.own.values().any(InFlight::has_unacknowledged);
                     waiting = Some(next.timestamp);
                     break;
                 }
@@ -218,11 +284,9 @@ impl Worker {
     }
 
     fn gate(&self, stage: &Stage, running: &Running) -> Gate {
-        let empty = running
-            .inputs
-            .iter()
-            .enumerate()
-            .filter(|(index, _)| running.task.buffered_offsets(*index).is_none());
+        let empty = running.inputs.iter().enumerate().filter(|(index, input)| {
+            running.task.buffered_offsets(*index).is_none() && !stage.loop_inputs.contains(&*input.topic)
+        });
         let gates = empty.map(|(_, input)| {
             let sent = self.own.get(&*input.topic);
             if self.consumer.lag(input) != Some(0)

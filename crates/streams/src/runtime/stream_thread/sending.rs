@@ -32,8 +32,8 @@ impl Worker {
                     .iter()
                     .any(|store| Arc::ptr_eq(&store.log().topic, &record.topic) && store.is_cacheable())
             };
-            state.outbox.extract_if(.., is_cacheable).for_each(|record| cache.put(record));
-            state.outbox.extend(std::iter::from_fn(|| cache.evict(cache_bytes)));
+            state.outbox.extract_if(.., is_cacheable).for_each(|record| cache.put(record, ()));
+            state.outbox.extend(std::iter::from_fn(|| Some(cache.evict(cache_bytes)?.0)));
         }
         let holds_changelogs = !self.output.is_all_or_nothing();
         for record in running.task.state.outbox.drain(..) {
@@ -41,7 +41,7 @@ impl Worker {
             if let Some(store) =
                 stores.iter().position(|store| Arc::ptr_eq(&store.log().topic, &record.topic))
             {
-                running.has_changelog[store] = true;
+                running.has_state[store] = true;
                 if holds_changelogs && matches!(stores[store], StateStore::Session(_)) {
                     self.held.hold_session(record, running.ends[store].clone());
                 } else if holds_changelogs {

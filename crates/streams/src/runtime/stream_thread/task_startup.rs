@@ -136,20 +136,33 @@ impl Worker {
         // say nothing about the state.
         let is_foreign =
             inputs.iter().filter_map(|input| committed.get(input)).all(|one| one.metadata.is_empty())
-                && self.shared.provenance(id) != Some(Provenance::EarlierRelease);
+                && !self.shared.has_provenance(id, Provenance::EarlierRelease);
         let is_exact = (self.output.is_all_or_nothing() || is_foreign) && metadata.partition_time < 0;
         for store in
             task.state.stores.iter_mut().filter(|store| metadata.stream_time(&store.log().store).is_none())
         {
             store.derive_time(if is_exact { i64::MAX } else { metadata.partition_time })?;
         }
+        for store in &mut task.state.stores {
+            let closed = metadata.close_time(&store.log().store);
+            if let Some(time) = store.time() {
+                (time.closed, time.lacks_emit_time) = (closed, is_foreign);
+            }
+        }
         task.overlap_calls();
         task.start(now())?;
-        let has_changelog = task.state.stores.iter().map(|store| {
+        let has_state = task.state.stores.iter().map(|store| {
             let changelog = TopicPartition::new(store.log().topic.clone(), id.partition);
             store.log().enabled && self.restoring.ends.get(&changelog).is_some_and(|end| end.0 > 0)
         });
-        let first_count = |input: &TopicPartition| CommitMetadata::first_partition_count(input, committed);
+        // State that begins now depends on the present partitions.
+        let stores = &task.state.stores;
+        let begins_state =
+            !stores.is_empty() && !stores.iter().any(|store| metadata.has_state(&store.log().store));
+        let first_count = |input: &TopicPartition| {
+            let count = CommitMetadata::first_partition_count(input, committed);
+            count.filter(|count| !begins_state || *count == self.layout.partition_counts[&*input.topic])
+        };
         let count = |input: &TopicPartition| {
             first_count(input).unwrap_or(self.layout.partition_counts[&*input.topic])
         };
@@ -157,10 +170,11 @@ impl Worker {
             id,
             first_partition_counts: inputs.iter().map(count).collect(),
             awaits_first_commit: !task.state.stores.is_empty()
-                && inputs.iter().any(|input| first_count(input).is_none()),
+                && (inputs.iter().any(|input| first_count(input).is_none())
+                    || self.shared.has_provenance(id, Provenance::FewerInputs)),
             committed: inputs.iter().map(|input| (start(input).0, committed.contains_key(input))).collect(),
             ends: task.state.stores.iter().map(|_| Arc::new(AtomicI64::new(-1))).collect(),
-            has_changelog: has_changelog.collect(),
+            has_state: has_state.collect(),
             arrivals: inputs.iter().map(|_| Arrivals::default()).collect(),
             inputs,
             dropped: vec![0; task.nodes.len()],
