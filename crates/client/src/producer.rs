@@ -39,6 +39,7 @@ use crate::error::{Error, Result};
 use crate::random::Random;
 use crate::record::{Record, RecordMetadata};
 use accumulator::{AccumulatorSettings, RecordAccumulator};
+pub use batch::BatchObserver;
 use batch::Callback;
 use lost_records::LostRecords;
 use sender::Sender;
@@ -168,7 +169,16 @@ impl Producer {
         record: Record,
         delivered: impl FnOnce(Result<RecordMetadata>) + Send + 'static,
     ) -> Result<()> {
-        self.send_inner(record, Some(Box::new(delivered))).await.map(|_| ())
+        self.send_inner(record, Some(Callback::Once(Box::new(delivered)))).await.map(|_| ())
+    }
+
+    /// Like [`Producer::send_then`], with one observer for many records.
+    ///
+    /// # Errors
+    /// The same as [`Producer::send`].
+    #[doc(hidden)]
+    pub async fn send_observed(&self, record: Record, observer: Arc<dyn BatchObserver>) -> Result<()> {
+        self.send_inner(record, Some(Callback::Shared(observer))).await.map(|_| ())
     }
 
     async fn send_inner(&self, record: Record, callback: Option<Callback>) -> Result<Delivery> {

@@ -345,6 +345,20 @@ impl Transaction<'_> {
         self.producer.state.sent(self.producer.producer.send_then(record, delivered).await)
     }
 
+    /// Like [`Transaction::send_then`], with one observer for many records.
+    ///
+    /// # Errors
+    /// The same as [`Producer::send`].
+    #[doc(hidden)]
+    pub async fn send_observed(
+        &mut self,
+        record: Record,
+        observer: std::sync::Arc<dyn crate::producer::BatchObserver>,
+    ) -> TransactionResult<()> {
+        self.producer.check_operation(Operation::Send)?;
+        self.producer.state.sent(self.producer.producer.send_observed(record, observer).await)
+    }
+
     /// Adds a consumer group's offsets to the transaction, like Java's `sendOffsetsToTransaction`.
     ///
     /// # Errors

@@ -21,7 +21,7 @@ mod write_buffer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use client::{Record, RecordHeader};
 
 use crate::error::{BoxError, Error, Result};
@@ -202,7 +202,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    pub(crate) fn write(&self, outbox: &mut Vec<Record>, key: &Bytes, value: Option<Bytes>, timestamp: i64) {
+    pub(crate) fn write(&self, outbox: &mut Vec<Record>, key: Bytes, value: Option<Bytes>, timestamp: i64) {
         self.write_with(outbox, key, value, Some(timestamp), Vec::new());
     }
 
@@ -210,14 +210,14 @@ impl Log {
     pub(crate) fn write_with(
         &self,
         outbox: &mut Vec<Record>,
-        key: &Bytes,
+        key: Bytes,
         value: Option<Bytes>,
         timestamp: Option<i64>,
         headers: Vec<RecordHeader>,
     ) {
         if self.enabled {
             let mut record = Record::new(self.topic.clone()).partition(self.partition);
-            (record.key, record.value) = (Some(key.clone()), value);
+            (record.key, record.value) = (Some(key), value);
             (record.timestamp, record.headers) = (timestamp, headers);
             outbox.push(record);
         }
@@ -387,8 +387,12 @@ pub(crate) fn stamped(timestamp: i64, value: &[u8]) -> Bytes {
 
 /// Splits a stored value into the value and its timestamp.
 pub(crate) fn unstamped(bytes: &Bytes) -> Result<(Bytes, i64), BoxError> {
-    let (timestamp, _) = bytes.split_first_chunk().ok_or("a stored value without a timestamp")?;
-    Ok((bytes.slice(8..), i64::from_be_bytes(*timestamp)))
+    into_unstamped(bytes.clone())
+}
+
+pub(crate) fn into_unstamped(mut bytes: Bytes) -> Result<(Bytes, i64), BoxError> {
+    let timestamp = bytes.try_get_i64().map_err(|_| "a stored value without a timestamp")?;
+    Ok((bytes, timestamp))
 }
 
 /// Reads the `i64` that starts `from_end` bytes before the end of a store key.

@@ -21,8 +21,18 @@ use crate::callback::run_callback;
 use crate::error::{Error, Result};
 use crate::record::{Record, RecordMetadata, TopicPartition};
 
-/// Called once, when the record is acknowledged or fails.
-pub(crate) type Callback = Box<dyn FnOnce(Result<RecordMetadata>) + Send>;
+/// Learns the results of many records, at no cost for each.
+#[doc(hidden)]
+pub trait BatchObserver: Send + Sync {
+    /// Called at least once for each batch with one of its records, with the error or the last of them there.
+    fn on_delivery(&self, result: Result<RecordMetadata>);
+}
+
+/// Called when a record is acknowledged or fails.
+pub(crate) enum Callback {
+    Once(Box<dyn FnOnce(Result<RecordMetadata>) + Send>),
+    Shared(Arc<dyn BatchObserver>),
+}
 
 /// A producer id with its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +124,14 @@ impl ProducerBatch {
         let index = self.record_count;
         self.record_count += 1;
         let has_callback = callback.is_some();
-        self.callbacks.extend(callback.map(|callback| (callback, index, timestamp)));
+        match (self.callbacks.last_mut(), callback) {
+            (Some((Callback::Shared(last), at, time)), Some(Callback::Shared(new)))
+                if Arc::ptr_eq(last, &new) =>
+            {
+                (*at, *time) = (index, timestamp);
+            }
+            (_, callback) => self.callbacks.extend(callback.map(|callback| (callback, index, timestamp))),
+        }
         Delivery::new(self.outcome.clone(), self.partition.clone(), index, timestamp, has_callback)
     }
 
@@ -191,7 +208,16 @@ impl ProducerBatch {
             builder.append(record.timestamp, record.key.as_deref(), record.value.as_deref(), &headers);
             half.record_count += 1;
         }
+        let mut previous = -1;
         for (callback, index, timestamp) in std::mem::take(&mut self.callbacks) {
+            // An observer stands for the records since the previous callback, which may be in both halves.
+            if let Callback::Shared(observer) = &callback
+                && previous + 1 < middle
+                && middle <= index
+            {
+                halves[0].callbacks.push((Callback::Shared(observer.clone()), middle - 1, timestamp));
+            }
+            previous = index;
             let (half, first) = if index < middle { (0, 0) } else { (1, middle) };
             halves[half].callbacks.push((callback, index - first, timestamp));
         }
@@ -204,7 +230,10 @@ impl ProducerBatch {
     pub(crate) fn complete(&mut self, result: Result<BatchAck>) {
         for (callback, index, timestamp) in std::mem::take(&mut self.callbacks) {
             let metadata = record_metadata(result.clone(), &self.partition, index, timestamp);
-            let has_returned = run_callback("send_then", || callback(metadata));
+            let has_returned = run_callback("send_then", || match callback {
+                Callback::Once(callback) => callback(metadata),
+                Callback::Shared(observer) => observer.on_delivery(metadata),
+            });
             if !has_returned && let Err(error) = &result {
                 self.outcome.report_lost(1, &self.partition, error);
             }
@@ -275,6 +304,27 @@ mod tests {
         assert_eq!(again[BATCH_HEADER_SIZE..], sent[BATCH_HEADER_SIZE..]);
     }
 
+    #[test]
+    fn an_observer_hears_of_each_half_of_a_split_batch() {
+        struct Results(std::sync::Mutex<Vec<Option<Offset>>>);
+        impl BatchObserver for Results {
+            fn on_delivery(&self, result: Result<RecordMetadata>) {
+                self.0.lock().unwrap().push(result.ok().map(|last| last.offset));
+            }
+        }
+        let results = Arc::new(Results(std::sync::Mutex::default()));
+        let mut batch =
+            ProducerBatch::new(TopicPartition::new("t", 0), 0, Compression::None, 0, Instant::now(), None);
+        for _ in 0..6 {
+            batch.push(&Record::new("t"), 0, Some(Callback::Shared(results.clone())));
+        }
+        let _ = batch.bytes(&mut Compressors::new());
+        let [mut first, mut second] = batch.split(Compression::None, &mut Decompressors::new());
+        first.complete(Err(Error::Closed));
+        second.complete(Ok(BatchAck { base_offset: Offset(10), log_append_time: None }));
+        assert_eq!(*results.0.lock().unwrap(), [None, Some(Offset(12))]);
+    }
+
     #[tokio::test]
     async fn a_split_batch_keeps_its_sequences_and_deliveries() {
         let mut batch =
@@ -284,8 +334,8 @@ mod tests {
         let mut deliveries = Vec::new();
         for n in 0..5 {
             let reported = reported.clone();
-            let callback: Callback =
-                Box::new(move |result| reported.lock().unwrap().push(result.unwrap().offset));
+            let callback =
+                Callback::Once(Box::new(move |result| reported.lock().unwrap().push(result.unwrap().offset)));
             let record = Record::new("t").value(value_of(n)).header("h", "x");
             deliveries.push(batch.push(&record, 1000 + n, Some(callback)));
         }

@@ -424,6 +424,7 @@ impl StreamsOptions {
     pub(crate) fn producer(&self) -> Result<Secured<ProducerOptions>> {
         let mut options = self.base_client().producer();
         options.linger = Duration::from_millis(100);
+        options.batch_size = 64 << 10;
         // Keep this short: after a crash, the task's next owner waits for the open transaction to time out.
         options.transaction_timeout = Duration::from_secs(10);
         if self.guarantee == Guarantee::ExactlyOnce {

@@ -4,69 +4,113 @@
 //! lose the update of its aggregate. Processing the input again would repair neither.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
+use base::ids::PartitionIndex;
 use bytes::Bytes;
-use client::Record;
+use client::{Record, RecordHeader};
 
 /// A commit releases the records once they take this much memory.
 const BYTES_MAX: usize = 16 << 20;
 
+/// A record whose key and value are in its batch's buffer. Many small allocations that live this long would fragment the heap.
+struct Held {
+    /// An index into the batch's `changelogs`.
+    changelog: usize,
+    timestamp: Option<i64>,
+    key: Option<Range<usize>>,
+    value: Option<Range<usize>>,
+    headers: Vec<RecordHeader>,
+}
+
 /// The changelog records of one or more turns.
-struct Batch<T> {
-    /// Each unacknowledged output record of those turns holds a reference.
+struct Batch<T: ?Sized> {
+    /// The observers of the unacknowledged output of those turns hold a reference.
     outputs: Arc<()>,
-    records: Vec<(Record, T)>,
-    bytes: usize,
+    changelogs: Vec<(Arc<str>, Option<PartitionIndex>, Arc<T>)>,
+    records: Vec<Held>,
+    data: Vec<u8>,
     /// The records before this index keep their order.
     ordered: usize,
 }
 
-impl<T> Default for Batch<T> {
+impl<T: ?Sized> Default for Batch<T> {
     fn default() -> Self {
-        Self { outputs: Arc::default(), records: Vec::new(), bytes: 0, ordered: 0 }
+        Self {
+            outputs: Arc::default(),
+            changelogs: Vec::new(),
+            records: Vec::new(),
+            data: Vec::new(),
+            ordered: 0,
+        }
     }
 }
 
-/// `T` accompanies each record.
-pub(super) struct HeldChangelogs<T> {
+impl<T: ?Sized> Batch<T> {
+    fn copy(&mut self, record: Record, with: &Arc<T>) -> Held {
+        let known = self.changelogs.iter().rposition(|(.., known)| Arc::ptr_eq(known, with));
+        let changelog = known.unwrap_or_else(|| {
+            self.changelogs.push((record.topic, record.partition, with.clone()));
+            self.changelogs.len() - 1
+        });
+        let [key, value] = [record.key, record.value].map(|bytes| {
+            let start = self.data.len();
+            self.data.extend_from_slice(&bytes?);
+            Some(start..self.data.len())
+        });
+        Held { changelog, timestamp: record.timestamp, key, value, headers: record.headers }
+    }
+
+    fn into_records(self) -> impl Iterator<Item = (Record, Arc<T>)> {
+        let (data, changelogs) = (Bytes::from(self.data), self.changelogs);
+        self.records.into_iter().map(move |Held { changelog, timestamp, key, value, headers }| {
+            let (topic, partition, with) = changelogs[changelog].clone();
+            let [key, value] = [key, value].map(|range| Some(data.slice(range?)));
+            (Record { topic, partition, timestamp, key, value, headers }, with)
+        })
+    }
+}
+
+/// Each changelog partition has one `T`, which is returned with its records.
+pub(super) struct HeldChangelogs<T: ?Sized> {
     open: Batch<T>,
     closed: VecDeque<Batch<T>>,
 }
 
-impl<T> Default for HeldChangelogs<T> {
+impl<T: ?Sized> Default for HeldChangelogs<T> {
     fn default() -> Self {
         Self { open: Batch::default(), closed: VecDeque::new() }
     }
 }
 
-impl<T> HeldChangelogs<T> {
-    /// Returns a receipt for an output record, to be dropped when its delivery has ended.
+impl<T: ?Sized> HeldChangelogs<T> {
+    /// Returns a receipt for output records, to be dropped when their deliveries have ended.
     pub(super) fn output(&self) -> Arc<()> {
         self.open.outputs.clone()
     }
 
-    pub(super) fn hold(&mut self, record: Record, with: T) {
-        let data: usize = [&record.key, &record.value].into_iter().flatten().map(Bytes::len).sum();
-        self.open.bytes += size_of::<(Record, T)>() + data;
-        self.open.records.push((record, with));
+    pub(super) fn hold(&mut self, record: Record, with: &Arc<T>) {
+        let held = self.open.copy(record, with);
+        self.open.records.push(held);
     }
 
     /// Holds a merged session before the deletions of its parts, which precede it. A crash in between then leaves
     /// the records counted twice, and not lost.
-    pub(super) fn hold_session(&mut self, record: Record, with: T) {
+    pub(super) fn hold_session(&mut self, record: Record, with: &Arc<T>) {
         if record.value.is_none() {
             return self.hold(record, with);
         }
-        let is_part = |(held, _): &&(Record, T)| {
-            held.value.is_none() && held.topic == record.topic && held.partition == record.partition
-        };
-        let parts = self.open.records[self.open.ordered..].iter().rev().take_while(is_part).count();
-        let mut deletions = self.open.records.split_off(self.open.records.len() - parts);
-        deletions.retain(|(deletion, _)| deletion.key != record.key);
-        self.hold(record, with);
-        self.open.records.append(&mut deletions);
-        self.open.ordered = self.open.records.len();
+        let session = self.open.copy(record, with);
+        let Batch { records, data, ordered, .. } = &mut self.open;
+        let is_part = |held: &&Held| held.value.is_none() && held.changelog == session.changelog;
+        let parts = records[*ordered..].iter().rev().take_while(is_part).count();
+        let mut deletions = records.split_off(records.len() - parts);
+        let key = |held: &Held| held.key.clone().map(|range| &data[range]);
+        deletions.retain(|deletion| key(deletion) != key(&session));
+        records.push(session);
+        records.append(&mut deletions);
+        *ordered = records.len();
     }
 
     /// Ends a batch. All output that its records cause must have been sent.
@@ -77,20 +121,19 @@ impl<T> HeldChangelogs<T> {
     }
 
     /// Removes the oldest batch if all deliveries up to it have ended.
-    pub(super) fn release(&mut self) -> Option<Vec<(Record, T)>> {
-        self.closed
-            .pop_front_if(|batch| Arc::get_mut(&mut batch.outputs).is_some())
-            .map(|batch| batch.records)
+    pub(super) fn release(&mut self) -> Option<impl Iterator<Item = (Record, Arc<T>)> + use<T>> {
+        self.closed.pop_front_if(|batch| Arc::get_mut(&mut batch.outputs).is_some()).map(Batch::into_records)
     }
 
     /// Removes all records. The output must have been flushed.
-    pub(super) fn release_all(&mut self) -> impl Iterator<Item = (Record, T)> + use<T> {
+    pub(super) fn release_all(&mut self) -> impl Iterator<Item = (Record, Arc<T>)> + use<T> {
         let Self { open, closed } = std::mem::take(self);
-        closed.into_iter().chain([open]).flat_map(|batch| batch.records)
+        closed.into_iter().chain([open]).flat_map(Batch::into_records)
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.closed.iter().chain([&self.open]).map(|batch| batch.bytes).sum::<usize>() > BYTES_MAX
+        let bytes = |batch: &Batch<T>| batch.data.len() + batch.records.len() * size_of::<Held>();
+        self.closed.iter().chain([&self.open]).map(bytes).sum::<usize>() > BYTES_MAX
     }
 }
 
@@ -100,14 +143,16 @@ mod tests {
 
     #[test]
     fn a_merged_session_precedes_the_deletion_of_its_parts() {
-        let mut held = HeldChangelogs::default();
+        let (mut held, changelog) = (HeldChangelogs::default(), Arc::new(()));
         for (key, value) in [("1-2", None), ("1-9", None), ("1-9", Some("merged")), ("1-2", Some("new"))] {
             let mut record = Record::new("changelog").key(key);
             record.value = value.map(Into::into);
-            held.hold_session(record, (key, value));
+            held.hold_session(record, &changelog);
         }
-        let order: Vec<_> = held.release_all().map(|(_, with)| with).collect();
-        assert_eq!(order, [("1-9", Some("merged")), ("1-2", None), ("1-2", Some("new"))]);
+        let order: Vec<_> =
+            held.release_all().map(|(record, _)| (record.key.unwrap(), record.value)).collect();
+        let expected = [("1-9", Some("merged")), ("1-2", None), ("1-2", Some("new"))];
+        assert_eq!(order, expected.map(|(key, value)| (Bytes::from(key), value.map(Bytes::from))));
     }
 
     #[test]
@@ -116,11 +161,11 @@ mod tests {
         let receipt = held.output();
         held.close_batch();
         for number in [1, 2] {
-            held.hold(Record::new("changelog"), number);
+            held.hold(Record::new("changelog"), &Arc::new(number));
             held.close_batch();
         }
         assert!(held.release().is_none());
         drop(receipt);
-        assert_eq!(std::iter::from_fn(|| Some(held.release()?[0].1)).collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(std::iter::from_fn(|| Some(*held.release()?.next()?.1)).collect::<Vec<_>>(), [1, 2]);
     }
 }

@@ -11,6 +11,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use base::error_code::ErrorCode;
+use client::producer::BatchObserver;
 use client::{
     Cluster, OffsetAndMetadata, Producer, ProducerOptions, Record, RecordMetadata, TopicPartition,
     TransactionError, TransactionalProducer,
@@ -26,12 +27,33 @@ pub(super) struct Output {
     writer: Writer,
     /// The first delivery error.
     undelivered: Arc<Mutex<Option<client::Error>>>,
+    /// For records whose acknowledgement matters to nothing else.
+    plain: Observer,
     /// Records that exceed their topic's `max.message.bytes` and await the error handler's decision.
     rejected: Arc<Mutex<Vec<(TaskId, Record, client::Error)>>>,
     /// Copies of the records that may still be rejected, oldest first. This thread frees them, because freeing them in the callbacks
     /// would make the producer's thread contend for this thread's allocator arena.
     in_flight: VecDeque<Copies>,
     errors: Errors,
+}
+
+/// Stores a delivery error, or passes on the last acknowledged record of a batch.
+pub(super) type Observer = Arc<dyn BatchObserver>;
+
+struct Reporter<F> {
+    undelivered: Arc<Mutex<Option<client::Error>>>,
+    delivered: F,
+}
+
+impl<F: Fn(&RecordMetadata) + Send + Sync> BatchObserver for Reporter<F> {
+    fn on_delivery(&self, result: client::error::Result<RecordMetadata>) {
+        match result {
+            Ok(metadata) => (self.delivered)(&metadata),
+            Err(error) => {
+                _ = self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error)
+            }
+        }
+    }
 }
 
 /// Up to [`COPIES_MAX`] records. The callback of each holds a reference.
@@ -70,9 +92,14 @@ impl Output {
                 Writer::InTransactions { producer, options, id }
             }
         };
+        let undelivered = Arc::<Mutex<_>>::default();
         Ok(Self {
             writer,
-            undelivered: Arc::default(),
+            plain: Arc::new(Reporter {
+                undelivered: undelivered.clone(),
+                delivered: |_: &RecordMetadata| (),
+            }),
+            undelivered,
             rejected: Arc::default(),
             in_flight: VecDeque::new(),
             errors: shared.options.errors.clone(),
@@ -137,7 +164,7 @@ impl Output {
             };
             let decision = self.errors.decide(&failed);
             if let Some(letter) = self.errors.dead_letter(&failed) {
-                self.send(letter, None, |_| ()).await?;
+                self.send(letter, None, None).await?;
             }
             if decision == OnError::Fail {
                 return Err(error.into());
@@ -155,39 +182,43 @@ impl Output {
         }
     }
 
-    /// Sends a record and calls `delivered` on its acknowledgement. `result_of` is set for records that the error handler may skip,
-    /// which those of internal topics and dead letters are not.
+    /// Returns an observer for any number of records. It is dropped when their deliveries have ended.
+    pub(super) fn observer(&self, delivered: impl Fn(&RecordMetadata) + Send + Sync + 'static) -> Observer {
+        Arc::new(Reporter { undelivered: self.undelivered.clone(), delivered })
+    }
+
+    /// Sends a record. `result_of` is set for records that the error handler may skip, which those of internal topics and dead letters
+    /// are not.
     pub(super) async fn send(
         &mut self,
         record: Record,
         result_of: Option<TaskId>,
-        delivered: impl FnOnce(&RecordMetadata) + Send + 'static,
+        observer: Option<Observer>,
     ) -> Result<()> {
-        let undelivered = self.undelivered.clone();
+        let observer = observer.unwrap_or_else(|| self.plain.clone());
         let skippable = result_of
             .filter(|_| self.errors.handler.is_some() && !self.is_all_or_nothing())
             .map(|task| (self.keep_copy(task, &record), self.rejected.clone()));
-        let told = move |result: client::error::Result<RecordMetadata>| match (result, skippable) {
-            (Ok(metadata), _) => delivered(&metadata),
-            // The producer splits oversized batches, so only this error is known to be the record's own.
-            (Err(error), Some(((copies, index), rejected)))
-                if error.code() == Some(ErrorCode::MESSAGE_TOO_LARGE) =>
-            {
-                let (task, record) = copies.lock().unwrap_or_else(PoisonError::into_inner)[index].clone();
-                rejected.lock().unwrap_or_else(PoisonError::into_inner).push((task, record, error));
+        let producer = match (&mut self.writer, skippable) {
+            (Writer::AtOnce(producer), None) => return Ok(producer.send_observed(record, observer).await?),
+            (Writer::AtOnce(producer), Some(((copies, index), rejected))) => {
+                let told = move |result: client::error::Result<RecordMetadata>| match result {
+                    // The producer splits oversized batches, so only this error is known to be the record's own.
+                    Err(error) if error.code() == Some(ErrorCode::MESSAGE_TOO_LARGE) => {
+                        let (task, record) =
+                            copies.lock().unwrap_or_else(PoisonError::into_inner)[index].clone();
+                        rejected.lock().unwrap_or_else(PoisonError::into_inner).push((task, record, error));
+                    }
+                    result => observer.on_delivery(result),
+                };
+                return Ok(producer.send_then(record, told).await?);
             }
-            (Err(error), _) => {
-                undelivered.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
-            }
-        };
-        let producer = match &mut self.writer {
-            Writer::AtOnce(producer) => return Ok(producer.send_then(record, told).await?),
-            Writer::InTransactions { producer, .. } => producer,
+            (Writer::InTransactions { producer, .. }, _) => producer,
         };
         let sent = match producer.current() {
-            Some(mut transaction) => transaction.send_then(record, told).await,
+            Some(mut transaction) => transaction.send_observed(record, observer).await,
             None => match Box::pin(producer.begin()).await {
-                Ok(mut transaction) => transaction.send_then(record, told).await,
+                Ok(mut transaction) => transaction.send_observed(record, observer).await,
                 Err(error) => Err(error),
             },
         };

@@ -24,7 +24,7 @@ pub(super) struct InFlight {
 pub(super) struct Receipt(Acknowledged);
 
 impl Receipt {
-    pub(super) fn acknowledge(self: Arc<Self>, partition: i32, offset: Offset) {
+    pub(super) fn acknowledge(&self, partition: i32, offset: Offset) {
         let mut acknowledged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let last = acknowledged.entry(partition).or_insert(offset);
         *last = offset.max(*last);
@@ -86,6 +86,7 @@ mod tests {
         let _second = topic.send(20);
         assert_eq!((topic.watermark(), topic.has_unread(0)), (10, false));
         first.acknowledge(0, Offset(7));
+        drop(first);
         topic.end_batch();
         assert_eq!((topic.watermark(), topic.has_unread(0), topic.has_unread(1)), (20, true, false));
         topic.mark_read(0, Offset(7));

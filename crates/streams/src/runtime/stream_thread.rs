@@ -21,10 +21,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use client::producer::BatchObserver;
 use client::{AutoOffsetReset, Consumer, TopicPartition};
 use tokio::sync::{Notify, watch};
 
-use self::sending::ChangelogEnd;
+use self::sending::{ChangelogEnd, OpenTopic};
 use self::task_startup::Restoring;
 use super::Shared;
 use super::assignor::Info;
@@ -83,7 +84,9 @@ pub(crate) struct Worker {
     layout: Arc<Layout>,
     layout_changes: watch::Receiver<Arc<Layout>>,
     standby_times_read: Instant,
-    held: HeldChangelogs<ChangelogEnd>,
+    held: HeldChangelogs<dyn BatchObserver>,
+    /// The topics written since a batch of `held` or `own` last ended.
+    open_topics: Vec<OpenTopic>,
     restoring: Restoring,
     tasks: BTreeMap<TaskId, Running>,
     owners: HashMap<TopicPartition, TaskId>,
@@ -128,6 +131,7 @@ impl Worker {
             layout_changes: shared.layout.subscribe(),
             standby_times_read: Instant::now(),
             held: HeldChangelogs::default(),
+            open_topics: Vec::new(),
             restoring: Restoring::default(),
             tasks: BTreeMap::new(),
             owners: HashMap::new(),
@@ -203,7 +207,7 @@ impl Worker {
         let topic = self.shared.options.errors.dead_letter_topic.as_ref();
         let unsent = self.tasks.values_mut().flat_map(|running| running.task.state.outbox.drain(..));
         for letter in unsent.filter(|record| Some(&record.topic) == topic) {
-            if let Err(error) = self.output.send(letter, None, |_| ()).await {
+            if let Err(error) = self.output.send(letter, None, None).await {
                 tracing::warn!(%error, "cannot send a dead letter");
             }
         }
@@ -246,6 +250,7 @@ impl Worker {
         self.restoring = Restoring::default();
         self.owners.clear();
         self.held = HeldChangelogs::default();
+        self.open_topics.clear();
     }
 
     /// Joins the group, applies the new assignment, and starts restoring the new tasks.
@@ -288,6 +293,7 @@ impl Worker {
         let gone = self.tasks.extract_if(.., is_gone).count();
         self.shared.metrics.tasks_closed.fetch_add(gone as u64, Ordering::Relaxed);
         self.assign_inputs()?;
+        self.open_topics.clear();
         for topic in self.stages.iter().flat_map(|stage| stage.writers.keys()) {
             let is_running =
                 |partition| self.owners.contains_key(&TopicPartition::new(topic.as_str(), partition));

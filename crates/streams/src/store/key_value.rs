@@ -6,7 +6,7 @@ use bytes::Bytes;
 use client::Record;
 
 use super::engine::{Engine, Order, Visit};
-use super::{Log, stamped, unstamped};
+use super::{Log, into_unstamped, stamped};
 use crate::error::BoxError;
 
 pub(crate) struct KeyValueStore {
@@ -20,7 +20,7 @@ impl KeyValueStore {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<(Bytes, i64)>, BoxError> {
-        self.engine.get(key)?.as_ref().map(unstamped).transpose()
+        self.engine.get(key)?.map(into_unstamped).transpose()
     }
 
     /// Writes a value; `None` deletes the key.
@@ -32,7 +32,7 @@ impl KeyValueStore {
         timestamp: i64,
     ) -> Result<(), BoxError> {
         self.restore(key, value.as_ref(), timestamp)?;
-        self.log.write(outbox, key, value, timestamp);
+        self.log.write(outbox, key.clone(), value, timestamp);
         Ok(())
     }
 

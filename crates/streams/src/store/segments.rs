@@ -25,12 +25,17 @@ pub(super) fn length(retention: i64) -> i64 {
     (retention / 2).max(LENGTH_MIN)
 }
 
-/// Returns the engine key of an entry, with capacity for a window suffix.
+/// Returns the engine key of an entry. Its capacity is exact, so that it becomes `Bytes` without another allocation.
 pub(super) fn in_segment(segment: i64, key: &[u8]) -> Vec<u8> {
-    let mut place = Vec::with_capacity(9 + key.len() + 16);
+    in_segment_with(segment, key, &[])
+}
+
+pub(super) fn in_segment_with(segment: i64, key: &[u8], suffix: &[u8]) -> Vec<u8> {
+    let mut place = Vec::with_capacity(9 + key.len() + suffix.len());
     place.push(0);
     place.extend_from_slice(&segment.to_be_bytes());
     place.extend_from_slice(key);
+    place.extend_from_slice(suffix);
     place
 }
 

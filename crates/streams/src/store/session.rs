@@ -56,7 +56,7 @@ impl SessionStore {
         let full = Bytes::from([key, &session.end.to_be_bytes(), &session.start.to_be_bytes()].concat());
         self.time.advance(session.end);
         self.restore(&full, value.as_ref())?;
-        self.log.write(outbox, &full, value, timestamp);
+        self.log.write(outbox, full, value, timestamp);
         Ok(())
     }
 

@@ -186,7 +186,7 @@ impl SuppressBuffer {
             let waiting = time.and_then(|time| Some((time, self.waiting.get(&(time, key.clone()))?)));
             let headers = waiting.map(|_| RecordHeader::new("v", VERSION)).into_iter().collect();
             let value = waiting.map(|(time, change)| change.write(time));
-            self.log.write_with(outbox, &key, value, None, headers);
+            self.log.write_with(outbox, key, value, None, headers);
         }
     }
 
@@ -235,7 +235,7 @@ impl WaitingBuffer {
         let place = [&[0][..], &time.to_be_bytes(), key, &self.sequence.to_be_bytes()].concat();
         let place = Bytes::from(place);
         let waiting = Waiting { cause, prior: None, old: None, new: Some(value) };
-        self.log.write_with(outbox, &place, Some(waiting.write(0)), None, Vec::new());
+        self.log.write_with(outbox, place.clone(), Some(waiting.write(0)), None, Vec::new());
         self.waiting.insert(place, waiting);
         true
     }
@@ -248,7 +248,7 @@ impl WaitingBuffer {
         }
         let place = place.clone();
         let waiting = self.waiting.remove(&place)?;
-        self.log.write_with(outbox, &place, None, None, Vec::new());
+        self.log.write_with(outbox, place.clone(), None, None, Vec::new());
         Some((place.slice(9..place.len() - 4), waiting))
     }
 

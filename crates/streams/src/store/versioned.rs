@@ -55,7 +55,7 @@ impl VersionedStore {
         }
         self.time.advance(timestamp);
         let put = self.write(key, value.as_ref(), timestamp)?;
-        self.log.write(outbox, key, value, timestamp);
+        self.log.write(outbox, key.clone(), value, timestamp);
         Ok(put)
     }
 

@@ -16,12 +16,19 @@ use bytes::Bytes;
 use client::Record;
 
 use super::engine::{Engine, Order};
-use super::segments::{Segments, in_segment, index_prefix};
+use super::segments::{Segments, in_segment, in_segment_with, index_prefix};
 use super::stream_time::StreamTime;
-use super::{Log, number_from_end, stamped, unstamped};
+use super::{Log, into_unstamped, number_from_end, stamped, unstamped};
 use crate::error::BoxError;
 
 const SUFFIX: usize = 12;
+
+fn suffix(start: i64, sequence: [u8; 4]) -> [u8; SUFFIX] {
+    let mut suffix = [0; SUFFIX];
+    suffix[..8].copy_from_slice(&start.to_be_bytes());
+    suffix[8..].copy_from_slice(&sequence);
+    suffix
+}
 
 pub(crate) struct WindowStore {
     pub(crate) log: Log,
@@ -95,7 +102,7 @@ impl WindowStore {
         self.time.advance(start);
         let kept = changes_nothing || self.write(&full, start, value.as_ref(), timestamp)?;
         if kept {
-            self.log.write(outbox, &full, value, timestamp);
+            self.log.write(outbox, full, value, timestamp);
         }
         Ok(kept)
     }
@@ -148,10 +155,8 @@ impl WindowStore {
         if start < self.oldest() {
             return Ok(None);
         }
-        let mut full = in_segment(self.segments.of(start), key);
-        full.extend_from_slice(&start.to_be_bytes());
-        full.extend_from_slice(&[0; 4]);
-        self.engine.get(&full)?.as_ref().map(unstamped).transpose()
+        let full = in_segment_with(self.segments.of(start), key, &suffix(start, [0; 4]));
+        self.engine.get(&full)?.map(into_unstamped).transpose()
     }
 
     /// The windows of a key that start in this span of time.
@@ -167,12 +172,7 @@ impl WindowStore {
         while let Some(segment) =
             if order == Order::Ascending { segments.next() } else { segments.next_back() }
         {
-            let with = |start: i64, sequence: [u8; 4]| {
-                let mut place = in_segment(segment, key);
-                place.extend(start.to_be_bytes());
-                place.extend(sequence);
-                place
-            };
+            let with = |start, sequence| in_segment_with(segment, key, &suffix(start, sequence));
             let (from, to) = (with(first, [0; 4]), with(last, [0xff; 4]));
             let prefix = &from[..from.len() - SUFFIX];
             let mut bad = None;

@@ -172,7 +172,7 @@ impl Running {
         for (store, end) in self.task.state.stores.iter_mut().zip(&self.ends) {
             let as_input = self.inputs.iter().position(|input| input.topic == store.log().topic);
             let checkpoint = match as_input {
-                _ if store.log().enabled => end.load(Ordering::Relaxed),
+                _ if store.log().enabled => end.offset(),
                 Some(index) if store.log().is_restored => self.committed[index].0,
                 _ => progress,
             };

@@ -14,8 +14,8 @@ use crate::runtime::repartition_in_flight::InFlight;
 use crate::runtime::task_idling::{BACKLOG_AGE, Gate, Policy};
 use crate::task::TaskId;
 
-/// The most records that a task buffers before they are sent.
-const OUTBOX: usize = 1000;
+/// A task's records are sent once it has this many. Few, so that the allocator can reuse their memory at once.
+const OUTBOX: usize = 4;
 
 /// A turn starts no further record after this time.
 pub(super) const SLICE: Duration = Duration::from_millis(25);
@@ -93,6 +93,7 @@ impl Worker {
     }
 
     pub(super) async fn process_stages(&mut self) -> Result<()> {
+        self.open_topics.clear();
         self.own.values_mut().for_each(InFlight::end_batch);
         let skipped = self.schedule.resume_after.take();
         self.schedule.rounds += usize::from(skipped.is_none());

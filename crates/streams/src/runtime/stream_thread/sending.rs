@@ -3,14 +3,43 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use client::{Record, RecordMetadata};
+use client::Record;
 
 use super::{Running, Worker};
 use crate::error::Result;
+use crate::runtime::producer::{Observer, Output};
 use crate::store::StateStore;
 
-/// The acknowledged end offset of a changelog partition; -1 before the task's first record.
-pub(super) type ChangelogEnd = Arc<AtomicI64>;
+/// The acknowledged end offset of a changelog partition.
+pub(super) struct ChangelogEnd {
+    offset: Arc<AtomicI64>,
+    observer: Observer,
+}
+
+impl ChangelogEnd {
+    pub(super) fn new(output: &Output) -> Self {
+        let offset = Arc::new(AtomicI64::new(-1));
+        let end = offset.clone();
+        let observer = output.observer(move |last| _ = end.fetch_max(last.offset.0 + 1, Ordering::Relaxed));
+        Self { offset, observer }
+    }
+
+    /// Returns -1 before the task's first record.
+    pub(super) fn offset(&self) -> i64 {
+        self.offset.load(Ordering::Relaxed)
+    }
+}
+
+/// A topic whose records share one observer, which holds the receipts of the open batches.
+pub(super) struct OpenTopic {
+    name: Arc<str>,
+    observer: Observer,
+    /// Whether the error handler may skip a record that the broker rejects.
+    is_skippable: bool,
+}
+
+/// Topics that are chosen per record can be many.
+const OPEN_TOPICS_MAX: usize = 16;
 
 impl Worker {
     /// The size of each record cache: a task has one for its changelogs, and one for its output.
@@ -42,40 +71,48 @@ impl Worker {
                 stores.iter().position(|store| Arc::ptr_eq(&store.log().topic, &record.topic))
             {
                 running.has_state[store] = true;
+                let observer = &running.ends[store].observer;
                 if holds_changelogs && matches!(stores[store], StateStore::Session(_)) {
-                    self.held.hold_session(record, running.ends[store].clone());
+                    self.held.hold_session(record, observer);
                 } else if holds_changelogs {
-                    self.held.hold(record, running.ends[store].clone());
+                    self.held.hold(record, observer);
                 } else {
-                    self.send_changelog(record, running.ends[store].clone()).await?;
+                    self.output.send(record, None, Some(observer.clone())).await?;
                 }
                 continue;
             }
-            let own = self.own.get_mut(&*record.topic);
-            let is_internal = own.as_ref().is_some_and(|topic| topic.is_internal);
-            let receipt = own.map(|topic| topic.send(record.timestamp.unwrap_or(0)));
-            let is_letter = self.shared.options.errors.dead_letter_topic.as_ref() == Some(&record.topic);
-            let result_of = (!is_internal && !is_letter).then_some(running.id);
-            let blocks_changelogs = (holds_changelogs && !stores.is_empty()).then(|| self.held.output());
-            let delivered = move |metadata: &RecordMetadata| {
-                drop(blocks_changelogs);
-                if let Some(receipt) = receipt {
-                    receipt.acknowledge(metadata.partition.partition.0, metadata.offset);
-                }
-            };
-            self.output.send(record, result_of, delivered).await?;
+            let topic = self.open_topic(&record);
+            let (result_of, observer) = (topic.is_skippable.then_some(running.id), topic.observer.clone());
+            self.output.send(record, result_of, Some(observer)).await?;
         }
         Ok(())
     }
 
-    async fn send_changelog(&mut self, record: Record, end: ChangelogEnd) -> Result<()> {
-        let delivered =
-            move |metadata: &RecordMetadata| _ = end.fetch_max(metadata.offset.0 + 1, Ordering::Relaxed);
-        self.output.send(record, None, delivered).await
+    fn open_topic(&mut self, record: &Record) -> &OpenTopic {
+        if let Some(index) = self.open_topics.iter().position(|topic| topic.name == record.topic) {
+            return &self.open_topics[index];
+        }
+        let own = self.own.get_mut(&*record.topic);
+        let is_internal = own.as_ref().is_some_and(|topic| topic.is_internal);
+        let receipt = own.map(|topic| topic.send(record.timestamp.unwrap_or(0)));
+        let is_letter = self.shared.options.errors.dead_letter_topic.as_ref() == Some(&record.topic);
+        let blocks_changelogs = self.held.output();
+        let observer = self.output.observer(move |last| {
+            let _held = &blocks_changelogs;
+            receipt.iter().for_each(|receipt| receipt.acknowledge(last.partition.partition.0, last.offset));
+        });
+        self.open_topics.truncate(OPEN_TOPICS_MAX - 1);
+        self.open_topics.push(OpenTopic {
+            name: record.topic.clone(),
+            observer,
+            is_skippable: !is_internal && !is_letter,
+        });
+        &self.open_topics[self.open_topics.len() - 1]
     }
 
     /// Reports failed deliveries, and sends the changelog records whose preceding output is acknowledged.
     pub(super) async fn release_changelogs(&mut self) -> Result<()> {
+        self.open_topics.clear();
         // A record that waits for a call has changed state, but has yet to cause its output.
         if self.tasks.values().all(|running| running.task.is_drained()) {
             self.held.close_batch();
@@ -83,21 +120,22 @@ impl Worker {
         let released: Vec<_> = std::iter::from_fn(|| self.held.release()).collect();
         // A failed delivery has ended too, and its error was stored before.
         self.output.check_deliveries().await?;
-        for (record, end) in released.into_iter().flatten() {
-            self.send_changelog(record, end).await?;
+        for (record, observer) in released.into_iter().flatten() {
+            self.output.send(record, None, Some(observer)).await?;
         }
         Ok(())
     }
 
     /// Sends all held changelog records, after waiting for the output.
     pub(super) async fn release_all_changelogs(&mut self) -> Result<()> {
+        self.open_topics.clear();
         let mut held = self.held.release_all().peekable();
         if held.peek().is_some() {
             self.output.flush().await;
             self.output.check_deliveries().await?;
         }
-        for (record, end) in held {
-            self.send_changelog(record, end).await?;
+        for (record, observer) in held {
+            self.output.send(record, None, Some(observer)).await?;
         }
         Ok(())
     }

@@ -3,13 +3,13 @@
 //! Invariant: a task that restores delays no running task, unless their records must be merged by timestamp.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::ids::Offset;
 use client::TopicPartition;
 
+use super::sending::ChangelogEnd;
 use super::{Running, Worker, now};
 use crate::error::{Error, Result};
 use crate::record_cache::RecordCache;
@@ -173,7 +173,7 @@ impl Worker {
                 && (inputs.iter().any(|input| first_count(input).is_none())
                     || self.shared.has_provenance(id, Provenance::FewerInputs)),
             committed: inputs.iter().map(|input| (start(input).0, committed.contains_key(input))).collect(),
-            ends: task.state.stores.iter().map(|_| Arc::new(AtomicI64::new(-1))).collect(),
+            ends: task.state.stores.iter().map(|_| ChangelogEnd::new(&self.output)).collect(),
             has_state: has_state.collect(),
             arrivals: inputs.iter().map(|_| Arrivals::default()).collect(),
             inputs,
