@@ -6,7 +6,7 @@
 //!     |───── remote only ─────|──── both tiers ────|───────── local only ───────────|
 //! ```
 //! Invariants:
-//! - A segment is uploaded only if it is closed and lies entirely below the last stable offset
+//! - A segment is uploaded only if it is not the active one and lies entirely below the last stable offset
 //!   (`an_abort_is_found_in_a_later_segment_of_either_tier`).
 //! - Local retention (`local.retention.*`) deletes a segment only if its records from the log start offset on
 //!   are in remote segments of this log's leader epoch lineage.

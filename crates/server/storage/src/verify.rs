@@ -6,16 +6,16 @@
 //! verify::segment    every batch's CRC, offsets and records
 //! verify::indexes    the index entries, compared with the batches during the same scan
 //! ```
-//! Invariant: an invalid batch is reported as harmless crash residue (`crash_residue_is_not_corruption`) only
-//! if all of these hold, and otherwise as corruption (`every_planted_corruption_is_found`):
-//! - The log directory has no clean shutdown marker.
-//! - The batch is in the last segment, and is incomplete or fails its header or CRC check.
-//! - By its length field, it ends at or beyond the end of the file. A header that the end of the file cuts
-//!   short also counts, and so do only zeros from the batch's first byte on.
+//! Invariant: an invalid batch is reported as a harmless torn write only if the log directory has no clean
+//! shutdown marker and the batch is in the active segment. Any other is reported as corruption. Tested by
+//! `crash_residue_is_not_corruption` and `every_planted_corruption_is_found`.
 //!
-//! The rule can err both ways. After a crash, real corruption of the last batch passes as residue. So does an
-//! earlier batch of the last segment whose corrupt length field reaches the end of the file, even if valid
-//! batches follow it. Unflushed data that a power loss damaged in any other way is reported as corruption.
+//! Those conditions are necessary, not sufficient. The batch must also look like the end of an interrupted
+//! append: incomplete or failing its CRC at the end of the file, or only zeros. `severity_of` has the rule.
+//!
+//! It can err both ways. After a crash, real corruption that makes the last batch fail its CRC passes as a torn
+//! write. So does an earlier batch of the active segment whose corrupt length field reaches the end of the
+//! file. Unflushed data that a power loss damaged in any other way is reported as corruption.
 //!
 //! A segment's scan stops at the first batch with an invalid length, header, CRC or offset, so later invalid
 //! batches in that segment are not reported.

@@ -4,8 +4,7 @@
 //! Invariant: a Fetch is delayed only while its response would have no error, no records, no diverging epoch,
 //! no snapshot id and no higher high watermark than the request's, and for at most its `max_wait_ms`. If the
 //! request omits its high watermark, a higher one does not end the delay.
-//! `a_fetch_is_delayed_until_new_records_or_its_deadline` tests new records and the deadline, but not the
-//! high watermark.
+//! `a_fetch_is_delayed_until_new_records_or_its_deadline` tests only new records and the deadline.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
