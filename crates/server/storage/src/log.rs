@@ -17,10 +17,11 @@
 //!   (`crashes_leave_a_prefix_and_all_that_was_durable`). After a truncation, the caller must write the
 //!   checkpoints before it appends, because recovery derives `durable_end` from the checkpointed recovery
 //!   point.
-//! - Once a segment write fails or [`Log::synced`] receives a failed fsync, the log is offline and accepts no
-//!   appends until it is reopened. The kernel may have dropped the dirty pages, and a retry would hide that
-//!   (`a_failed_write_or_sync_is_final`). Some other I/O errors, such as those of [`Log::advance_log_start`],
-//!   are returned without taking the log offline.
+//! - Once [`Log::write_staged`] fails or [`Log::synced`] receives a failed fsync, the log is offline and
+//!   accepts no appends until it is reopened. The kernel may have dropped the dirty pages, and a retry would
+//!   hide that (`a_failed_write_or_sync_is_final`). `synced` ignores an fsync from before a move to another
+//!   log directory. Some other I/O errors are returned without taking the log offline, such as those of
+//!   [`Log::advance_log_start`], of writing a compacted segment, and of overwriting a corrupt batch.
 
 use std::path::Path;
 use std::path::PathBuf;
