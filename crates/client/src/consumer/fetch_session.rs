@@ -12,7 +12,8 @@
 //!   `incremental_fetches_send_only_changes`).
 //! - After a failed request or a top-level error code, the next Fetch is a full one (epoch 0), because the
 //!   broker's session state is unknown (test `a_session_that_is_gone_begins_anew`). A partition-level error
-//!   does not reset the session.
+//!   does not itself reset the session. But the fetcher resets it to fetch a partition of the session whose
+//!   high watermark is unknown, as it is when the partition has returned only errors.
 
 use std::collections::BTreeMap;
 

@@ -19,10 +19,12 @@
 //! - The clean shutdown marker is absent while a repair changes files, so an interrupted repair is followed
 //!   by log recovery. A repair that completes restores the marker if it found one. No test checks that.
 //! - After an interrupted repair, verifying and repairing again fixes what `verify` still reports as
-//!   corruption (`an_interrupted_repair_can_be_resumed`). Starting the broker does not always fix that,
-//!   because recovery trusts the segments below the recovery point. With the marker gone, some corruption
-//!   passes as crash residue, such as a CRC failure in the log's last batch. The second repair skips it and
-//!   leaves it to log recovery at startup, which makes no backup.
+//!   corruption, unless it needs the operator's input (`an_interrupted_repair_can_be_resumed`). Starting the
+//!   broker does not always fix that, because recovery trusts the segments below the recovery point.
+//!
+//! With the marker gone, some corruption passes as crash residue, such as a CRC failure in the log's last
+//! batch. If the second repair recovers that log for another fault, it truncates the batch, with a backup.
+//! Otherwise log recovery at startup truncates it, and quarantines it unless it takes it for a torn write.
 
 mod identity;
 mod run;
