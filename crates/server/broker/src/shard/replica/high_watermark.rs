@@ -1,10 +1,14 @@
 //! Advances a leader's high watermark. It does not advance while the ISR in the metadata is smaller than
 //! `min.insync.replicas`, which is capped at the number of replicas.
 //!
-//! Invariant: the high watermark advances only to an offset that every member of the maximal ISR has reached.
-//! That is the ISR in the metadata, plus the followers that a pending AlterPartition adds. The controller may
-//! commit that request at any time, and a member of either ISR can be elected. The request is pending until
-//! it is rejected or the leader sees a higher partition epoch.
+//! Invariant: the high watermark advances only to an offset that the leader's log and the last recorded fetch
+//! offset of every follower in the maximal ISR have reached. The maximal ISR is the ISR in the metadata, plus
+//! the followers that a pending AlterPartition adds. The controller may commit that request at any time, and
+//! a member of either ISR can be elected. The request is pending until it is rejected or the leader sees a
+//! higher partition epoch.
+//!
+//! A fetch's leader epoch is checked before the fetch is queued for the shard, and not again. If the epoch
+//! changes in between, the offset counts in the new epoch, although the follower may have truncated since.
 //!
 //! The test `lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed` checks a pending
 //! shrink.
