@@ -185,7 +185,7 @@ impl Fetch {
             if found.matches_log() && partition.current_leader_epoch == handle.shared.leader_epoch() {
                 let (offset, log_start) = (partition.fetch_offset, partition.log_start_offset);
                 let fetched = Fetched { node, epoch, offset, log_start, is_alive };
-                handle.shard.submit_one(Op::Fetched(handle.slot, fetched));
+                handle.shard.submit_one(Op::Fetched(handle.slot, partition.current_leader_epoch, fetched));
             }
         }
     }

@@ -72,8 +72,8 @@ pub enum Op {
     Visit(Slot, Visit),
     /// The log's directory has failed.
     TakeOffline(Slot),
-    /// A follower has fetched at an offset.
-    Fetched(Slot, Fetched),
+    /// A follower has fetched at an offset, in a leader epoch.
+    Fetched(Slot, LeaderEpoch, Fetched),
     /// In the metadata, this broker has this broker epoch and is neither fenced nor in controlled shutdown,
     /// so it may join the ISR of any partition.
     IsAlive(NodeId, BrokerEpoch),
@@ -238,9 +238,9 @@ impl Shard {
                     self.touch(slot);
                 }
             }
-            Op::Fetched(slot, fetched) => {
+            Op::Fetched(slot, leader_epoch, fetched) => {
                 if let Some(replica) = self.get(slot) {
-                    replica.on_follower_fetch(fetched, now);
+                    replica.on_follower_fetch(leader_epoch, fetched, now);
                     self.touch(slot);
                 }
             }

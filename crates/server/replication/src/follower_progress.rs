@@ -14,8 +14,7 @@
 //! log since a fetch in an earlier epoch. The `broker` test
 //! `follower_positions_are_reset_in_a_new_leader_epoch` checks that.
 //!
-//! This module does not check leader epochs. The caller validates a fetch's epoch and then queues the
-//! [`Fetched`]. If the epoch changes in between, that fetch counts in the new epoch.
+//! This module does not check leader epochs. The caller passes on only the fetches of the current one.
 
 use std::collections::BTreeMap;
 

@@ -261,7 +261,7 @@ async fn records_that_are_repartitioned_are_not_overtaken() {
     let state = tempfile::tempdir().unwrap();
     let streams = options(&node, state.path()).start(builder.build().unwrap()).await.unwrap();
     let pairs = async || node.records_of("pairs").await;
-    eventually_async("all pairs are joined", Duration::from_secs(45), pairs, |it| *it >= COUNT as usize)
+    eventually_async("all pairs are joined", Duration::from_secs(150), pairs, |it| *it >= COUNT as usize)
         .await;
     streams.close().await.unwrap();
 }

@@ -239,7 +239,7 @@ fn new_leader_returns_offset_not_available_until_its_high_watermark_catches_up()
     );
     assert_eq!((list_offset(-1, -2), list_offset(-2, -1)), (Ok(Some(0)), Ok(Some(1))));
 
-    handle.shard.submit_one(Op::Fetched(handle.slot, fetched(1)));
+    handle.shard.submit_one(Op::Fetched(handle.slot, handle.shared.leader_epoch(), fetched(1)));
     run(&mut shard, &handle);
     assert_eq!((list_offset(-1, -1), list_offset(-1, 5)), (Ok(Some(1)), Ok(Some(0))));
 }
@@ -251,7 +251,7 @@ fn high_watermark_does_not_advance_below_min_isr() {
         let (handle, mut shard) = replicated(&mut node, &[1], min_in_sync);
         let committed = || handle.shared.reader().ends().high_watermark.0;
         assert_eq!(committed(), alone, "the leader has it, and min.insync.replicas={min_in_sync}");
-        handle.shard.submit_one(Op::Fetched(handle.slot, fetched(1)));
+        handle.shard.submit_one(Op::Fetched(handle.slot, handle.shared.leader_epoch(), fetched(1)));
         run(&mut shard, &handle);
         assert_eq!(committed(), alone, "a follower outside the ISR does not count");
         let joined = PartitionChangeRecord {

@@ -7,8 +7,7 @@
 //! a member of either ISR can be elected. The request is pending until it is rejected or the leader sees a
 //! higher partition epoch.
 //!
-//! A fetch's leader epoch is checked before the fetch is queued for the shard, and not again. If the epoch
-//! changes in between, the offset counts in the new epoch, although the follower may have truncated since.
+//! Only fetches of the current leader epoch are recorded.
 //!
 //! The test `lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed` checks a pending
 //! shrink.

@@ -2,7 +2,7 @@
 //! controller (KIP-497). DeleteRecords waits here for the ISR's log start offsets.
 
 use base::error_code::ErrorCode;
-use base::ids::{BrokerEpoch, NodeId, Offset};
+use base::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use base::time::{MonoTime, Now};
 use replication::follower_progress::Fetched;
 
@@ -12,10 +12,16 @@ use crate::partition::Role;
 use crate::shard::OnLogStart;
 
 impl HostedReplica {
-    /// Records a follower's fetch offset, and expands the ISR if it has caught up.
-    pub(in crate::shard) fn on_follower_fetch(&mut self, fetched: Fetched, now: Now) {
+    /// Records a follower's fetch offset, and expands the ISR if it has caught up. A fetch of another leader epoch
+    /// proves nothing, because the follower may have truncated its log since.
+    pub(in crate::shard) fn on_follower_fetch(
+        &mut self,
+        leader_epoch: LeaderEpoch,
+        fetched: Fetched,
+        now: Now,
+    ) {
         let Role::Leader { replicas, .. } = &self.standing.role else { return };
-        if replicas.contains(&fetched.node) {
+        if leader_epoch == self.standing.epoch && replicas.contains(&fetched.node) {
             // A follower that repeats a fetch may have rejected a corrupt batch.
             let log_end = self.ends().log_end;
             let is_repeated =

@@ -104,14 +104,16 @@ fn follower_positions_are_reset_in_a_new_leader_epoch() {
     };
     let effects = &mut Effects::default();
     replica.apply_leader_state(standing(10, lead()), NOW, effects);
-    replica.on_follower_fetch(fetched(2), NOW);
+    replica.on_follower_fetch(LeaderEpoch(10), fetched(2), NOW);
     replica.settle(SLOT, NOW, effects);
     assert_eq!(replica.ends().high_watermark, Offset(2));
     // The follower may have truncated under another leader.
     replica.apply_leader_state(standing(11, Role::Follower), NOW, effects);
     replica.apply_leader_state(standing(12, lead()), NOW, effects);
     assert_eq!(replica.high_watermark_candidate(Offset(3)), None);
-    replica.on_follower_fetch(fetched(3), NOW);
+    replica.on_follower_fetch(LeaderEpoch(10), fetched(3), NOW);
+    assert_eq!(replica.high_watermark_candidate(Offset(3)), None, "it was queued in the earlier epoch");
+    replica.on_follower_fetch(LeaderEpoch(12), fetched(3), NOW);
     assert_eq!(replica.high_watermark_candidate(Offset(3)), Some(Offset(3)));
 }
 
