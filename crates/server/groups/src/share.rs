@@ -91,8 +91,9 @@ pub struct Initialization {
     attempt: u64,
 }
 
-/// The initializations in flight. Each group has at most one, because a later one would reset partitions that
-/// members already consume after an earlier one.
+/// Each group's latest initialization in flight, the only one whose result is accepted. A heartbeat starts
+/// no other before its deadline, because a higher state epoch would reset partitions that members already
+/// consume. AlterShareGroupOffsets replaces it at once. A replaced one may still reach the share coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct InitializationAttempts {
     last: u64,
