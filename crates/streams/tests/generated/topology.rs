@@ -45,7 +45,11 @@ pub(crate) fn build(plan: &Plan, origin: i64, on_record: impl Fn() + Send + Sync
     let output = match plan.end {
         End::Tables { join, is_foreign, regroups } if plan.operators.is_empty() => {
             let left: Table = builder.table(&name('a'));
-            left.to_stream().for_each(move |_, _| on_record());
+            // Not `to_stream`: the record cache would merge the updates that are counted.
+            left.filter(move |_, _| {
+                on_record();
+                true
+            });
             join_tables(&left, &builder.table(&name('t')), join, is_foreign, regroups)
         }
         end => {
