@@ -11,13 +11,19 @@ use client::Record;
 const ENTRY_OVERHEAD: usize = 256;
 
 /// Holds each record with a `T` of the caller's.
-#[derive(Default)]
 pub(crate) struct RecordCache<T = ()> {
     /// The sequence number of the last update of each topic and key.
     updates: HashMap<(std::sync::Arc<str>, Option<Bytes>), u64>,
     records: BTreeMap<u64, (Record, T)>,
     next: u64,
     size: usize,
+}
+
+// The derived implementation would require `T: Default`.
+impl<T> Default for RecordCache<T> {
+    fn default() -> Self {
+        Self { updates: HashMap::new(), records: BTreeMap::new(), next: 0, size: 0 }
+    }
 }
 
 fn size(record: &Record) -> usize {

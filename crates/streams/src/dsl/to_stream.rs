@@ -25,7 +25,7 @@ pub(super) struct ToStream<K, V> {
     /// False for a versioned table, all of whose updates must be forwarded.
     pub(super) is_cacheable: bool,
     /// With each update, the input record that caused it, which an error is attributed to.
-    pub(super) cache: RecordCache<Option<Current>>,
+    pub(super) cache: RecordCache<Current>,
     /// The recent time to forward a cached record.
     pub(super) forward_time: Option<Duration>,
 }
@@ -44,7 +44,7 @@ impl<K: 'static, V: 'static> ToStream<K, V> {
             let key = from_bytes(&*self.keys, &self.topic, record.key.as_ref())?;
             let value = from_bytes(&*self.values, &self.topic, record.value.as_ref())?;
             let timestamp = record.timestamp.unwrap_or(0);
-            let current = cause.map(|cause| std::mem::replace(&mut context.state.record, cause));
+            let current = std::mem::replace(&mut context.state.record, cause);
             let forwarded = context.forward(&Flow {
                 key: erase(key.as_ref()),
                 value: erase(value.as_ref()),
@@ -53,7 +53,7 @@ impl<K: 'static, V: 'static> ToStream<K, V> {
                 timestamp,
                 headers: &record.headers,
             });
-            current.into_iter().for_each(|current| context.state.record = current);
+            context.state.record = current;
             forwarded?;
             // It rises slowly, so that one preemption does not empty the cache.
             self.forward_time = Some(
@@ -93,7 +93,7 @@ impl<K: 'static, V: 'static> Node for ToStream<K, V> {
         for bytes in [&mut cause.key, &mut cause.value] {
             *bytes = bytes.as_deref().filter(|_| is_needed).map(Bytes::copy_from_slice);
         }
-        self.cache.put(record, Some(cause));
+        self.cache.put(record, cause);
         self.evict(context, limit)
     }
 

@@ -27,8 +27,6 @@ pub(super) struct Output {
     writer: Writer,
     /// The first delivery error.
     undelivered: Arc<Mutex<Option<client::Error>>>,
-    /// For records whose acknowledgement matters to nothing else.
-    plain: Observer,
     /// Records that exceed their topic's `max.message.bytes` and await the error handler's decision.
     rejected: Arc<Mutex<Vec<(TaskId, Record, client::Error)>>>,
     /// Copies of the records that may still be rejected, oldest first. This thread frees them, because freeing them in the callbacks
@@ -92,14 +90,9 @@ impl Output {
                 Writer::InTransactions { producer, options, id }
             }
         };
-        let undelivered = Arc::<Mutex<_>>::default();
         Ok(Self {
             writer,
-            plain: Arc::new(Reporter {
-                undelivered: undelivered.clone(),
-                delivered: |_: &RecordMetadata| (),
-            }),
-            undelivered,
+            undelivered: Arc::default(),
             rejected: Arc::default(),
             in_flight: VecDeque::new(),
             errors: shared.options.errors.clone(),
@@ -164,7 +157,7 @@ impl Output {
             };
             let decision = self.errors.decide(&failed);
             if let Some(letter) = self.errors.dead_letter(&failed) {
-                self.send(letter, None, None).await?;
+                self.send_dead_letter(letter).await?;
             }
             if decision == OnError::Fail {
                 return Err(error.into());
@@ -193,9 +186,8 @@ impl Output {
         &mut self,
         record: Record,
         result_of: Option<TaskId>,
-        observer: Option<Observer>,
+        observer: Observer,
     ) -> Result<()> {
-        let observer = observer.unwrap_or_else(|| self.plain.clone());
         let skippable = result_of
             .filter(|_| self.errors.handler.is_some() && !self.is_all_or_nothing())
             .map(|task| (self.keep_copy(task, &record), self.rejected.clone()));
@@ -223,6 +215,10 @@ impl Output {
             },
         };
         sent.map_err(plain)
+    }
+
+    pub(super) async fn send_dead_letter(&mut self, letter: Record) -> Result<()> {
+        self.send(letter, None, self.observer(|_| ())).await
     }
 
     /// Commits the offsets and all sent records. Returns `false`, with no offsets committed, if a rebalance

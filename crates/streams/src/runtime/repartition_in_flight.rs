@@ -11,8 +11,6 @@ type Acknowledged = Arc<Mutex<HashMap<i32, Offset>>>;
 /// One topic.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
-    /// Whether it is a repartition topic, as opposed to one that the user has named.
-    pub(super) is_internal: bool,
     /// The first timestamp of each batch of sends. Every unacknowledged record holds its batch's receipt.
     batches: Vec<(i64, Arc<Receipt>)>,
     is_batch_open: bool,

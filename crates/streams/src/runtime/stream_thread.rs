@@ -64,7 +64,7 @@ struct Running {
     /// One for each store.
     ends: Vec<ChangelogEnd>,
     /// Whether each store's own changelog has a record.
-    has_state: Vec<bool>,
+    has_changelog_records: Vec<bool>,
     /// One for each input.
     arrivals: Vec<Arrivals>,
     /// The dropped-record counts already reported to the metrics.
@@ -207,7 +207,7 @@ impl Worker {
         let topic = self.shared.options.errors.dead_letter_topic.as_ref();
         let unsent = self.tasks.values_mut().flat_map(|running| running.task.state.outbox.drain(..));
         for letter in unsent.filter(|record| Some(&record.topic) == topic) {
-            if let Err(error) = self.output.send(letter, None, None).await {
+            if let Err(error) = self.output.send_dead_letter(letter).await {
                 tracing::warn!(%error, "cannot send a dead letter");
             }
         }
@@ -297,9 +297,7 @@ impl Worker {
         for topic in self.stages.iter().flat_map(|stage| stage.writers.keys()) {
             let is_running =
                 |partition| self.owners.contains_key(&TopicPartition::new(topic.as_str(), partition));
-            let sent = self.own.entry(topic.clone()).or_default();
-            sent.is_internal = layout.is_repartition_topic(topic);
-            sent.retain(is_running);
+            self.own.entry(topic.clone()).or_default().retain(is_running);
         }
         self.restorer.keep(|id| share.active.contains(id) || share.standby.contains(id))?;
         let new: Vec<TaskId> =

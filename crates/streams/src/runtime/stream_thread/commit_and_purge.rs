@@ -129,7 +129,9 @@ impl Running {
             metadata.set_repartition_topic(topic, id);
         }
         let has_records = self.task.state.stream_time >= 0;
-        for (store, has_state) in self.task.state.stores.iter_mut().zip(&self.has_state) {
+        for (store, has_changelog_records) in
+            self.task.state.stores.iter_mut().zip(&self.has_changelog_records)
+        {
             let name = store.log().store.clone();
             if let Some(time) = store.time() {
                 metadata.set_stream_time(&name, time.now);
@@ -137,7 +139,7 @@ impl Running {
             }
             // Without a changelog of its own, state lasts if a source topic restores it or a file keeps it.
             let lasts = !store.log().enabled && (store.log().is_restored || store.committed().is_some());
-            if *has_state || lasts && has_records {
+            if *has_changelog_records || lasts && has_records {
                 metadata.set_has_state(topology, &name);
             }
         }

@@ -132,8 +132,7 @@ impl Worker {
                     }
                 })
         };
-        let looping = || self.stages.iter().filter(|stage| !stage.loop_inputs.is_empty());
-        looping().all(|stage| {
+        self.stages.iter().filter(|stage| !stage.loop_inputs.is_empty()).all(|stage| {
             let mut tasks = self.tasks.values().filter(|running| running.id.subtopology == stage.subtopology);
             tasks.all(|running| is_empty(running, &stage.loop_inputs))
         })

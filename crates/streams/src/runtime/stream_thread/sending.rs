@@ -70,20 +70,20 @@ impl Worker {
             if let Some(store) =
                 stores.iter().position(|store| Arc::ptr_eq(&store.log().topic, &record.topic))
             {
-                running.has_state[store] = true;
+                running.has_changelog_records[store] = true;
                 let observer = &running.ends[store].observer;
                 if holds_changelogs && matches!(stores[store], StateStore::Session(_)) {
                     self.held.hold_session(record, observer);
                 } else if holds_changelogs {
                     self.held.hold(record, observer);
                 } else {
-                    self.output.send(record, None, Some(observer.clone())).await?;
+                    self.output.send(record, None, observer.clone()).await?;
                 }
                 continue;
             }
             let topic = self.open_topic(&record);
             let (result_of, observer) = (topic.is_skippable.then_some(running.id), topic.observer.clone());
-            self.output.send(record, result_of, Some(observer)).await?;
+            self.output.send(record, result_of, observer).await?;
         }
         Ok(())
     }
@@ -92,9 +92,8 @@ impl Worker {
         if let Some(index) = self.open_topics.iter().position(|topic| topic.name == record.topic) {
             return &self.open_topics[index];
         }
-        let own = self.own.get_mut(&*record.topic);
-        let is_internal = own.as_ref().is_some_and(|topic| topic.is_internal);
-        let receipt = own.map(|topic| topic.send(record.timestamp.unwrap_or(0)));
+        let receipt = self.own.get_mut(&*record.topic).map(|topic| topic.send(record.timestamp.unwrap_or(0)));
+        let is_internal = self.layout.is_repartition_topic(&record.topic);
         let is_letter = self.shared.options.errors.dead_letter_topic.as_ref() == Some(&record.topic);
         let blocks_changelogs = self.held.output();
         let observer = self.output.observer(move |last| {
@@ -121,7 +120,7 @@ impl Worker {
         // A failed delivery has ended too, and its error was stored before.
         self.output.check_deliveries().await?;
         for (record, observer) in released.into_iter().flatten() {
-            self.output.send(record, None, Some(observer)).await?;
+            self.output.send(record, None, observer).await?;
         }
         Ok(())
     }
@@ -135,7 +134,7 @@ impl Worker {
             self.output.check_deliveries().await?;
         }
         for (record, observer) in held {
-            self.output.send(record, None, Some(observer)).await?;
+            self.output.send(record, None, observer).await?;
         }
         Ok(())
     }

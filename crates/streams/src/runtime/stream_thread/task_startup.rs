@@ -151,7 +151,7 @@ impl Worker {
         }
         task.overlap_calls();
         task.start(now())?;
-        let has_state = task.state.stores.iter().map(|store| {
+        let has_changelog_records = task.state.stores.iter().map(|store| {
             let changelog = TopicPartition::new(store.log().topic.clone(), id.partition);
             store.log().enabled && self.restoring.ends.get(&changelog).is_some_and(|end| end.0 > 0)
         });
@@ -174,7 +174,7 @@ impl Worker {
                     || self.shared.has_provenance(id, Provenance::FewerInputs)),
             committed: inputs.iter().map(|input| (start(input).0, committed.contains_key(input))).collect(),
             ends: task.state.stores.iter().map(|_| ChangelogEnd::new(&self.output)).collect(),
-            has_state: has_state.collect(),
+            has_changelog_records: has_changelog_records.collect(),
             arrivals: inputs.iter().map(|_| Arrivals::default()).collect(),
             inputs,
             dropped: vec![0; task.nodes.len()],
