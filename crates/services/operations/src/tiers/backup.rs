@@ -56,12 +56,11 @@ impl Backup {
         let Some(folder) = incarnation(&topics).map(|id| Folder::of(&self.prefix, id)) else {
             return Ok(Vec::new());
         };
-        let (topics, tombstone_retention_ms) = saved_topics(admin, topics).await?;
         let mut cluster = Cluster {
             cluster_id: described.cluster_id.to_string(),
             time,
             interval_ms: self.interval_ms,
-            topics,
+            topics: saved_topics(admin, topics).await?,
             ..Cluster::default()
         };
         if cluster.topics.values().any(|topic| topic.configs.contains_key(RESTORE)) {
@@ -78,14 +77,7 @@ impl Backup {
         let mut left_out = save_offsets(admin, &mut cluster, &previous).await?;
         let stored = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
         left_out.extend(
-            self.save_compacted(
-                session,
-                &folder,
-                (&mut cluster, &previous),
-                (&stored, &tombstone_retention_ms),
-                &brokers,
-            )
-            .await?,
+            self.save_compacted(session, &folder, (&mut cluster, &previous), &stored, &brokers).await?,
         );
         folder.write(&self.store, &cluster).await?;
         self.delete_unused(&folder, &cluster, &objects).await?;
@@ -97,15 +89,14 @@ impl Backup {
         let mut used =
             BTreeSet::from_iter(folder.pieces_of(latest).into_iter().chain([folder.cluster_key()]));
         for (age, key) in folder.generations(objects).into_iter().enumerate() {
-            match if age + 1 < GENERATIONS {
-                Some(Folder::read_file(&self.store, key.clone()).await)
+            if age + 1 >= GENERATIONS {
+                self.store.delete(&key).await?;
             } else {
-                None
-            } {
-                Some(Ok(earlier)) => used.extend(folder.pieces_of(&earlier)),
-                Some(Err(StoreError::NotFound(_) | StoreError::Unusable { .. })) => {}
-                Some(Err(error)) => return Err(error.into()),
-                None => self.store.delete(&key).await?,
+                match Folder::read_file(&self.store, key.clone()).await {
+                    Ok(earlier) => used.extend(folder.pieces_of(&earlier)),
+                    Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
             }
             used.insert(key);
         }
@@ -123,7 +114,7 @@ impl Backup {
         session: &Session,
         folder: &Folder,
         (cluster, previous): (&mut Cluster, &Cluster),
-        (stored, tombstone_retention_ms): (&BTreeMap<&str, u64>, &BTreeMap<String, i64>),
+        stored: &BTreeMap<&str, u64>,
         brokers: &BTreeSet<NodeId>,
     ) -> Result<Vec<String>> {
         let (mut left_out, mut too_large) = (Vec::new(), BTreeSet::new());
@@ -163,7 +154,7 @@ impl Backup {
                     partition.complete_at = before.complete_at;
                 }
                 let mut updated = partition.clone();
-                match place.save(session, &mut updated, cluster.time, tombstone_retention_ms[name]).await {
+                match place.save(session, &mut updated, cluster.time, topic.tombstone_retention_ms).await {
                     Ok(()) => *partition = updated,
                     Err(error) => left_out.push(format!("new records of {name}-{index}: {error}")),
                 }
@@ -173,20 +164,9 @@ impl Backup {
     }
 }
 
-/// Returns the topics, and the `delete.retention.ms` of each.
-async fn saved_topics(
-    admin: &Admin,
-    mut topics: Vec<TopicDescription>,
-) -> Result<(BTreeMap<String, Topic>, BTreeMap<String, i64>)> {
+async fn saved_topics(admin: &Admin, mut topics: Vec<TopicDescription>) -> Result<BTreeMap<String, Topic>> {
     topics.retain(|topic| !topic.internal && ![METADATA_TOPIC, journal::TOPIC].contains(&&*topic.name));
     let configs = configs(admin, ResourceType::Topic, topics.iter().map(|topic| &*topic.name)).await?;
-    let tombstone_retention = |(topic, configs): (&TopicDescription, &Vec<ConfigEntry>)| {
-        (
-            topic.name.to_string(),
-            value(configs, "delete.retention.ms").and_then(|ms| ms.parse().ok()).unwrap_or(0),
-        )
-    };
-    let tombstone_retention_ms = topics.iter().zip(&configs).map(tombstone_retention).collect();
     let saved = topics.iter().zip(configs).map(|(topic, configs)| {
         let mut own = overrides(&configs, ConfigSource::DynamicTopic);
         // The next cluster may have other defaults, with which it would delete restored records.
@@ -213,12 +193,15 @@ async fn saved_topics(
             is_tiered,
             is_compacted: !is_tiered
                 && value(&configs, "cleanup.policy").is_some_and(|policy| policy.contains("compact")),
+            tombstone_retention_ms: value(&configs, "delete.retention.ms")
+                .and_then(|ms| ms.parse().ok())
+                .unwrap_or(0),
             configs: own,
             partitions: vec![Partition::default(); topic.partitions.len()],
         };
         (topic.name.to_string(), saved)
     });
-    Ok((saved.collect(), tombstone_retention_ms))
+    Ok(saved.collect())
 }
 
 /// The configs that were set at one level. Throttles belong to a reassignment of this cluster.

@@ -49,6 +49,9 @@ pub(super) struct Topic {
     pub(super) leader_epoch: i32,
     pub(super) is_tiered: bool,
     pub(super) is_compacted: bool,
+    /// The effective `delete.retention.ms`. Only the running backup needs it.
+    #[serde(skip)]
+    pub(super) tombstone_retention_ms: i64,
     pub(super) configs: Configs,
     pub(super) partitions: Vec<Partition>,
 }
