@@ -39,7 +39,9 @@ pub(super) fn await_backup(store: &Path) {
     let time = |path: PathBuf| {
         serde_json::from_slice::<Value>(&fs::read(path).ok()?).ok()?["cluster"]["time"].as_i64()
     };
-    let newest = || files(store, "cluster.json").into_iter().filter_map(time).max();
+    // The store writes `cluster.json#1` first, and then renames it.
+    let is_stored = |path: &PathBuf| path.ends_with("cluster.json");
+    let newest = || files(store, "cluster.json").into_iter().filter(is_stored).filter_map(time).max();
     eventually("the cluster is backed up", TIMEOUT, newest, |time| *time > Some(now));
 }
 
