@@ -52,6 +52,7 @@ fn add_controller_takes_a_node_file_without_warnings() {
 fn a_stalled_high_watermark_is_reported() {
     let rig = Rig::replicated("broker.session.timeout.ms=600000 replica.lag.time.max.ms=600000");
     rig.write(1, 10);
+    rig.await_isr(&[1, 2, 3]);
     rig.signal(3, "-STOP");
     assert_eq!(rig.produce_to(1, &[0], &batch(10, None), 5_500), ErrorCode::REQUEST_TIMED_OUT);
     eventually(

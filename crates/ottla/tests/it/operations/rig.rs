@@ -158,13 +158,17 @@ impl Rig {
     }
 
     pub fn signal(&self, id: i32, signal: &str) {
-        assert!(
-            Command::new("kill")
-                .args([signal, &self.running[&id].id().to_string()])
-                .status()
-                .unwrap()
-                .success()
-        );
+        let pid = self.running[&id].id().to_string();
+        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
+        // One thread handles the signal and then stops the others, which run until it is scheduled.
+        let running_threads = || {
+            let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+            let states = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+            states.filter(|stat| !stat.contains(") T ")).count()
+        };
+        if signal == "-STOP" {
+            eventually("every thread has stopped", TIMEOUT, running_threads, |count| *count == 0);
+        }
     }
 
     /// Sends a signal and waits for the exit.
