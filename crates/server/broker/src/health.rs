@@ -76,7 +76,8 @@ pub fn replica_problems(broker: &Broker) -> Vec<String> {
             !one.tier_failures().is_empty()
         })
     });
-    findings.into_iter().chain([tiers]).flatten().collect()
+    let store = broker.tiered_storage().map(|tiers| tiers.store_problems()).unwrap_or_default();
+    findings.into_iter().chain([tiers]).flatten().chain(store.into_iter().take(EXAMPLES)).collect()
 }
 
 /// Returns cluster-wide problems, which every node reports alike.

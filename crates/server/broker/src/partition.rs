@@ -168,6 +168,7 @@ pub struct PartitionShared {
     pub(crate) traffic: OnceLock<Arc<crate::metrics::Traffic>>,
     /// The broker's tiered storage, if it has any.
     pub(crate) tiers: OnceLock<Arc<crate::remote::TieredStorage>>,
+    pub(crate) log_end_check: crate::remote::LogEndCheck,
 }
 
 /// The fetches that wait for one of a log's offsets to advance.
@@ -210,6 +211,7 @@ impl PartitionShared {
             lag: AtomicI64::new(0),
             traffic: OnceLock::new(),
             tiers: OnceLock::new(),
+            log_end_check: Default::default(),
             synced: AtomicBool::new(false),
             offline: AtomicBool::new(false),
             readers: Waiters::default(),

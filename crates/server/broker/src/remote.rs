@@ -2,20 +2,25 @@
 //!
 //! ```text
 //! fetch below the local log start ─► cache ── miss ──► download ─► verify ─► cache ─► wake parked fetches
-//! every interval: read the metadata topic ─► retention ─► leader: upload, delete, reconcile with the store
+//! every interval: read the metadata topic ─► retention ─► leader: upload, delete, reconcile, scrub
 //! ```
 //! Connections use only the cache and the catalog. Everything that blocks is a task of the [`TieringWorker`],
 //! so a store that is down or slow delays only remote reads.
 
 mod chunk_cache;
 mod delete;
+mod deleted_topics;
 mod executor;
 mod follower;
+mod log_end;
 mod manager;
 mod metadata_cache;
 mod metadata_topic;
+mod ownership;
 mod read;
-mod restore_and_orphans;
+mod reconcile;
+mod retention;
+mod scrub;
 mod status;
 mod upload;
 
@@ -26,11 +31,11 @@ use std::task::Waker;
 
 use base::config::remote::RemoteSettings;
 use base::error_code::ErrorCode;
-use base::ids::{LeaderEpoch, PartitionIndex};
+use base::ids::{LeaderEpoch, Offset, PartitionIndex};
 use base::time::{MonoTime, Now};
 use replication::throttle::Throttle;
 use storage::log::Log;
-use storage::remote::{RemoteLog, RemotePartition, RemoteStart, RemoteStore, StoreError};
+use storage::remote::{RemoteLog, RemotePartition, RemoteStart, RemoteStore, StoreError, TopicFolder};
 
 use crate::broker::Broker;
 use crate::mpsc_queue::Queue;
@@ -38,8 +43,10 @@ use crate::partition::{PartitionHandle, PartitionShared, TopicIdPartition};
 use crate::shard::Op;
 use chunk_cache::Cache;
 pub use executor::TieringWorker;
-use executor::{Clock, Permits, Signal, Task};
+use executor::{Clock, Permit, Permits, Signal, Task};
+pub(crate) use log_end::LogEndCheck;
 use metadata_cache::Catalog;
+use ownership::{Lease, NotOwner};
 pub(crate) use read::{Delay, RemoteSearch};
 pub use status::TierStatus;
 
@@ -58,6 +65,12 @@ pub struct TieredStorage {
     starts: Mutex<BTreeMap<TopicIdPartition, (LeaderEpoch, RemoteStart)>>,
     /// The last failure of each activity of a partition, until it succeeds.
     failures: Mutex<BTreeMap<(TopicIdPartition, Kind), String>>,
+    /// The segments that a replica could not read, or has found damaged.
+    suspects: Mutex<BTreeMap<TopicIdPartition, scrub::Suspects>>,
+    /// The topics whose deletion is still to be recorded in the store.
+    deleted_topics: Mutex<BTreeSet<TopicFolder>>,
+    /// The topics with segments in the store that the cluster neither has nor has deleted.
+    unknown_topics: Mutex<BTreeSet<TopicFolder>>,
     /// Signalled to start a round early.
     due: Signal,
     /// A download or a read of the metadata topic has ended.
@@ -89,18 +102,26 @@ type Job = Box<dyn FnOnce(Context) -> Task + Send>;
 enum Activity {
     /// The round for the partitions whose segments one partition of the metadata topic lists.
     Round(PartitionIndex),
-    /// The deletion of the segments of deleted topics that one partition of the metadata topic lists.
+    /// The cleanup after topics that are no longer tiered, for one partition of the metadata topic.
     Cleanup(PartitionIndex),
+    CheckOwner,
+    RecordDeletions,
+    ReviewTopicFolders,
     Of(TopicIdPartition, Kind),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     ReadMetadata,
+    CheckOwner,
+    CheckLogEnd,
     Upload,
     Download,
     Delete,
+    DeleteLocal,
     Reconcile,
+    Scrub,
+    RepairLocal,
     StartFollower,
 }
 
@@ -109,6 +130,8 @@ enum Kind {
 enum Failure {
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    NotOwner(#[from] NotOwner),
     #[error("topic __remote_log_metadata: {0}")]
     Metadata(String),
     #[error(transparent)]
@@ -140,6 +163,11 @@ struct Limits {
     download_rate: Mutex<Throttle>,
     /// For each led partition, when to list the store next: to sweep orphans, and to fill a hole.
     reconcile_at: Mutex<BTreeMap<TopicIdPartition, (MonoTime, MonoTime)>>,
+    /// For each led partition, when to scrub its objects next.
+    scrub_at: Mutex<BTreeMap<TopicIdPartition, MonoTime>>,
+    /// One check of the store's marker at a time.
+    owner_checks: Permits,
+    lease: Mutex<Lease>,
 }
 
 /// A replica in the leader epoch in which a task began.
@@ -172,6 +200,9 @@ impl TieredStorage {
             catalog: Mutex::default(),
             starts: Mutex::default(),
             failures: Mutex::default(),
+            suspects: Mutex::default(),
+            deleted_topics: Mutex::default(),
+            unknown_topics: Mutex::default(),
             due: Signal::default(),
             loaded: Signal::default(),
             counters: Counters::default(),
@@ -192,6 +223,11 @@ impl TieredStorage {
     /// Returns a partition's uploaded segments, or `None` until the metadata topic has been read once.
     pub fn remote_log(&self, partition: TopicIdPartition) -> Option<Arc<RemoteLog>> {
         lock(&self.catalog).uploaded(partition)
+    }
+
+    /// Returns the end of the last recorded deletion of segments that starts below `limit`.
+    fn deleted_end(&self, partition: TopicIdPartition, limit: Offset) -> Offset {
+        lock(&self.catalog).deleted_end(partition, limit)
     }
 
     /// Stores the problems of the last backup for `ottla status`, and logs the new ones.
@@ -246,7 +282,9 @@ impl TieredStorage {
             Ok(_) if lock(&self.failures).remove(&key).is_some() => {
                 tracing::info!(%partition, "tiered storage can {} again", kind.verb())
             }
-            Ok(_) | Err(Failure::Obsolete) => {}
+            Ok(_) | Err(Failure::Obsolete | Failure::NotOwner(NotOwner::Unclaimed)) => {}
+            // It is reported once, and not for each task.
+            Err(Failure::NotOwner(_)) if !matches!(kind, Kind::CheckOwner | Kind::CheckLogEnd) => {}
             Err(failure) => {
                 if lock(&self.failures).insert(key, failure.to_string()).is_none() {
                     tracing::warn!(%partition, "tiered storage cannot {}; retrying: {failure}", kind.verb());
@@ -260,10 +298,15 @@ impl Kind {
     fn verb(self) -> &'static str {
         match self {
             Self::ReadMetadata => "read its metadata",
+            Self::CheckOwner => "upload or delete",
+            Self::CheckLogEnd => "compare the log end with the store, so the partition takes no records",
             Self::Upload => "upload",
             Self::Download => "serve remote records",
             Self::Delete => "delete objects",
+            Self::DeleteLocal => "confirm the copies of local segments",
             Self::Reconcile => "compare the store with its metadata",
+            Self::Scrub => "scrub the store",
+            Self::RepairLocal => "repair a local batch",
             Self::StartFollower => "start the follower after the remote segments",
         }
     }
@@ -274,8 +317,25 @@ impl Context {
         self.clock.now()
     }
 
+    /// Returns the uploaded segments, except those that are known to be damaged.
     fn remote_log(&self, shared: &PartitionShared) -> Result<Arc<RemoteLog>, Failure> {
+        self.tiers.intact_log(shared.replica()).ok_or(Failure::Obsolete)
+    }
+
+    /// Returns the segments that the metadata topic lists as uploaded.
+    fn listed_log(&self, shared: &PartitionShared) -> Result<Arc<RemoteLog>, Failure> {
         self.tiers.remote_log(shared.replica()).ok_or(Failure::Obsolete)
+    }
+
+    async fn housekeeping_permit(&self) -> Option<Permit> {
+        self.limits
+            .housekeeping
+            .acquire(self.broker.config().remote_log_manager_expiration_thread_pool_size)
+            .await
+    }
+
+    fn random_below(&self, bound: u64) -> u64 {
+        (self.broker.fresh_id().as_u128() % u128::from(bound.max(1))) as u64
     }
 
     /// Waits until `throttle` allows more, and counts `bytes`.
@@ -298,7 +358,7 @@ impl Context {
         let ms = config
             .remote_log_manager_task_retry_backoff_ms
             .saturating_mul(1 << failures.saturating_sub(1).min(30));
-        let random = (self.broker.fresh_id().as_u128() % 2001) as f64 / 1000.0 - 1.0;
+        let random = self.random_below(2001) as f64 / 1000.0 - 1.0;
         let ms = ms.min(config.remote_log_manager_task_retry_backoff_max_ms) as f64
             * (1.0 + random * config.remote_log_manager_task_retry_jitter);
         self.clock.sleep_ms(ms as i64).await;
@@ -325,6 +385,12 @@ impl Replica {
             Arc::ptr_eq(&led.shared, &self.handle.shared) && led.shared.leader_epoch() == self.epoch
         });
         (is_same && self.shared().reader().tiering().is_some()).then_some(()).ok_or(Failure::Obsolete)
+    }
+
+    /// Maps a local read error. A missing segment was deleted by retention, which is not a failure.
+    fn local_failure(&self, error: storage::Error) -> Failure {
+        self.shared().observe_read(&error);
+        if error.is_gone() { Failure::Obsolete } else { error.into() }
     }
 
     /// Runs `visit` on the log's shard. An error of `visit` takes the log offline.

@@ -203,6 +203,7 @@ impl Hosting {
         assert!(before.offset() <= image.offset(), "older metadata would delete the logs of newer topics");
         let deleted = delta.topics_deleted.iter();
         let deleted = deleted.filter_map(|(id, name)| Some((before.topic_by_id(*id)?, name)));
+        deleted.clone().for_each(|(topic, _)| self.record_remote_deletion(&before, topic));
         let (replaced, deleted_topics): (Vec<_>, Vec<_>) =
             deleted.partition(|(_, name)| image.topic_by_name(name).is_some());
         for (topic, _) in replaced {
@@ -449,6 +450,9 @@ impl Hosting {
         let shared = Arc::new(PartitionShared::new(topic.id, name, index, &standing, reader, state));
         self.broker.tiered_storage().into_iter().for_each(|tiers| _ = shared.tiers.set(tiers.clone()));
         let is_tiered = config.tiering.is_some();
+        // The partitions of a topic that is created now have nothing in the store.
+        let is_created = self.is_published && self.broker.image().partition(topic.id, index).is_none();
+        shared.log_end_check.set_pending(is_tiered && !is_created && self.broker.tiered_storage().is_some());
         self.repairs.adopt(&shared, !self.is_published);
         let (config, in_sync) = (config.log, self.in_sync.clone());
         let adopt = Adopt { slot, log, shared: shared.clone(), config, standing, in_sync };

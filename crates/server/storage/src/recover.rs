@@ -53,7 +53,7 @@ mod producers;
 mod segment;
 mod temporary_files;
 
-pub(crate) use self::producers::load_producers;
+pub(crate) use self::producers::{apply as apply_batch, load_producers};
 pub(crate) use self::segment::resume;
 use self::segment::{RecoveredSegment, recover_segment, recover_tail};
 use self::temporary_files::FoundSegment;

@@ -1,5 +1,5 @@
-//! Tiered storage (KIP-405) without I/O to the store: object formats, which remote segments belong to a log,
-//! reads and retention.
+//! Tiered storage (KIP-405): object formats, which remote segments belong to a log, reads and retention. The
+//! store is reached only through the trait [`RemoteStore`].
 //!
 //! ```text
 //!  log start            local log start      uploaded end     last stable       log end
@@ -20,20 +20,27 @@ mod indexes;
 mod lineage;
 pub(crate) mod log_start;
 mod manifest;
+mod owner;
 mod read;
+mod rebuild;
 mod retention;
 mod segment;
+mod small_object;
 mod store;
 #[cfg(test)]
 mod tests;
 mod tiered_log;
+mod topic_folder;
 mod upload;
 
 pub use indexes::SegmentIndexes;
 pub use lineage::{History, RemoteLog, Span};
 pub use manifest::Manifest;
+pub use owner::{Heartbeat, Owner};
 pub use read::{Miss, RemoteRead, RemoteReader, Source};
+pub use rebuild::{OpenTransactions, Rebuilt};
 pub use segment::{ObjectKind, ObjectName, RemotePartition, RemoteSegment};
 pub use store::{Call, RemoteStore, StoreError, StoredObject, Upload};
 pub use tiered_log::{LocalSegment, RemoteStart, Tiering};
+pub use topic_folder::TopicFolder;
 pub use upload::SegmentUpload;

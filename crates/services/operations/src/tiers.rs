@@ -2,14 +2,17 @@
 
 mod backup;
 mod backup_format;
+mod cluster;
 mod compacted;
 mod configs;
 mod inventory;
 mod journal;
+mod lost_offsets;
 mod restore;
 mod retrying_store;
 mod selection;
 mod store;
+mod takeover;
 
 use std::collections::BTreeMap;
 
@@ -22,8 +25,11 @@ use serde_json::{Value as Json, json};
 use storage::remote::StoreError;
 
 pub use backup::Backup;
+pub use cluster::{ClusterApi, Reply};
+pub use lost_offsets::LostOffsets;
 pub use restore::Restore;
 pub use store::ObjectStorage;
+pub use takeover::{claim, claim_on};
 
 use crate::{Error, ErrorKind, Result};
 
@@ -45,7 +51,8 @@ impl From<StoreError> for Error {
 /// A topic does not exist or is not tiered, or the request is denied.
 pub async fn status(admin: &Admin, names: &[String]) -> Result<Vec<Json>> {
     let topics = describe(admin, names).await?;
-    let configs = configs(admin, ResourceType::Topic, topics.iter().map(|topic| &*topic.name)).await?;
+    let all: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
+    let configs = configs(admin, ResourceType::Topic, &all).await?;
     let mut tiered = Vec::new();
     for (topic, configs) in topics.into_iter().zip(configs) {
         if value(&configs, "remote.storage.enable").is_some_and(|value| value == "true") {
@@ -114,13 +121,9 @@ async fn describe(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescriptio
         .collect()
 }
 
-async fn configs<'a>(
-    admin: &Admin,
-    kind: ResourceType,
-    names: impl Iterator<Item = &'a str>,
-) -> Result<Vec<Vec<ConfigEntry>>> {
+async fn configs(admin: &Admin, kind: ResourceType, names: &[&str]) -> Result<Vec<Vec<ConfigEntry>>> {
     let mut all = Vec::new();
-    for names in names.collect::<Vec<_>>().chunks(STATUS_BATCH) {
+    for names in names.chunks(STATUS_BATCH) {
         for configs in admin.describe_configs(kind, names).await? {
             all.push(configs?);
         }

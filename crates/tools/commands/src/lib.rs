@@ -3,6 +3,7 @@
 //! [`cluster`], [`connect`], [`security`] and [`status`] parse their own arguments, and exit with 1 for any failure.
 //!
 //! Invariant: standard output carries data only. The exit code of [`run`] is 0 for success, 1 for a failure and 2 for wrong arguments.
+//! `ottla restore` exits with 3 if its result differs from the backed-up cluster.
 
 mod acl;
 pub mod cluster;

@@ -6,12 +6,15 @@ use base::config::remote::RemoteSettings;
 use base::config::{NodeConfig, Properties, properties};
 use base::ids::TopicId;
 use clap::Args;
-use operations::tiers::{ObjectStorage, Restore};
+use operations::tiers::{self, LostOffsets, ObjectStorage, Restore};
 use operations::{Error, Result, Session};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use terminal::progress::format_bytes;
 
 use crate::output::{Output, offsets, printable, strings, table};
+
+/// The exit code of a restore that brought back all that the store has, which is less than the cluster had.
+const EXIT_DIFFERENT: i32 = 3;
 
 #[derive(Args)]
 pub(crate) struct Command {
@@ -30,6 +33,12 @@ pub(crate) struct Command {
     /// Read and check every object that a restore needs. Needs no cluster, and changes nothing
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) verify: bool,
+    /// Restore nothing, but make the running cluster the owner of a store that lacks its marker
+    #[arg(long, conflicts_with_all = ["dry_run", "verify", "from"])]
+    claim: bool,
+    /// Restore nothing, but let consumers of a topic pass the offsets whose objects are lost
+    #[arg(long, value_name = "TOPIC", conflicts_with_all = ["claim", "verify", "from"])]
+    skip_lost: Option<String>,
 }
 
 fn topic_id(text: &str) -> Result<TopicId, String> {
@@ -40,23 +49,63 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     let (settings, backup_interval_ms) = settings(&command)?;
     let store = ObjectStorage::open(&settings, tokio::runtime::Handle::current())
         .map_err(|error| Error::invalid(error.to_string()))?;
+    let progress = |step: &str| eprintln!("{}", printable(step, false));
+    if let Some(topic) = &command.skip_lost {
+        return skip_lost(topic, command.dry_run, (&store, &settings), session, output).await;
+    }
+    if command.claim {
+        output.confirm("Another cluster that owns the store can no longer upload to it. Take the store?")?;
+        let is_new = tiers::claim(session, store, &settings, progress).await?;
+        let text = if is_new {
+            "This cluster owns the store now.\n"
+        } else {
+            "This cluster owns the store already.\n"
+        };
+        return output.print(json!({"claimed": is_new}), |_| text.to_owned());
+    }
     let cluster = (!command.verify).then_some(session);
     let plan = Restore::plan(cluster, store, &settings, command.from, backup_interval_ms).await?;
     if command.dry_run {
         return output.print(plan.to_json(), describe);
     }
-    let progress = |step: &str| eprintln!("{}", printable(step, false));
     let (report, verdict) = if command.verify {
         (plan.verify(progress).await?, "A restore would be incomplete")
     } else {
-        output.confirm(
-            "The cluster that wrote the store must be gone: two clusters delete each other's objects. Restore?",
-        )?;
+        output.confirm("The cluster that wrote the store can no longer use it afterwards. Restore?")?;
         (plan.execute(session, progress).await?, "The restore is incomplete")
     };
-    let problems = strings(&report["problems"]).count();
+    let [problems, differences] = ["problems", "differences"].map(|list| strings(&report[list]).count());
     output.print(report, describe)?;
-    if problems == 0 { Ok(()) } else { Err(Error::invalid(format!("{verdict}. Problems: {problems}."))) }
+    if problems > 0 {
+        return Err(Error::invalid(format!("{verdict}. Problems: {problems}.")));
+    }
+    if differences > 0 && !command.verify {
+        eprintln!(
+            "ottla: The restore is complete, but differs from the cluster at the time of the backup. Differences: {differences}."
+        );
+        std::process::exit(EXIT_DIFFERENT);
+    }
+    Ok(())
+}
+
+async fn skip_lost(
+    topic: &str,
+    is_dry_run: bool,
+    (store, settings): (&ObjectStorage, &RemoteSettings),
+    session: &Session,
+    output: &Output,
+) -> Result<()> {
+    let lost = LostOffsets::list(session.admin().await?, topic).await?;
+    let lines: Vec<_> = lost.iter().map(ToString::to_string).collect();
+    if !lost.is_empty() && !is_dry_run {
+        output
+            .confirm(&format!("{}. Consumers will never get these records. Skip them?", lines.join("; ")))?;
+        LostOffsets::skip(&lost, session.admin().await?, store, settings).await?;
+    }
+    let (field, verb) = if is_dry_run { ("lost", "are lost") } else { ("skipped", "are skipped") };
+    let text: String = lines.iter().map(|line| format!("{line} {verb}.\n")).collect();
+    let text = if lines.is_empty() { "The leaders know of no lost offsets.\n".to_owned() } else { text };
+    output.print(json!({field: lines}), |_| text.clone())
 }
 
 /// Returns the store's settings, and the interval of backups.
@@ -103,8 +152,9 @@ fn describe(report: &Json) -> String {
         row
     });
     text += &table(&rows.collect(), "topic partition from offsets size lost aborted");
-    text += "\nLOST counts the offsets that existed at the time of the backup and were not uploaded. Later ones are not known.\n";
+    text += "\nLOST counts the offsets that existed at the time of the backup and are not in the store. Later ones are not known.\n";
     text.extend(strings(&report["notes"]).map(|note| format!("{note}\n")));
+    text.extend(strings(&report["differences"]).map(|difference| format!("Difference: {difference}\n")));
     text.extend(strings(&report["problems"]).map(|problem| format!("Problem: {problem}\n")));
     text
 }

@@ -6,7 +6,6 @@
 use std::collections::HashSet;
 
 use base::error_code::ErrorCode;
-use base::ids::Offset;
 use net::session::Close;
 use protocol::messages::list_offsets_request::ListOffsetsRequest;
 use protocol::messages::list_offsets_response::{
@@ -77,10 +76,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     for (tiers, (query, part)) in
         queries.into_iter().zip(parts).filter_map(|one| Some((call.broker.tiered_storage()?, one)))
     {
-        let search = RemoteSearch {
-            timestamp: Some(query.timestamp).filter(|timestamp| *timestamp >= 0),
-            cursor: Offset::ZERO,
-        };
+        let search = RemoteSearch::new(Some(query.timestamp).filter(|timestamp| *timestamp >= 0));
         tiers.search_later(
             query.handle.shared.clone(),
             search,

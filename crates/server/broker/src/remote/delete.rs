@@ -1,15 +1,15 @@
 //! Deletes the remote segments that `__remote_log_metadata` lists. DELETE_SEGMENT_STARTED is written first,
 //! so that brokers stop choosing a segment for reads before its objects disappear.
 //!
-//! Invariant: `delete_expired` starts a deletion only in two cases:
-//! - The whole segment is below the log start offset.
-//! - The segment is in COPY_SEGMENT_STARTED, and finished segments cover all its offsets from the log start
-//!   offset on. Otherwise it is kept, because its upload may have finished on a former leader, and replicas
-//!   may have deleted their local copies.
+//! Invariants:
+//! - `delete_expired` deletes a segment only if it is wholly below the log start offset, or if intact finished
+//!   segments have all its offsets from there on. An unfinished upload is otherwise kept, because it may have
+//!   finished on a former leader, and replicas may have deleted their local copies.
+//! - Objects are removed no sooner than a grace period after DELETE_SEGMENT_STARTED. So the store still has the
+//!   records of a recent backup, and an upload in flight cannot leave objects behind.
 //!
-//! Two other paths delete from the store. `clean_up` deletes all segments of a topic that was deleted, or
-//! whose tiering was disabled with `remote.log.delete.on.disable=true`. The sweep in `restore_and_orphans`
-//! deletes objects that `__remote_log_metadata` does not list.
+//! `clean_up` deletes in the same way after tiering was disabled with `remote.log.delete.on.disable=true`. The modules
+//! `deleted_topics` and `reconcile` delete objects that `__remote_log_metadata` need not list.
 //!
 //! The simulator test `tiered_topics_keep_their_records` checks that the store has every record between the
 //! log start offset and a replica's local log.
@@ -21,8 +21,8 @@ use base::config::remote::METADATA_TOPIC;
 use base::ids::{Offset, PartitionIndex};
 use futures_channel::oneshot;
 use futures_util::future::try_join_all;
-use metadata::image::Image;
-use storage::remote::{ObjectKind, RemoteSegment, StoreError};
+use metadata::image::{Image, Topic};
+use storage::remote::{ObjectKind, RemoteSegment, StoreError, TopicFolder};
 
 use super::metadata_cache::SegmentState;
 use super::{Context, Failure, Replica, lock};
@@ -31,51 +31,64 @@ use crate::dynamic_configs::to_properties;
 use crate::partition::TopicIdPartition;
 
 /// The number of segments whose objects are deleted concurrently.
-const BATCH: usize = 16;
+pub(super) const BATCH: usize = 16;
+/// The longest grace period of a segment. `orphan.grace.ms` may shorten it.
+const GRACE_MS: i64 = 600_000;
 
 impl Context {
-    /// Deletes the segments below the log start offset, and unfinished uploads that finished ones cover.
+    /// Deletes the segments below the log start offset, and the unfinished or damaged ones that others cover.
     pub(super) async fn delete_expired(&self, replica: &Replica) -> Result<(), Failure> {
         replica.check_leads(&self.broker)?;
         let (reader, remote) = (replica.shared().reader(), self.remote_log(replica.shared())?);
         let (history, log_start) = (reader.history(), reader.ends().log_start);
         let expired = self.select(replica.shared().replica(), |segment, state| match state {
             _ if segment.end <= log_start => true,
-            SegmentState::CopyStarted => {
-                remote.covered_end(&history, segment.start.max(log_start)) >= segment.end
-            }
-            state => state == SegmentState::DeleteStarted,
+            SegmentState::CopyFinished if self.tiers.damage_of(segment).is_none() => false,
+            _ => remote.covered_end(&history, segment.start.max(log_start)) >= segment.end,
         });
         self.delete(expired).await
     }
 
-    /// On the leader of a `__remote_log_metadata` partition: deletes the segments of topics that were
-    /// deleted, or whose tiering was disabled with `remote.log.delete.on.disable=true`.
-    pub(super) async fn clean_up(&self, index: PartitionIndex) {
-        let leads = || {
-            self.broker
-                .image()
-                .topic_by_name(METADATA_TOPIC)
-                .is_some_and(|topic| self.broker.led(topic.id, index).is_ok())
-        };
-        let mut abandoned = if leads() { lock(&self.tiers.catalog).partitions(index) } else { Vec::new() };
+    /// On the leader of a `__remote_log_metadata` partition: deletes the segments of topics whose tiering was disabled
+    /// with `remote.log.delete.on.disable=true`, and forgets those of deleted topics once their objects are gone.
+    pub(super) async fn clean_up(&self, index: PartitionIndex) -> Result<(), Failure> {
         let image = self.broker.image();
-        abandoned.retain(|partition| self.is_abandoned(&image, *partition));
+        if image.topic_by_name(METADATA_TOPIC).is_none_or(|topic| self.broker.led(topic.id, index).is_err()) {
+            return Ok(());
+        }
+        let is_abandoned =
+            |image: &Image, id| image.topic_by_id(id).is_none_or(|topic| self.is_disabled(image, topic));
+        let mut abandoned = lock(&self.tiers.catalog).partitions(index);
+        abandoned.retain(|(id, _)| is_abandoned(&image, *id));
+        if abandoned.is_empty() {
+            return Ok(());
+        }
+        let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
+        self.check_owner().await?;
+        let waiting = TopicFolder::list_deleted(store, prefix).await?;
+        abandoned.retain(|(id, _)| {
+            image.topic_by_id(*id).is_some() || !waiting.iter().any(|topic| topic.id == *id)
+        });
         // The topic may be newer than this broker's metadata.
         if abandoned.is_empty() || !self.has_current_metadata().await {
-            return;
+            return Ok(());
         }
         for partition in abandoned {
-            if self.is_abandoned(&self.broker.image(), partition)
-                && let Err(failure) = self.delete(self.select(partition, |_, _| true)).await
-            {
-                return tracing::warn!(topic_id = %partition.0, partition = %partition.1, "cannot delete the objects of a topic that is no longer tiered; retrying: {failure}");
+            let (image, segments) = (self.broker.image(), self.select(partition, |_, _| true));
+            let Some((first, _)) = segments.first().filter(|_| is_abandoned(&image, partition.0)) else {
+                continue;
+            };
+            if image.topic_by_id(partition.0).is_some() {
+                self.delete(segments).await?;
+            } else if !self.has_segments(&first.partition.folder(prefix)).await? {
+                let segments: Vec<_> = segments.into_iter().map(|(segment, _)| segment).collect();
+                self.record(&segments, &[SegmentState::DeleteStarted, SegmentState::DeleteFinished]).await?;
             }
         }
+        Ok(())
     }
 
-    fn is_abandoned(&self, image: &Image, (topic, _): TopicIdPartition) -> bool {
-        let Some(topic) = image.topic_by_id(topic) else { return true };
+    fn is_disabled(&self, image: &Image, topic: &Topic) -> bool {
         let config = self.broker.layers().topic_config(&to_properties(&image.topic_config(&topic.name)));
         config.is_ok_and(|config| !config.remote_storage_enable && config.remote_log_delete_on_disable)
     }
@@ -121,13 +134,14 @@ impl Context {
             .map(|(segment, _)| segment.clone())
             .collect();
         self.record(&new, &[SegmentState::DeleteStarted]).await?;
-        let segments: Vec<_> = segments.into_iter().map(|(segment, _)| segment).collect();
+        let (now, grace_ms) = (self.now().mono, GRACE_MS.min(self.tiers.settings.orphan_grace_ms));
+        let is_due = |segment: &Arc<RemoteSegment>| {
+            lock(&self.tiers.catalog).deleting_since(segment, now).plus_ms(grace_ms) <= now
+        };
+        let segments: Vec<_> = segments.into_iter().map(|(segment, _)| segment).filter(is_due).collect();
         for batch in segments.chunks(BATCH) {
-            let _permit = self
-                .limits
-                .housekeeping
-                .acquire(self.broker.config().remote_log_manager_expiration_thread_pool_size)
-                .await;
+            let _permit = self.housekeeping_permit().await;
+            self.check_owner().await?;
             let deleted =
                 try_join_all(batch.iter().map(|segment| self.delete_objects(segment)).collect::<Vec<_>>())
                     .await;

@@ -11,7 +11,7 @@ use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-use super::{Context, lock, manager};
+use super::{Context, lock, manager, ownership};
 use crate::broker::Broker;
 
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -30,6 +30,7 @@ impl TieringWorker {
     pub fn new(broker: Arc<Broker>, waker: Waker) -> Option<Self> {
         let tiers = broker.tiered_storage()?.clone();
         tiers.spawn(manager::run);
+        tiers.spawn(ownership::run_heartbeats);
         let context = Context { broker, tiers, clock: Arc::default(), limits: Arc::default() };
         Some(Self { context, tasks: FuturesUnordered::new(), waker })
     }

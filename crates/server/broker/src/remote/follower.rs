@@ -58,7 +58,7 @@ impl Context {
         let local_start = self.list_offset(source, EARLIEST_LOCAL).await.map_err(obsolete)?;
         self.catch_up_on(shared.replica()).await?;
         let mut candidates: Vec<Arc<RemoteSegment>> =
-            self.remote_log(shared)?.after(local_start.plus(-1)).cloned().collect();
+            self.listed_log(shared)?.after(local_start.plus(-1)).cloned().collect();
         if self.broker.config().follower_fetch_last_tiered_offset_enable {
             candidates.reverse();
         }

@@ -9,10 +9,11 @@ use base::ids::PartitionIndex;
 use super::metadata_cache::metadata_partition;
 use super::{Activity, Context, Failure, Kind, Replica, lock};
 use crate::partition::TopicIdPartition;
+use crate::repair_state::Repair;
 
 /// The minimum interval between two rounds.
 const PAUSE_MS: i64 = 100;
-/// The interval while the metadata topic is missing or a topic is being restored.
+/// The interval while the metadata topic is missing, or a partition takes no records.
 const URGENT_INTERVAL_MS: i64 = 500;
 
 /// Runs rounds for the lifetime of the broker.
@@ -28,6 +29,17 @@ pub(super) async fn run(context: Context) {
         let next = context.now().mono.plus_ms(interval_ms);
         context.clock.sleep_ms(PAUSE_MS.min(interval_ms)).await;
         context.clock.until(next, due).await;
+    }
+}
+
+impl Replica {
+    fn is_restoring(&self) -> bool {
+        self.shared().reader().tiering().is_some_and(|tiering| tiering.is_restoring)
+    }
+
+    /// Returns whether this is a leader that takes no records before it has compared its log end with the store.
+    fn is_closed(&self) -> bool {
+        self.shared().leads() && (self.is_restoring() || self.shared().log_end_check.is_pending())
     }
 }
 
@@ -51,15 +63,30 @@ impl Context {
             tiered.get(partition).is_some_and(|replica| replica.shared().leads())
         };
         lock(&self.limits.reconcile_at).retain(|partition, _| leads(partition));
+        lock(&self.limits.scrub_at).retain(|partition, _| leads(partition));
+        lock(&tiers.suspects).retain(|partition, _| tiered.contains_key(partition));
         lock(&tiers.starts).retain(|partition, _| tiered.contains_key(partition) && !leads(partition));
         lock(&tiers.failures).retain(|(partition, kind), _| match kind {
-            Kind::ReadMetadata | Kind::Download => tiered.contains_key(partition),
+            Kind::ReadMetadata
+            | Kind::CheckOwner
+            | Kind::Download
+            | Kind::DeleteLocal
+            | Kind::Scrub
+            | Kind::RepairLocal => tiered.contains_key(partition),
             Kind::StartFollower => tiered.contains_key(partition) && !leads(partition),
-            Kind::Upload | Kind::Delete | Kind::Reconcile => leads(partition),
+            Kind::CheckLogEnd | Kind::Upload | Kind::Delete | Kind::Reconcile => leads(partition),
         });
+        self.start_topic_tasks();
         if tiered.is_empty() && rounds.is_empty() {
             return false;
         }
+        let closed: Vec<_> = tiered.values().filter(|replica| replica.is_closed()).collect();
+        for replica in &closed {
+            self.start(replica, Kind::CheckLogEnd, |context, replica| async move {
+                context.check_log_end(&replica).await
+            });
+        }
+        let has_closed = !closed.is_empty();
         let shape = self.metadata_shape();
         let Ok((_, count)) = shape else {
             tiered
@@ -67,9 +94,14 @@ impl Context {
                 .for_each(|replica| tiers.record_outcome(replica.shared(), Kind::ReadMetadata, &shape));
             return true;
         };
-        let is_restoring = tiered
-            .values()
-            .any(|replica| replica.shared().reader().tiering().is_some_and(|tiering| tiering.is_restoring));
+        let is_restoring = tiered.values().any(Replica::is_restoring);
+        let replicas: Vec<_> = tiered.values().cloned().collect();
+        tiers.spawn_once(Activity::CheckOwner, move |context| async move {
+            let owns = context.check_owner().await;
+            replicas
+                .iter()
+                .for_each(|replica| context.tiers.record_outcome(replica.shared(), Kind::CheckOwner, &owns));
+        });
         tiered.into_iter().for_each(|(partition, replica)| {
             rounds.entry(metadata_partition(partition, count)).or_default().push(replica)
         });
@@ -78,7 +110,7 @@ impl Context {
                 context.round(index, replicas).await
             });
         }
-        is_restoring
+        is_restoring || has_closed
     }
 
     async fn round(&self, index: PartitionIndex, replicas: Vec<Replica>) {
@@ -93,52 +125,85 @@ impl Context {
             if let Err(failure) = self.apply_retention(&replica).await {
                 tracing::debug!(partition = %replica.shared().name(), %failure, "retention is skipped");
             }
-            if caught_up.is_ok() && replica.check_leads(&self.broker).is_ok() {
-                self.start_leader_tasks(replica);
+            if caught_up.is_err() || replica.is_closed() {
+                continue;
+            }
+            self.tiers.record_outcome(replica.shared(), Kind::CheckLogEnd, &Ok(()));
+            self.start_repairs(&replica);
+            if replica.check_leads(&self.broker).is_ok() {
+                self.start_leader_tasks(&replica);
             }
         }
         if caught_up.is_ok() {
             self.tiers.spawn_once(Activity::Cleanup(index), move |context| async move {
-                context.clean_up(index).await
+                if let Err(failure) = context.clean_up(index).await {
+                    tracing::warn!(
+                        "cannot delete the segments of a topic that is no longer tiered; retrying: {failure}"
+                    );
+                }
             });
         }
     }
 
-    fn start_leader_tasks(&self, replica: Replica) {
-        let (tiers, partition) = (&self.tiers, replica.shared().replica());
-        let [uploading, deleting, reconciling] = [(); 3].map(|()| replica.clone());
-        tiers.spawn_once(Activity::Of(partition, Kind::Upload), move |context| async move {
-            context.upload_all(&uploading).await
+    fn start_leader_tasks(&self, replica: &Replica) {
+        let uploading = replica.clone();
+        self.tiers
+            .spawn_once(Activity::Of(replica.shared().replica(), Kind::Upload), move |context| async move {
+                context.upload_all(&uploading).await
+            });
+        self.start(replica, Kind::Delete, |context, replica| async move {
+            context.delete_expired(&replica).await
         });
-        tiers.spawn_once(Activity::Of(partition, Kind::Delete), move |context| async move {
-            context.tiers.record_outcome(
-                deleting.shared(),
-                Kind::Delete,
-                &context.delete_expired(&deleting).await,
-            );
-        });
-        if self.is_reconciliation_due(&replica) {
-            tiers.spawn_once(Activity::Of(partition, Kind::Reconcile), move |context| async move {
-                context.tiers.record_outcome(
-                    reconciling.shared(),
-                    Kind::Reconcile,
-                    &context.reconcile(&reconciling).await,
-                );
+        if self.is_reconciliation_due(replica) {
+            self.start(replica, Kind::Reconcile, |context, replica| async move {
+                context.reconcile(&replica).await
             });
         }
     }
 
-    pub(super) async fn apply_retention(&self, replica: &Replica) -> Result<(), Failure> {
-        let (remote, shared) = (self.remote_log(replica.shared())?, replica.handle.shared.clone());
-        if !shared.reader().is_tiered_retention_due(&remote, shared.leads(), self.now())? {
-            return Ok(());
+    fn start_repairs(&self, replica: &Replica) {
+        let has_failed = lock(&self.tiers.failures).contains_key(&(replica.shared().replica(), Kind::Scrub));
+        if self.take_scrub_turn(replica) || self.has_suspects(replica) || has_failed {
+            self.start(replica, Kind::Scrub, |context, replica| async move { context.scrub(&replica).await });
         }
-        let log_start = shared.reader().ends().log_start;
-        let leads = move || shared.leads();
-        replica.visit(move |log, now| log.apply_tiered_retention(&remote, leads(), now)).await?;
-        if replica.shared().reader().ends().log_start != log_start {
-            replica.shared().wake_all();
+        match replica.shared().repair() {
+            Repair::Corrupt(offset) => {
+                self.start(replica, Kind::RepairLocal, move |context, replica| async move {
+                    context.repair_local(&replica, offset).await
+                })
+            }
+            _ => self.tiers.record_outcome(replica.shared(), Kind::RepairLocal, &Ok(())),
         }
-        Ok(())
+    }
+
+    /// Starts a task for a replica, unless it is running, and records its outcome.
+    fn start<F: Future<Output = Result<(), Failure>> + Send + 'static>(
+        &self,
+        replica: &Replica,
+        kind: Kind,
+        task: impl FnOnce(Context, Replica) -> F + Send + 'static,
+    ) {
+        let (replica, tiers) = (replica.clone(), self.tiers.clone());
+        self.tiers.spawn_once(Activity::Of(replica.shared().replica(), kind), move |context| async move {
+            tiers.record_outcome(replica.shared(), kind, &task(context, replica.clone()).await);
+        });
+    }
+
+    /// Starts the tasks for topics that the cluster no longer has.
+    fn start_topic_tasks(&self) {
+        fn report(outcome: Result<(), Failure>) {
+            if let Err(failure) = outcome {
+                tracing::debug!(%failure, "cannot clean up after deleted topics; retrying");
+            }
+        }
+        self.tiers.spawn_once(Activity::RecordDeletions, |context| async move {
+            report(context.record_deletions().await)
+        });
+        if self.is_among_first_brokers(1) {
+            let review = |context: Context| async move { report(context.review_topic_folders().await) };
+            self.tiers.spawn_once(Activity::ReviewTopicFolders, review);
+        } else {
+            lock(&self.tiers.unknown_topics).clear();
+        }
     }
 }

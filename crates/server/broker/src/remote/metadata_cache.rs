@@ -9,10 +9,11 @@
 //! CopyStarted.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use base::time::WallTime;
+use base::time::{MonoTime, WallTime};
 use base::uuid::Uuid;
 use protocol::records::{
     remote_log_segment_metadata_record as added, remote_log_segment_metadata_update_record as updated,
@@ -39,6 +40,8 @@ pub(super) struct Catalog {
     shape: Option<(TopicId, usize)>,
     progress: BTreeMap<PartitionIndex, Progress>,
     partitions: BTreeMap<TopicIdPartition, Segments>,
+    /// The offsets of the segments whose deletion was recorded, as disjoint ranges.
+    deleted: BTreeMap<TopicIdPartition, Vec<Range<Offset>>>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -52,6 +55,8 @@ struct Progress {
 struct Segments {
     by_id: BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>,
     uploaded: Arc<RemoteLog>,
+    /// When this broker first wanted to remove the objects of a segment in DeleteStarted.
+    deleting_since: BTreeMap<Uuid, MonoTime>,
 }
 
 /// Returns the partition of the metadata topic that lists a partition's segments, with Kafka's hash.
@@ -169,6 +174,7 @@ impl Catalog {
         let count = self.shape.map_or(1, |(_, count)| count);
         self.progress.remove(&index);
         self.partitions.retain(|partition, _| metadata_partition(*partition, count) != index);
+        self.deleted.retain(|partition, _| metadata_partition(*partition, count) != index);
     }
 
     pub(super) fn apply(&mut self, record: &RemoteLogRecord) {
@@ -202,6 +208,16 @@ impl Catalog {
             .into_iter()
             .find(|later| *later as i8 == state && later > known);
         let Some(later) = later else { return };
+        if *known == SegmentState::CopyFinished {
+            let (ranges, mut joined) =
+                (self.deleted.entry(partition_key).or_default(), segment.start..segment.end);
+            for range in
+                ranges.extract_if(.., |range| range.start <= segment.end && segment.start <= range.end)
+            {
+                joined = joined.start.min(range.start)..joined.end.max(range.end);
+            }
+            ranges.push(joined);
+        }
         *known = later;
         match later {
             SegmentState::CopyFinished => Arc::make_mut(&mut segments.uploaded).insert(segment.clone()),
@@ -209,6 +225,7 @@ impl Catalog {
         }
         if later == SegmentState::DeleteFinished {
             segments.by_id.remove(&id);
+            segments.deleting_since.remove(&id);
         }
         if segments.by_id.is_empty() {
             self.partitions.remove(&partition_key);
@@ -222,6 +239,19 @@ impl Catalog {
         progress.is_loaded.then(|| {
             self.partitions.get(&partition).map(|segments| segments.uploaded.clone()).unwrap_or_default()
         })
+    }
+
+    /// Returns the end of the last deleted range that starts below `limit`.
+    pub(super) fn deleted_end(&self, partition: TopicIdPartition, limit: Offset) -> Offset {
+        let ranges = self.deleted.get(&partition).into_iter().flatten();
+        ranges.filter(|range| range.start < limit).map(|range| range.end).max().unwrap_or(Offset::ZERO)
+    }
+
+    /// Returns the time of the first call for this segment.
+    pub(super) fn deleting_since(&mut self, segment: &RemoteSegment, now: MonoTime) -> MonoTime {
+        let segments = self.partitions.get_mut(&(segment.partition.topic_id, segment.partition.index));
+        let segments = segments.filter(|segments| segments.by_id.contains_key(&segment.id));
+        segments.map_or(now, |segments| *segments.deleting_since.entry(segment.id).or_insert(now))
     }
 
     pub(super) fn state_of(&self, segment: &RemoteSegment) -> Option<SegmentState> {

@@ -143,6 +143,11 @@ impl Context {
         self.catch_up(index).await
     }
 
+    /// Returns the end offset of a partition of the metadata topic.
+    pub(super) async fn metadata_end(&self, id: TopicId, index: PartitionIndex) -> Result<Offset, Failure> {
+        Ok(self.list_offset(self.metadata_leader(id, index)?, LATEST).await?)
+    }
+
     /// Sends a request to another broker.
     pub(super) async fn send_request(&self, node: NodeId, request: Request) -> Result<Response, ErrorCode> {
         let (sender, receiver) = oneshot::channel();

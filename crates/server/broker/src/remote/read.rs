@@ -12,8 +12,8 @@ use base::time::MonoTime;
 use bytes::Bytes;
 use storage::read::TimestampOffset;
 use storage::remote::{
-    Miss, ObjectKind, RemoteLog, RemotePartition, RemoteRead, RemoteReader, RemoteSegment, SegmentIndexes,
-    Source, Span, StoreError,
+    Miss, RemoteLog, RemotePartition, RemoteRead, RemoteReader, RemoteSegment, SegmentIndexes, Source, Span,
+    StoreError,
 };
 
 use super::chunk_cache::{Key, Part};
@@ -36,8 +36,16 @@ pub(crate) enum Delay {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RemoteSearch {
     /// `None` searches for the largest timestamp.
-    pub(crate) timestamp: Option<i64>,
-    pub(crate) cursor: Offset,
+    timestamp: Option<i64>,
+    cursor: Offset,
+    /// The largest timestamp that was found so far, and where that search continues.
+    largest: (i64, Offset),
+}
+
+impl RemoteSearch {
+    pub(crate) fn new(timestamp: Option<i64>) -> Self {
+        Self { timestamp, cursor: Offset::ZERO, largest: (-1, Offset::ZERO) }
+    }
 }
 
 /// A part to download.
@@ -142,10 +150,9 @@ impl PartitionShared {
                 return reader.find_time(timestamp, &mut search.cursor);
             }
             let local = self.reader().offset_of_max_timestamp().map_err(Miss::Local)?;
-            match reader
-                .max_timestamp()?
-                .filter(|remote| local.is_none_or(|local| local.timestamp <= *remote))
-            {
+            let (largest, cursor) = &mut search.largest;
+            reader.raise_to_max_timestamp(largest, cursor)?;
+            match Some(*largest).filter(|remote| local.map_or(0, |local| local.timestamp) <= *remote) {
                 Some(largest) => Ok(reader.find_time(largest, &mut search.cursor)?.or(local)),
                 None => Ok(local),
             }
@@ -331,6 +338,7 @@ impl Context {
             self.tiers.record_outcome(&handle.shared, Kind::Download, &loaded);
         }
         let Ok(part) = loaded else {
+            self.tiers.suspect(&download.segment, download.key().1);
             self.tiers.counters.download_errors.fetch_add(1, Relaxed);
             lock(&self.tiers.cache).set_failed(download.key());
             return self.retry_later(download.key(), (topic_id, index)).await;
@@ -348,10 +356,9 @@ impl Context {
             broker.config().remote_log_manager_fetch_max_bytes_per_second
         })
         .await;
-        let key = download.segment.key(&self.tiers.settings.key_prefix, ObjectKind::Log);
-        let bytes = self.tiers.store.get(&key, Some(indexes.chunk_range(*chunk))).await?;
+        let bytes =
+            indexes.download_chunk(&*self.tiers.store, &self.tiers.settings.key_prefix, *chunk).await?;
         self.tiers.counters.downloaded_bytes.fetch_add(bytes.len() as u64, Relaxed);
-        indexes.verify_chunk(*chunk, &bytes).map_err(|reason| StoreError::Unusable { key, reason })?;
         Ok(Part::Chunk(bytes))
     }
 

@@ -1,5 +1,7 @@
 //! The status of a tiered replica: what is in each tier, and why the rest is not uploaded.
 
+use std::ops::Range;
+
 use base::ids::Offset;
 use base::time::Now;
 use serde_json::json;
@@ -31,6 +33,8 @@ pub struct TierStatus {
     pub pending_ms: u64,
     /// The bytes of the remote segments that are still to be deleted.
     pub expired_bytes: u64,
+    /// The offsets that neither the local log nor an intact segment in the store has.
+    pub lost: Vec<Range<Offset>>,
     /// Why the next records are not uploaded.
     pub reason: &'static str,
     /// The current failures, one sentence each.
@@ -51,18 +55,44 @@ impl PartitionShared {
                 })
                 .collect();
         };
+        let describe = |lost: Range<Offset>| {
+            let listed = tiers.remote_log(self.replica());
+            let span = listed.and_then(|listed| listed.find(&self.reader().history(), lost.start));
+            let reason = span.and_then(|span| tiers.damage_of(&span.segment));
+            format!(
+                "the offsets {} to {} are lost, and consumers stop there: {}; put the objects back, or run `ottla restore --skip-lost`",
+                lost.start,
+                lost.end.plus(-1),
+                reason.as_deref().unwrap_or("the store has no segment with them")
+            )
+        };
+        // A follower's list of segments may be older than its log start offset.
+        let lost: Vec<_> = self.lost_offsets().into_iter().filter(|_| self.leads()).map(describe).collect();
         let failures = lock(&tiers.failures);
         let own = failures
             .range((self.replica(), Kind::ReadMetadata)..)
             .take_while(|((replica, _), _)| *replica == self.replica());
-        own.map(|((_, kind), failure)| format!("tiered storage cannot {}: {failure}", kind.verb())).collect()
+        let own = own.map(|((_, kind), failure)| format!("tiered storage cannot {}: {failure}", kind.verb()));
+        own.chain(lost).collect()
+    }
+
+    /// Returns the offsets that neither the local log nor an intact segment in the store has.
+    pub(super) fn lost_offsets(&self) -> Vec<Range<Offset>> {
+        // The offsets come first: a local segment is deleted only after its copy is listed.
+        let (ends, history) = (self.reader().ends(), self.reader().history());
+        let is_open = self.reader().tiering().is_some_and(|tiering| !tiering.is_restoring);
+        let intact = self.tiers.get().filter(|_| is_open).and_then(|tiers| tiers.intact_log(self.replica()));
+        let mut holes = intact
+            .map_or_else(Vec::new, |intact| intact.holes(&history, ends.log_start..ends.local_log_start));
+        holes.retain(|hole| hole.end > self.reader().ends().log_start);
+        holes
     }
 
     /// Returns `None` for a replica that is not tiered. This reads file metadata.
     pub fn tier_status(&self, now: Now) -> Option<TierStatus> {
         let (reader, tiers) = (self.reader(), self.tiers.get());
         let (tiering, ends) = (reader.tiering()?, reader.ends());
-        let remote = tiers.and_then(|tiers| tiers.remote_log(self.replica()));
+        let remote = tiers.and_then(|tiers| tiers.intact_log(self.replica()));
         let uploaded_end = remote.as_ref().map_or(ends.local_log_start, |remote| {
             remote.covered_end(&reader.history(), ends.local_log_start)
         });
@@ -93,6 +123,9 @@ impl PartitionShared {
         };
         let reason = match () {
             () if tiering.is_restoring => "the topic is being restored",
+            () if self.leads() && self.log_end_check.is_pending() => {
+                "the log end is being compared with the store"
+            }
             () if remote.is_none() => "__remote_log_metadata is not read yet",
             () if uploaded_end >= ends.log_end => "everything is uploaded",
             () if tiering.is_copy_disabled => "remote.log.copy.disable is set",
@@ -116,6 +149,7 @@ impl PartitionShared {
                 .first()
                 .map_or(0, |oldest| now.wall.0.saturating_sub(oldest.modified.0).max(0) as u64),
             expired_bytes: sizes.iter().map(|(size, _)| size).sum::<u64>() - kept().sum::<u64>(),
+            lost: self.lost_offsets(),
             reason,
             failures: self.tier_failures(),
         })
@@ -137,6 +171,7 @@ impl TierStatus {
             "remote_segments": self.remote_segments,
             "pending_bytes": self.pending_bytes,
             "pending_ms": self.pending_ms,
+            "lost": self.lost.iter().map(|lost| [lost.start.0, lost.end.0]).collect::<Vec<_>>(),
             "reason": self.reason,
             "failures": self.failures,
         });

@@ -31,7 +31,7 @@ impl Context {
             self.tiers.record_outcome(replica.shared(), Kind::Upload, &uploaded);
             match uploaded {
                 Ok(true) => failures = 0,
-                Ok(false) | Err(Failure::Obsolete) => return,
+                Ok(false) | Err(Failure::Obsolete | Failure::NotOwner(_)) => return,
                 Err(_) => {
                     self.tiers.counters.upload_errors.fetch_add(1, Relaxed);
                     failures += 1;
@@ -51,7 +51,7 @@ impl Context {
         };
         let pending = reader
             .pending_uploads(&*self.remote_log(replica.shared())?, &tiering, self.now())
-            .map_err(|error| local_failure(replica, error))?;
+            .map_err(|error| replica.local_failure(error))?;
         Ok(pending.first().filter(|(_, is_due)| *is_due).map(|(segment, _)| *segment))
     }
 
@@ -65,6 +65,7 @@ impl Context {
             .uploads
             .acquire(self.broker.config().remote_log_manager_copier_thread_pool_size)
             .await;
+        self.check_owner().await?;
         let Some(local) = self.next_upload(replica)? else { return Ok(false) };
         let reader = replica.shared().reader();
         let current = match attempt.take().filter(|Attempt { segment, .. }| {
@@ -79,7 +80,7 @@ impl Context {
                     (self.broker.fresh_id(), self.broker.node()),
                     self.now(),
                 );
-                let segment = Arc::new(described.map_err(|error| local_failure(replica, error))?);
+                let segment = Arc::new(described.map_err(|error| replica.local_failure(error))?);
                 Attempt { segment, descriptions: None }
             }
         };
@@ -111,7 +112,7 @@ impl Context {
             .shared()
             .reader()
             .begin_upload(segment.clone(), settings.chunk_size, self.now())
-            .map_err(|error| local_failure(replica, error))?;
+            .map_err(|error| replica.local_failure(error))?;
         let first = self.next_part(replica, &mut source).await?.unwrap_or_default();
         if first.len() as u64 == segment.size {
             store.put(&key(ObjectKind::Log), first).await?;
@@ -127,6 +128,7 @@ impl Context {
         let (indexes, manifest) = descriptions.get_or_insert_with(|| source.finish()).clone();
         store.put(&key(ObjectKind::Indexes), indexes).await?;
         // A manifest alone makes a segment importable.
+        self.check_owner().await?;
         replica.check_leads(&self.broker)?;
         store.put(&key(ObjectKind::Manifest), manifest).await?;
         self.tiers.counters.uploaded_bytes.fetch_add(segment.size, Relaxed);
@@ -143,17 +145,11 @@ impl Context {
         replica.check_leads(&self.broker)?;
         let part = source.next_part(self.tiers.settings.part_size).map_err(|error| {
             replica.shared().suspect(source.verified_end());
-            local_failure(replica, error)
+            replica.local_failure(error)
         })?;
         let rate =
             |broker: &crate::broker::Broker| broker.config().remote_log_manager_copy_max_bytes_per_second;
         self.throttle(&self.limits.upload_rate, part.as_ref().map_or(0, Bytes::len), rate).await;
         Ok(part)
     }
-}
-
-/// Maps a local read error. A missing segment was deleted by retention, which is not a failure.
-fn local_failure(replica: &Replica, error: storage::Error) -> Failure {
-    replica.shared().observe_read(&error);
-    if error.is_gone() { Failure::Obsolete } else { error.into() }
 }

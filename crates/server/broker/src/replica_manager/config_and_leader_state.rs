@@ -6,9 +6,10 @@
 use std::sync::Arc;
 
 use base::config::{BrokerConfig, Layers, Properties};
+use base::ids::NodeId;
 use metadata::delta::Delta;
-use metadata::image::{Image, Partition, Topic};
-use storage::remote::Tiering;
+use metadata::image::{Image, LeaderRecoveryState, Partition, Topic};
+use storage::remote::{Tiering, TopicFolder};
 
 use super::{Hosting, PartitionConfig};
 use crate::dynamic_configs::to_properties;
@@ -37,9 +38,12 @@ impl Hosting {
                 let standing = self.publish_leader_state(&handle.shared, partition, config.min_in_sync);
                 match (handle.shared.reader().set_tiering(config.tiering), config.tiering) {
                     (None, Some(_)) => self.begin_tiering(topic),
-                    (Some(_), None) => handle
-                        .shard
-                        .submit_one(Op::Visit(handle.slot, Box::new(|log, _| log.forget_remote()))),
+                    (Some(_), None) => {
+                        handle.shared.log_end_check.set_pending(false);
+                        handle
+                            .shard
+                            .submit_one(Op::Visit(handle.slot, Box::new(|log, _| log.forget_remote())));
+                    }
                     _ => {}
                 }
                 let configure = Op::Configure(handle.slot, config.log.clone());
@@ -66,8 +70,28 @@ impl Hosting {
         min_in_sync: i32,
     ) -> Standing {
         let standing = self.leader_state_of(partition, min_in_sync);
+        let (node, is_elected) = (self.broker.node(), standing.leads() && !shared.leads());
+        let tiers = self.broker.tiered_storage().filter(|_| shared.reader().tiering().is_some());
+        let is_unclean = is_elected && partition.leader_recovery_state == LeaderRecoveryState::Recovering;
+        if tiers.is_none() || !partition.isr.contains(&node) || is_unclean {
+            shared.log_end_check.set_pending(tiers.is_some());
+        } else if self.is_registered && ![node, NodeId::NONE].contains(&partition.leader) {
+            shared.log_end_check.set_pending(false);
+        }
         shared.set_standing(&standing);
+        tiers
+            .filter(|_| is_elected && shared.log_end_check.is_pending())
+            .inspect(|tiers| tiers.trigger_round());
         standing
+    }
+
+    /// Has the deletion of a topic that may have objects recorded in the store.
+    pub(super) fn record_remote_deletion(&self, before: &Image, topic: &Topic) {
+        let was_tiered = before.topic_config(&topic.name).get("remote.log.delete.on.disable").is_some()
+            || self.partition_config(before, topic).tiering.is_some();
+        if let Some(tiers) = self.broker.tiered_storage().filter(|_| was_tiered) {
+            tiers.on_topic_deleted(TopicFolder::new(topic.name.clone(), topic.id));
+        }
     }
 
     pub(super) fn leader_state_of(&self, partition: &Partition, min_in_sync: i32) -> Standing {

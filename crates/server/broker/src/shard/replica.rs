@@ -148,7 +148,9 @@ impl HostedReplica {
     /// Validates a batch and stages it for the next write. Returns false if it is rejected.
     pub(super) fn stage(&mut self, append: Append, now: Now, effects: &mut Effects) -> bool {
         let Append { batch, acks, appender, .. } = append;
-        if !self.standing.leads() {
+        if !self.standing.leads()
+            || !self.shared.log_end_check.admits(matches!(appender, Appender::Marker(_)))
+        {
             appender.reject_not_leader(effects);
             return false;
         }

@@ -50,10 +50,7 @@ pub(super) fn reset_offset(
             let found = match log.is_remote(ends.log_start) {
                 // The consumer retries, and the download continues meanwhile.
                 true => log
-                    .search_remote(
-                        &mut RemoteSearch { timestamp: Some(timestamp), cursor: ends.log_start },
-                        now.mono,
-                    )
+                    .search_remote(&mut RemoteSearch::new(Some(timestamp)), now.mono)
                     .or(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER))?,
                 false => {
                     log.reader().offset_for_timestamp(timestamp).map_err(|error| log.read_failed(&error))?

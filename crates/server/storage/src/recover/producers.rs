@@ -73,7 +73,7 @@ fn replay(
 }
 
 /// Applies one batch. `bytes` needs to hold only the header, except for a control batch.
-pub(super) fn apply(producers: &mut Producers, bytes: &[u8]) -> Result<Option<CompletedTransaction>, String> {
+pub(crate) fn apply(producers: &mut Producers, bytes: &[u8]) -> Result<Option<CompletedTransaction>, String> {
     // Messages of magic 0 and 1 have no producer id.
     let Ok(batch) = Batch::parse_header(bytes) else { return Ok(None) };
     let Some(data) = ProducerBatch::of(&batch) else { return Ok(None) };

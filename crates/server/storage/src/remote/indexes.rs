@@ -21,6 +21,7 @@ use super::store::{RemoteStore, StoreError};
 use crate::index::{ABORTED_SIZE, AbortedTransaction, Entry, OffsetEntry, TimeEntry};
 use crate::leader_epochs::Epochs;
 use crate::producers::Producers;
+use crate::scan::BatchInfo;
 
 const MAGIC: &[u8; 4] = b"OTC1";
 
@@ -119,6 +120,54 @@ impl SegmentIndexes {
             }),
             Err(reason) => Err(StoreError::Unusable { key: format!("{key} or its manifest"), reason }),
         }
+    }
+
+    /// Downloads and verifies a chunk of the `.log`.
+    ///
+    /// # Errors
+    /// The store failed, or the chunk is missing or corrupt.
+    pub async fn download_chunk(
+        &self,
+        store: &dyn RemoteStore,
+        prefix: &str,
+        chunk: u32,
+    ) -> Result<Bytes, StoreError> {
+        let key = self.segment.key(prefix, ObjectKind::Log);
+        let bytes = store.get(&key, Some(self.chunk_range(chunk))).await?;
+        self.verify_chunk(chunk, &bytes).map_err(|reason| StoreError::Unusable { key, reason })?;
+        Ok(bytes)
+    }
+
+    /// Downloads about `max_bytes` from the first batch that ends at or after `offset`. The last batch may be cut off.
+    ///
+    /// # Errors
+    /// The store failed, or a chunk is missing or corrupt.
+    pub async fn download_from(
+        &self,
+        store: &dyn RemoteStore,
+        prefix: &str,
+        offset: Offset,
+        max_bytes: u64,
+    ) -> Result<Bytes, StoreError> {
+        let start = self.offset_floor(offset).map_or(0, |entry| u64::from(entry.position));
+        let (first, mut bytes) = (self.chunk_of(start), Vec::new());
+        for chunk in
+            (first..self.chunk_count()).take_while(|chunk| self.chunk_range(*chunk).start < start + max_bytes)
+        {
+            bytes.extend_from_slice(&self.download_chunk(store, prefix, chunk).await?);
+        }
+        let mut position = ((start - self.chunk_range(first).start) as usize).min(bytes.len());
+        while let Ok(batch) = BatchInfo::parse(&bytes[position..], 0)
+            && batch.last_offset < offset
+        {
+            position = (position + batch.size).min(bytes.len());
+        }
+        Ok(Bytes::from(bytes).slice(position..))
+    }
+
+    /// The number of chunks of the `.log`.
+    pub fn chunk_count(&self) -> u32 {
+        self.segment.size.div_ceil(self.chunk_size) as u32
     }
 
     /// The segment as its manifest describes it.

@@ -4,9 +4,10 @@
 //! the log if the log has the same leader epoch at its offset; then all records before it agree too.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
-use base::ids::Offset;
+use base::ids::{LeaderEpoch, Offset};
 use base::uuid::Uuid;
 
 use super::segment::RemoteSegment;
@@ -50,6 +51,17 @@ impl LogReader {
 impl History {
     pub(super) fn new(epochs: Epochs, log_end: Offset) -> Self {
         Self { epochs, log_end }
+    }
+
+    /// Returns the history of a log that continues in a new leader epoch from `offsets.start` to `offsets.end`.
+    pub fn continued(earlier: Option<&Self>, epoch: LeaderEpoch, offsets: Range<Offset>) -> Self {
+        let mut epochs = earlier.map(|earlier| earlier.epochs.clone()).unwrap_or_default();
+        epochs.assign(epoch, offsets.start);
+        Self { epochs, log_end: offsets.end }
+    }
+
+    pub(super) fn epochs(&self) -> &Epochs {
+        &self.epochs
     }
 
     /// Returns the offset at which the segment ends or diverges from this log.
@@ -118,6 +130,18 @@ impl RemoteLog {
             from = span.end;
             Some(span)
         })
+    }
+
+    /// The parts of `offsets` that are not in the store.
+    pub fn holes(&self, history: &History, offsets: Range<Offset>) -> Vec<Range<Offset>> {
+        let (mut holes, mut from) = (Vec::new(), offsets.start);
+        for span in self.spans(history, from).take_while(|span| span.start < offsets.end) {
+            holes.push(from..span.start);
+            from = span.end;
+        }
+        holes.push(from..offsets.end);
+        holes.retain(|hole| !hole.is_empty());
+        holes
     }
 
     /// The first offset from `from` on that is not in the store.

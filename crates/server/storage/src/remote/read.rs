@@ -198,6 +198,44 @@ impl<'a> RemoteReader<'a> {
         Ok(largest)
     }
 
+    /// Raises `largest` to the largest timestamp of the retained records from `cursor` on that are only remote. A
+    /// repeated call continues at `cursor`.
+    ///
+    /// # Errors
+    /// Why the search must be repeated, or cannot succeed.
+    pub fn raise_to_max_timestamp(&mut self, largest: &mut i64, cursor: &mut Offset) -> Result<(), Miss> {
+        let ends = self.local.ends();
+        *cursor = ends.log_start.max(*cursor);
+        while *cursor < ends.local_log_start {
+            let span = self.remote.find(&self.history, *cursor).ok_or(Miss::Hole(*cursor))?;
+            let segment = span.segment.clone();
+            // Otherwise the segment's largest timestamp may be that of a deleted or truncated record.
+            let is_retained = segment.start >= ends.log_start && segment.end == span.end;
+            let must_scan = !is_retained && segment.max_timestamp > *largest;
+            let batches = if must_scan { self.batches(&span, span.end, (SEARCH_BYTES, true))? } else { None };
+            *cursor = span.end;
+            *largest = if is_retained { segment.max_timestamp.max(*largest) } else { *largest };
+            let Some(RemoteBatches { bytes, headers }) = batches else { continue };
+            for batch in &headers {
+                let bytes =
+                    bytes.slice((batch.position - headers[0].position) as usize..).slice(..batch.size);
+                let mut bound = batch.max_timestamp;
+                // A binary search over the timestamps, for the batch that the log start offset divides.
+                while batch.base_offset < ends.log_start && *largest < bound {
+                    let middle = bound - (bound.abs_diff(*largest) / 2) as i64;
+                    let found = first_in_batch(batch, &bytes, middle, ends.log_start);
+                    match found.map_err(|reason| Miss::Corrupt(segment.id, reason))? {
+                        Some(found) => *largest = found.timestamp.max(middle),
+                        None => bound = middle - 1,
+                    }
+                }
+                (*largest, *cursor) = (bound.max(*largest), batch.next_offset());
+            }
+            self.source.advance();
+        }
+        Ok(())
+    }
+
     fn read_local(
         &self,
         from: Offset,

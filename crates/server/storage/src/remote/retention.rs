@@ -13,6 +13,8 @@ use crate::file_names::FileKind;
 use crate::log::Log;
 use crate::read::LogReader;
 
+const NO_LIMIT: Offset = Offset(i64::MAX);
+
 /// The actions that retention requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RetentionPlan {
@@ -59,7 +61,29 @@ impl LogReader {
     /// # Errors
     /// An I/O operation failed, or the log was truncated meanwhile.
     pub fn is_tiered_retention_due(&self, remote: &RemoteLog, leads: bool, now: Now) -> Result<bool, Error> {
-        let Some(plan) = self.plan_retention(remote, leads, now)? else { return Ok(false) };
+        self.is_tiered_retention_due_below(remote, leads, NO_LIMIT, now)
+    }
+
+    /// Returns the offset below which local retention would delete the uploaded segments.
+    ///
+    /// # Errors
+    /// An I/O operation failed, or the log was truncated meanwhile.
+    pub fn local_retention_end(&self, remote: &RemoteLog, now: Now) -> Result<Offset, Error> {
+        Ok(self.plan_retention(remote, false, NO_LIMIT, now)?.map_or(Offset::ZERO, |plan| plan.local_start))
+    }
+
+    /// Whether [`Log::apply_tiered_retention_below`] has anything to do.
+    ///
+    /// # Errors
+    /// An I/O operation failed, or the log was truncated meanwhile.
+    pub fn is_tiered_retention_due_below(
+        &self,
+        remote: &RemoteLog,
+        leads: bool,
+        confirmed_end: Offset,
+        now: Now,
+    ) -> Result<bool, Error> {
+        let Some(plan) = self.plan_retention(remote, leads, confirmed_end, now)? else { return Ok(false) };
         let view = self.view();
         let first_end = view
             .segments
@@ -75,6 +99,7 @@ impl LogReader {
         &self,
         remote: &RemoteLog,
         leads: bool,
+        confirmed_end: Offset,
         now: Now,
     ) -> Result<Option<RetentionPlan>, Error> {
         let Some(tiering) = self.tiering().filter(|tiering| !tiering.is_restoring) else { return Ok(None) };
@@ -113,7 +138,7 @@ impl LogReader {
         };
         let runs: Vec<RetentionRun> = local.iter().map(run).collect();
         let limits = (tiering.local_retention_ms, tiering.local_retention_bytes);
-        let local_start = expired_end(&runs, limits, uploaded_end, now).max(log_start);
+        let local_start = expired_end(&runs, limits, uploaded_end.min(confirmed_end), now).max(log_start);
         let active = local.last().filter(|last| last.is_active && leads && !tiering.is_copy_disabled);
         let must_roll = match active {
             Some(active) => {
@@ -171,9 +196,25 @@ impl Log {
     /// # Errors
     /// An I/O operation failed.
     pub fn apply_tiered_retention(&mut self, remote: &RemoteLog, leads: bool, now: Now) -> Result<(), Error> {
+        self.apply_tiered_retention_below(remote, leads, NO_LIMIT, now)
+    }
+
+    /// Like [`Log::apply_tiered_retention`], but local retention keeps the records from `confirmed_end` on.
+    ///
+    /// # Errors
+    /// An I/O operation failed.
+    pub fn apply_tiered_retention_below(
+        &mut self,
+        remote: &RemoteLog,
+        leads: bool,
+        confirmed_end: Offset,
+        now: Now,
+    ) -> Result<(), Error> {
         self.check_online()?;
         self.write_staged(now)?;
-        let Some(plan) = self.reader.plan_retention(remote, leads, now)? else { return Ok(()) };
+        let Some(plan) = self.reader.plan_retention(remote, leads, confirmed_end, now)? else {
+            return Ok(());
+        };
         self.move_log_start(plan.log_start)?;
         if plan.must_roll || plan.local_start >= self.ends.log_end {
             self.roll(now)?;

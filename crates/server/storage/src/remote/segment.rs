@@ -12,10 +12,8 @@ use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::time::WallTime;
 use base::uuid::Uuid;
 
+use super::topic_folder::TopicFolder;
 use crate::leader_epochs::EpochStart;
-
-/// The characters of an id in base64.
-const ID_LENGTH: usize = 22;
 
 /// A partition's identity in the remote store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,13 +88,12 @@ impl RemotePartition {
 
     /// The prefix of all its objects, with the final `/`.
     pub fn folder(&self, prefix: &str) -> String {
-        format!("{prefix}{}-{}/{}/", self.topic, self.topic_id.0, self.index.0)
+        format!("{}{}/", TopicFolder::new(self.topic.clone(), self.topic_id).path(prefix), self.index.0)
     }
 
-    /// The key of an object that exists during a restore if no stored segment reaches the partition's former log start
-    /// offset. It holds that offset in decimal, and the partition continues there.
-    pub fn log_start_key(&self, prefix: &str) -> String {
-        format!("{}log-start", self.folder(prefix))
+    /// The key of an empty object by which an operator gives up lost offsets. The leader replaces it with a gap.
+    pub fn skip_request_key(&self, prefix: &str, offsets: &Range<Offset>) -> String {
+        format!("{}skip-{}-{}", self.folder(prefix), offsets.start, offsets.end)
     }
 }
 
@@ -120,6 +117,11 @@ impl RemoteSegment {
     /// The key of one of its objects.
     pub fn key(&self, prefix: &str, kind: ObjectKind) -> String {
         format!("{}{:020}-{}.{}", self.partition.folder(prefix), self.start.0, self.id, kind.suffix())
+    }
+
+    /// Returns whether it stands for lost records, and has none.
+    pub fn is_gap(&self) -> bool {
+        self.broker == NodeId::NONE && self.size == wire::batch::BATCH_HEADER_SIZE as u64
     }
 
     /// The leader epoch of its last record.
@@ -146,12 +148,12 @@ impl ObjectName {
     pub fn parse(prefix: &str, key: &str) -> Option<Self> {
         let (topic, rest) = key.strip_prefix(prefix)?.split_once('/')?;
         let (index, file) = rest.split_once('/')?;
-        let (topic, topic_id) = topic.split_at_checked(topic.len().checked_sub(ID_LENGTH)?)?;
+        let topic = TopicFolder::parse(topic)?;
         let (start, rest) = file.split_once('-')?;
         let (id, suffix) = rest.split_once('.')?;
         let partition = RemotePartition {
-            topic: topic.strip_suffix('-')?.into(),
-            topic_id: TopicId(topic_id.parse().ok()?),
+            topic: topic.name,
+            topic_id: topic.id,
             index: PartitionIndex(index.parse().ok().filter(|index| *index >= 0)?),
         };
         let kind = ObjectKind::ALL.into_iter().find(|kind| kind.suffix() == suffix)?;

@@ -1,5 +1,6 @@
 //! The interface to an object store.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::pin::Pin;
 
@@ -14,6 +15,13 @@ pub trait RemoteStore: Send + Sync {
     /// Stores an object durably.
     fn put(&self, key: &str, bytes: Bytes) -> Call<()>;
 
+    /// Stores an object unless its key exists, in one atomic step. Returns whether it did.
+    fn put_if_absent(&self, key: &str, _bytes: Bytes) -> Call<bool> {
+        let unsupported =
+            StoreError::Failed(format!("cannot write {key}: the store has no conditional writes"));
+        Box::pin(std::future::ready(Err(unsupported)))
+    }
+
     /// Begins an object that is stored in parts.
     fn begin_upload(&self, key: &str) -> Call<Box<dyn Upload>>;
 
@@ -22,6 +30,14 @@ pub trait RemoteStore: Send + Sync {
 
     /// Lists the objects below a prefix that ends at a `/`, or is empty.
     fn list(&self, prefix: &str) -> Call<Vec<StoredObject>>;
+
+    /// Lists the folders directly below a prefix that ends at a `/`, or is empty. Each is a whole prefix with its
+    /// final `/`.
+    fn list_folders(&self, prefix: &str) -> Call<BTreeSet<String>> {
+        let (objects, length) = (self.list(prefix), prefix.len());
+        let folder = move |key: &str| Some(key[..=length + key.get(length..)?.find('/')?].to_owned());
+        Box::pin(async move { Ok(objects.await?.iter().filter_map(|object| folder(&object.key)).collect()) })
+    }
 
     /// Deletes an object. A missing object is no error.
     fn delete(&self, key: &str) -> Call<()>;

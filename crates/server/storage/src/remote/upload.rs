@@ -40,6 +40,13 @@ pub struct SegmentUpload {
     checksums: Vec<u32>,
     /// The position and the least offset of the first batch that is not verified.
     next: (u64, Offset),
+    indexer: Indexer,
+}
+
+/// Builds the offset and time indexes of a remote segment.
+pub(super) struct Indexer {
+    base: Offset,
+    interval: u64,
     indexed_at: u64,
     offsets: Vec<u8>,
     times: Vec<u8>,
@@ -86,8 +93,7 @@ impl LogReader {
         epochs.truncate_from_end(segment.end);
         let mut aborted = Vec::new();
         local.aborted()?.iter().for_each(|transaction| transaction.encode(&mut aborted));
-        let (checksums, offsets, times) = Default::default();
-        let (next, newest) = ((0, segment.start), (TimeEntry { timestamp: -1, offset: segment.start }, -1));
+        let (next, indexer) = ((0, segment.start), Indexer::new(segment.start, chunk_size));
         Ok(SegmentUpload {
             local,
             segment,
@@ -96,12 +102,9 @@ impl LogReader {
             epochs,
             aborted,
             returned: 0,
-            checksums,
+            checksums: Vec::new(),
             next,
-            indexed_at: 0,
-            offsets,
-            times,
-            newest,
+            indexer,
         })
     }
 
@@ -146,7 +149,8 @@ impl SegmentUpload {
             check_batch(&self.segment, &batch, self.next.1)
                 .and_then(|()| check_crc(&batch, &whole))
                 .map_err(|reason| self.local.corrupt(position, reason))?;
-            self.index(&batch);
+            self.indexer.add(&batch);
+            self.next = (batch.end(), batch.next_offset());
         }
         self.checksums.extend(part.chunks(self.chunk_size as usize).map(crc32c));
         self.returned = end;
@@ -159,12 +163,10 @@ impl SegmentUpload {
     }
 
     /// The `.indexes` and `.rsm-manifest` objects, after the last part.
-    pub fn finish(mut self) -> (Bytes, Bytes) {
+    pub fn finish(self) -> (Bytes, Bytes) {
         assert_eq!(self.returned, self.segment.size, "the indexes cover the whole segment");
-        self.index_time();
-        let epochs = self.epochs.to_text();
-        let parts: [&[u8]; 5] =
-            [&self.offsets, &self.times, &self.snapshot, epochs.as_bytes(), &self.aborted];
+        let ((offsets, times), epochs) = (self.indexer.finish(), self.epochs.to_text());
+        let parts: [&[u8]; 5] = [&offsets, &times, &self.snapshot, epochs.as_bytes(), &self.aborted];
         indexes::encode(&self.segment, self.chunk_size, parts, &self.checksums)
     }
 
@@ -172,24 +174,37 @@ impl SegmentUpload {
         let range = FileRange { file: self.local.opened()?, position: start, length: (end - start) as usize };
         range.read().map_err(|error| self.local.read_failed(error))
     }
+}
 
-    fn index(&mut self, batch: &BatchInfo) {
+impl Indexer {
+    pub(super) fn new(base: Offset, chunk_size: u64) -> Self {
+        let (interval, newest) =
+            (INDEX_INTERVAL_MAX.min(chunk_size), (TimeEntry { timestamp: -1, offset: base }, -1));
+        Self { base, interval, indexed_at: 0, offsets: Vec::new(), times: Vec::new(), newest }
+    }
+
+    /// Returns the offset index and the time index.
+    pub(super) fn finish(mut self) -> (Vec<u8>, Vec<u8>) {
+        self.index_time();
+        (self.offsets, self.times)
+    }
+
+    pub(super) fn add(&mut self, batch: &BatchInfo) {
         if batch.max_timestamp > self.newest.0.timestamp {
             self.newest.0 = TimeEntry { timestamp: batch.max_timestamp, offset: batch.last_offset };
         }
-        if batch.position - self.indexed_at >= INDEX_INTERVAL_MAX.min(self.chunk_size) {
+        if batch.position - self.indexed_at >= self.interval {
             OffsetEntry { offset: batch.last_offset, position: batch.position as u32 }
-                .encode(self.segment.start, &mut self.offsets);
+                .encode(self.base, &mut self.offsets);
             self.indexed_at = batch.position;
             self.index_time();
         }
-        self.next = (batch.end(), batch.next_offset());
     }
 
     fn index_time(&mut self) {
         let (newest, indexed) = &mut self.newest;
         if newest.timestamp > *indexed {
-            newest.encode(self.segment.start, &mut self.times);
+            newest.encode(self.base, &mut self.times);
             *indexed = newest.timestamp;
         }
     }

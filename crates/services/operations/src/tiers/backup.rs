@@ -1,6 +1,7 @@
 //! Saves what the segments in the store do not tell: topics, configs, ACLs, quotas, group offsets and compacted topics.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use base::config::remote::{METADATA_TOPIC, RESTORE};
 use base::error_code::ErrorCode;
@@ -8,13 +9,14 @@ use base::ids::NodeId;
 use client::admin::acl::AclFilter;
 use client::admin::{ConfigEntry, ConfigSource, GroupType, OffsetSpec, ResourceType, TopicDescription};
 use client::{Admin, TopicPartition};
-use storage::remote::{RemoteStore, StoreError, StoredObject};
+use storage::remote::{Owner, RemoteStore, StoreError, StoredObject};
 
 use super::backup_format::{Cluster, Configs, Folder, Group, Partition, Topic};
+use super::cluster::{ClusterApi, Connected};
 use super::compacted::Place;
 use super::store::ObjectStorage;
-use super::{configs, describe, incarnation, journal, value};
-use crate::{Error, ErrorKind, Result, Session, access, time};
+use super::{configs, incarnation, journal, takeover, value};
+use crate::{Error, ErrorKind, Result, Session, access};
 
 /// A piece that no backup names is deleted after this long. Another broker may be about to name it.
 const UNUSED_MS: i64 = 600_000;
@@ -24,7 +26,7 @@ const GENERATIONS: usize = 5;
 
 /// The backup task of one broker. Only the live broker with the lowest id writes.
 pub struct Backup {
-    store: ObjectStorage,
+    store: Arc<dyn RemoteStore>,
     prefix: String,
     broker: NodeId,
     compacted_max_bytes: i64,
@@ -34,6 +36,16 @@ pub struct Backup {
 impl Backup {
     /// `compacted_max_bytes` is the largest partition of a compacted topic that is saved.
     pub fn new(store: ObjectStorage, prefix: String, broker: NodeId, compacted_max_bytes: i64) -> Self {
+        Self::of_store(Arc::new(store), prefix, broker, compacted_max_bytes)
+    }
+
+    /// Like [`Backup::new`], for any store.
+    pub fn of_store(
+        store: Arc<dyn RemoteStore>,
+        prefix: String,
+        broker: NodeId,
+        compacted_max_bytes: i64,
+    ) -> Self {
         Self { store, prefix, broker, compacted_max_bytes, interval_ms: 0 }
     }
 
@@ -43,45 +55,61 @@ impl Backup {
         Self { interval_ms, ..self }
     }
 
-    /// Saves the cluster, if that is this broker's turn and a topic was ever tiered. Returns what was left out.
+    /// Saves the cluster, if that is this broker's turn and the cluster owns the store. Returns what was left out.
     ///
     /// # Errors
-    /// The cluster or the store is unavailable. The previous backup stays.
+    /// The cluster or the store is unavailable, or another cluster owns the store. The previous backup stays.
     pub async fn run(&self, session: &Session) -> Result<Vec<String>> {
-        let (admin, time) = (session.admin().await?, time::now_ms());
-        let described = admin.describe_cluster().await?;
-        let brokers: BTreeSet<NodeId> = described.brokers.iter().map(|broker| broker.id).collect();
-        let topics =
-            if brokers.first() == Some(&self.broker) { describe(admin, &[]).await? } else { Vec::new() };
+        self.run_on(&Connected::new(session)).await
+    }
+
+    /// Like [`Backup::run`], for any cluster.
+    ///
+    /// # Errors
+    /// Those of [`Backup::run`].
+    pub async fn run_on(&self, api: &dyn ClusterApi) -> Result<Vec<String>> {
+        let (time, (cluster_id, brokers)) = (api.now_ms(), api.brokers().await?);
+        let topics = if brokers.first() == Some(&self.broker) { api.topics().await? } else { Vec::new() };
         let Some(folder) = incarnation(&topics).map(|id| Folder::of(&self.prefix, id)) else {
             return Ok(Vec::new());
         };
+        let own = takeover::identity(cluster_id.clone(), &topics);
+        self.check_owner(&own).await?;
         let mut cluster = Cluster {
-            cluster_id: described.cluster_id.to_string(),
+            cluster_id,
             time,
             interval_ms: self.interval_ms,
-            topics: saved_topics(admin, topics).await?,
+            topics: saved_topics(api, topics).await?,
             ..Cluster::default()
         };
         if cluster.topics.values().any(|topic| topic.configs.contains_key(RESTORE)) {
             return Ok(vec!["everything while a restore is incomplete".to_owned()]);
         }
         // Offsets come before records, so that none is ahead of what is saved of a compacted topic.
-        save_groups(admin, &mut cluster).await?;
-        save_rules(session, &mut cluster).await?;
-        let previous = match folder.read(&self.store).await {
+        if let Some(session) = api.session() {
+            save_groups(session.admin().await?, &mut cluster).await?;
+            save_rules(session, &mut cluster).await?;
+        }
+        let previous = match folder.read(&*self.store).await {
             Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => Cluster::default(),
             read => read?.0,
         };
         let objects = self.store.list(&folder.0).await?;
-        let mut left_out = save_offsets(admin, &mut cluster, &previous).await?;
+        let mut left_out = save_offsets(api, &mut cluster, &previous).await?;
         let stored = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
-        left_out.extend(
-            self.save_compacted(session, &folder, (&mut cluster, &previous), &stored, &brokers).await?,
-        );
-        folder.write(&self.store, &cluster).await?;
+        left_out.extend(self.save_compacted(api, &folder, (&mut cluster, &previous), &stored).await?);
+        self.check_owner(&own).await?;
+        folder.write(&*self.store, &cluster).await?;
         self.delete_unused(&folder, &cluster, &objects).await?;
         Ok(left_out)
+    }
+
+    async fn check_owner(&self, own: &Owner) -> Result<()> {
+        match Owner::current(&*self.store, &self.prefix).await? {
+            Some((_, owner)) if own.shares_topic(&owner) => Ok(()),
+            Some(_) => Err(Error::invalid("another cluster owns the store")),
+            None => Err(Error::invalid("the store lacks this cluster's marker")),
+        }
     }
 
     /// Deletes the oldest generations, and the pieces that no other needs. `objects` was listed before `latest` was written.
@@ -92,7 +120,7 @@ impl Backup {
             if age + 1 >= GENERATIONS {
                 self.store.delete(&key).await?;
             } else {
-                match Folder::read_file(&self.store, key.clone()).await {
+                match Folder::read_file(&*self.store, key.clone()).await {
                     Ok(earlier) => used.extend(folder.pieces_of(&earlier)),
                     Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => {}
                     Err(error) => return Err(error.into()),
@@ -111,27 +139,18 @@ impl Backup {
 
     async fn save_compacted(
         &self,
-        session: &Session,
+        api: &dyn ClusterApi,
         folder: &Folder,
         (cluster, previous): (&mut Cluster, &Cluster),
         stored: &BTreeMap<&str, u64>,
-        brokers: &BTreeSet<NodeId>,
     ) -> Result<Vec<String>> {
-        let (mut left_out, mut too_large) = (Vec::new(), BTreeSet::new());
-        for broker in brokers.iter().filter(|_| cluster.topics.values().any(|topic| topic.is_compacted)) {
-            let replicas = session
-                .admin()
-                .await?
-                .describe_log_dirs(*broker)
-                .await?
-                .into_iter()
-                .flat_map(|dir| dir.partitions);
-            too_large.extend(
-                replicas
-                    .filter(|replica| replica.size > self.compacted_max_bytes)
-                    .map(|replica| replica.partition.topic),
-            );
-        }
+        let (mut left_out, has_compacted) =
+            (Vec::new(), cluster.topics.values().any(|topic| topic.is_compacted));
+        let too_large = if has_compacted {
+            api.topics_larger_than(self.compacted_max_bytes).await?
+        } else {
+            BTreeSet::new()
+        };
         for (name, topic) in cluster.topics.iter_mut().filter(|(_, topic)| topic.is_compacted) {
             if too_large.contains(name.as_str()) {
                 left_out.push(format!(
@@ -141,7 +160,7 @@ impl Backup {
             }
             let before = previous.topics.get(name).filter(|before| before.id == topic.id);
             for (index, partition) in topic.partitions.iter_mut().enumerate() {
-                let place = Place { store: &self.store, folder, topic: name, topic_id: &topic.id, index };
+                let place = Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
                 let is_intact = |before: &&Partition| {
                     before
                         .pieces
@@ -154,7 +173,7 @@ impl Backup {
                     partition.complete_at = before.complete_at;
                 }
                 let mut updated = partition.clone();
-                match place.save(session, &mut updated, cluster.time, topic.tombstone_retention_ms).await {
+                match place.save(api, &mut updated, cluster.time, topic.tombstone_retention_ms).await {
                     Ok(()) => *partition = updated,
                     Err(error) => left_out.push(format!("new records of {name}-{index}: {error}")),
                 }
@@ -164,9 +183,13 @@ impl Backup {
     }
 }
 
-async fn saved_topics(admin: &Admin, mut topics: Vec<TopicDescription>) -> Result<BTreeMap<String, Topic>> {
+async fn saved_topics(
+    api: &dyn ClusterApi,
+    mut topics: Vec<TopicDescription>,
+) -> Result<BTreeMap<String, Topic>> {
     topics.retain(|topic| !topic.internal && ![METADATA_TOPIC, journal::TOPIC].contains(&&*topic.name));
-    let configs = configs(admin, ResourceType::Topic, topics.iter().map(|topic| &*topic.name)).await?;
+    let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
+    let configs = api.topic_configs(&names).await?;
     let saved = topics.iter().zip(configs).map(|(topic, configs)| {
         let mut own = overrides(&configs, ConfigSource::DynamicTopic);
         // The next cluster may have other defaults, with which it would delete restored records.
@@ -196,6 +219,7 @@ async fn saved_topics(admin: &Admin, mut topics: Vec<TopicDescription>) -> Resul
             tombstone_retention_ms: value(&configs, "delete.retention.ms")
                 .and_then(|ms| ms.parse().ok())
                 .unwrap_or(0),
+            is_in_no_backup: false,
             configs: own,
             partitions: vec![Partition::default(); topic.partitions.len()],
         };
@@ -213,31 +237,40 @@ fn overrides(configs: &[ConfigEntry], source: ConfigSource) -> Configs {
 }
 
 /// Notes where partitions begin and end. One without a leader keeps what the previous backup says.
-async fn save_offsets(admin: &Admin, cluster: &mut Cluster, previous: &Cluster) -> Result<Vec<String>> {
-    let all = cluster.topics.iter().flat_map(|(name, topic)| {
-        (0..topic.partitions.len()).map(|index| TopicPartition::new(name.as_str(), index as i32))
-    });
-    let all: Vec<TopicPartition> = all.collect();
-    let asked = |spec| all.iter().map(|partition| (partition.clone(), spec)).collect::<Vec<_>>();
-    let (starts, ends) = (
-        admin.list_offsets(&asked(OffsetSpec::Earliest)).await?,
-        admin.list_offsets(&asked(OffsetSpec::Latest)).await?,
-    );
+async fn save_offsets(
+    api: &dyn ClusterApi,
+    cluster: &mut Cluster,
+    previous: &Cluster,
+) -> Result<Vec<String>> {
+    let partitions = |is_chosen: fn(&Topic) -> bool| -> Vec<TopicPartition> {
+        let chosen = cluster.topics.iter().filter(|(_, topic)| is_chosen(topic));
+        chosen
+            .flat_map(|(name, topic)| {
+                (0..topic.partitions.len()).map(|index| TopicPartition::new(name.as_str(), index as i32))
+            })
+            .collect()
+    };
+    let (all, tiered) = (partitions(|_| true), partitions(|topic| topic.is_tiered));
+    let last_uploaded = api.offsets(&tiered, OffsetSpec::LatestTiered).await?;
+    let (starts, ends) =
+        (api.offsets(&all, OffsetSpec::Earliest).await?, api.offsets(&all, OffsetSpec::Latest).await?);
     let mut left_out = Vec::new();
     for (name, topic) in &mut cluster.topics {
+        let before = previous.topics.get(name).filter(|before| before.id == topic.id);
         for (index, partition) in topic.partitions.iter_mut().enumerate() {
-            let key = TopicPartition::new(name.as_str(), index as i32);
-            if let (Some(Ok(start)), Some(Ok(end))) = (starts.get(&key), ends.get(&key)) {
-                (partition.start, partition.end) = (start.offset.0, end.offset.0);
-                continue;
-            }
-            left_out.push(format!("the offsets of {key}, which is unavailable"));
-            let before = previous
-                .topics
-                .get(name)
-                .filter(|before| before.id == topic.id)
-                .and_then(|before| before.partitions.get(index));
-            (partition.start, partition.end) = before.map_or((0, 0), |before| (before.start, before.end));
+            let (key, before) = (
+                TopicPartition::new(name.as_str(), index as i32),
+                before.and_then(|before| before.partitions.get(index)),
+            );
+            (partition.start, partition.end) = match (starts.get(&key), ends.get(&key)) {
+                (Some(start), Some(end)) => (*start, *end),
+                _ => {
+                    left_out.push(format!("the offsets of {key}, which is unavailable"));
+                    before.map_or((0, 0), |before| (before.start, before.end))
+                }
+            };
+            let earlier = before.filter(|_| topic.is_tiered).map_or(0, |before| before.uploaded);
+            partition.uploaded = last_uploaded.get(&key).map_or(earlier, |last| last + 1);
         }
     }
     Ok(left_out)
@@ -294,7 +327,8 @@ async fn save_groups(admin: &Admin, cluster: &mut Cluster) -> Result<()> {
         }
     }
     let configured = admin.list_config_resources(ResourceType::Group).await?;
-    let all = configs(admin, ResourceType::Group, configured.iter().map(String::as_str)).await?;
+    let names: Vec<&str> = configured.iter().map(String::as_str).collect();
+    let all = configs(admin, ResourceType::Group, &names).await?;
     cluster.group_configs = configured
         .into_iter()
         .zip(all)

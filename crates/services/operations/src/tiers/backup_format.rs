@@ -52,6 +52,9 @@ pub(super) struct Topic {
     /// The effective `delete.retention.ms`. Only the running backup needs it.
     #[serde(skip)]
     pub(super) tombstone_retention_ms: i64,
+    /// Only a restore sets it, for a topic of which the store has only segments.
+    #[serde(skip)]
+    pub(super) is_in_no_backup: bool,
     pub(super) configs: Configs,
     pub(super) partitions: Vec<Partition>,
 }
@@ -60,6 +63,9 @@ pub(super) struct Topic {
 pub(super) struct Partition {
     pub(super) start: i64,
     pub(super) end: i64,
+    /// The offset after the uploaded segments of a tiered topic; 0 if an earlier release wrote this.
+    #[serde(default)]
+    pub(super) uploaded: i64,
     /// The saved records of a compacted topic, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) pieces: Vec<Piece>,

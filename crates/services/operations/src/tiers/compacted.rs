@@ -1,14 +1,15 @@
 //! Saves and restores the committed records of compacted topics, which cannot be tiered. Schemas and connectors live in such topics.
 
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 
-use client::ConsumerRecord;
+use client::{ConsumerRecord, TopicPartition};
 use storage::remote::{RemoteStore, StoreError};
 use wire::crc::crc32c;
 
 use super::backup_format::{Folder, Partition, Piece};
-use crate::records::{Reader, Span, Writer, export};
-use crate::{Error, Result, Session, time};
+use super::cluster::ClusterApi;
+use crate::records::export;
+use crate::{Error, Result};
 
 /// A piece ends after this many bytes.
 const PIECE_BYTES: usize = 16 << 20;
@@ -38,6 +39,10 @@ pub(super) struct Place<'a> {
 }
 
 impl Place<'_> {
+    pub(super) fn partition(&self) -> TopicPartition {
+        TopicPartition::new(self.topic, self.index as i32)
+    }
+
     pub(super) fn key(&self, piece: &Piece) -> String {
         self.folder.piece_key(self.topic_id, self.index, piece)
     }
@@ -46,7 +51,7 @@ impl Place<'_> {
     /// `partition.end` was read.
     pub(super) async fn save(
         &self,
-        session: &Session,
+        cluster: &dyn ClusterApi,
         partition: &mut Partition,
         began: i64,
         tombstone_retention_ms: i64,
@@ -57,7 +62,7 @@ impl Place<'_> {
         if saved_end(partition) != partition.end || partition.complete_at == 0 {
             // Compaction removes a tombstone no sooner than `delete.retention.ms` after it was written. One that is
             // removed before it is saved would leave its key in the older pieces.
-            let has_every_tombstone = |since: i64| time::now_ms() - since < tombstone_retention_ms;
+            let has_every_tombstone = |since: i64| cluster.now_ms() - since < tombstone_retention_ms;
             let (base, later) = partition.pieces.split_at(partition.base.min(partition.pieces.len()));
             let size = |pieces: &[Piece]| pieces.iter().map(|piece| piece.size).sum::<usize>();
             let is_incremental = !partition.pieces.is_empty()
@@ -67,11 +72,11 @@ impl Place<'_> {
                 && has_every_tombstone(partition.complete_at);
             if is_incremental {
                 self.merge_small_pieces(partition).await?;
-                self.append(session, partition).await?;
+                self.append(cluster, partition).await?;
             }
             if !is_incremental || !has_every_tombstone(partition.complete_at) {
                 partition.pieces.clear();
-                self.append(session, partition).await?;
+                self.append(cluster, partition).await?;
             }
         }
         if saved_end(partition) == partition.end {
@@ -124,36 +129,19 @@ impl Place<'_> {
     }
 
     /// Saves the records after the last piece.
-    async fn append(&self, session: &Session, partition: &mut Partition) -> Result<()> {
-        let (is_complete_copy, index) = (partition.pieces.is_empty(), self.index as i32);
-        let mut reader = Reader::new(session, self.topic, true).await?;
-        let stable = reader
-            .consumer
-            .end_offsets(&[reader.partition(index)])
-            .await?
-            .into_values()
-            .next()
-            .map_or(0, |end| end.0);
-        let (mut from, end) = (
-            partition.pieces.last().map_or(partition.start, |last| last.to.max(partition.start)),
-            partition.end.min(stable),
-        );
-        reader.start([Span::new(index, from, end)])?;
-        while from < end {
-            let mut lines = String::new();
-            while !reader.open.is_empty() && lines.len() < PIECE_BYTES {
-                let take = |record: ConsumerRecord| {
-                    if !is_session_key(&record) {
-                        lines.extend([&export::line(&record), "\n"]);
-                    }
-                    ControlFlow::Continue(())
-                };
-                reader.poll(take).await?;
+    async fn append(&self, cluster: &dyn ClusterApi, partition: &mut Partition) -> Result<()> {
+        let is_complete_copy = partition.pieces.is_empty();
+        let mut from = partition.pieces.last().map_or(partition.start, |last| last.to.max(partition.start));
+        while from < partition.end {
+            let (records, to) = cluster.read(self.partition(), from..partition.end, PIECE_BYTES).await?;
+            if to == from {
+                break;
             }
-            let piece =
-                self.write(from..reader.open.get(&index).map_or(end, |span| span.from), lines).await?;
-            from = piece.to;
-            partition.pieces.push(piece);
+            let kept = records.iter().filter(|record| !is_session_key(record));
+            partition
+                .pieces
+                .push(self.write(from..to, kept.map(|record| export::line(record) + "\n").collect()).await?);
+            from = to;
         }
         if is_complete_copy {
             partition.base = partition.pieces.len();
@@ -162,42 +150,31 @@ impl Place<'_> {
     }
 
     /// Whether the partition has nothing below `end` but the markers that a schema registry writes when it starts.
-    pub(super) async fn has_only_markers(&self, session: &Session, end: i64) -> Result<bool> {
-        let (mut reader, mut has_other) = (Reader::new(session, self.topic, false).await?, false);
-        reader.start([Span::new(self.index as i32, 0, end)])?;
-        while !reader.open.is_empty() && !has_other {
-            let check = |record: ConsumerRecord| {
-                has_other |= record.key.as_deref() != Some(REGISTRY_MARKER);
-                ControlFlow::Continue(())
-            };
-            reader.poll(check).await?;
-        }
-        Ok(!has_other)
+    pub(super) async fn has_only_markers(&self, cluster: &dyn ClusterApi, end: i64) -> Result<bool> {
+        let (records, next) = cluster.read(self.partition(), 0..end, PIECE_BYTES).await?;
+        Ok(next == end && records.iter().all(|record| record.key.as_deref() == Some(REGISTRY_MARKER)))
     }
 
-    /// Writes the saved records, unless `writer` is `None`. Returns their former offsets.
+    /// Reads the saved records, and writes them to `target` if there is one. Returns their former offsets.
     pub(super) async fn restore(
         &self,
         partition: &Partition,
-        mut writer: Option<Writer<'_>>,
+        target: Option<&dyn ClusterApi>,
     ) -> Result<Vec<i64>> {
         let mut offsets = Vec::new();
         for piece in partition.pieces.iter().filter(|piece| piece.to > partition.start) {
+            let mut records = Vec::new();
             for line in self.read(piece).await?.lines() {
                 let offset =
                     export::offset(line).ok_or_else(|| Error::invalid("a saved record has no offset"))?;
-                if offset < partition.start {
-                    continue;
-                }
-                offsets.push(offset);
-                let record = export::parse(self.topic, line)?;
-                if let Some(writer) = &mut writer {
-                    writer.send(record).await?;
+                if offset >= partition.start {
+                    offsets.push(offset);
+                    records.push(export::parse(self.topic, line)?);
                 }
             }
-        }
-        if let Some(writer) = writer {
-            writer.finish().await?;
+            if let Some(target) = target.filter(|_| !records.is_empty()) {
+                target.write(records).await?;
+            }
         }
         Ok(offsets)
     }

@@ -35,7 +35,7 @@ pub(super) fn lift_retention<'a>(
     extents: impl Iterator<Item = &'a Extent> + Clone,
     now_ms: i64,
 ) -> (Vec<String>, Vec<(String, ConfigChange)>) {
-    let oldest = || extents.clone().filter_map(|extent| Some((extent.bytes, extent.oldest?)));
+    let oldest = || extents.clone().filter_map(|extent| Some((extent.bytes(), extent.oldest()?)));
     let age_ms = oldest().map(|(_, (_, timestamp))| now_ms.saturating_sub(timestamp)).max();
     let newer_bytes =
         oldest().map(|(bytes, (size, _))| i64::try_from(bytes - size).unwrap_or(i64::MAX)).max();

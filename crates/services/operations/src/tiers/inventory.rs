@@ -1,4 +1,4 @@
-//! What a store holds: backups, and the complete segments of each partition.
+//! What a store holds: backups, and the segments of each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use base::config::remote::RemoteSettings;
 use base::ids::{Offset, TopicId};
+use base::uuid::Uuid;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use storage::remote::{
-    Manifest, ObjectKind, ObjectName, RemoteLog, RemotePartition, RemoteSegment, RemoteStart, RemoteStore,
-    SegmentIndexes, StoreError,
+    Manifest, ObjectKind, ObjectName, Rebuilt, RemoteLog, RemotePartition, RemoteSegment, RemoteStart,
+    RemoteStore, SegmentIndexes, StoreError, TopicFolder,
 };
 
 use super::backup_format::Folder;
@@ -21,29 +22,43 @@ const CONCURRENCY: usize = 32;
 #[derive(Default)]
 pub(super) struct Inventory {
     pub(super) backups: BTreeSet<TopicId>,
-    pub(super) topics: BTreeMap<(Arc<str>, TopicId), StoredTopic>,
-    /// The manifests whose log or indexes are missing. A manifest is stored last and deleted first.
-    pub(super) incomplete: Vec<ObjectName>,
+    pub(super) topics: BTreeMap<TopicFolder, StoredTopic>,
+    /// The topics whose deletion is recorded.
+    pub(super) deleted: BTreeSet<TopicFolder>,
 }
 
 #[derive(Default)]
 pub(super) struct StoredTopic {
-    /// When its latest manifest was stored.
+    /// When its latest object was stored.
     pub(super) modified: i64,
-    /// The keys of each partition's manifests.
-    manifests: BTreeMap<RemotePartition, Vec<String>>,
+    /// The sizes of the objects of each segment, by start offset and id.
+    pub(super) partitions: BTreeMap<RemotePartition, BTreeMap<(Offset, Uuid), Sizes>>,
 }
 
-/// The records of a partition that a restore brings back.
+type Sizes = BTreeMap<ObjectKind, u64>;
+
+/// A segment with a missing or corrupt object.
+#[derive(Clone, Debug)]
+pub(super) struct Damaged {
+    /// It has one offset if its manifest cannot be read.
+    pub(super) segment: RemoteSegment,
+    /// Whether it has a manifest. Without one, its upload may never have finished.
+    pub(super) was_complete: bool,
+    pub(super) reason: StoreError,
+}
+
+/// The stored records of a partition.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Extent {
-    pub(super) offsets: Range<i64>,
-    pub(super) holes: Vec<Range<i64>>,
-    pub(super) bytes: u64,
-    /// The size and the largest timestamp of the first segment with records.
-    pub(super) oldest: Option<(u64, i64)>,
-    pub(super) leader_epoch: i32,
-    pub(super) segments: Vec<Arc<RemoteSegment>>,
+    /// The parts of the segments that form the log, from the saved log start offset on.
+    pub(super) spans: Vec<storage::remote::Span>,
+    /// The last segment of the latest leader. It may be below the saved log start offset.
+    pub(super) newest: Option<Arc<RemoteSegment>>,
+    /// The segments among those whose indexes and manifest are still to be written.
+    pub(super) rebuilt: Vec<Rebuilt>,
+    pub(super) damaged: Vec<Damaged>,
+    /// The gaps of an earlier restore that no record follows. They would hide objects that were put back since.
+    pub(super) stale_gaps: Vec<Arc<RemoteSegment>>,
 }
 
 impl Inventory {
@@ -51,67 +66,198 @@ impl Inventory {
         let objects = store.list(prefix.rfind('/').map_or("", |slash| &prefix[..=slash])).await?;
         let mut inventory = Self {
             backups: objects.iter().filter_map(|object| Folder::incarnation(prefix, &object.key)).collect(),
-            ..Self::default()
+            topics: BTreeMap::new(),
+            deleted: TopicFolder::list_deleted(store, prefix).await?,
         };
-        let mut counts = BTreeMap::new();
-        let named: Vec<_> = objects
-            .into_iter()
-            .filter_map(|object| Some((ObjectName::parse(prefix, &object.key)?, object)))
-            .collect();
-        named.iter().for_each(|(name, _)| *counts.entry(name.id).or_insert(0) += 1);
-        for (name, object) in named.into_iter().filter(|(name, _)| name.kind == ObjectKind::Manifest) {
-            if counts[&name.id] < ObjectKind::ALL.len() {
-                inventory.incomplete.push(name);
-                continue;
-            }
-            let topic =
-                inventory.topics.entry((name.partition.topic.clone(), name.partition.topic_id)).or_default();
+        for object in objects {
+            let Some(name) = ObjectName::parse(prefix, &object.key) else { continue };
+            let folder = TopicFolder::new(name.partition.topic.clone(), name.partition.topic_id);
+            let topic = inventory.topics.entry(folder).or_default();
             topic.modified = topic.modified.max(object.modified.0);
-            topic.manifests.entry(name.partition).or_default().push(object.key);
+            let segments = topic.partitions.entry(name.partition).or_default();
+            segments.entry((name.start, name.id)).or_default().insert(name.kind, object.size);
         }
         Ok(inventory)
     }
 }
 
-impl StoredTopic {
-    /// Reads the manifests, by the rules by which the partitions' leaders will.
-    pub(super) async fn extents(
-        &self,
-        store: &dyn RemoteStore,
-        settings: &RemoteSettings,
-    ) -> Result<BTreeMap<usize, Extent>, StoreError> {
-        let mut extents = BTreeMap::new();
-        for (partition, keys) in &self.manifests {
-            let read = |key: String| async move {
-                let bytes = store.get(&key, None).await?;
-                Manifest::parse(&bytes).map_err(|reason| StoreError::Unusable { key, reason })
-            };
-            let manifests: Vec<Manifest> =
-                stream::iter(keys.clone()).map(read).buffered(CONCURRENCY).try_collect().await?;
-            let mut remote = RemoteLog::default();
-            manifests.into_iter().for_each(|manifest| remote.insert(Arc::new(manifest.segment)));
-            let Some(newest) = remote.newest() else { continue };
-            let history =
-                RemoteStart::after(&SegmentIndexes::download(store, newest, settings).await?, Offset::ZERO)
-                    .history();
-            let spans: Vec<_> = remote.spans(&history, Offset::ZERO).collect();
-            let extent = Extent {
-                offsets: spans.first().map_or(newest.end, |first| first.start).0..newest.end.0,
-                holes: spans
-                    .windows(2)
-                    .map(|pair| pair[0].end.0..pair[1].start.0)
-                    .filter(|hole| !hole.is_empty())
-                    .collect(),
-                bytes: spans.iter().map(|span| span.size()).sum(),
-                oldest: spans
-                    .iter()
-                    .find(|span| span.segment.size > 0)
-                    .map(|span| (span.size(), span.segment.max_timestamp)),
-                leader_epoch: newest.last_epoch().0,
-                segments: spans.iter().map(|span| span.segment.clone()).collect(),
-            };
-            extents.insert(partition.index.0 as usize, extent);
+/// Reads a store's segments.
+#[derive(Clone, Copy)]
+pub(super) struct SegmentReader<'a> {
+    pub(super) store: &'a dyn RemoteStore,
+    pub(super) settings: &'a RemoteSettings,
+}
+
+impl SegmentReader<'_> {
+    /// Reads a partition's manifests and indexes, by the rules by which its leader will. Trailing gaps with a leader
+    /// epoch above `stale_above` are left out.
+    pub(super) async fn extent(
+        self,
+        partition: &RemotePartition,
+        segments: &BTreeMap<(Offset, Uuid), Sizes>,
+        log_start: Offset,
+        stale_above: Option<i32>,
+    ) -> Result<Extent, StoreError> {
+        let probes: Vec<_> = (segments.iter())
+            .map(|((start, id), sizes)| {
+                self.probe(RemoteSegment::new(partition.clone(), *id, *start..start.plus(1)), sizes)
+            })
+            .collect();
+        let probes: Vec<_> = stream::iter(probes).buffered(CONCURRENCY).try_collect().await?;
+        let (mut remote, mut extent) = (RemoteLog::default(), Extent::default());
+        probes.iter().flatten().for_each(|segment| remote.insert(segment.clone()));
+        let is_stale = |newest: &&Arc<RemoteSegment>| {
+            newest.is_gap() && stale_above.is_some_and(|epoch| newest.last_epoch().0 > epoch)
+        };
+        while let Some(gap) = remote.newest().filter(is_stale).cloned() {
+            remote.remove(&gap);
+            extent.stale_gaps.push(gap);
         }
-        Ok(extents)
+        for (probe, sizes) in probes.into_iter().zip(segments.values()) {
+            let Err(mut damaged) = probe else { continue };
+            if let Some(size) = sizes.get(&ObjectKind::Log) {
+                match self.rebuild(&damaged.segment, *size, (&remote, &extent), log_start).await {
+                    Ok(Some(rebuilt)) => {
+                        remote.insert(Arc::new(rebuilt.segment().clone()));
+                        extent.rebuilt.push(rebuilt);
+                        continue;
+                    }
+                    Ok(None) => {}
+                    Err(failure @ StoreError::Failed(_)) => return Err(failure),
+                    Err(reason) => damaged.reason = reason,
+                }
+            }
+            extent.damaged.push(*damaged);
+        }
+        if let Some(newest) = remote.newest() {
+            let history = RemoteStart::after(&self.indexes(newest, &extent).await?, Offset::ZERO).history();
+            (extent.spans, extent.newest) =
+                (remote.spans(&history, log_start).collect(), Some(newest.clone()));
+        }
+        Ok(extent)
+    }
+
+    /// Returns the indexes of an intact or rebuilt segment.
+    pub(super) async fn indexes(
+        self,
+        segment: &RemoteSegment,
+        extent: &Extent,
+    ) -> Result<SegmentIndexes, StoreError> {
+        match extent.rebuilt.iter().find(|rebuilt| rebuilt.segment().id == segment.id) {
+            Some(rebuilt) => rebuilt.indexes(self.settings),
+            None => SegmentIndexes::download(self.store, segment, self.settings).await,
+        }
+    }
+
+    /// Checks a segment's manifest and indexes, and the size of its `.log` object. `segment` has what its keys say.
+    async fn probe(
+        self,
+        mut segment: RemoteSegment,
+        sizes: &Sizes,
+    ) -> Result<Result<Arc<RemoteSegment>, Box<Damaged>>, StoreError> {
+        let [log, _, key] = ObjectKind::ALL.map(|kind| segment.key(&self.settings.key_prefix, kind));
+        let checked = async {
+            let unusable = |key: &String, reason: String| StoreError::Unusable { key: key.clone(), reason };
+            let described = Manifest::parse(&self.store.get(&key, None).await?)
+                .map_err(|reason| unusable(&key, reason))?
+                .segment;
+            if described.key(&self.settings.key_prefix, ObjectKind::Log) != log {
+                return Err(unusable(&key, "it describes another segment".to_owned()));
+            }
+            segment = described;
+            match sizes.get(&ObjectKind::Log) {
+                None => Err(StoreError::NotFound(log.clone())),
+                Some(size) if *size != segment.size => {
+                    Err(unusable(&log, format!("it has {size} of {} bytes", segment.size)))
+                }
+                Some(_) => SegmentIndexes::download(self.store, &segment, self.settings).await.map(drop),
+            }
+        };
+        match checked.await {
+            Ok(()) => Ok(Ok(Arc::new(segment))),
+            Err(failure @ StoreError::Failed(_)) => Err(failure),
+            Err(reason) => {
+                let was_complete = reason != StoreError::NotFound(key);
+                Ok(Err(Box::new(Damaged { segment, was_complete, reason })))
+            }
+        }
+    }
+
+    /// Makes the indexes and the manifest from the `.log` object. Returns `None` if the segment is not needed, or if the
+    /// records before it are lost, on which its transactions depend.
+    async fn rebuild(
+        self,
+        damaged: &RemoteSegment,
+        size: u64,
+        (remote, extent): (&RemoteLog, &Extent),
+        log_start: Offset,
+    ) -> Result<Option<Rebuilt>, StoreError> {
+        let start = damaged.start;
+        let is_replaced = |other: &Arc<RemoteSegment>| {
+            (other.start == start && (other.size >= size || other.is_gap()))
+                || (start < other.start && other.start <= log_start)
+        };
+        let earlier = || remote.after(log_start.min(start.plus(-1))).filter(|other| other.start <= start);
+        let previous =
+            earlier().filter(|other| other.end >= start).max_by_key(|other| (other.last_epoch(), other.end));
+        let lacks_previous = previous.is_none() && earlier().next().is_some();
+        // A manifest that gives another size shows that the object is truncated.
+        if remote.after(start).any(is_replaced) || lacks_previous || ![0, size].contains(&damaged.size) {
+            return Ok(None);
+        }
+        let previous = match previous {
+            Some(previous) => Some(self.indexes(previous, extent).await?),
+            None => None,
+        };
+        let mut segment = RemoteSegment::new(damaged.partition.clone(), damaged.id, start..start);
+        (segment.size, segment.broker, segment.created) = (size, damaged.broker, damaged.created);
+        // Compaction may have removed the last records, which only the manifest shows.
+        segment.end = if damaged.size == size { damaged.end } else { start };
+        Rebuilt::from_log(self.store, self.settings, segment, previous.as_ref(), None).await.map(Some)
+    }
+}
+
+impl Extent {
+    /// Returns the offset after the stored segments.
+    pub(super) fn end(&self) -> i64 {
+        self.newest.as_ref().map_or(0, |newest| newest.end.0)
+    }
+
+    pub(super) fn leader_epoch(&self) -> i32 {
+        self.newest.as_ref().map_or(0, |newest| newest.last_epoch().0)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.spans.iter().map(storage::remote::Span::size).sum()
+    }
+
+    /// Returns the size and the largest timestamp of the first segment with records.
+    pub(super) fn oldest(&self) -> Option<(u64, i64)> {
+        let oldest = self.spans.iter().find(|span| span.segment.size > 0 && !span.segment.is_gap())?;
+        Some((oldest.size(), oldest.segment.max_timestamp))
+    }
+
+    /// Returns the offset after the damaged segments that were once complete.
+    pub(super) fn damaged_end(&self) -> i64 {
+        self.damaged
+            .iter()
+            .filter(|damaged| damaged.was_complete)
+            .map(|damaged| damaged.segment.end.0)
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// Returns the parts of `offsets` that no segment has. Gaps count as missing if their leader epoch is above `epoch`.
+    pub(super) fn missing(&self, offsets: Range<i64>, epoch: i32) -> Vec<Range<i64>> {
+        let (mut missing, mut from) = (Vec::new(), offsets.start);
+        for span in
+            self.spans.iter().filter(|span| !span.segment.is_gap() || span.segment.last_epoch().0 <= epoch)
+        {
+            missing.push(from..span.start.0.min(offsets.end));
+            from = from.max(span.end.0);
+        }
+        missing.push(from..offsets.end);
+        missing.retain(|range| !range.is_empty());
+        missing
     }
 }

@@ -4,17 +4,16 @@
 //! or `segments` without one. The value is a JSON array: for a compacted topic, how many records each partition had before.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
-use base::error_code::ErrorCode;
 use base::ids::TopicId;
-use client::admin::NewTopic;
-use client::{Producer, Record};
+use client::admin::{NewTopic, TopicDescription};
+use client::{Record, TopicPartition};
+use storage::remote::Owner;
 
-use crate::records::{Reader, Span};
-use crate::{Result, Session};
+use super::cluster::ClusterApi;
+use crate::{Error, ErrorKind, Result};
 
-pub(super) const TOPIC: &str = "__ottla_restore";
+pub(super) const TOPIC: &str = Owner::RESTORE_TOPIC;
 
 /// The step with which every restore begins.
 const BEGUN: &str = "begun";
@@ -32,29 +31,28 @@ fn key(backup: Option<TopicId>, step: &str) -> String {
 }
 
 impl Journal {
-    pub(super) async fn read(session: &Session) -> Result<Self> {
-        let mut journal = Self::default();
-        if !session.admin().await?.list_topics(true).await?.iter().any(|name| &**name == TOPIC) {
+    /// `topics` are those of the cluster.
+    pub(super) async fn read(cluster: &dyn ClusterApi, topics: &[TopicDescription]) -> Result<Self> {
+        let (mut journal, partition) = (Self::default(), TopicPartition::new(TOPIC, 0));
+        if !topics.iter().any(|topic| *topic.name == *TOPIC) {
             return Ok(journal);
         }
-        let mut reader = Reader::new(session, TOPIC, false).await?;
-        let partition = [reader.partition(0)];
-        let start = reader.consumer.beginning_offsets(&partition).await?[&partition[0]];
-        let end = reader.consumer.end_offsets(&partition).await?[&partition[0]];
-        reader.start([Span::new(0, start.0, end.0)])?;
-        while !reader.open.is_empty() {
-            let take = |record: client::ConsumerRecord| {
-                let key = String::from_utf8_lossy(&record.key.unwrap_or_default()).into_owned();
-                if let Some((backup, BEGUN)) = key.split_once(' ') {
-                    journal.last_backup = backup.parse().ok().map(TopicId);
-                }
-                journal.steps.insert(
-                    key,
-                    serde_json::from_slice(&record.value.unwrap_or_default()).unwrap_or_default(),
-                );
-                ControlFlow::Continue(())
-            };
-            reader.poll(take).await?;
+        let end = cluster.end_of(&partition).await?;
+        let (records, next) = cluster.read(partition, 0..end, usize::MAX).await?;
+        if next < end {
+            return Err(Error::new(
+                ErrorKind::Unavailable,
+                format!("Topic {TOPIC} cannot be read to its end."),
+            ));
+        }
+        for record in records {
+            let key = String::from_utf8_lossy(&record.key.unwrap_or_default()).into_owned();
+            if let Some((backup, BEGUN)) = key.split_once(' ') {
+                journal.last_backup = backup.parse().ok().map(TopicId);
+            }
+            journal
+                .steps
+                .insert(key, serde_json::from_slice(&record.value.unwrap_or_default()).unwrap_or_default());
         }
         Ok(journal)
     }
@@ -63,40 +61,30 @@ impl Journal {
     pub(super) fn get(&self, backup: Option<TopicId>, step: &str) -> Option<&[i64]> {
         self.steps.get(&key(backup, step)).map(Vec::as_slice)
     }
-
-    pub(super) fn has_begun(&self, backup: Option<TopicId>) -> bool {
-        self.get(backup, BEGUN).is_some()
-    }
 }
 
 /// Records the steps of this run.
-pub(super) struct JournalWriter {
-    producer: Producer,
+pub(super) struct JournalWriter<'a> {
+    cluster: &'a dyn ClusterApi,
     backup: Option<TopicId>,
 }
 
-impl JournalWriter {
-    pub(super) async fn begin(session: &Session, backup: Option<TopicId>) -> Result<Self> {
-        let admin = session.admin().await?;
+impl<'a> JournalWriter<'a> {
+    pub(super) async fn begin(cluster: &'a dyn ClusterApi, backup: Option<TopicId>) -> Result<Self> {
         let mut topic = NewTopic::new(TOPIC).partitions(1).config("cleanup.policy", "compact");
         topic = topic.config("remote.storage.enable", "false");
-        topic.replication_factor = Some(admin.describe_cluster().await?.brokers.len().clamp(1, 3) as i16);
-        for created in admin.create_topics(&[topic], false).await? {
-            match created {
-                Err(error) if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
-                    return Err(error.into());
-                }
-                _ => {}
-            }
+        topic.replication_factor = Some(cluster.brokers().await?.1.len().clamp(1, 3) as i16);
+        match cluster.create_topic(topic).await {
+            Err(error) if error.kind != ErrorKind::Conflict => return Err(error),
+            _ => {}
         }
-        let writer = Self { producer: session.producer().await?, backup };
+        let writer = Self { cluster, backup };
         writer.record(BEGUN, &[]).await?;
         Ok(writer)
     }
 
     pub(super) async fn record(&self, step: &str, value: &[i64]) -> Result<()> {
         let record = Record::new(TOPIC).partition(0).key(key(self.backup, step));
-        self.producer.send(record.value(serde_json::json!(value).to_string())).await?.await?;
-        Ok(())
+        self.cluster.write(vec![record.value(serde_json::json!(value).to_string())]).await
     }
 }

@@ -6,55 +6,56 @@
 mod groups_and_rules;
 mod plan;
 mod report;
+mod segments;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use base::config::remote::{self, RESTORE, RemoteSettings};
-use base::ids::{LeaderEpoch, PartitionIndex, ProducerId, TopicId};
-use client::admin::{ConfigChange, ConfigEntry, NewTopic, OffsetSpec, ResourceType, TopicDescription};
-use client::{Admin, Offset, TopicPartition};
+use base::ids::{ProducerId, TopicId};
+use client::TopicPartition;
+use client::admin::{ConfigChange, ConfigEntry, NewTopic, TopicDescription};
 use serde_json::Value as Json;
-use storage::remote::{RemotePartition, RemoteStore};
+use storage::remote::{RemoteStore, TopicFolder};
 
 use super::backup_format::{Cluster, Folder, Topic};
+use super::cluster::{ClusterApi, Connected};
 use super::compacted::Place;
+use super::configs;
 use super::inventory::Extent;
 use super::journal::{Journal, JournalWriter};
-use super::retrying_store::RetryingStore;
-use super::selection::{self, Heartbeat};
-use super::{configs, describe, status_of};
-use crate::records::Writer;
-use crate::{Error, Result, Session, access, time};
+use super::takeover::{OtherBackup, Takeover};
+use crate::{Error, Result, Session, access};
 
-/// Added to the highest known leader epoch: running clients may have seen later ones, and ignore metadata with earlier ones.
-const EPOCH_MARGIN: i32 = 1000;
 /// Producer ids continue at the time in microseconds, which is above every id of an earlier cluster.
 const PRODUCER_IDS_PER_MS: i64 = 1000;
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL_MS: i64 = 200;
 /// How long a partition may keep failing before the restore gives up on its topic.
-const FAILURE_PATIENCE: Duration = Duration::from_secs(60);
+const FAILURE_PATIENCE_MS: i64 = 60_000;
 /// How long no partition may finish.
-const STALL_PATIENCE: Duration = Duration::from_secs(1800);
+const STALL_PATIENCE_MS: i64 = 1_800_000;
 
 const NOT_SAVED: &str = "its records were not saved; see ottla.backup.compacted.max.bytes";
 
 /// What a restore will do.
 pub struct Restore {
-    store: RetryingStore,
+    store: Arc<dyn RemoteStore>,
     settings: RemoteSettings,
     folder: Option<(TopicId, Folder)>,
     saved: Cluster,
     /// The stored partitions of each tiered topic.
     extents: BTreeMap<String, BTreeMap<usize, Extent>>,
-    /// The tiered topics that a damaged object keeps from being restored.
-    unreadable: BTreeSet<String>,
+    /// The tiered topics that the cluster has, and that take records.
+    open: BTreeSet<String>,
+    /// The topics in the backup whose later deletion is recorded in the store.
+    undeleted: Vec<TopicFolder>,
     /// The other clusters that have a backup in the store.
-    others: Vec<Heartbeat>,
+    others: Vec<OtherBackup>,
     journal: Journal,
     notes: Vec<String>,
+    differences: Vec<String>,
     problems: Vec<String>,
 }
 
@@ -72,6 +73,7 @@ struct Outcome {
     /// Topics whose segments this run did not restore: what follows their stored records is not abort markers.
     already_open: Vec<String>,
     notes: Vec<String>,
+    differences: Vec<String>,
     problems: Vec<String>,
     groups: usize,
 }
@@ -82,47 +84,54 @@ impl Restore {
         self.report(None)
     }
 
-    /// Restores everything that it can. The report lists the rest under `problems`.
+    /// Restores everything that it can. The report lists the rest under `problems`, and what the backup could not keep
+    /// under `differences`.
     ///
     /// # Errors
     /// The cluster is unavailable, or another cluster still writes to the store.
     pub async fn execute(&self, session: &Session, progress: impl Fn(&str)) -> Result<Json> {
-        if !self.journal.has_begun(self.backup()) {
-            selection::check_all_stopped(&self.store, &self.settings.key_prefix, &self.others, &progress)
-                .await?;
+        self.execute_on(&Connected::new(session), &progress).await
+    }
+
+    /// Like [`Restore::execute`], for any cluster.
+    ///
+    /// # Errors
+    /// Those of [`Restore::execute`].
+    pub async fn execute_on(&self, cluster: &dyn ClusterApi, progress: &dyn Fn(&str)) -> Result<Json> {
+        let (journal, mut outcome) = (self.take_store(cluster, progress).await?, Outcome::default());
+        if let Some(session) = cluster.session() {
+            self.restore_broker_configs(session.admin().await?, &journal, &mut outcome).await;
         }
-        let (admin, mut outcome) = (session.admin().await?, Outcome::default());
-        let journal = JournalWriter::begin(session, self.backup()).await?;
-        self.restore_broker_configs(admin, &journal, &mut outcome).await;
         let mut closed = Vec::new();
-        for topic in self.create_topics(admin, &mut outcome).await? {
+        for topic in self.create_topics(cluster, &mut outcome).await? {
             let (name, saved) = (topic.name.to_string(), &self.saved.topics[&*topic.name]);
-            if saved.is_tiered && is_closed(&admin.describe_config(ResourceType::Topic, &name, false).await?)
-            {
+            if saved.is_tiered && is_closed(&cluster.configs_of(&name).await?) {
                 closed.push(topic);
             } else if saved.is_compacted {
                 progress(&format!("writing the records of {name}"));
-                let written = self.write_compacted(session, &name, &journal, &mut outcome).await;
+                let written = self.write_compacted(cluster, &name, &journal, &mut outcome).await;
                 outcome.note(topic_step(&name), written);
             } else {
-                let offsets =
-                    |index| ((name.clone(), index), Offsets::Same(self.restored_offsets(&name, index)));
-                outcome
-                    .partitions
-                    .extend((0..saved.partitions.len().min(topic.partitions.len())).map(offsets));
+                for index in 0..saved.partitions.len().min(topic.partitions.len()) {
+                    let layout = saved.is_tiered.then(|| self.layout(&name, index));
+                    let offsets = layout.map_or(0..0, |layout| layout.records.start..layout.next);
+                    outcome.partitions.insert((name.clone(), index), Offsets::Same(offsets));
+                }
                 self.once(topic_step(&name), async { Ok(()) }, &journal, &mut outcome).await;
                 outcome.already_open.push(name);
             }
         }
-        let ready = self.await_partitions(admin, closed, &mut outcome, &progress).await?;
-        self.restore_groups(admin, &journal, &mut outcome).await;
-        self.restore_quotas(session, &journal, &mut outcome).await?;
+        let ready = self.await_partitions(cluster, closed, &mut outcome, progress).await?;
+        if let Some(session) = cluster.session() {
+            self.restore_groups(session.admin().await?, &journal, &mut outcome).await;
+            self.restore_quotas(session, &journal, &mut outcome).await?;
+        }
         for name in ready {
-            let opened = self.open(admin, &name, &journal, &mut outcome).await;
+            let opened = self.open(cluster, &name, &journal, &mut outcome).await;
             outcome.note(topic_step(&name), opened);
         }
         // Last, because they may take away this command's own rights.
-        if !self.saved.acls.is_empty() {
+        if let Some(session) = cluster.session().filter(|_| !self.saved.acls.is_empty()) {
             self.once(
                 "ACLs".to_owned(),
                 access::create_acls(session, &self.saved.acls),
@@ -134,6 +143,35 @@ impl Restore {
         Ok(self.report(Some(&outcome)))
     }
 
+    /// Makes the cluster the store's owner, and begins the journal.
+    async fn take_store<'a>(
+        &self,
+        cluster: &'a dyn ClusterApi,
+        progress: &dyn Fn(&str),
+    ) -> Result<JournalWriter<'a>> {
+        let prefix = &self.settings.key_prefix;
+        let takeover = Takeover::read(cluster, &*self.store, prefix).await?;
+        if takeover.is_fenced {
+            return Err(Error::invalid(
+                "Nothing was changed: another cluster has taken the store from this one. Restore into an empty cluster, or \
+                 take the store back with --claim.",
+            ));
+        }
+        if !takeover.is_owner {
+            takeover.check_others_stopped(&self.others, progress).await?;
+        }
+        let journal = JournalWriter::begin(cluster, self.backup()).await?;
+        // Before the brokers own the store, because they would then carry the deletions out.
+        for topic in self.undeleted.iter().filter(|topic| !self.is_done(&topic_step(&topic.name))) {
+            self.store.delete(&topic.deletion_key(prefix)).await?;
+        }
+        if !takeover.is_owner {
+            await_topics(cluster, &[super::journal::TOPIC.to_owned()]).await?;
+            takeover.claim().await?;
+        }
+        Ok(journal)
+    }
+
     fn backup(&self) -> Option<TopicId> {
         self.folder.as_ref().map(|(id, _)| *id)
     }
@@ -142,64 +180,36 @@ impl Restore {
         self.journal.get(self.backup(), step).is_some()
     }
 
-    /// Returns the offsets with which a topic that is not compacted comes back. A tiered one never restarts below its saved log start.
-    fn restored_offsets(&self, name: &str, index: usize) -> Range<i64> {
-        let topic = &self.saved.topics[name];
-        let start = topic.partitions.get(index).filter(|_| topic.is_tiered).map_or(0, |saved| saved.start);
-        let stored = self
-            .extents
-            .get(name)
-            .and_then(|extents| extents.get(&index))
-            .map_or(0..0, |extent| extent.offsets.clone());
-        stored.start.max(start)..stored.end.max(start)
-    }
-
-    /// Returns the key and the offset of each object that tells a partition without records where to continue.
-    fn log_starts(&self, name: &str) -> Result<Vec<(String, i64)>> {
-        let (topic, mut starts) = (&self.saved.topics[name], Vec::new());
-        for index in 0..topic.partitions.len() {
-            let (offsets, partition) = (
-                self.restored_offsets(name, index),
-                RemotePartition::new(name.into(), id_of(name, topic)?, PartitionIndex(index as i32)),
-            );
-            if offsets.is_empty() && offsets.start > 0 {
-                starts.push((partition.log_start_key(&self.settings.key_prefix), offsets.start));
-            }
-        }
-        Ok(starts)
-    }
-
     /// Lets a tiered topic take records, and retention begin.
     async fn open(
         &self,
-        admin: &Admin,
+        cluster: &dyn ClusterApi,
         name: &str,
-        journal: &JournalWriter,
+        journal: &JournalWriter<'_>,
         outcome: &mut Outcome,
     ) -> Result<()> {
-        let present = admin.describe_config(ResourceType::Topic, name, false).await?;
+        let present = cluster.configs_of(name).await?;
         let extents = self.extents.get(name).into_iter().flat_map(BTreeMap::values);
-        let (lifted, mut changes) = configs::lift_retention(&present, extents, time::now_ms());
+        let (lifted, mut changes) = configs::lift_retention(&present, extents, cluster.now_ms());
         changes.push((RESTORE.to_owned(), ConfigChange::Delete));
-        admin.alter_config(ResourceType::Topic, name, &changes).await?;
-        outcome.notes.extend(lifted.iter().map(|limit| {
+        cluster.alter_topic(name, &changes).await?;
+        outcome.differences.extend(lifted.iter().map(|limit| {
             format!("Topic {name}: {limit} would delete restored records at once, so it is -1 now. Set it again if that is intended.")
         }));
-        journal.record(&topic_step(name), &[]).await?;
-        for (key, _) in self.log_starts(name)? {
-            self.store.delete(&key).await?;
-        }
-        Ok(())
+        journal.record(&topic_step(name), &[]).await
     }
 
     /// Returns the topics that are there now and can take their records.
-    async fn create_topics(&self, admin: &Admin, outcome: &mut Outcome) -> Result<Vec<TopicDescription>> {
-        let (present, brokers) =
-            (admin.list_topics(true).await?, admin.describe_cluster().await?.brokers.len());
-        let producer_id = ProducerId(time::now_ms() * PRODUCER_IDS_PER_MS);
+    async fn create_topics(
+        &self,
+        cluster: &dyn ClusterApi,
+        outcome: &mut Outcome,
+    ) -> Result<Vec<TopicDescription>> {
+        let (present, brokers) = (cluster.topics().await?, cluster.brokers().await?.1.len());
+        let producer_id = ProducerId(cluster.now_ms() * PRODUCER_IDS_PER_MS);
         let mut names = Vec::new();
-        for (name, topic) in self.saved.topics.iter().filter(|(name, _)| !self.unreadable.contains(*name)) {
-            let exists = present.iter().any(|other| **other == **name);
+        for (name, topic) in &self.saved.topics {
+            let exists = present.iter().any(|other| *other.name == **name);
             if !exists && self.is_done(&topic_step(name)) {
                 outcome
                     .notes
@@ -216,38 +226,20 @@ impl Restore {
                 new.configs
                     .extend(configs::WHILE_WRITING.map(|(name, value)| (name.to_owned(), value.to_owned())));
             }
-            if topic.is_tiered {
-                let epochs =
-                    self.extents.get(name).into_iter().flatten().map(|(_, extent)| extent.leader_epoch);
-                let epoch =
-                    LeaderEpoch(epochs.fold(topic.leader_epoch, i32::max).saturating_add(EPOCH_MARGIN));
-                let id = id_of(name, topic)?;
-                for (key, offset) in self.log_starts(name)?.into_iter().filter(|_| !exists) {
-                    self.store.put(&key, offset.to_string().into()).await?;
+            let create = async {
+                if topic.is_tiered {
+                    let id = id_of(name, topic)?;
+                    self.prepare_segments(name, id, cluster.now_ms()).await?;
+                    let restore = remote::Restore::new(id, self.leader_epoch(name), producer_id);
+                    new = new.config("remote.storage.enable", "true").config(RESTORE, restore.to_string());
                 }
-                new = new
-                    .config("remote.storage.enable", "true")
-                    .config(RESTORE, remote::Restore::new(id, epoch, producer_id).to_string());
-            }
-            let created = match exists {
-                true => Ok(()),
-                false => admin
-                    .create_topics(&[new], false)
-                    .await?
-                    .into_iter()
-                    .try_for_each(|created| created.map(drop)),
+                cluster.create_topic(new).await
             };
+            let created = if exists { Ok(()) } else { create.await };
             names.extend(created.is_ok().then(|| name.clone()));
             outcome.note(topic_step(name), created);
         }
-        // Another broker may not know a new topic yet.
-        let deadline = Instant::now() + FAILURE_PATIENCE;
-        let mut topics = loop {
-            match if names.is_empty() { Ok(Vec::new()) } else { describe(admin, &names).await } {
-                Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
-                described => break described?,
-            }
-        };
+        let mut topics = await_topics(cluster, &names).await?;
         topics.retain(|topic| {
             let saved = &self.saved.topics[&*topic.name];
             let is_other = (saved.is_tiered && topic.id.0.to_string() != saved.id)
@@ -265,18 +257,15 @@ impl Restore {
 
     async fn write_compacted(
         &self,
-        session: &Session,
+        cluster: &dyn ClusterApi,
         name: &str,
-        journal: &JournalWriter,
+        journal: &JournalWriter<'_>,
         outcome: &mut Outcome,
     ) -> Result<()> {
         let (Some((_, folder)), topic) = (&self.folder, &self.saved.topics[name]) else { return Ok(()) };
         let (done, mut markers) = (self.journal.get(self.backup(), &topic_step(name)), Vec::new());
         for (index, partition) in topic.partitions.iter().enumerate() {
-            let (place, key) = (
-                Place { store: &self.store, folder, topic: name, topic_id: &topic.id, index },
-                TopicPartition::new(name, index as i32),
-            );
+            let place = Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
             if partition.lacks_records() {
                 return Err(Error::invalid(NOT_SAVED));
             }
@@ -286,16 +275,9 @@ impl Restore {
                 outcome.partitions.insert((name.to_owned(), index), Offsets::Renumbered(offsets));
                 continue;
             }
-            let listed =
-                session.admin().await?.list_offsets(&[(key.clone(), OffsetSpec::Latest)]).await?.remove(&key);
-            let present = listed.transpose()?.map_or(0, |listed| listed.offset.0);
-            let is_unused = present == 0 || place.has_only_markers(session, present).await?;
-            let writer = if is_unused && !partition.pieces.is_empty() {
-                Some(Writer::new(session).await?)
-            } else {
-                None
-            };
-            let mut offsets = place.restore(partition, writer).await?;
+            let present = cluster.end_of(&place.partition()).await?;
+            let is_unused = present == 0 || place.has_only_markers(cluster, present).await?;
+            let mut offsets = place.restore(partition, is_unused.then_some(cluster)).await?;
             markers.push(if is_unused { present } else { 0 });
             if is_unused {
                 offsets.splice(..0, std::iter::repeat_n(-1, present as usize));
@@ -309,13 +291,9 @@ impl Restore {
         if done.is_some() {
             return Ok(());
         }
-        let admin = session.admin().await?;
-        let changes = configs::after_writing(
-            &admin.describe_config(ResourceType::Topic, name, false).await?,
-            &topic.configs,
-        );
+        let changes = configs::after_writing(&cluster.configs_of(name).await?, &topic.configs);
         if !changes.is_empty() {
-            admin.alter_config(ResourceType::Topic, name, &changes).await?;
+            cluster.alter_topic(name, &changes).await?;
         }
         journal.record(&topic_step(name), &markers).await
     }
@@ -323,18 +301,17 @@ impl Restore {
     /// Waits until all in-sync replicas continue after the stored records. Returns the topics where they do.
     async fn await_partitions(
         &self,
-        admin: &Admin,
+        cluster: &dyn ClusterApi,
         mut waiting: Vec<TopicDescription>,
         outcome: &mut Outcome,
-        progress: &impl Fn(&str),
+        progress: &dyn Fn(&str),
     ) -> Result<Vec<String>> {
         let (mut ready, mut failing, mut last_progress) =
-            (Vec::new(), BTreeMap::new(), (usize::MAX, Instant::now()));
+            (Vec::new(), BTreeMap::new(), (usize::MAX, cluster.now_ms()));
         while !waiting.is_empty() {
-            waiting =
-                describe(admin, &waiting.iter().map(|topic| topic.name.to_string()).collect::<Vec<_>>())
-                    .await?;
-            let (rows, mut left) = (status_of(admin, &waiting).await?, 0);
+            let names: Vec<_> = waiting.iter().map(|topic| topic.name.to_string()).collect();
+            waiting = await_topics(cluster, &names).await?;
+            let (rows, now_ms, mut left) = (cluster.tier_states(&waiting).await?, cluster.now_ms(), 0);
             for topic in std::mem::take(&mut waiting) {
                 let (name, rows) =
                     (topic.name.to_string(), rows.iter().filter(|row| row["topic"] == *topic.name));
@@ -342,7 +319,11 @@ impl Restore {
                 for row in rows.clone().filter(|row| row["leads"] == true) {
                     let number = |field: &str| row[field].as_i64().unwrap_or(-1);
                     let index = number("partition") as usize;
-                    let end = self.restored_offsets(&name, index).end;
+                    let end = if index < self.saved.topics[&name].partitions.len() {
+                        self.layout(&name, index).next
+                    } else {
+                        0
+                    };
                     // A partition without records has its high watermark before its followers have moved.
                     let is_behind = |other: &Json| {
                         other["partition"] == row["partition"]
@@ -354,19 +335,19 @@ impl Restore {
                 }
                 let failure =
                     rows.flat_map(|row| row["failures"].as_array()).flatten().find_map(Json::as_str);
-                let since = if failure.is_some() {
-                    *failing.entry(name.clone()).or_insert_with(Instant::now)
-                } else {
-                    Instant::now()
-                };
+                let since = *failing
+                    .entry(name.clone())
+                    .and_modify(|since| *since = failure.map_or(now_ms, |_| *since))
+                    .or_insert(now_ms);
                 if done.len() == topic.partitions.len() {
-                    self.trim(admin, &name, &mut done).await?;
+                    self.trim(cluster, &name, &mut done).await?;
                     outcome.partitions.extend(
                         done.into_iter()
                             .map(|(index, offsets)| ((name.clone(), index), Offsets::Same(offsets))),
                     );
                     ready.push(name);
-                } else if since.elapsed() > FAILURE_PATIENCE || last_progress.1.elapsed() > STALL_PATIENCE {
+                } else if now_ms - since > FAILURE_PATIENCE_MS || now_ms - last_progress.1 > STALL_PATIENCE_MS
+                {
                     let why = failure.unwrap_or("its partitions do not start; see ottla cluster tiers");
                     outcome.problems.push(format!(
                         "topic {name}: {why}. It takes no records until the restore is run again"
@@ -378,34 +359,45 @@ impl Restore {
             }
             if left > 0 && left < last_progress.0 {
                 progress(&format!("waiting for {left} partitions"));
-                last_progress = (left, Instant::now());
+                last_progress = (left, now_ms);
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            cluster.sleep_ms(POLL_INTERVAL_MS).await;
         }
         Ok(ready)
     }
 
-    /// Deletes again what DeleteRecords had removed from a segment that is still stored.
+    /// Deletes again the records below the saved log start offset, which the store may still have.
     async fn trim(
         &self,
-        admin: &Admin,
+        cluster: &dyn ClusterApi,
         name: &str,
         partitions: &mut BTreeMap<usize, Range<i64>>,
     ) -> Result<()> {
-        for (index, offsets) in partitions {
-            let start = self.saved.topics[name]
-                .partitions
-                .get(*index)
-                .map_or(0, |saved| saved.start.min(offsets.end));
+        for (index, offsets) in partitions.range_mut(..self.saved.topics[name].partitions.len()) {
+            let start = self.layout(name, *index).records.start;
             if start > offsets.start {
-                let deleted = admin
-                    .delete_records(&[(TopicPartition::new(name, *index as i32), Offset(start))].into())
-                    .await?;
                 offsets.start =
-                    deleted.into_values().try_fold(start, |_, deleted| deleted.map(|start| start.0))?;
+                    cluster.delete_records(TopicPartition::new(name, *index as i32), start).await?;
             }
         }
         Ok(())
+    }
+}
+
+/// Describes topics that were created, which another broker may not know yet.
+async fn await_topics(cluster: &dyn ClusterApi, names: &[String]) -> Result<Vec<TopicDescription>> {
+    let (deadline, names) =
+        (cluster.now_ms() + FAILURE_PATIENCE_MS, BTreeSet::from_iter(names.iter().map(String::as_str)));
+    loop {
+        let mut topics = cluster.topics().await?;
+        topics.retain(|topic| names.contains(&*topic.name));
+        match names.iter().find(|name| topics.binary_search_by(|topic| (*topic.name).cmp(name)).is_err()) {
+            None => return Ok(topics),
+            Some(name) if cluster.now_ms() > deadline => {
+                return Err(Error::invalid(format!("Topic {name} has disappeared.")));
+            }
+            Some(_) => cluster.sleep_ms(POLL_INTERVAL_MS).await,
+        }
     }
 }
 

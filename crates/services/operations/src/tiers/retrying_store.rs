@@ -38,6 +38,10 @@ impl RemoteStore for RetryingStore {
         self.retry(key, move |store, key| store.put(key, bytes.clone()))
     }
 
+    fn put_if_absent(&self, key: &str, bytes: Bytes) -> Call<bool> {
+        self.retry(key, move |store, key| store.put_if_absent(key, bytes.clone()))
+    }
+
     fn begin_upload(&self, key: &str) -> Call<Box<dyn Upload>> {
         self.retry(key, |store, key| store.begin_upload(key))
     }

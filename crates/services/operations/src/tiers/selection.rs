@@ -1,17 +1,10 @@
-//! Chooses the backup to restore, and makes sure that no other cluster still writes to the store.
-
-use std::time::{Duration, Instant};
+//! Chooses the backup to restore.
 
 use base::ids::TopicId;
-use storage::remote::{RemoteStore, StoreError};
+use storage::remote::StoreError;
 
-use super::backup_format::{Cluster, Folder};
+use super::backup_format::Cluster;
 use crate::{Error, Result, time};
-
-/// The least time that a running cluster is given to finish a backup.
-const BACKUP_TIME_MIN_MS: i64 = 10_000;
-/// How far the clock of a running cluster may be behind this machine's.
-const CLOCK_SKEW_MS: i64 = 600_000;
 
 /// The backup of one incarnation of a cluster.
 pub(super) struct Candidate {
@@ -54,48 +47,4 @@ pub(super) fn choose(candidates: &[Candidate], from: Option<TopicId>) -> Result<
         )));
     }
     Ok(latest.first().copied())
-}
-
-/// The time of the last backup of another cluster, and the time between its backups.
-pub(super) struct Heartbeat {
-    pub(super) id: TopicId,
-    pub(super) time: i64,
-    pub(super) interval_ms: i64,
-}
-
-/// Waits until each cluster with a recent backup has missed the next one, and fails if one has not.
-pub(super) async fn check_all_stopped(
-    store: &dyn RemoteStore,
-    prefix: &str,
-    others: &[Heartbeat],
-    progress: &impl Fn(&str),
-) -> Result<()> {
-    let silence_ms =
-        |other: &Heartbeat| other.interval_ms.saturating_add(other.interval_ms.max(BACKUP_TIME_MIN_MS));
-    let is_recent =
-        |other: &&Heartbeat| time::now_ms() - other.time < silence_ms(other).saturating_add(CLOCK_SKEW_MS);
-    let recent: Vec<_> = others.iter().filter(is_recent).collect();
-    let Some(wait_ms) = recent.iter().map(|other| silence_ms(other)).max() else { return Ok(()) };
-    progress(&format!(
-        "watching the store for {} s, in case the cluster that wrote it still runs",
-        wait_ms / 1000
-    ));
-    let (began, wait) = (Instant::now(), Duration::from_millis(wait_ms.unsigned_abs()));
-    loop {
-        let is_last = began.elapsed() >= wait;
-        for other in &recent {
-            let (saved, _) = Folder::of(prefix, other.id).read(store).await?;
-            if saved.time > other.time {
-                return Err(Error::invalid(format!(
-                    "Nothing was changed: cluster {} still runs, and has just written its backup {}. Two clusters on one store \
-                     delete each other's objects. Stop that cluster, or rehearse with --verify.",
-                    saved.cluster_id, other.id.0
-                )));
-            }
-        }
-        if is_last {
-            return Ok(());
-        }
-        tokio::time::sleep(wait / 20).await;
-    }
 }

@@ -1,5 +1,6 @@
 //! A bucket or a directory as the store of tiered storage. Every request runs on a Tokio runtime, and has a deadline.
 
+use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -15,7 +16,7 @@ use futures_util::StreamExt;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
 use object_store::{
-    Attribute, Attributes, GetOptions, MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig,
+    Attribute, Attributes, GetOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
 };
 use storage::remote::{Call, RemoteStore, StoreError, StoredObject, Upload};
 use tokio::runtime::Handle;
@@ -78,7 +79,7 @@ impl ObjectStorage {
         })
     }
 
-    /// Writes to an unmounted share would succeed, on the local disk below it.
+    /// An unmounted share would look empty, and writes would go to the local disk below it.
     async fn check_root(&self) -> object_store::Result<()> {
         let Some((root, inode)) = self.root.clone() else { return Ok(()) };
         let check = move || match std::fs::metadata(&*root) {
@@ -124,7 +125,7 @@ impl ObjectStorage {
         step: impl Future<Output = object_store::Result<T>>,
     ) -> Result<T, StoreError> {
         let step = async {
-            if verb == "write" {
+            if matches!(verb, "write" | "list") {
                 self.check_root().await?;
             }
             step.await
@@ -204,6 +205,25 @@ impl RemoteStore for ObjectStorage {
                 on_files(|| std::fs::set_permissions(path, Permissions::from_mode(0o600))).await
             };
             own.timed("write", &key, write).await
+        })
+    }
+
+    fn put_if_absent(&self, key: &str, bytes: Bytes) -> Call<bool> {
+        self.spawn(key, |own, key| async move {
+            let write = async {
+                match own.store.put_opts(&key, bytes.into(), PutMode::Create.into()).await {
+                    Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+                    written => written.map(|_| true),
+                }
+            };
+            own.timed("write", &key, write).await
+        })
+    }
+
+    fn list_folders(&self, prefix: &str) -> Call<BTreeSet<String>> {
+        self.spawn(prefix, |own, prefix| async move {
+            let listed = own.timed("list", &prefix, own.store.list_with_delimiter(Some(&prefix))).await?;
+            Ok(listed.common_prefixes.iter().map(|folder| format!("{folder}/")).collect())
         })
     }
 

@@ -17,7 +17,7 @@ impl Restore {
         &self,
         step: String,
         run: impl Future<Output = Result<()>>,
-        journal: &JournalWriter,
+        journal: &JournalWriter<'_>,
         outcome: &mut Outcome,
     ) {
         if !self.is_done(&step) {
@@ -32,7 +32,7 @@ impl Restore {
     pub(super) async fn restore_broker_configs(
         &self,
         admin: &Admin,
-        journal: &JournalWriter,
+        journal: &JournalWriter<'_>,
         outcome: &mut Outcome,
     ) {
         for (name, value) in &self.saved.broker_configs {
@@ -43,7 +43,12 @@ impl Restore {
         }
     }
 
-    pub(super) async fn restore_groups(&self, admin: &Admin, journal: &JournalWriter, outcome: &mut Outcome) {
+    pub(super) async fn restore_groups(
+        &self,
+        admin: &Admin,
+        journal: &JournalWriter<'_>,
+        outcome: &mut Outcome,
+    ) {
         for (id, configs) in &self.saved.group_configs {
             let set = set_missing(admin, (ResourceType::Group, id, ConfigSource::DynamicGroup), configs);
             self.once(format!("configs of group {id}"), set, journal, outcome).await;
@@ -78,7 +83,7 @@ impl Restore {
     pub(super) async fn restore_quotas(
         &self,
         session: &Session,
-        journal: &JournalWriter,
+        journal: &JournalWriter<'_>,
         outcome: &mut Outcome,
     ) -> Result<()> {
         let without_value = |mut row: Json| {

@@ -4,18 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::config::remote::RemoteSettings;
-use base::ids::TopicId;
-use storage::remote::{ObjectKind, ObjectName, RemoteStore, StoreError};
+use base::ids::{Offset, TopicId};
+use base::time::WallTime;
+use client::admin::TopicDescription;
+use storage::remote::{Heartbeat, RemoteStore, StoreError, TopicFolder};
 
-use super::Restore;
+use super::{Restore, is_closed};
 use crate::tiers::backup_format::{Folder, Topic};
-use crate::tiers::inventory::Inventory;
+use crate::tiers::cluster::{ClusterApi, Connected};
+use crate::tiers::incarnation;
+use crate::tiers::inventory::{Inventory, StoredTopic};
 use crate::tiers::journal::Journal;
 use crate::tiers::retrying_store::RetryingStore;
-use crate::tiers::selection::{self, Candidate, Heartbeat};
+use crate::tiers::selection::{self, Candidate};
 use crate::tiers::store::ObjectStorage;
-use crate::tiers::{describe, incarnation};
 use crate::{Error, Result, Session};
+
+/// The configs of a topic that is in no backup.
+const UNLIMITED: [(&str, &str); 4] = [
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+    ("local.retention.ms", "86400000"),
+    ("cleanup.policy", "delete"),
+];
 
 impl Restore {
     /// Reads the store. `from` chooses a backup; the default is the one that the cluster was restored from before, or else the latest
@@ -31,23 +42,32 @@ impl Restore {
         from: Option<TopicId>,
         backup_interval_ms: i64,
     ) -> Result<Self> {
-        let (present, brokers, journal) = match session {
-            None => (Vec::new(), usize::MAX, Journal::default()),
-            Some(session) => {
-                let admin = session.admin().await?;
-                (
-                    describe(admin, &[]).await?,
-                    admin.describe_cluster().await?.brokers.len(),
-                    Journal::read(session).await?,
-                )
-            }
-        };
-        let (store, prefix, own) =
-            (RetryingStore(Arc::new(store)), &settings.key_prefix, incarnation(&present));
-        let (inventory, mut candidates) = (Inventory::list(&store, prefix).await?, Vec::new());
+        let (cluster, store) = (session.map(Connected::new), Arc::new(RetryingStore(Arc::new(store))));
+        Self::plan_on(cluster.as_ref().map(|cluster| cluster as _), store, settings, from, backup_interval_ms)
+            .await
+    }
+
+    /// Like [`Restore::plan`], for any cluster and store.
+    ///
+    /// # Errors
+    /// Those of [`Restore::plan`].
+    pub async fn plan_on(
+        cluster: Option<&dyn ClusterApi>,
+        store: Arc<dyn RemoteStore>,
+        settings: &RemoteSettings,
+        from: Option<TopicId>,
+        backup_interval_ms: i64,
+    ) -> Result<Self> {
+        let (mut present, mut brokers, mut journal) = (Vec::new(), usize::MAX, Journal::default());
+        if let Some(cluster) = cluster {
+            (present, brokers) = (cluster.topics().await?, cluster.brokers().await?.1.len());
+            journal = Journal::read(cluster, &present).await?;
+        }
+        let (prefix, own) = (&settings.key_prefix, incarnation(&present));
+        let (inventory, mut candidates) = (Inventory::list(&*store, prefix).await?, Vec::new());
         let from = from.or(journal.last_backup.filter(|id| inventory.backups.contains(id)));
         for id in inventory.backups.iter().copied().filter(|id| Some(*id) != own || Some(*id) == from) {
-            match Folder::of(prefix, id).read(&store).await {
+            match Folder::of(prefix, id).read(&*store).await {
                 Ok((saved, damage)) => candidates.push(Candidate { id, saved, damage }),
                 Err(StoreError::Unusable { .. }) if from.is_some_and(|from| from != id) => {}
                 Err(error @ StoreError::Unusable { .. }) => {
@@ -59,10 +79,10 @@ impl Restore {
                 Err(error) => return Err(Error::from(error).at("Nothing was changed")),
             }
         }
-        let heartbeat = |Candidate { id, saved, .. }: &Candidate| Heartbeat {
-            id: *id,
-            time: saved.time,
-            interval_ms: if saved.interval_ms > 0 { saved.interval_ms } else { backup_interval_ms.max(0) },
+        let heartbeat = |Candidate { id, saved, .. }: &Candidate| {
+            let interval_ms =
+                if saved.interval_ms > 0 { saved.interval_ms } else { backup_interval_ms.max(0) };
+            (*id, Heartbeat::new(WallTime(saved.time), interval_ms))
         };
         let others = candidates.iter().filter(|candidate| Some(candidate.id) != own).map(heartbeat).collect();
         let chosen = selection::choose(&candidates, from)?.map(|index| candidates.remove(index));
@@ -80,59 +100,36 @@ impl Restore {
             folder: chosen.as_ref().map(|chosen| (chosen.id, Folder::of(prefix, chosen.id))),
             saved: chosen.map(|chosen| chosen.saved).unwrap_or_default(),
             extents: BTreeMap::new(),
-            unreadable: BTreeSet::new(),
+            open: BTreeSet::new(),
+            undeleted: Vec::new(),
             others,
             journal,
             notes,
+            differences: Vec::new(),
             problems: Vec::new(),
         };
-        // Of several topics with one name, the latest comes last.
+        let is_saved = |folder: &&TopicFolder| plan.saved_topic(folder).is_some_and(|topic| topic.is_tiered);
+        plan.undeleted = inventory.deleted.iter().filter(is_saved).cloned().collect();
+        // Of several topics with one name, the latest comes first.
         let mut stored: Vec<_> = inventory.topics.iter().collect();
-        stored.sort_by_key(|(_, topic)| topic.modified);
-        for ((name, id), topic) in stored {
-            let (id_text, name) = (id.0.to_string(), name.to_string());
-            let known = plan.saved.topics.get(&name).filter(|known| known.id == id_text);
-            let is_leftover = topic.modified < plan.saved.time && known.is_none_or(|known| !known.is_tiered);
-            if is_leftover || known.is_some_and(|known| known.is_compacted) {
-                plan.notes.push(format!("Objects of topic {name} ({id_text}) are ignored: it was deleted or not tiered at the time of the backup."));
-                continue;
+        stored.sort_by_key(|(_, topic)| std::cmp::Reverse(topic.modified));
+        for (folder, topic) in stored {
+            let own = present.iter().find(|topic| topic.id == folder.id);
+            if plan.choose(folder, topic, own, &inventory.deleted) {
+                let read = plan.read_segments(&folder.name, topic, own.is_some()).await;
+                read.map_err(|error| Error::from(error).at("Nothing was changed"))?;
             }
-            if known.is_none() {
-                let is_own = present.iter().any(|topic| topic.id == *id);
-                if is_own && plan.saved.topics.contains_key(&name) {
-                    continue;
-                }
-                plan.notes.extend((!is_own).then(|| {
-                    format!("Topic {name} is in no backup: it gets unlimited retention and default configs.")
-                }));
-                let configs = [
-                    ("retention.ms", "-1"),
-                    ("retention.bytes", "-1"),
-                    ("local.retention.ms", "86400000"),
-                    ("cleanup.policy", "delete"),
-                ];
-                let configs =
-                    configs.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-                plan.saved.topics.insert(name.clone(), Topic { id: id_text, configs, ..Topic::default() });
-            }
-            let extents = match topic.extents(&plan.store, settings).await {
-                Err(error @ (StoreError::Unusable { .. } | StoreError::NotFound(_))) => {
-                    plan.problems.push(format!("topic {name}: {error}. Repair the object, or delete it to restore without its segment, and run the restore again"));
-                    plan.unreadable.insert(name);
-                    continue;
-                }
-                extents => extents.map_err(|error| Error::from(error).at("Nothing was changed"))?,
-            };
-            let saved = plan.saved.topics.get_mut(&name).expect("it was added");
-            saved.is_tiered = true;
-            saved.partitions.resize(
-                saved.partitions.len().max(extents.keys().last().map_or(1, |last| last + 1)),
-                Default::default(),
-            );
-            plan.extents.insert(name, extents);
         }
-        for segment in &inventory.incomplete {
-            plan.report_incomplete(segment).await?;
+        let is_restored = |topic: &&TopicDescription| {
+            plan.saved_topic(&TopicFolder::new(topic.name.clone(), topic.id)).is_some()
+        };
+        let restored: Vec<&str> = present.iter().filter(is_restored).map(|topic| &*topic.name).collect();
+        if let Some(cluster) = cluster {
+            let open = restored
+                .iter()
+                .zip(cluster.topic_configs(&restored).await?)
+                .filter(|(_, configs)| !is_closed(configs));
+            plan.open = open.map(|(name, _)| (*name).to_owned()).collect();
         }
         if let Some(factor) = plan
             .saved
@@ -142,7 +139,7 @@ impl Restore {
             .max()
             .filter(|factor| *factor > brokers)
         {
-            plan.notes.push(format!("Topics had up to {factor} replicas, and get at most {brokers}. Start the other brokers first, or run `ottla cluster replicate {factor}` later."));
+            plan.differences.push(format!("Topics had up to {factor} replicas, and get at most {brokers}. Start the other brokers first, or run `ottla cluster replicate {factor}` later."));
         }
         match plan.folder.is_none() && plan.saved.topics.is_empty() {
             true => Err(Error::invalid(
@@ -152,32 +149,81 @@ impl Restore {
         }
     }
 
-    /// Reports a segment that has lost an object, if a restore would need it.
-    async fn report_incomplete(&mut self, segment: &ObjectName) -> Result<()> {
-        let (name, index) = (&*segment.partition.topic, segment.partition.index.0 as usize);
-        let is_restored =
-            |topic: &&Topic| topic.is_tiered && topic.id == segment.partition.topic_id.0.to_string();
-        let Some(topic) = self.saved.topics.get(name).filter(is_restored) else { return Ok(()) };
-        let extent = self.extents.get(name).and_then(|extents| extents.get(&index));
-        let start = topic.partitions.get(index).map_or(0, |saved| saved.start);
-        // A hole within the extent is reported as such.
-        if extent.is_some_and(|extent| {
-            extent.offsets.contains(&segment.start.0)
-                || segment.start.0 < start && extent.offsets.start <= start
-        }) {
-            return Ok(());
+    fn saved_topic(&self, folder: &TopicFolder) -> Option<&Topic> {
+        self.saved.topics.get(&*folder.name).filter(|topic| topic.id == folder.id.0.to_string())
+    }
+
+    /// Returns whether a folder's segments are restored, and adds its topic if the backup lacks it. `own` is the
+    /// cluster's topic with its id.
+    fn choose(
+        &mut self,
+        folder: &TopicFolder,
+        stored: &StoredTopic,
+        own: Option<&TopicDescription>,
+        deleted: &BTreeSet<TopicFolder>,
+    ) -> bool {
+        let (name, id) = (folder.name.to_string(), folder.id.0.to_string());
+        let is_older = stored.modified < self.saved.time;
+        let ignored = match self.saved_topic(folder) {
+            Some(topic) if topic.is_compacted || (!topic.is_tiered && is_older) => {
+                "it was not tiered at the time of the backup"
+            }
+            Some(_) => return true,
+            None if deleted.contains(folder) => "it was deleted",
+            None if own.is_some() && self.saved.topics.contains_key(&name) => return false,
+            None if self.extents.contains_key(&name)
+                || (is_older && self.saved.topics.contains_key(&name)) =>
+            {
+                let path = folder.path(&self.settings.key_prefix);
+                self.problems.push(format!(
+                    "topic {name}: {path} has the segments of an earlier topic of this name, whose deletion is not recorded. They \
+                     are not restored; delete that folder if they are not needed"
+                ));
+                return false;
+            }
+            None => {
+                let configs = UNLIMITED.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+                let earlier = self
+                    .saved
+                    .topics
+                    .insert(name.clone(), Topic { id, configs, is_in_no_backup: true, ..Topic::default() });
+                self.undeleted.retain(|other| other.name != folder.name);
+                // The offsets of groups are those of the earlier topic.
+                for group in self.saved.groups.values_mut().filter(|_| earlier.is_some()) {
+                    group
+                        .offsets
+                        .iter_mut()
+                        .filter(|(topic, ..)| *topic == name)
+                        .for_each(|(.., offset)| *offset = 0);
+                }
+                self.notes.extend(own.is_none().then(|| {
+                    format!("Topic {name} is in no backup: it gets unlimited retention and default configs.")
+                }));
+                return true;
+            }
+        };
+        self.notes.push(format!("Objects of topic {name} ({id}) are ignored: {ignored}."));
+        false
+    }
+
+    async fn read_segments(
+        &mut self,
+        name: &str,
+        stored: &StoredTopic,
+        is_present: bool,
+    ) -> Result<(), StoreError> {
+        let (saved, mut extents) = (&self.saved.topics[name], BTreeMap::new());
+        let stale_above = Some(saved.leader_epoch).filter(|_| !is_present && !saved.is_in_no_backup);
+        for (partition, segments) in &stored.partitions {
+            let index = partition.index.0 as usize;
+            let start = Offset(saved.partitions.get(index).map_or(0, |saved| saved.start));
+            extents.insert(index, self.reader().extent(partition, segments, start, stale_above).await?);
         }
-        // The listing may have raced with an upload or a deletion.
-        let objects = self.store.list(&segment.partition.folder(&self.settings.key_prefix)).await?;
-        let names =
-            objects.iter().filter_map(|object| ObjectName::parse(&self.settings.key_prefix, &object.key));
-        let kinds: Vec<_> = names.filter(|other| other.id == segment.id).map(|other| other.kind).collect();
-        if kinds.contains(&ObjectKind::Manifest) && kinds.len() < ObjectKind::ALL.len() {
-            self.problems.push(format!(
-                "{name}-{index}: the segment that starts at offset {} has lost an object",
-                segment.start
-            ));
-        }
+        let saved = self.saved.topics.get_mut(name).expect("it was chosen");
+        let count = saved.partitions.len().max(extents.keys().last().map_or(1, |last| last + 1));
+        saved.partitions.resize(count, Default::default());
+        saved.is_tiered = true;
+        self.extents.insert(name.to_owned(), extents);
         Ok(())
     }
 }

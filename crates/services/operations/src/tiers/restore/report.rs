@@ -1,9 +1,35 @@
 //! The report of a planned, verified or executed restore.
 
+use std::ops::Range;
+
 use serde_json::{Value as Json, json};
 
+use super::segments::Layout;
 use super::{Offsets, Outcome, Restore, topic_step};
+use crate::tiers::inventory::Extent;
 use crate::time;
+
+/// Says why offsets are missing from the store, and what consumers do there.
+fn describe_missing(missing: &Range<i64>, layout: &Layout, extent: &Extent) -> String {
+    let damaged = extent
+        .damaged
+        .iter()
+        .find(|one| one.segment.start.0 < missing.end && missing.start < one.segment.end.0);
+    let cause = match damaged {
+        Some(damaged) => damaged.reason.to_string(),
+        None if missing.end <= layout.records.start => {
+            "they are lost, or were deleted after the backup".to_owned()
+        }
+        None => "their objects are gone".to_owned(),
+    };
+    let is_inside = layout.records.start < missing.start && missing.end < layout.records.end;
+    let effect = if is_inside {
+        ". Consumers stop there until the objects are back, or you run `ottla restore --skip-lost`"
+    } else {
+        ""
+    };
+    format!("the store lacks the offsets {} to {}: {cause}{effect}", missing.start, missing.end - 1)
+}
 
 impl Restore {
     /// Names the share groups that had completed records after their start offsets, which are all that is saved.
@@ -28,23 +54,25 @@ impl Restore {
     pub(super) fn report(&self, outcome: Option<&Outcome>) -> Json {
         let (mut partitions, mut problems) = (Vec::new(), self.problems.clone());
         problems.extend(outcome.iter().flat_map(|outcome| &outcome.problems).cloned());
+        let (mut notes, mut lost, mut aborts) = (self.notes.clone(), 0, 0);
         for (name, topic) in &self.saved.topics {
             for (index, saved) in topic.partitions.iter().enumerate() {
-                let extent = self
-                    .extents
-                    .get(name)
-                    .and_then(|extents| extents.get(&index))
-                    .cloned()
-                    .unwrap_or_default();
-                let saved_end = saved.pieces.last().map_or(0, |last| last.to);
-                let (source, offsets, bytes) = match () {
-                    () if topic.is_tiered => ("segments", self.restored_offsets(name, index), extent.bytes),
+                let (extent, saved_end) =
+                    (self.extent(name, index), saved.pieces.last().map_or(0, |last| last.to));
+                let without_store = |records: Range<i64>| Layout {
+                    lost: (saved.end - records.end.max(saved.start)).max(0),
+                    next: records.end,
+                    records,
+                    missing: Vec::new(),
+                };
+                let (source, layout, bytes) = match () {
+                    () if topic.is_tiered => ("segments", self.layout(name, index), extent.bytes()),
                     () if topic.is_compacted => (
                         "backup",
-                        saved.start.min(saved_end)..saved_end,
+                        without_store(saved.start.min(saved_end)..saved_end),
                         saved.pieces.iter().map(|piece| piece.size as u64).sum(),
                     ),
-                    () => ("nothing", 0..0, 0),
+                    () => ("nothing", without_store(0..0), 0),
                 };
                 let done = outcome.map(|outcome| outcome.partitions.get(&(name.clone(), index)));
                 let aborted = match done {
@@ -52,36 +80,41 @@ impl Restore {
                         if topic.is_tiered
                             && outcome.is_some_and(|outcome| !outcome.already_open.contains(name)) =>
                     {
-                        Some(now.end - offsets.end)
+                        Some(now.end - layout.next)
                     }
                     _ => None,
                 };
-                problems.extend(extent.holes.iter().map(|hole| {
-                    format!(
-                        "{name}-{index}: the store lacks the offsets {} to {}; consumers stop there",
-                        hole.start,
-                        hole.end - 1
-                    )
+                let is_deleted = self.is_done(&topic_step(name)) && !self.open.contains(name);
+                let missing = layout.missing.iter().filter(|_| !is_deleted);
+                problems.extend(missing.map(|missing| {
+                    format!("{name}-{index}: {}", describe_missing(missing, &layout, extent))
                 }));
+                notes.extend(extent.rebuilt.iter().map(|rebuilt| {
+                    let (start, last) = (rebuilt.segment().start, rebuilt.segment().end.0 - 1);
+                    format!("{name}-{index}: the manifest and indexes of the offsets {start} to {last} are rebuilt from the records.")
+                }));
+                (lost, aborts) = (lost + layout.lost, aborts + aborted.unwrap_or(0));
                 partitions.push(json!({
-                    "topic": name, "partition": index, "from": source, "start": offsets.start, "end": offsets.end, "bytes": bytes,
-                    "lost": (saved.end - offsets.end.max(saved.start)).max(0), "aborted": aborted,
+                    "topic": name, "partition": index, "from": source, "start": layout.records.start, "end": layout.records.end,
+                    "next": topic.is_tiered.then_some(layout.next), "bytes": bytes, "lost": layout.lost, "aborted": aborted,
                     "restored": done.map(|done| done.is_some() || self.is_done(&topic_step(name))),
                 }));
             }
         }
-        let repeats = self.repeated_jobs();
-        let notes: Vec<&String> = self
-            .notes
-            .iter()
-            .chain(&repeats)
-            .chain(outcome.iter().flat_map(|outcome| &outcome.notes))
-            .collect();
+        notes.extend(outcome.iter().flat_map(|outcome| &outcome.notes).cloned());
+        let mut differences = [self.differences.clone(), self.repeated_jobs()].concat();
+        differences.extend(outcome.iter().flat_map(|outcome| &outcome.differences).cloned());
+        differences.extend(
+            (lost > 0).then(|| format!("The records at {lost} offsets are not in the store; see LOST.")),
+        );
+        differences.extend((aborts > 0).then(|| {
+            format!("{aborts} transaction markers are not in the store, and became aborts; see ABORTED.")
+        }));
         json!({
             "backup": self.folder.as_ref().map(|(id, _)| json!({"id": id.0.to_string(), "time": time::format(self.saved.time), "cluster_id": self.saved.cluster_id})),
             "topics": self.saved.topics.len(), "groups": outcome.map_or(self.saved.groups.len(), |outcome| outcome.groups),
             "acls": self.saved.acls.len(), "quotas": self.saved.quotas.len(),
-            "partitions": partitions, "notes": notes, "problems": problems,
+            "partitions": partitions, "notes": notes, "differences": differences, "problems": problems,
         })
     }
 }

@@ -2,11 +2,12 @@
 
 use futures_util::{StreamExt, stream};
 use serde_json::Value as Json;
-use storage::remote::{ObjectKind, RemoteSegment, RemoteStore, SegmentIndexes, StoreError};
+use storage::remote::{ObjectKind, RemoteSegment, StoreError};
 
 use super::{NOT_SAVED, Restore};
 use crate::Result;
 use crate::tiers::compacted::Place;
+use crate::tiers::inventory::Extent;
 
 /// Segments that are read at the same time.
 const CONCURRENCY: usize = 8;
@@ -21,9 +22,9 @@ impl Restore {
         for (name, extents) in &self.extents {
             progress(&format!("reading the segments of {name}"));
             for (index, extent) in extents {
-                let start = self.restored_offsets(name, *index).start;
-                let needed: Vec<_> = extent.segments.iter().filter(|segment| segment.end.0 > start).collect();
-                let checks: Vec<_> = needed.iter().map(|segment| self.verify_segment(segment)).collect();
+                let needed: Vec<_> = extent.spans.iter().map(|span| &span.segment).collect();
+                let checks: Vec<_> =
+                    needed.iter().map(|segment| self.verify_segment(segment, extent)).collect();
                 let results: Vec<_> = stream::iter(checks).buffered(CONCURRENCY).collect().await;
                 for (segment, result) in needed.iter().zip(results) {
                     match result {
@@ -41,7 +42,7 @@ impl Restore {
         for (name, topic) in self.saved.topics.iter().filter(|(_, topic)| topic.is_compacted) {
             let Some((_, folder)) = &self.folder else { break };
             for (index, partition) in topic.partitions.iter().enumerate() {
-                let place = Place { store: &self.store, folder, topic: name, topic_id: &topic.id, index };
+                let place = Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
                 let read = place.restore(partition, None).await.err().map(|error| error.to_string());
                 let problem = read.or_else(|| partition.lacks_records().then(|| NOT_SAVED.to_owned()));
                 problems.extend(problem.map(|problem| format!("{name}-{index}: {problem}")));
@@ -51,29 +52,19 @@ impl Restore {
         Ok(self.report(None))
     }
 
-    async fn verify_segment(&self, segment: &RemoteSegment) -> Result<(), StoreError> {
-        let key = |kind| segment.key(&self.settings.key_prefix, kind);
+    async fn verify_segment(&self, segment: &RemoteSegment, extent: &Extent) -> Result<(), StoreError> {
         let read = async {
-            let indexes = SegmentIndexes::download(&self.store, segment, &self.settings).await?;
-            let log = key(ObjectKind::Log);
-            for chunk in segment.size.checked_sub(1).into_iter().flat_map(|last| 0..=indexes.chunk_of(last)) {
-                let bytes = self.store.get(&log, Some(indexes.chunk_range(chunk))).await?;
-                indexes
-                    .verify_chunk(chunk, &bytes)
-                    .map_err(|reason| StoreError::Unusable { key: log.clone(), reason })?;
+            let indexes = self.reader().indexes(segment, extent).await?;
+            for chunk in 0..indexes.chunk_count() {
+                indexes.download_chunk(&*self.store, &self.settings.key_prefix, chunk).await?;
             }
             Ok(())
         };
         let Err(error) = read.await else { return Ok(()) };
         // Retention deletes the manifest first.
-        match self.store.get(&key(ObjectKind::Manifest), None).await {
+        match self.store.get(&segment.key(&self.settings.key_prefix, ObjectKind::Manifest), None).await {
             Err(StoreError::NotFound(_)) => Ok(()),
-            Err(error) => Err(error),
-            // The store responds, so the object is at fault. A range beyond its end is a failed request.
-            Ok(_) => Err(match error {
-                StoreError::Failed(reason) => StoreError::Unusable { key: key(ObjectKind::Log), reason },
-                error => error,
-            }),
+            _ => Err(error),
         }
     }
 }

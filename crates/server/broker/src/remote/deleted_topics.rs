@@ -1,0 +1,129 @@
+//! Deletes the objects of deleted topics.
+//!
+//! Invariant: a topic's folder is deleted only if the store has a record of the topic's deletion that is older than
+//! `orphan.grace.ms`. A broker writes that record when it sees the topic disappear from its metadata. A topic that is
+//! merely unknown, as after the controllers were rolled back, is kept and reported. Checked by the `ottla` test
+//! `the_objects_of_an_unknown_topic_are_kept_and_reported`.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::try_join_all;
+use storage::remote::{ObjectKind, ObjectName, Owner, TopicFolder};
+
+use super::delete::BATCH;
+use super::ownership::identity;
+use super::{Context, Failure, TieredStorage, lock};
+
+impl TieredStorage {
+    /// Notes a tiered topic whose deletion this broker has replayed.
+    pub(crate) fn on_topic_deleted(&self, topic: TopicFolder) {
+        lock(&self.deleted_topics).insert(topic);
+        self.trigger_round();
+    }
+
+    /// Returns the problems of the store that concern no partition, one sentence each.
+    pub fn store_problems(&self) -> Vec<String> {
+        let describe = |topic: &TopicFolder| {
+            format!(
+                "the store has segments of topic {}, which this cluster neither has nor has deleted; bring it back with \
+                 `ottla restore`, or delete {} from the store",
+                topic.name,
+                topic.path(&self.settings.key_prefix)
+            )
+        };
+        lock(&self.unknown_topics).iter().map(describe).collect()
+    }
+}
+
+impl Context {
+    /// Writes the records of the deletions that this broker has seen.
+    pub(super) async fn record_deletions(&self) -> Result<(), Failure> {
+        let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
+        loop {
+            let Some(topic) = lock(&self.tiers.deleted_topics).first().cloned() else { return Ok(()) };
+            self.check_owner().await?;
+            if self.broker.image().topic_by_id(topic.id).is_none() {
+                topic.record_deletion(store, prefix, self.now().wall).await?;
+            }
+            lock(&self.tiers.deleted_topics).remove(&topic);
+        }
+    }
+
+    /// On one broker: deletes the folders whose grace period is over, and looks for those of unknown topics.
+    pub(super) async fn review_topic_folders(&self) -> Result<(), Failure> {
+        let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
+        let own = identity(&self.broker.image());
+        let owner = Owner::current(store, prefix).await?;
+        if !owner.is_some_and(|(_, owner)| own.shares_topic(&owner) || own.shares_directory(&owner)) {
+            lock(&self.tiers.unknown_topics).clear();
+            return Ok(());
+        }
+        let deleted = TopicFolder::list_deleted(store, prefix).await?;
+        self.find_unknown_topics(&deleted).await?;
+        for topic in deleted {
+            let is_due = |time: base::time::WallTime| {
+                self.now().wall.0.saturating_sub(time.0) >= self.tiers.settings.orphan_grace_ms
+            };
+            if topic.deletion_time(store, prefix).await?.is_some_and(is_due) {
+                self.delete_folder(&topic).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn find_unknown_topics(&self, deleted: &BTreeSet<TopicFolder>) -> Result<(), Failure> {
+        let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
+        let is_unknown = |topic: &TopicFolder| {
+            self.broker.image().topic_by_id(topic.id).is_none()
+                && !lock(&self.tiers.deleted_topics).contains(topic)
+        };
+        let mut unknown = BTreeSet::new();
+        for topic in TopicFolder::list(store, prefix).await?.difference(deleted) {
+            if is_unknown(topic) && self.has_segments(&topic.path(prefix)).await? {
+                unknown.insert(topic.clone());
+            }
+        }
+        if !unknown.is_subset(&lock(&self.tiers.unknown_topics)) {
+            // The topic may be newer than this broker's metadata, or its deletion may be recorded by now.
+            if !self.has_current_metadata().await {
+                return Ok(());
+            }
+            let deleted = TopicFolder::list_deleted(store, prefix).await?;
+            unknown.retain(|topic| is_unknown(topic) && !deleted.contains(topic));
+        }
+        let before = std::mem::replace(&mut *lock(&self.tiers.unknown_topics), unknown.clone());
+        for topic in unknown.difference(&before) {
+            tracing::error!(topic = %topic.name, id = %topic.id, "the store has segments of a topic that this cluster neither has nor has deleted; they are kept");
+        }
+        Ok(())
+    }
+
+    /// Returns whether a folder has an object of a segment.
+    pub(super) async fn has_segments(&self, folder: &str) -> Result<bool, Failure> {
+        let objects = self.tiers.store.list(folder).await?;
+        Ok(objects
+            .iter()
+            .any(|object| ObjectName::parse(&self.tiers.settings.key_prefix, &object.key).is_some()))
+    }
+
+    async fn delete_folder(&self, topic: &TopicFolder) -> Result<(), Failure> {
+        let (store, prefix) = (&self.tiers.store, &self.tiers.settings.key_prefix);
+        let objects = store.list(&topic.path(prefix)).await?.into_iter();
+        let mut keys: Vec<_> = objects
+            .filter_map(|object| Some((ObjectName::parse(prefix, &object.key)?.kind, object.key)))
+            .collect();
+        // A manifest means that its segment is complete.
+        keys.sort_by_key(|(kind, _)| *kind != ObjectKind::Manifest);
+        for batch in keys.chunks(BATCH) {
+            self.check_owner().await?;
+            // A restore, or a rollback of the controllers, has brought the topic back.
+            if self.broker.image().topic_by_id(topic.id).is_some() {
+                return Ok(());
+            }
+            try_join_all(batch.iter().map(|(_, key)| store.delete(key)).collect::<Vec<_>>()).await?;
+        }
+        self.check_owner().await?;
+        tracing::info!(topic = %topic.name, id = %topic.id, objects = keys.len(), "deleted the objects of a deleted topic");
+        Ok(store.delete(&topic.deletion_key(prefix)).await?)
+    }
+}

@@ -1,0 +1,191 @@
+//! A leader whose log is shorter than what the store has continues after the stored segments, so that no uploaded
+//! offset is used twice. That happens in a restore, after a lost disk or a power loss, and after an unclean election.
+//!
+//! Invariant: a replica of a tiered partition that becomes the leader without having been an in-sync follower accepts
+//! no append before [`Context::check_log_end`] has succeeded. An in-sync follower has every record below the high
+//! watermark, and so every uploaded one. Checked by the `ottla` test
+//! `a_replica_on_a_new_disk_continues_after_its_stored_segments`.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use base::config::remote::METADATA_TOPIC;
+use base::ids::Offset;
+use machine::{Marker, Producer};
+use storage::log::Log;
+use storage::remote::{RemoteLog, RemoteStart};
+
+use super::metadata_cache::SegmentState;
+use super::ownership::NotOwner;
+use super::{Context, Failure, Replica};
+use crate::shard::{Appender, Op, ShardOps};
+use crate::transactions::markers::write_marker_locally;
+
+const CHECKED: u8 = 0;
+const UNCHECKED: u8 = 1;
+/// The log end is right, but transactions whose markers were lost are still open.
+const ABORTING: u8 = 2;
+
+/// Whether a replica's log is known to reach the end of the uploaded segments.
+#[derive(Default)]
+pub(crate) struct LogEndCheck(AtomicU8);
+
+impl LogEndCheck {
+    pub(crate) fn set_pending(&self, is_pending: bool) {
+        self.0.store(if is_pending { UNCHECKED } else { CHECKED }, Ordering::Release);
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        self.0.load(Ordering::Acquire) != CHECKED
+    }
+
+    /// Returns whether the leader may append a batch.
+    pub(crate) fn admits(&self, is_marker: bool) -> bool {
+        let state = self.0.load(Ordering::Acquire);
+        state == CHECKED || (is_marker && state == ABORTING)
+    }
+
+    fn advance(&self, from: u8, to: u8) {
+        let _ = self.0.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
+    }
+}
+
+impl Context {
+    /// Moves the leader's log past the uploaded segments, and aborts the transactions whose markers were lost with it.
+    pub(super) async fn check_log_end(&self, replica: &Replica) -> Result<(), Failure> {
+        let (shared, reader) = (replica.shared(), replica.shared().reader());
+        replica.check_leads(&self.broker)?;
+        let folder = replica.partition().folder(&self.tiers.settings.key_prefix);
+        if self.broker.image().topic_by_name(METADATA_TOPIC).is_none() && !self.has_segments(&folder).await? {
+            return self.abort_transactions(replica, Offset::ZERO).await;
+        }
+        self.catch_up_on(shared.replica()).await?;
+        let (ends, is_restoring) =
+            (reader.ends(), reader.tiering().is_some_and(|tiering| tiering.is_restoring));
+        // `__remote_log_metadata` may have been on the same disk.
+        if ends.log_end == Offset::ZERO || (is_restoring && ends.log_start == ends.log_end) {
+            self.import_stored_segments(replica).await?;
+        }
+        let remote = self.listed_log(shared)?;
+        self.continue_after(replica, &remote).await?;
+        let history = reader.history();
+        let uploaded_end = remote.spans(&history, reader.ends().log_start).last();
+        self.abort_transactions(replica, uploaded_end.map_or(Offset::ZERO, |span| span.end)).await
+    }
+
+    /// Adds the complete segments in the store to `__remote_log_metadata`.
+    async fn import_stored_segments(&self, replica: &Replica) -> Result<(), Failure> {
+        match self.check_owner().await {
+            // An unmounted share looks empty. Any other store can be read.
+            Err(failure @ Failure::NotOwner(NotOwner::MarkerMissing)) => return Err(failure),
+            Ok(()) | Err(Failure::NotOwner(_)) => {}
+            Err(failure) => return Err(failure),
+        }
+        let unknown = self.list_unknown(replica).await?.0;
+        let complete: Vec<_> = unknown.iter().filter_map(|unknown| unknown.segment.clone()).collect();
+        self.record(&complete, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
+        let end = self.listed_log(replica.shared())?.newest().map_or(Offset::ZERO, |newest| newest.end);
+        match unknown.into_iter().filter(|unknown| unknown.start >= end).find_map(|unknown| unknown.damage) {
+            Some(damage) => Err(damage.into()),
+            None => Ok(()),
+        }
+    }
+
+    async fn continue_after(&self, replica: &Replica, remote: &RemoteLog) -> Result<(), Failure> {
+        let (reader, ends) = (replica.shared().reader(), replica.shared().reader().ends());
+        // Records of a later epoch than the store's follow an unclean election that has already discarded those.
+        let last_epoch = reader.epoch_of(ends.log_end.plus(-1)).filter(|_| ends.log_start < ends.log_end);
+        let newest = remote
+            .newest()
+            .filter(|newest| newest.end > ends.log_end && Some(newest.last_epoch()) >= last_epoch);
+        let expired_end = self.tiers.deleted_end(replica.shared().replica(), Offset(i64::MAX));
+        let start = match newest {
+            Some(newest) if newest.last_epoch() > replica.epoch => {
+                return Err(Failure::Other(format!(
+                    "the store has records of leader epoch {}, and the metadata is at epoch {}; restore into an empty cluster",
+                    newest.last_epoch(),
+                    replica.epoch
+                )));
+            }
+            Some(newest) => {
+                let mut start = RemoteStart::after(&self.download_indexes(newest).await?, newest.start);
+                let first = remote.spans(&start.history(), ends.log_start).next();
+                start.log_start = first.map_or(start.offset, |span| span.start);
+                Some(start)
+            }
+            None if expired_end > ends.log_end && remote.after(ends.log_end).next().is_none() => None,
+            None => return Ok(()),
+        };
+        let (own, broker) = (replica.clone(), self.broker.clone());
+        let restart = move |log: &mut Log, now| {
+            if own.check_leads(&broker).is_err() || log.ends().log_end != ends.log_end {
+                return Ok(false);
+            }
+            match &start {
+                // The high watermark follows when the other replicas have started there too.
+                Some(start) => log.start_after_remote(start, false, now)?,
+                None => log.truncate_fully_and_start_at(expired_end, now)?,
+            }
+            log.begin_epoch(own.epoch);
+            tracing::warn!(partition = %log.topic_partition(), from = %ends.log_end, to = %log.ends().log_end, "the log continues after its stored segments");
+            Ok(true)
+        };
+        let is_restarted = replica.visit(restart).await?;
+        replica.shared().wake_all();
+        is_restarted.then_some(()).ok_or(Failure::Obsolete)
+    }
+
+    /// Aborts the open transactions that began below `uploaded_end`. Only segments below the last stable offset are
+    /// uploaded, so these had ended, and their outcome is lost.
+    async fn abort_transactions(&self, replica: &Replica, uploaded_end: Offset) -> Result<(), Failure> {
+        let open = || {
+            let (own, broker) = (replica.clone(), self.broker.clone());
+            replica.visit(move |log, _| {
+                let open = log
+                    .producers()
+                    .entries()
+                    .filter(|(_, entry)| entry.transaction_start().is_some_and(|start| start < uploaded_end));
+                let abort = |(id, entry): (_, &storage::producers::ProducerEntry)| Marker {
+                    producer: Producer { id, epoch: entry.epoch() },
+                    coordinator_epoch: entry.coordinator_epoch().max(0),
+                    committed: false,
+                    is_epoch_new: false,
+                };
+                let markers: Vec<_> = open.map(abort).collect();
+                if own.check_leads(&broker).is_ok() {
+                    own.shared().log_end_check.advance(UNCHECKED, ABORTING);
+                    if markers.is_empty() {
+                        own.shared().log_end_check.advance(ABORTING, CHECKED);
+                    }
+                }
+                Ok(markers)
+            })
+        };
+        let (markers, image, mut ops) = (open().await?, self.broker.image(), ShardOps::default());
+        let topic = image.topic_by_id(replica.shared().topic_id).ok_or(Failure::Obsolete)?;
+        replica.check_leads(&self.broker)?;
+        for marker in markers {
+            tracing::warn!(partition = %replica.shared().name(), producer = %marker.producer.id, "aborting a transaction whose end was not uploaded");
+            write_marker_locally(
+                &self.broker,
+                topic,
+                replica.shared().index.0,
+                marker,
+                self.now(),
+                Box::new(drop),
+                &mut ops,
+            );
+        }
+        // A sole replica advances its high watermark only when its shard runs an operation for it.
+        ops.push(
+            &replica.handle.shard,
+            Op::AwaitCommit(replica.handle.slot, Appender::Broker(Box::new(drop))),
+        );
+        ops.submit();
+        match open().await?.is_empty() {
+            true => Ok(()),
+            false => Err(Failure::Other(
+                "the abort markers of lost transactions need min.insync.replicas".to_owned(),
+            )),
+        }
+    }
+}

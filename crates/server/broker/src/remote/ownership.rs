@@ -1,0 +1,227 @@
+//! Decides whether this cluster may change the store, by the markers of [`storage::remote::Owner`].
+//!
+//! Invariant: every task calls [`Context::check_owner`] before it writes or deletes an object, or deletes a local
+//! segment because the store has it. The result is reused for [`LEASE_MS`]. Checked by the `ottla` tests in
+//! `tiering::ownership`.
+//!
+//! A store without a marker is claimed in two cases:
+//! - It has objects of this cluster, as after an upgrade.
+//! - It has no objects, and `__remote_log_metadata` is empty. Only one broker claims then, and it writes a record to
+//!   that topic. So a broker that sees another directory at the same path cannot claim that one too.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use base::config::remote::METADATA_TOPIC;
+use base::ids::{Offset, PartitionIndex};
+use base::time::MonoTime;
+use metadata::image::Image;
+use storage::remote::{Heartbeat, Owner, RemotePartition, RemoteSegment, TopicFolder};
+
+use super::metadata_cache::{SegmentState, metadata_partition};
+use super::{Context, Failure, lock};
+
+/// How long a check of the marker holds.
+const LEASE_MS: i64 = 1_000;
+/// The longest interval between two heartbeats.
+const HEARTBEAT_MS: i64 = 10_000;
+/// So many brokers write the heartbeat, so that it goes on while some cannot reach the store.
+const HEARTBEAT_BROKERS: usize = 3;
+
+/// Why this cluster must not change the store.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum NotOwner {
+    /// Not a fault: nothing was uploaded, and another broker is about to write the marker.
+    #[error("the store has no owner yet")]
+    Unclaimed,
+    #[error(
+        "the store lacks this cluster's marker in ottla-owner/, so it is unmounted, replaced or emptied; if it is lost for \
+         good, run `ottla restore --claim`"
+    )]
+    MarkerMissing,
+    #[error(
+        "the store has the segments of another cluster; run `ottla restore` to continue that one, or set another \
+         rsm.config.key.prefix"
+    )]
+    OtherSegments,
+    #[error(
+        "the store belongs to another cluster (id {cluster_id}, generation {generation}); restore it into an empty \
+         cluster, or set another rsm.config.key.prefix"
+    )]
+    OtherOwner { cluster_id: String, generation: u64 },
+}
+
+/// The last check of the marker, and when it began.
+pub(super) type Lease = Option<(MonoTime, Result<(), NotOwner>)>;
+
+/// Returns the ids by which a marker recognizes this cluster.
+pub(super) fn identity(image: &Image) -> Owner {
+    let topics = Owner::TOPICS.iter().filter_map(|name| Some(image.topic_by_name(name)?.id.0));
+    let directories = image.brokers().flat_map(|broker| &broker.directories).map(|directory| directory.0);
+    let directories = directories.filter(|id| !id.is_reserved());
+    Owner::new(image.cluster_id().to_owned(), topics.collect(), directories.collect())
+}
+
+/// Writes heartbeats for the lifetime of the broker. A restore refuses a store whose owner still writes them.
+pub(super) async fn run_heartbeats(context: Context) {
+    loop {
+        let interval_ms = context.broker.config().remote_log_manager_task_interval_ms.min(HEARTBEAT_MS);
+        let next = context.now().mono.plus_ms(interval_ms);
+        let has_identity = !identity(&context.broker.image()).topics.is_empty();
+        if has_identity
+            && context.is_among_first_brokers(HEARTBEAT_BROKERS)
+            && context.check_owner().await.is_ok()
+        {
+            let (tiers, beat) = (&context.tiers, Heartbeat::new(context.now().wall, interval_ms));
+            if let Err(error) = beat.write(&*tiers.store, &tiers.settings.key_prefix).await {
+                tracing::debug!(%error, "cannot write the heartbeat to the store");
+            }
+        }
+        context.clock.sleep_until(next).await;
+    }
+}
+
+impl Context {
+    /// Returns whether this is one of the `count` unfenced brokers with the lowest ids.
+    pub(super) fn is_among_first_brokers(&self, count: usize) -> bool {
+        let image = self.broker.image();
+        image
+            .brokers()
+            .filter(|broker| !broker.fenced)
+            .take(count)
+            .any(|broker| broker.id == self.broker.node())
+    }
+
+    /// Fails unless the store's marker names this cluster. Claims a store that has no marker, if it may.
+    pub(super) async fn check_owner(&self) -> Result<(), Failure> {
+        let asked = self.now().mono;
+        let _permit = self.limits.owner_checks.acquire(1).await;
+        let lease = lock(&self.limits.lease).clone().filter(|(began, _)| asked < began.plus_ms(LEASE_MS));
+        if let Some((_, verdict)) = lease {
+            return Ok(verdict?);
+        }
+        let began = self.now().mono;
+        let verdict = match self.establish_ownership().await {
+            Ok(()) => Ok(()),
+            // The marker is about to appear.
+            Err(Failure::NotOwner(NotOwner::Unclaimed)) => return Err(NotOwner::Unclaimed.into()),
+            Err(Failure::NotOwner(reason)) => Err(reason),
+            Err(failure) => return Err(failure),
+        };
+        *lock(&self.limits.lease) = Some((began, verdict.clone()));
+        Ok(verdict?)
+    }
+
+    async fn establish_ownership(&self) -> Result<(), Failure> {
+        let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
+        let (current, mut own) = (Owner::current(store, prefix).await?, identity(&self.broker.image()));
+        let previous = match current {
+            Some((generation, owner)) => {
+                let has_directory = own.directories.is_empty() || own.shares_directory(&owner);
+                if own.shares_topic(&owner) && has_directory && own.topics.is_subset(&owner.topics) {
+                    return self.record_claim().await;
+                }
+                // Directories that were formatted once and copied have the same ids, so they are not proof alone.
+                let is_own = own.shares_topic(&owner)
+                    || (own.shares_directory(&owner) && self.has_own_objects().await? != Some(false));
+                if !is_own {
+                    return Err(NotOwner::OtherOwner { cluster_id: owner.cluster_id, generation }.into());
+                }
+                own.topics.extend(owner.topics);
+                Some(generation)
+            }
+            None => {
+                self.check_adoption().await?;
+                None
+            }
+        };
+        if own.topics.is_empty() {
+            return Err(NotOwner::Unclaimed.into());
+        }
+        if own.claim(store, prefix, previous).await? {
+            tracing::info!(
+                generation = previous.unwrap_or(0) + 1,
+                "wrote this cluster's marker to the store"
+            );
+        }
+        match Owner::current(store, prefix).await? {
+            Some((_, owner)) if own.shares_topic(&owner) => self.record_claim().await,
+            Some((generation, owner)) => {
+                Err(NotOwner::OtherOwner { cluster_id: owner.cluster_id, generation }.into())
+            }
+            None => Err(NotOwner::MarkerMissing.into()),
+        }
+    }
+
+    /// Fails unless this broker may claim a store without a marker.
+    async fn check_adoption(&self) -> Result<(), Failure> {
+        let objects = self.has_own_objects().await?;
+        if objects == Some(true) {
+            return Ok(());
+        }
+        let Some((id, count)) =
+            self.broker.image().topic_by_name(METADATA_TOPIC).map(|topic| (topic.id, topic.partitions.len()))
+        else {
+            return Err(NotOwner::Unclaimed.into());
+        };
+        for index in (0..count as i32).map(PartitionIndex) {
+            if self.metadata_end(id, index).await? > Offset::ZERO {
+                // Another broker may have claimed the store since it was read.
+                let generations =
+                    Owner::generations(&*self.tiers.store, &self.tiers.settings.key_prefix).await?;
+                return Err(if generations.is_empty() {
+                    NotOwner::MarkerMissing
+                } else {
+                    NotOwner::Unclaimed
+                }
+                .into());
+            }
+        }
+        match objects {
+            Some(_) => Err(NotOwner::OtherSegments.into()),
+            None if self.claim_record().is_some() => Ok(()),
+            None => Err(NotOwner::Unclaimed.into()),
+        }
+    }
+
+    /// Returns whether the store has a segment or a backup of this cluster; `None` if it has no segments.
+    async fn has_own_objects(&self) -> Result<Option<bool>, Failure> {
+        let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
+        let folders: BTreeSet<TopicFolder> = TopicFolder::list(store, prefix).await?;
+        let image = self.broker.image();
+        let (own, other): (Vec<_>, Vec<_>) =
+            folders.iter().partition(|folder| image.topic_by_id(folder.id).is_some());
+        let backup =
+            image.topic_by_name(METADATA_TOPIC).map(|topic| format!("{prefix}ottla-backup/{}/", topic.id.0));
+        let own =
+            backup.into_iter().chain(own.iter().map(|folder| folder.path(prefix))).map(|path| (path, true));
+        let paths: Vec<_> = own.chain(other.iter().map(|folder| (folder.path(prefix), false))).collect();
+        for (path, is_own) in paths {
+            if !store.list(&path).await?.is_empty() {
+                return Ok(Some(is_own));
+            }
+        }
+        Ok(None)
+    }
+
+    /// On the broker that may claim an empty store: returns the segment that the record of the claim names.
+    ///
+    /// Kafka's record format has no type for it. So it is the deletion of a segment that never existed.
+    fn claim_record(&self) -> Option<(Arc<RemoteSegment>, PartitionIndex)> {
+        let image = self.broker.image();
+        let topic = image.topic_by_name(METADATA_TOPIC)?;
+        let index = metadata_partition((topic.id, PartitionIndex(0)), topic.partitions.len());
+        self.broker.led(topic.id, index).ok()?;
+        let partition = RemotePartition::new(METADATA_TOPIC.into(), topic.id, PartitionIndex(0));
+        Some((Arc::new(RemoteSegment::new(partition, topic.id.0, Offset::ZERO..Offset(1))), index))
+    }
+
+    async fn record_claim(&self) -> Result<(), Failure> {
+        let Some((segment, index)) = self.claim_record() else { return Ok(()) };
+        let is_empty = self
+            .broker
+            .led(segment.partition.topic_id, index)
+            .is_ok_and(|handle| handle.shared.reader().ends().log_end == Offset::ZERO);
+        if is_empty { self.record(&[segment], &[SegmentState::DeleteFinished]).await } else { Ok(()) }
+    }
+}

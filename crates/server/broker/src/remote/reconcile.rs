@@ -1,0 +1,236 @@
+//! A partition's leader compares the remote store with the catalog, the in-memory state of
+//! `__remote_log_metadata`. This adds segments that `__remote_log_metadata` has lost, replaces lost offsets with a gap
+//! at an operator's request, and deletes orphaned objects.
+//!
+//! Invariants:
+//! - `sweep` deletes a complete segment that the catalog does not list only if the whole segment is below the log
+//!   start offset, because it may be the only copy of its records. It deletes one that lacks an object only if no
+//!   offset is lost, and the segment starts below the log end. In both cases, all its objects must be older than the
+//!   orphan grace period. A segment whose manifest or indexes cannot be read is kept.
+//! - The log start offset passes missing segments only if their deletion was recorded.
+//!
+//! The `ottla` test `a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept` covers only
+//! segments that return to the catalog and an incomplete orphan.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use base::ids::Offset;
+use base::uuid::Uuid;
+use futures_util::future::try_join_all;
+use storage::remote::{
+    Manifest, ObjectKind, ObjectName, OpenTransactions, Rebuilt, RemoteSegment, StoreError, StoredObject,
+};
+
+use super::metadata_cache::SegmentState;
+use super::scrub::repeat_if_damaged;
+use super::{Context, Failure, Kind, Replica, lock};
+
+/// The number of manifests that are downloaded concurrently.
+const BATCH: usize = 32;
+/// The backoff before retrying a hole that could not be filled.
+const HOLE_RETRY_MS: i64 = 5_000;
+
+/// The objects of a segment that the catalog does not know.
+#[derive(Default)]
+pub(super) struct UnknownSegment {
+    pub(super) start: Offset,
+    objects: BTreeMap<ObjectKind, StoredObject>,
+    /// The segment that its manifest describes; `None` if an object is missing or damaged.
+    pub(super) segment: Option<Arc<RemoteSegment>>,
+    /// Why it is unusable, although it has all its objects.
+    pub(super) damage: Option<StoreError>,
+}
+
+impl Context {
+    pub(super) fn is_reconciliation_due(&self, replica: &Replica) -> bool {
+        let (now, grace_ms) = (self.now().mono, self.tiers.settings.orphan_grace_ms);
+        let has_failed =
+            lock(&self.tiers.failures).contains_key(&(replica.shared().replica(), Kind::Reconcile));
+        let must_retry = has_failed || !replica.shared().lost_offsets().is_empty();
+        let mut schedule = lock(&self.limits.reconcile_at);
+        // Leaders change often, and a listing costs money: the first sweep is at a random time within the
+        // grace period.
+        let (sweep_at, retry_at) = *schedule
+            .entry(replica.shared().replica())
+            .or_insert_with(|| (now.plus_ms(self.random_below(grace_ms as u64) as i64), now));
+        sweep_at <= now || (must_retry && retry_at <= now)
+    }
+
+    pub(super) async fn reconcile(&self, replica: &Replica) -> Result<(), Failure> {
+        let permit = self.housekeeping_permit().await;
+        let (shared, reader) = (replica.shared(), replica.shared().reader());
+        let local_start = reader.ends().local_log_start;
+        let (unknown, other_keys) = self.list_unknown(replica).await?;
+        let (remote, history, log_start) =
+            (self.remote_log(shared)?, reader.history(), reader.ends().log_start);
+        let fills_hole = |segment: &&Arc<RemoteSegment>| {
+            remote.covered_end(&history, segment.start.max(log_start))
+                < history.agrees_until(segment).min(local_start)
+        };
+        let missing: Vec<_> = unknown
+            .iter()
+            .filter_map(|unknown| unknown.segment.as_ref())
+            .filter(fills_hole)
+            .cloned()
+            .collect();
+        if !missing.is_empty() {
+            tracing::warn!(partition = %shared.name(), segments = missing.len(), "adding segments from the store that __remote_log_metadata does not list");
+            self.record(&missing, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
+        }
+        // A new leader's log start offset may be below what its predecessor has deleted.
+        let first = self
+            .listed_log(shared)?
+            .spans(&history, log_start)
+            .next()
+            .map_or(local_start, |span| span.start.min(local_start));
+        let first = first.min(self.tiers.deleted_end(shared.replica(), first));
+        replica.check_leads(&self.broker)?;
+        if first > log_start {
+            tracing::info!(partition = %shared.name(), from = %log_start, to = %first, "advancing the log start past deleted segments");
+            replica.visit(move |log, _| log.advance_log_start(first.min(log.ends().high_watermark))).await?;
+            shared.wake_all();
+        }
+        for lost in shared.lost_offsets() {
+            let request = replica.partition().skip_request_key(&self.tiers.settings.key_prefix, &lost);
+            if other_keys.contains(&request) {
+                self.skip(replica, lost, &request).await?;
+            }
+        }
+        self.wake_readers(shared.replica());
+        drop(permit);
+        self.sweep(replica, &unknown, log_start).await?;
+        let (now, grace_ms) = (self.now().mono, self.tiers.settings.orphan_grace_ms);
+        lock(&self.limits.reconcile_at)
+            .insert(shared.replica(), (now.plus_ms(grace_ms), now.plus_ms(HOLE_RETRY_MS.min(grace_ms))));
+        Ok(())
+    }
+
+    /// Stores a gap in place of lost offsets.
+    async fn skip(&self, replica: &Replica, lost: Range<Offset>, request: &str) -> Result<(), Failure> {
+        let (shared, store) = (replica.shared(), &*self.tiers.store);
+        let history = shared.reader().history();
+        let previous = match self.remote_log(shared)?.find(&history, lost.start.plus(-1)) {
+            Some(span) if lost.start > shared.reader().ends().log_start => {
+                Some(self.download_indexes(&span.segment).await?)
+            }
+            _ => None,
+        };
+        let identity = (self.broker.fresh_id(), self.now().wall);
+        let gap = Rebuilt::gap(
+            replica.partition(),
+            identity,
+            lost.clone(),
+            &history,
+            previous.as_ref(),
+            OpenTransactions::Abort,
+        );
+        self.check_owner().await?;
+        replica.check_leads(&self.broker)?;
+        gap.store(store, &self.tiers.settings).await?;
+        self.record(
+            &[Arc::new(gap.segment().clone())],
+            &[SegmentState::CopyStarted, SegmentState::CopyFinished],
+        )
+        .await?;
+        tracing::warn!(partition = %shared.name(), start = %lost.start, end = %lost.end, "consumers now skip lost offsets, as requested");
+        Ok(store.delete(request).await?)
+    }
+
+    /// Lists the partition's folder. Returns the segments that the catalog lacks, and the keys that belong to no segment.
+    pub(super) async fn list_unknown(
+        &self,
+        replica: &Replica,
+    ) -> Result<(Vec<UnknownSegment>, BTreeSet<String>), Failure> {
+        let (partition, prefix) = (replica.shared().replica(), &self.tiers.settings.key_prefix);
+        // A segment that is deleted during the listing is known before it, and one that is uploaded is known
+        // after it.
+        let mut known = BTreeSet::new();
+        let mut add_known =
+            || known.extend(lock(&self.tiers.catalog).segments(partition).map(|(segment, _)| segment.id));
+        self.catch_up_on(partition).await?;
+        add_known();
+        let objects = self.tiers.store.list(&replica.partition().folder(prefix)).await?;
+        self.catch_up_on(partition).await?;
+        add_known();
+        let (mut unknown, mut other_keys) = (BTreeMap::<Uuid, UnknownSegment>::new(), BTreeSet::new());
+        for object in objects {
+            match ObjectName::parse(prefix, &object.key) {
+                Some(name) if known.contains(&name.id) => {}
+                Some(name) => {
+                    let segment = unknown.entry(name.id).or_default();
+                    segment.start = name.start;
+                    segment.objects.insert(name.kind, object);
+                }
+                None => _ = other_keys.insert(object.key),
+            }
+        }
+        let mut unknown: Vec<UnknownSegment> = unknown.into_values().collect();
+        for batch in unknown.chunks_mut(BATCH) {
+            try_join_all(batch.iter_mut().map(|unknown| self.read_manifest(unknown)).collect::<Vec<_>>())
+                .await?;
+        }
+        Ok((unknown, other_keys))
+    }
+
+    async fn read_manifest(&self, unknown: &mut UnknownSegment) -> Result<(), StoreError> {
+        let [Some(log), Some(_), Some(StoredObject { key, .. })] =
+            ObjectKind::ALL.map(|kind| unknown.objects.get(&kind))
+        else {
+            return Ok(());
+        };
+        let unusable = |reason: String| StoreError::Unusable { key: key.clone(), reason };
+        let read = || async {
+            let segment = Manifest::parse(&self.tiers.store.get(key, None).await?).map_err(unusable)?.segment;
+            if segment.key(&self.tiers.settings.key_prefix, ObjectKind::Log) != log.key
+                || segment.size != log.size
+            {
+                return Err(unusable("it does not describe its .log object".to_owned()));
+            }
+            // The manifest's checksum is in the indexes.
+            Ok(Arc::new(self.download_indexes(&segment).await?.segment().clone()))
+        };
+        match repeat_if_damaged(read).await? {
+            Ok(segment) => unknown.segment = Some(segment),
+            Err(damage) => unknown.damage = Some(damage),
+        }
+        Ok(())
+    }
+
+    async fn sweep(
+        &self,
+        replica: &Replica,
+        unknown: &[UnknownSegment],
+        log_start: Offset,
+    ) -> Result<(), Failure> {
+        let before = self.now().wall.0.saturating_sub(self.tiers.settings.orphan_grace_ms);
+        let (is_whole, log_end) =
+            (replica.shared().lost_offsets().is_empty(), replica.shared().reader().ends().log_end);
+        let is_orphan = |UnknownSegment { start, objects, segment, damage }: &&UnknownSegment| {
+            segment
+                .as_ref()
+                .map_or(damage.is_none() && is_whole && *start < log_end, |segment| segment.end <= log_start)
+                && objects.values().all(|object| object.modified.0 < before)
+        };
+        let orphans: Vec<_> = unknown.iter().filter(is_orphan).collect();
+        // A deposed leader does not know its successor's uploads, and the store's clock may make them look
+        // old.
+        if orphans.is_empty() || !self.has_current_metadata().await {
+            return Ok(());
+        }
+        replica.check_leads(&self.broker)?;
+        let (partition, prefix) = (replica.shared().replica(), &self.tiers.settings.key_prefix);
+        self.catch_up_on(partition).await?;
+        let known: BTreeSet<_> =
+            lock(&self.tiers.catalog).segments(partition).map(|(segment, _)| segment.id).collect();
+        for object in orphans.into_iter().flat_map(|orphan| orphan.objects.values().rev()) {
+            if ObjectName::parse(prefix, &object.key).is_some_and(|name| !known.contains(&name.id)) {
+                self.check_owner().await?;
+                tracing::info!(key = object.key, "deleting an object that no segment owns");
+                self.tiers.store.delete(&object.key).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,90 @@
+//! Applies retention to a tiered replica.
+//!
+//! Invariant: local retention deletes a segment only after this broker has just read its copy's manifest, indexes and
+//! last byte from the store. `__remote_log_metadata` alone is not enough: the store may be unmounted or rolled back.
+//! Checked by the `ottla` test `a_store_that_lost_objects_gets_them_again_from_the_local_log`.
+
+use base::ids::Offset;
+use storage::remote::{ObjectKind, RemoteSegment, StoreError};
+
+use super::{Activity, Context, Failure, Kind, Replica};
+
+impl Context {
+    /// Applies total retention, which needs no store, and starts local retention if it is due.
+    pub(super) async fn apply_retention(&self, replica: &Replica) -> Result<(), Failure> {
+        self.apply_retention_below(replica, Offset::ZERO).await?;
+        if self.expired_end(replica)?.is_none() {
+            self.tiers.record_outcome(replica.shared(), Kind::DeleteLocal, &Ok(()));
+            return Ok(());
+        }
+        let replica = replica.clone();
+        self.tiers.spawn_once(
+            Activity::Of(replica.shared().replica(), Kind::DeleteLocal),
+            move |context| async move {
+                let deleted = context.delete_local_segments(&replica).await;
+                context.tiers.record_outcome(replica.shared(), Kind::DeleteLocal, &deleted);
+            },
+        );
+        Ok(())
+    }
+
+    /// Returns the offset below which local retention deletes, if that removes a segment.
+    fn expired_end(&self, replica: &Replica) -> Result<Option<Offset>, Failure> {
+        let (reader, remote) = (replica.shared().reader(), self.remote_log(replica.shared())?);
+        let end =
+            reader.local_retention_end(&remote, self.now()).map_err(|error| replica.local_failure(error))?;
+        Ok(Some(end).filter(|end| *end > reader.ends().local_log_start))
+    }
+
+    async fn delete_local_segments(&self, replica: &Replica) -> Result<(), Failure> {
+        let reader = replica.shared().reader();
+        while let Some(end) = self.expired_end(replica)? {
+            self.check_owner().await?;
+            let (remote, history, from) =
+                (self.remote_log(replica.shared())?, reader.history(), reader.ends().local_log_start);
+            let spans: Vec<_> = remote.spans(&history, from).take_while(|span| span.start < end).collect();
+            for span in spans {
+                self.confirm(&span.segment).await.inspect_err(|_| self.tiers.suspect(&span.segment, None))?;
+                self.check_owner().await?;
+                self.apply_retention_below(replica, span.end.min(end)).await?;
+            }
+            if reader.ends().local_log_start == from {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn confirm(&self, segment: &RemoteSegment) -> Result<(), StoreError> {
+        let _permit = self.housekeeping_permit().await;
+        self.download_indexes(segment).await?;
+        let key = segment.key(&self.tiers.settings.key_prefix, ObjectKind::Log);
+        match segment.size.checked_sub(1) {
+            Some(last) if self.tiers.store.get(&key, Some(last..segment.size)).await?.is_empty() => {
+                Err(StoreError::Unusable { key, reason: "it is truncated".to_owned() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn apply_retention_below(&self, replica: &Replica, confirmed_end: Offset) -> Result<(), Failure> {
+        let (remote, shared) = (self.remote_log(replica.shared())?, replica.handle.shared.clone());
+        let is_due =
+            shared.reader().is_tiered_retention_due_below(&remote, shared.leads(), confirmed_end, self.now());
+        if shared.log_end_check.is_pending() && shared.leads()
+            || !is_due.map_err(|error| replica.local_failure(error))?
+        {
+            return Ok(());
+        }
+        let log_start = shared.reader().ends().log_start;
+        replica
+            .visit(move |log, now| {
+                log.apply_tiered_retention_below(&remote, shared.leads(), confirmed_end, now)
+            })
+            .await?;
+        if replica.shared().reader().ends().log_start != log_start {
+            replica.shared().wake_all();
+        }
+        Ok(())
+    }
+}

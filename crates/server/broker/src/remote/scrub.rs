@@ -1,0 +1,237 @@
+//! The scrub of the store, and the repair of one tier from the other.
+//!
+//! ```text
+//!  a listing, a sampled chunk, a failed read ─► examine ─┬─ indexes or manifest ─► rebuilt from the .log object
+//!                                                        └─ .log ─► damaged ─► uploaded again, or reported as lost
+//!  a corrupt local batch ─► patched from the store
+//! ```
+//! A damaged segment counts as not uploaded. So local retention keeps its records, and the leader uploads them again.
+//! Its objects are deleted only once another segment has its offsets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::ids::Offset;
+use base::uuid::Uuid;
+use storage::remote::{ObjectKind, Rebuilt, RemoteLog, RemoteSegment, Span, StoreError};
+use storage::scrub::Patched;
+
+use super::{Context, Failure, Replica, TieredStorage, lock};
+use crate::partition::TopicIdPartition;
+use crate::repair_state::Repair;
+
+/// A listing costs money, so the store is scrubbed less often than `ottla.scrub.interval.ms` by this factor.
+const INTERVAL_FACTOR: i64 = 10;
+/// A download may be corrupt although the object is intact. So many must fail in a row.
+pub(super) const ATTEMPTS: usize = 3;
+/// The largest damaged range of a local segment that is patched.
+const PATCH_BYTES: u64 = 64 << 20;
+
+/// A segment to examine.
+#[derive(Clone, Default)]
+pub(super) struct Suspect {
+    /// The chunk that could not be read.
+    chunk: Option<u32>,
+    /// What is wrong with it; `None` until that is confirmed.
+    damage: Option<String>,
+}
+
+/// The suspect segments of a partition, by id.
+pub(super) type Suspects = BTreeMap<Uuid, Suspect>;
+
+impl TieredStorage {
+    /// Asks the next round to examine a segment.
+    pub(super) fn suspect(&self, segment: &RemoteSegment, chunk: Option<u32>) {
+        let mut all = lock(&self.suspects);
+        let suspect = all
+            .entry((segment.partition.topic_id, segment.partition.index))
+            .or_default()
+            .entry(segment.id)
+            .or_default();
+        suspect.chunk = suspect.chunk.or(chunk);
+    }
+
+    /// Returns what is wrong with a segment.
+    pub(super) fn damage_of(&self, segment: &RemoteSegment) -> Option<String> {
+        lock(&self.suspects)
+            .get(&(segment.partition.topic_id, segment.partition.index))?
+            .get(&segment.id)?
+            .damage
+            .clone()
+    }
+
+    /// Like [`TieredStorage::remote_log`], without the damaged segments.
+    pub(super) fn intact_log(&self, partition: TopicIdPartition) -> Option<Arc<RemoteLog>> {
+        let listed = self.remote_log(partition)?;
+        if lock(&self.suspects).get(&partition).is_none_or(Suspects::is_empty) {
+            return Some(listed);
+        }
+        let mut intact = RemoteLog::clone(&listed);
+        listed
+            .after(Offset::ZERO)
+            .filter(|segment| self.damage_of(segment).is_some())
+            .for_each(|segment| intact.remove(segment));
+        Some(Arc::new(intact))
+    }
+}
+
+impl Context {
+    /// Returns whether the leader's regular pass is due, and schedules the next one.
+    pub(super) fn take_scrub_turn(&self, replica: &Replica) -> bool {
+        let (config, now) = (self.broker.config(), self.now().mono);
+        if config.ottla_scrub_bytes_per_second == 0 || !replica.shared().leads() {
+            return false;
+        }
+        let interval_ms = config.ottla_scrub_interval_ms.saturating_mul(INTERVAL_FACTOR);
+        let mut schedule = lock(&self.limits.scrub_at);
+        let at = schedule
+            .entry(replica.shared().replica())
+            .or_insert_with(|| now.plus_ms(self.random_below(interval_ms as u64) as i64));
+        let is_due = *at <= now;
+        *at = if is_due { now.plus_ms(interval_ms) } else { now.plus_ms(interval_ms).min(*at) };
+        is_due
+    }
+
+    pub(super) fn has_suspects(&self, replica: &Replica) -> bool {
+        lock(&self.tiers.suspects)
+            .get(&replica.shared().replica())
+            .is_some_and(|suspects| !suspects.is_empty())
+    }
+
+    /// Compares the partition's segments with a listing, and downloads the suspect ones and a sample.
+    pub(super) async fn scrub(&self, replica: &Replica) -> Result<(), Failure> {
+        let _permit = self.housekeeping_permit().await;
+        self.check_owner().await?;
+        let (shared, prefix) = (replica.shared(), &self.tiers.settings.key_prefix);
+        let (history, log_start) = (shared.reader().history(), shared.reader().ends().log_start);
+        let listed = self.listed_log(shared)?;
+        let is_needed =
+            |segment: &&Arc<RemoteSegment>| history.agrees_until(segment) > segment.start.max(log_start);
+        let segments: Vec<_> = listed.after(log_start).filter(is_needed).cloned().collect();
+        let objects = self.tiers.store.list(&replica.partition().folder(prefix)).await?;
+        let sizes: BTreeMap<_, _> = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
+        let suspects = lock(&self.tiers.suspects).get(&shared.replica()).cloned().unwrap_or_default();
+        let (sample, mut found) = (self.random_below(segments.len() as u64) as usize, Suspects::new());
+        for (place, segment) in segments.iter().enumerate() {
+            let [log, indexes, manifest] = ObjectKind::ALL.map(|kind| segment.key(prefix, kind));
+            let suspect = suspects.get(&segment.id);
+            let is_described = sizes.contains_key(indexes.as_str()) && sizes.contains_key(manifest.as_str());
+            let (damage, chunk) = match sizes.get(log.as_str()) {
+                None => (Some(StoreError::NotFound(log)), None),
+                Some(size) if *size != segment.size => (
+                    Some(StoreError::Unusable {
+                        key: log,
+                        reason: format!("it has {size} of {} bytes", segment.size),
+                    }),
+                    None,
+                ),
+                Some(_) if is_described && suspect.is_none() && place != sample => continue,
+                Some(_) => self.examine(replica, segment, suspect.and_then(|suspect| suspect.chunk)).await?,
+            };
+            found.extend(
+                damage.map(|damage| (segment.id, Suspect { chunk, damage: Some(damage.to_string()) })),
+            );
+        }
+        // Retention may have deleted a segment since the list was made.
+        let current = self.listed_log(shared)?;
+        let damaged = current
+            .after(shared.reader().ends().log_start)
+            .filter_map(|segment| Some((segment, found.remove(&segment.id)?)));
+        let mut all = lock(&self.tiers.suspects);
+        let known = all.entry(shared.replica()).or_default();
+        known.retain(|id, _| !suspects.contains_key(id));
+        for (segment, suspect) in damaged {
+            if suspects.get(&segment.id).is_none_or(|before| before.damage.is_none()) {
+                tracing::error!(partition = %shared.name(), start = %segment.start, end = %segment.end, reason = suspect.damage, "a segment in the store is damaged");
+            }
+            known.insert(segment.id, suspect);
+        }
+        Ok(())
+    }
+
+    /// Downloads a segment's indexes and one chunk, and rebuilds damaged indexes. Returns the damage that remains, and
+    /// its chunk.
+    async fn examine(
+        &self,
+        replica: &Replica,
+        segment: &Arc<RemoteSegment>,
+        chunk: Option<u32>,
+    ) -> Result<(Option<StoreError>, Option<u32>), Failure> {
+        let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
+        let indexes = match repeat_if_damaged(|| self.download_indexes(segment)).await? {
+            Ok(indexes) => indexes,
+            Err(damage) => return Ok((self.rebuild(replica, segment, damage).await?.err(), None)),
+        };
+        if segment.size == 0 {
+            return Ok((None, None));
+        }
+        let chunk = chunk.filter(|chunk| *chunk < indexes.chunk_count());
+        let chunk = chunk.unwrap_or_else(|| self.random_below(indexes.chunk_count().into()) as u32);
+        Ok((repeat_if_damaged(|| indexes.download_chunk(store, prefix, chunk)).await?.err(), Some(chunk)))
+    }
+
+    /// Writes a segment's indexes and manifest again. The inner error is why that is impossible.
+    async fn rebuild(
+        &self,
+        replica: &Replica,
+        segment: &RemoteSegment,
+        damage: StoreError,
+    ) -> Result<Result<(), StoreError>, Failure> {
+        let (shared, store, settings) = (replica.shared(), &*self.tiers.store, &self.tiers.settings);
+        let (history, log_start) = (shared.reader().history(), shared.reader().ends().log_start);
+        let is_usable = |span: &Span| span.end == span.segment.end && span.end < segment.end;
+        let previous = self.remote_log(shared)?.find(&history, segment.start.plus(-1)).filter(is_usable);
+        let previous = match &previous {
+            Some(span) => repeat_if_damaged(|| self.download_indexes(&span.segment)).await?.ok(),
+            None => None,
+        };
+        if (previous.is_none() && segment.start > log_start) || history.agrees_until(segment) < segment.end {
+            return Ok(Err(damage));
+        }
+        let read = || Rebuilt::from_log(store, settings, segment.clone(), previous.as_ref(), Some(&history));
+        let rebuilt = match repeat_if_damaged(read).await? {
+            Ok(rebuilt) => rebuilt,
+            Err(damage) => return Ok(Err(damage)),
+        };
+        self.check_owner().await?;
+        rebuilt.store(store, settings).await?;
+        lock(&self.tiers.cache).remove_segment(segment.id);
+        tracing::warn!(partition = %shared.name(), start = %segment.start, "rebuilt the indexes and the manifest of a segment, because {damage}");
+        Ok(Ok(()))
+    }
+
+    /// Overwrites the corrupt local batches at `offset` with their copy in the store, if it has one.
+    pub(super) async fn repair_local(&self, replica: &Replica, offset: Offset) -> Result<(), Failure> {
+        let shared = replica.handle.shared.clone();
+        let Some(span) = self.remote_log(&shared)?.find(&shared.reader().history(), offset) else {
+            return Ok(());
+        };
+        let _permit = self.housekeeping_permit().await;
+        let (indexes, prefix) =
+            (self.download_indexes(&span.segment).await?, &self.tiers.settings.key_prefix);
+        let copy = indexes.download_from(&*self.tiers.store, prefix, offset, PATCH_BYTES).await?;
+        let patch = move |log: &mut storage::log::Log, _| {
+            if log.patch(offset, &copy)? == Patched::Repaired
+                && shared.advance_repair(Repair::Corrupt(offset), Repair::Intact)
+            {
+                tracing::info!(partition = %shared.name(), %offset, "the corrupt batch is repaired from the store");
+            }
+            Ok(())
+        };
+        replica.visit(patch).await
+    }
+}
+
+/// Repeats a download that finds an object missing or corrupt. The outer error is a failure of the store.
+pub(super) async fn repeat_if_damaged<T, F: Future<Output = Result<T, StoreError>>>(
+    download: impl Fn() -> F,
+) -> Result<Result<T, StoreError>, StoreError> {
+    let mut attempts = 1..ATTEMPTS;
+    loop {
+        match download().await {
+            Err(failure @ StoreError::Failed(_)) => return Err(failure),
+            Err(_) if attempts.next().is_some() => {}
+            result => return Ok(result),
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The record of which cluster may change a store.
+//!
+//! ```text
+//! <key.prefix>ottla-owner/<generation, 20 digits>   {"format": 1, "cluster_id": …, "topics": […], "directories": […]}
+//! <key.prefix>ottla-owner/heartbeat                 {"format": 1, "time": …, "interval_ms": …}
+//! ```
+//! The highest generation names the owner. A generation is created by a conditional write and never changed,
+//! so of two clusters that claim it, one succeeds.
+//!
+//! A cluster id does not identify a cluster, because operators reuse it for a restored one. So a marker also
+//! lists random ids that no other cluster has: those of some internal topics, and of the log directories.
+
+use std::collections::BTreeSet;
+
+use base::time::WallTime;
+use base::uuid::Uuid;
+use serde_json::{Value, json};
+
+use super::small_object;
+use super::store::{RemoteStore, StoreError};
+
+/// The folder of the markers, after the key prefix.
+const FOLDER: &str = "ottla-owner/";
+
+/// The ids by which a cluster is recognized.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Owner {
+    /// The cluster id.
+    pub cluster_id: String,
+    /// The ids of its topics among [`Owner::TOPICS`].
+    pub topics: BTreeSet<Uuid>,
+    /// The ids of its brokers' log directories.
+    pub directories: BTreeSet<Uuid>,
+}
+
+/// The owner's latest sign of life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Heartbeat {
+    /// When it was written, by the writer's clock.
+    pub time: WallTime,
+    /// The time until the next one.
+    pub interval_ms: i64,
+}
+
+impl Owner {
+    /// The topic in which a restore lists its finished steps.
+    pub const RESTORE_TOPIC: &str = "__ottla_restore";
+    /// The topics whose ids identify a cluster. A restore copies neither.
+    pub const TOPICS: [&str; 2] = [base::config::remote::METADATA_TOPIC, Self::RESTORE_TOPIC];
+
+    /// A cluster with these ids.
+    pub fn new(cluster_id: String, topics: BTreeSet<Uuid>, directories: BTreeSet<Uuid>) -> Self {
+        Self { cluster_id, topics, directories }
+    }
+
+    /// Returns whether both have one of their identifying topics in common.
+    pub fn shares_topic(&self, other: &Self) -> bool {
+        self.cluster_id == other.cluster_id && !self.topics.is_disjoint(&other.topics)
+    }
+
+    /// Returns whether both have a log directory in common.
+    pub fn shares_directory(&self, other: &Self) -> bool {
+        self.cluster_id == other.cluster_id && !self.directories.is_disjoint(&other.directories)
+    }
+
+    /// Returns the generations in the store, in ascending order.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn generations(store: &dyn RemoteStore, prefix: &str) -> Result<Vec<u64>, StoreError> {
+        let folder = format!("{prefix}{FOLDER}");
+        let objects = store.list(&folder).await?;
+        let generations: BTreeSet<u64> =
+            objects.iter().filter_map(|object| object.key.strip_prefix(&folder)?.parse().ok()).collect();
+        Ok(generations.into_iter().collect())
+    }
+
+    /// Returns the highest generation and its owner; `None` for a store without a marker.
+    ///
+    /// # Errors
+    /// The store failed, or the marker is unusable.
+    pub async fn current(store: &dyn RemoteStore, prefix: &str) -> Result<Option<(u64, Self)>, StoreError> {
+        let Some(generation) = Self::generations(store, prefix).await?.pop() else { return Ok(None) };
+        Ok(Some((generation, Self::read(store, prefix, generation).await?)))
+    }
+
+    /// Reads one generation.
+    ///
+    /// # Errors
+    /// The store failed, or the marker is missing or unusable.
+    pub async fn read(store: &dyn RemoteStore, prefix: &str, generation: u64) -> Result<Self, StoreError> {
+        let ids = |list: &Value| -> Option<BTreeSet<Uuid>> {
+            list.as_array()?.iter().map(|id| id.as_str()?.parse().ok()).collect()
+        };
+        small_object::read(store, key(prefix, generation), |marker| {
+            let cluster_id = marker["cluster_id"].as_str()?.to_owned();
+            Some(Self::new(cluster_id, ids(&marker["topics"])?, ids(&marker["directories"])?))
+        })
+        .await
+    }
+
+    /// Writes the generation after `previous`. Returns false if that exists, also from an earlier attempt.
+    ///
+    /// # Errors
+    /// The store failed, or has no conditional writes.
+    pub async fn claim(
+        &self,
+        store: &dyn RemoteStore,
+        prefix: &str,
+        previous: Option<u64>,
+    ) -> Result<bool, StoreError> {
+        let texts = |ids: &BTreeSet<Uuid>| ids.iter().map(Uuid::to_string).collect::<Vec<_>>();
+        let marker = json!({
+            "cluster_id": self.cluster_id, "topics": texts(&self.topics), "directories": texts(&self.directories),
+        });
+        let generation = previous.unwrap_or(0).saturating_add(1);
+        store.put_if_absent(&key(prefix, generation), small_object::encode(marker)).await
+    }
+}
+
+fn key(prefix: &str, generation: u64) -> String {
+    format!("{prefix}{FOLDER}{generation:020}")
+}
+
+impl Heartbeat {
+    /// A heartbeat.
+    pub fn new(time: WallTime, interval_ms: i64) -> Self {
+        Self { time, interval_ms }
+    }
+
+    /// Returns `None` if no owner has written one.
+    ///
+    /// # Errors
+    /// The store failed, or the object is unusable.
+    pub async fn read(store: &dyn RemoteStore, prefix: &str) -> Result<Option<Self>, StoreError> {
+        let parse =
+            |beat: &Value| Some(Self::new(WallTime(beat["time"].as_i64()?), beat["interval_ms"].as_i64()?));
+        small_object::optional(small_object::read(store, format!("{prefix}{FOLDER}heartbeat"), parse).await)
+    }
+
+    /// Replaces the previous one.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn write(&self, store: &dyn RemoteStore, prefix: &str) -> Result<(), StoreError> {
+        let beat = json!({"time": self.time.0, "interval_ms": self.interval_ms});
+        store.put(&format!("{prefix}{FOLDER}heartbeat"), small_object::encode(beat)).await
+    }
+}
