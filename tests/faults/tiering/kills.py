@@ -6,7 +6,7 @@ import time
 from json import loads
 from pathlib import Path
 
-from cluster import BROKERS, Wrong, program, run
+from cluster import BROKERS, Wrong, program
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from operations import Nodes
 from rig import CHANCE, JAVA, create, kill_node, main, three_nodes, tool, until
@@ -173,7 +173,10 @@ def test(home: Path, kills: int = 20) -> str:
             shutil.rmtree(home / str(node))
         with three_nodes(home, NODE_SETTINGS) as nodes:
             nodes.await_healthy()
-            print(run(program(), "restore", f"{home}/1.properties", "--yes", "--bootstrap-server", nodes.servers, seconds=600))
+            command = [program(), "restore", f"{home}/1.properties", "--yes", "--bootstrap-server", nodes.servers]
+            # The status is 3 if records were not uploaded yet.
+            if (status := subprocess.run(command, check=False, timeout=600).returncode) not in (0, 3):
+                raise Wrong(f"the restore ended with status {status}")
             if sorted(read_librdkafka(nodes.servers, -1, "read_uncommitted")) != uploaded:
                 raise Wrong("the restored records differ from the uploaded ones")
             check("Java after the restore", read_java(nodes.servers, -1), set(), writer)

@@ -115,6 +115,11 @@ fn tiered_storage() {
 }
 
 #[test]
+fn runbooks_for_the_store() {
+    check(include_str!("../../../../docs/runbooks-store.md"));
+}
+
+#[test]
 fn queues() {
     check(include_str!("../../../../docs/queues.md"));
 }

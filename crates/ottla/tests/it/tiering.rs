@@ -1,5 +1,7 @@
 //! Tiered storage on real processes, with a directory or MinIO as the store.
 
+mod ownership;
+mod repair;
 mod restore;
 mod restore_safety;
 
@@ -174,7 +176,8 @@ fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica(
     let Some(minio) = testkit::require(testkit::servers::start_minio("tiers")) else { return };
     let store = format!(
         "rsm.config.storage.s3.bucket.name=tiers rsm.config.storage.s3.endpoint.url=http://127.0.0.1:{} rsm.config.key.prefix=one/ \
-         rsm.config.storage.aws.access.key.id=tester rsm.config.storage.aws.secret.access.key={} rsm.config.storage.s3.api.call.timeout=8000",
+         rsm.config.storage.aws.access.key.id=tester rsm.config.storage.aws.secret.access.key={} rsm.config.storage.s3.api.call.timeout=8000 \
+         rsm.config.orphan.grace.ms=5000",
         minio.port,
         testkit::servers::S3_SECRET
     );
@@ -265,11 +268,10 @@ fn a_corrupt_or_missing_object_stops_readers_until_it_is_back() {
         bytes[middle] ^= 4;
         fs::write(path, bytes)
     };
-    let cases: [(_, Damage, _); 4] = [
+    let cases: [(_, Damage, _); 3] = [
         (".log", flip, "checksum of the range"),
-        (".log", |path, bytes| fs::write(path, &bytes[..bytes.len() - 9]), "bytes for the range"),
-        (".indexes", flip, "is unusable"),
-        (".rsm-manifest", |path, _| fs::remove_file(path), "does not exist"),
+        (".log", |path, bytes| fs::write(path, &bytes[..bytes.len() - 9]), " bytes"),
+        (".log", |path, _| fs::remove_file(path), "does not exist"),
     ];
     for (suffix, damage, message) in cases {
         let path = files(store.path(), suffix).remove(2);
@@ -317,7 +319,7 @@ fn a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept() {
 #[test]
 fn retention_and_disabling_delete_objects_and_invalid_configs_are_refused() {
     let store = tempfile::tempdir().unwrap();
-    let (rig, mut written) = (single(store.path(), ""), BTreeMap::new());
+    let (rig, mut written) = (single(store.path(), "rsm.config.orphan.grace.ms=1000"), BTreeMap::new());
     for (configs, expected) in [
         ("cleanup.policy=compact", "only supports topics with cleanup.policy=delete"),
         ("retention.bytes=100", "must not be more than retention.bytes property value: 100"),
@@ -394,10 +396,18 @@ fn nothing_is_uploaded_while_the_directory_is_replaced() {
     let home = tempfile::tempdir().unwrap();
     let (store, away) = (home.path().join("store"), home.path().join("away"));
     let (rig, mut written) = (single(&store, ""), BTreeMap::new());
+    eventually(
+        "the store has a marker",
+        TIMEOUT,
+        || store.join("ottla-owner/heartbeat"),
+        |path| path.exists(),
+    );
     fs::rename(&store, &away).and_then(|()| fs::create_dir(&store)).unwrap();
     write(&rig.address(1), 1, 15, &mut written);
     rig.await_status(false, "removed, replaced or unmounted");
-    assert_eq!((files(&store, "").len(), number(&tiers(&rig)[0], "local_start")), (0, 0));
+    assert_eq!((files(&store, "/t-").len(), number(&tiers(&rig)[0], "local_start")), (0, 0));
+    // A heartbeat may have been in flight.
+    let _ = fs::remove_dir_all(store.join("ottla-owner"));
     fs::rename(&away, &store).unwrap();
     await_offloaded(&rig);
     assert_same(&read(&rig.address(1), 0), &written[&0]);

@@ -3,7 +3,7 @@
 use testkit::eventually;
 
 use super::*;
-use crate::operations::rig::ottla;
+use crate::operations::rig::program;
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer super.users=User:ANONYMOUS";
 
@@ -11,8 +11,20 @@ fn cluster(store: &Path) -> Rig {
     Rig::new(1, 3, &format!("{SETTINGS} {AUTHORIZER} rsm.config.storage.root={} ottla.backup.interval.ms=300 min.insync.replicas=2", store.display())).started()
 }
 
+/// Returns the exit code and the output.
+pub(super) fn restore_code(rig: &Rig, flags: &str) -> (i32, String) {
+    let line = format!("restore {} {flags} -b {}", rig.file(1), rig.address(1));
+    let output = std::process::Command::new(program()).args(line.split_whitespace()).output().unwrap();
+    (
+        output.status.code().unwrap(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
+}
+
+/// Returns whether all that the store has was restored, and the output.
 pub(super) fn restore(rig: &Rig, flags: &str) -> (bool, String) {
-    ottla(&format!("restore {} {flags} -b {}", rig.file(1), rig.address(1)))
+    let (code, output) = restore_code(rig, flags);
+    (matches!(code, 0 | 3), output)
 }
 
 pub(super) fn put(address: &str, topic: &str, records: impl IntoIterator<Item = (String, String)>) {
@@ -102,6 +114,9 @@ fn every_uploaded_record_returns_at_its_offset_with_configs_acls_and_groups() {
         .filter(|row| row["leads"] == true)
         .map(|row| number(row, "uploaded_end"))
         .collect();
+    let ends = old.tool("kafka-get-offsets --topic t");
+    let former_ends: Vec<i64> =
+        ends.lines().map(|line| line.rsplit(':').next().unwrap().parse().unwrap()).collect();
     let (records, schemas) = ([all(&address, "t", 0), all(&address, "t", 1)], all(&address, "_schemas", 0));
     await_backup(store.path());
     drop(old);
@@ -116,8 +131,8 @@ fn every_uploaded_record_returns_at_its_offset_with_configs_acls_and_groups() {
         "{output}"
     );
     for _ in 0..2 {
-        let (is_done, output) = restore(&new, "--yes -o json");
-        assert!(is_done, "{output}");
+        let (code, output) = restore_code(&new, "--yes -o json");
+        assert!(code == 3 && output.contains("offsets are not in the store"), "{output}");
         let report: Value = serde_json::Deserializer::from_str(&output).into_iter().next().unwrap().unwrap();
         let of_t: Vec<_> = report["partitions"]
             .as_array()
@@ -127,6 +142,12 @@ fn every_uploaded_record_returns_at_its_offset_with_configs_acls_and_groups() {
             .map(|row| (number(row, "start"), number(row, "end")))
             .collect();
         assert_eq!(of_t, [(0, uploaded[0]), (3, uploaded[1])]);
+        let rows = report["partitions"].as_array().unwrap().iter().filter(|row| row["topic"] == "t");
+        assert_eq!(
+            rows.map(|row| number(row, "next")).collect::<Vec<_>>(),
+            former_ends,
+            "no offset is used twice"
+        );
     }
     let committed = |partition: i32| {
         written[&partition]
@@ -168,12 +189,7 @@ fn every_uploaded_record_returns_at_its_offset_with_configs_acls_and_groups() {
         rows
     };
     assert_eq!(offsets("billing"), ["_schemas 0 12", "t 0 7", "t 1 7"]);
-    let ends: Vec<String> = tiers(&new)
-        .iter()
-        .filter(|row| row["leads"] == true)
-        .map(|row| format!("t {} {}", row["partition"], row["log_end"]))
-        .collect();
-    assert_eq!(offsets("live"), ends);
+    assert_eq!(offsets("live"), [0, 1].map(|index| format!("t {index} {}", former_ends[index])));
 
     // The restored topic accepts records, also after a failover, and a second restore loses none of the old
     // ones.

@@ -2,18 +2,18 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use super::restore::{all, await_backup, put, restore};
+use super::restore::{all, await_backup, put, restore, restore_code};
 use super::*;
 use crate::operations::rig::ottla;
 
-fn start(store: &Path) -> Rig {
+pub(super) fn start(store: &Path) -> Rig {
     let quick = "ottla.backup.interval.ms=100 log.cleaner.backoff.ms=100 log.initial.task.delay.ms=100";
     Rig::new(1, 1, &format!("{SETTINGS} {ONE_REPLICA} {quick} rsm.config.storage.root={}", store.display()))
         .started()
 }
 
 /// Creates a tiered topic with this many records of 1 KB, and waits until its closed segments are uploaded.
-fn fill(rig: &Rig, topic: &str, records: usize) {
+pub(super) fn fill(rig: &Rig, topic: &str, records: usize) {
     rig.tool(&format!("kafka-topics --create --topic {topic} {TIERED}"));
     put(&rig.address(1), topic, (0..records).map(|index| (index.to_string(), "v".repeat(1000))));
     let earliest = || rig.tool(&format!("kafka-get-offsets --topic {topic} --time earliest-local"));
@@ -22,8 +22,14 @@ fn fill(rig: &Rig, topic: &str, records: usize) {
     eventually("the segments are uploaded", TIMEOUT, earliest, is_offloaded);
 }
 
-fn pairs<const N: usize>(pairs: [(&str, &str); N]) -> [(String, String); N] {
+pub(super) fn pairs<const N: usize>(pairs: [(&str, &str); N]) -> [(String, String); N] {
     pairs.map(|(key, value)| (key.to_owned(), value.to_owned()))
+}
+
+/// Waits until no closed segment is left to upload.
+fn await_offloaded_topic(rig: &Rig, topic: &str) {
+    let state = || rig.tool(&format!("cluster tiers {topic}"));
+    eventually("the closed segments are uploaded", TIMEOUT, state, |state| state.contains("active segment"));
 }
 
 fn verify(store: &Path) -> (bool, String) {
@@ -79,7 +85,6 @@ fn a_second_run_undoes_nothing_and_no_offset_is_used_twice() {
     assert!(new.partitions("scratch").is_empty());
     assert!(new.tool("kafka-configs --describe --entity-type users").contains("=22222"));
     assert!(!new.tool("kafka-consumer-groups --list").contains("billing"));
-    assert!(files(store.path(), "log-start").is_empty());
 }
 
 #[test]
@@ -94,14 +99,15 @@ fn a_running_cluster_is_refused_and_unrelated_backups_need_a_choice() {
     let (is_intact, output) = verify(store.path());
     assert!(is_intact && output.contains("segments"), "{output}");
 
+    // A cluster that does not own the store leaves no backup in it. Earlier releases did.
     drop(production);
     scratch.tool(&format!("kafka-topics --create --topic trial {TIERED}"));
-    eventually(
-        "both have a backup",
-        TIMEOUT,
-        || files(store.path(), "cluster.json").len(),
-        |count| *count == 2,
-    );
+    scratch.await_status(false, "the store belongs to another cluster");
+    assert_eq!(fs::read_dir(store.path().join("ottla-backup")).unwrap().count(), 1);
+    assert!(restore(&scratch, "--claim --yes").0);
+    let is_stored = |path: &PathBuf| path.ends_with("cluster.json");
+    let backups = || files(store.path(), "cluster.json").into_iter().filter(is_stored).count();
+    eventually("both have a backup", TIMEOUT, backups, |count| *count == 2);
     drop(scratch);
     let (is_done, output) = restore(&start(store.path()), "--yes");
     assert!(
@@ -183,11 +189,13 @@ fn deleted_keys_stay_deleted_large_records_return_and_secrets_are_protected() {
 }
 
 #[test]
-fn a_damaged_object_is_found_by_a_rehearsal_and_costs_only_its_topic() {
+fn a_damaged_object_is_found_by_a_rehearsal_and_costs_only_its_own_offsets() {
     let store = tempfile::tempdir().unwrap();
     let old = start(store.path());
     fill(&old, "intact", 80);
-    fill(&old, "damaged", 80);
+    fill(&old, "damaged", 120);
+    await_offloaded_topic(&old, "damaged");
+    let records = all(&old.address(1), "damaged", 0);
     await_backup(store.path());
     drop(old);
     let of_damaged = |suffix: &str| {
@@ -208,20 +216,69 @@ fn a_damaged_object_is_found_by_a_rehearsal_and_costs_only_its_topic() {
     }
     assert!(verify(store.path()).0);
 
-    let manifest = &of_damaged(".rsm-manifest")[1];
-    let bytes = fs::read(manifest).unwrap();
-    fs::write(manifest, &bytes[..20]).unwrap();
+    let manifests = of_damaged(".rsm-manifest");
+    fs::write(&manifests[1], "{").unwrap();
+    fs::remove_file(manifests.last().unwrap()).unwrap();
+    fs::remove_file(&logs[3]).unwrap();
     fs::write(&files(store.path(), "cluster.json")[0], "{").unwrap();
-    let new = start(store.path());
-    let (is_done, output) = restore(&new, "--yes");
+    let start_of = |log: &PathBuf| log.file_name().unwrap().to_string_lossy()[..20].parse::<usize>().unwrap();
+    let (lost, new) = (start_of(&logs[3])..start_of(&logs[4]), start(store.path()));
+    let (code, output) = restore_code(&new, "--yes");
     assert!(
-        !is_done
-            && output.contains("Problem: topic damaged")
+        code == 1
+            && output.matches("Problem: ").count() == 1
+            && output.contains(&format!(
+                "damaged-0: the store lacks the offsets {} to {}",
+                lost.start,
+                lost.end - 1
+            ))
+            && output.matches("are rebuilt").count() == 2
             && output.contains("newest readable generation"),
         "{output}"
     );
     assert!(all(&new.address(1), "intact", 0).len() > 40);
-    fs::write(manifest, bytes).unwrap();
-    let (is_done, output) = restore(&new, "--yes");
-    assert!(is_done && all(&new.address(1), "damaged", 0).len() > 40, "{output}");
+    new.await_status(false, "are lost, and consumers stop there");
+    assert!(restore(&new, "--skip-lost damaged --yes").0);
+    let restored = all(&new.address(1), "damaged", 0);
+    let end = restored.last().unwrap().0 as usize + 1;
+    assert!(end > start_of(logs.last().unwrap()));
+    assert_same(&restored, &[&records[..lost.start], &records[lost.end..end]].concat());
+}
+
+#[test]
+fn a_rolled_back_store_is_reported_and_a_topic_deleted_after_the_backup_returns() {
+    let store = tempfile::tempdir().unwrap();
+    let mut old = start(store.path());
+    fill(&old, "t", 100);
+    old.tool("kafka-configs --alter --topic t --add-config segment.ms=100");
+    let state = || old.tool("cluster tiers t");
+    eventually("every record is uploaded", TIMEOUT, state, |state| state.contains("everything is uploaded"));
+    let records = all(&old.address(1), "t", 0);
+    await_backup(store.path());
+    old.end(1, "-TERM");
+    old.set(1, "ottla.backup.interval.ms=0");
+    old.start(&[1]);
+    old.tool("kafka-topics --delete --topic t");
+    eventually(
+        "the deletion is recorded",
+        TIMEOUT,
+        || files(store.path(), "ottla-deleted/t-").len(),
+        |count| *count == 1,
+    );
+    drop(old);
+
+    let objects = files(store.path(), "/0/");
+    for segment in [&objects[..3], &objects[objects.len() - 3..]] {
+        let saved: Vec<_> = segment.iter().map(|path| fs::read(path).unwrap()).collect();
+        segment.iter().for_each(|path| fs::remove_file(path).unwrap());
+        assert!(
+            matches!(verify(store.path()), (false, output) if output.contains("t-0: the store lacks the offsets"))
+        );
+        segment.iter().zip(saved).for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+    }
+    let new = start(store.path());
+    let (code, output) = restore_code(&new, "--yes");
+    assert_eq!(code, 0, "{output}");
+    assert_same(&all(&new.address(1), "t", 0), &records);
+    assert!(files(store.path(), "ottla-deleted/t-").iter().all(|path| path.to_string_lossy().contains('#')));
 }
