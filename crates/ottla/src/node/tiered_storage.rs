@@ -85,6 +85,7 @@ impl RemoteThreads {
                 broker.node(),
                 config.ottla_backup_compacted_max_bytes,
             )
+            .without_records_of(config.ottla_backup_compacted_exclude.clone())
             .with_interval_ms(config.ottla_backup_interval_ms);
             let target = Target::take(&mut client.clone()).map_err(io::Error::other)?;
             self.runtime.spawn(back_up(backup, target, Duration::from_millis(interval_ms), broker.clone()));

@@ -8,9 +8,9 @@
 //! A mover thread copies into a future replica, while the current one keeps serving until the swap.
 //!
 //! Invariants:
-//! - The swap starts only after AssignReplicasToDirs for the target directory has succeeded. The controller
-//!   needs the assignment to take the replica offline if that directory fails. Asserted in
-//!   [`ReplicaMove::turn`].
+//! - The swap starts only after AssignReplicasToDirs for the target directory has succeeded once. Asserted in
+//!   [`ReplicaMove::turn`]. The controller needs the assignment to take the replica offline if that directory
+//!   fails. A retried request for the source directory can overwrite it, until `Hosting::review` corrects that.
 //! - The swap and a cancellation both hold the `outcome` lock, and only the first of them takes effect. A
 //!   move that is cancelled first is not swapped, and a later cancellation does not undo a swap. No test
 //!   checks this.

@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use client::share::{AcknowledgeType, AcknowledgementMode};
+
 use super::restore::{all, await_backup, put, restore, restore_code};
 use super::*;
 use crate::operations::rig::ottla;
@@ -281,4 +283,50 @@ fn a_rolled_back_store_is_reported_and_a_topic_deleted_after_the_backup_returns(
     assert_eq!(code, 0, "{output}");
     assert_same(&all(&new.address(1), "t", 0), &records);
     assert!(files(store.path(), "ottla-deleted/t-").iter().all(|path| path.to_string_lossy().contains('#')));
+}
+
+#[test]
+fn excluded_records_are_not_stored_and_repeated_jobs_are_counted() {
+    let store = tempfile::tempdir().unwrap();
+    let settings = "ottla.backup.interval.ms=100 ottla.backup.compacted.exclude=secret,tenant.*";
+    let old = single(store.path(), settings);
+    for topic in ["secret", "tenant.a", "secretary"] {
+        old.tool(&format!("kafka-topics --create --topic {topic} --config cleanup.policy=compact"));
+        put(&old.address(1), topic, pairs([("key", &format!("value of {topic}."))]));
+    }
+    old.tool("kafka-configs --alter --entity-type groups --entity-name workers --add-config share.auto.offset.reset=earliest");
+    put(&old.address(1), "t", (0..30).map(|index| (index.to_string(), "v".repeat(1000))));
+    // The first job is never finished, so the group's start offset stays before the others.
+    block_on(async {
+        let mut worker = client::ShareConsumer::builder(&old.address(1), "workers")
+            .acknowledgement_mode(AcknowledgementMode::Explicit)
+            .build()
+            .await
+            .unwrap();
+        worker.subscribe(["t"]).unwrap();
+        let mut accepted = 0;
+        while accepted < 29 {
+            for job in worker.poll(Duration::from_millis(200)).await.unwrap() {
+                let is_first = job.offset == Offset(0);
+                worker
+                    .acknowledge(
+                        &job,
+                        if is_first { AcknowledgeType::Renew } else { AcknowledgeType::Accept },
+                    )
+                    .unwrap();
+                accepted += usize::from(!is_first);
+            }
+            worker.commit().await.into_values().for_each(|result| result.unwrap());
+        }
+    });
+    let repeats = "Share group workers: up to 29 completed records are delivered again";
+    eventually(
+        "a rehearsal counts the repeats",
+        TIMEOUT,
+        || verify(store.path()).1,
+        |report| report.contains(repeats),
+    );
+    let saved: String =
+        files(store.path(), ".jsonl").iter().filter_map(|file| fs::read_to_string(file).ok()).collect();
+    assert!(saved.contains("value of secretary.") && saved.matches("value of").count() == 1, "{saved}");
 }

@@ -31,6 +31,7 @@ pub struct Backup {
     broker: NodeId,
     compacted_max_bytes: i64,
     interval_ms: i64,
+    excluded: Vec<String>,
 }
 
 impl Backup {
@@ -46,7 +47,13 @@ impl Backup {
         broker: NodeId,
         compacted_max_bytes: i64,
     ) -> Self {
-        Self { store, prefix, broker, compacted_max_bytes, interval_ms: 0 }
+        Self { store, prefix, broker, compacted_max_bytes, interval_ms: 0, excluded: Vec::new() }
+    }
+
+    /// Saves these compacted topics without their records. A name that ends in `*` is a prefix.
+    #[must_use]
+    pub fn without_records_of(self, excluded: Vec<String>) -> Self {
+        Self { excluded, ..self }
     }
 
     /// Records the time between two backups, from which a restore learns how long a running cluster can be silent.
@@ -84,6 +91,12 @@ impl Backup {
         };
         if cluster.topics.values().any(|topic| topic.configs.contains_key(RESTORE)) {
             return Ok(vec!["everything while a restore is incomplete".to_owned()]);
+        }
+        for (name, topic) in &mut cluster.topics {
+            let matches = |entry: &String| {
+                entry.strip_suffix('*').map_or(entry == name, |prefix| name.starts_with(prefix))
+            };
+            topic.is_compacted &= !self.excluded.iter().any(matches);
         }
         // Offsets come before records, so that none is ahead of what is saved of a compacted topic.
         if let Some(session) = api.session() {
