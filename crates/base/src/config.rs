@@ -43,6 +43,19 @@ pub use properties::Properties;
 pub use security::unbuilt_security;
 pub use tables::{BROKER, BrokerConfig, CLIENT_METRICS, GROUP, GroupConfig, TOPIC, TopicConfig};
 
+/// The free space that a log directory keeps. Brokers enforce these limits, and the balancer plans with them.
+pub mod disk_limits {
+    /// Returns the free space below which writes are refused. `configured` is `ottla.disk.reserve.bytes`.
+    pub fn reserve_bytes(configured: i64, total_bytes: u64) -> u64 {
+        u64::try_from(configured).unwrap_or((total_bytes / 20).min(256 << 20))
+    }
+
+    /// Returns the space above the reserve that reassignments leave to live traffic.
+    pub fn headroom_bytes(total_bytes: u64) -> u64 {
+        (total_bytes / 10).min(1 << 30)
+    }
+}
+
 /// Read-only broker configs that DescribeConfigs returns only when they are requested by name, with one finding per line.
 pub mod health_keys {
     /// Problems of the broker and its replicas.
@@ -51,6 +64,8 @@ pub mod health_keys {
     pub const CLUSTER: &str = "ottla.health.cluster";
     /// Facts that need attention but harm no client.
     pub const NOTICES: &str = "ottla.health.notices";
+    /// The reassignments to this broker that make no progress. They are among the broker's problems too.
+    pub const MOVES: &str = "ottla.health.moves";
     /// Followed by `TOPIC-PARTITION`: the state of this broker's replica of a tiered partition, as JSON.
     pub const TIERS: &str = "ottla.health.tiers.";
     /// `super.users`, which Kafka does not describe.

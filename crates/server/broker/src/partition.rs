@@ -144,6 +144,8 @@ pub struct PartitionShared {
     health: AtomicU8,
     /// How far the log end offset was behind the leader's high watermark at the last fetch.
     lag: AtomicI64,
+    /// A reassignment is adding this replica, and its log directory had no space for the last fetch.
+    is_move_paused: AtomicBool,
     /// Produce requests are acknowledged only after an fsync.
     synced: AtomicBool,
     /// The log is offline after a disk failure.
@@ -208,6 +210,7 @@ impl PartitionShared {
             leads: AtomicBool::new(standing.leads()),
             health: AtomicU8::new(Health::of(standing) as u8),
             lag: AtomicI64::new(0),
+            is_move_paused: AtomicBool::new(false),
             traffic: OnceLock::new(),
             tiers: OnceLock::new(),
             synced: AtomicBool::new(false),
@@ -365,6 +368,18 @@ impl PartitionShared {
     /// Sets how many records this follower is behind the leader's high watermark.
     pub fn set_lag(&self, records: i64) {
         self.lag.store(records.max(0), Ordering::Relaxed);
+    }
+
+    /// Returns whether a replica that a reassignment is adding may append `bytes`. It must leave space for the live
+    /// traffic of its log directory.
+    pub fn admits_move(&self, bytes: u64) -> bool {
+        let has_headroom = self.log_dir().has_headroom(bytes);
+        self.is_move_paused.store(!has_headroom, Ordering::Relaxed);
+        has_headroom
+    }
+
+    pub(crate) fn is_move_paused(&self) -> bool {
+        self.is_move_paused.load(Ordering::Relaxed)
     }
 
     /// Returns whether appends are acknowledged after a write or after an fsync.

@@ -104,6 +104,8 @@ struct LeaderState {
     is_fetch_in_flight: bool,
     /// Whether the last Fetch succeeded.
     has_responded: bool,
+    /// The bytes of the current response that were accepted for moving replicas.
+    moving_bytes: u64,
     /// The number of shard operations and ListOffsets requests outstanding for the last response.
     pending_operations: usize,
     /// The earliest time of the next Fetch.
@@ -115,6 +117,8 @@ struct PartitionState {
     epoch: LeaderEpoch,
     /// Whether it is in `follower.replication.throttled.replicas`.
     is_throttled: bool,
+    /// A reassignment is adding this replica, and it is not in sync yet.
+    is_moving: bool,
     /// Whether a Fetch has listed it with the current leader epoch and log. Until then, response data for it
     /// is stale and is ignored.
     is_listed: bool,
@@ -210,6 +214,9 @@ impl ReplicaFetcher {
         }
         let (node, handle) = (self.broker.node(), self.broker.hosted(replica.0, replica.1));
         let found = image.partition(replica.0, replica.1).zip(handle);
+        let is_moving = found.as_ref().is_some_and(|(partition, _)| {
+            partition.adding_replicas.contains(&node) && !partition.isr.contains(&node)
+        });
         // A lost replica is always added again: its repair needs a response from the leader, which an idle
         // partition gets only when it is added to the session.
         if let Some((partition, handle)) = &found
@@ -220,7 +227,9 @@ impl ReplicaFetcher {
                 .leaders
                 .get_mut(&partition.leader)
                 .and_then(|leader| leader.partitions.get_mut(&replica));
-            followed.expect("it is followed").is_throttled = is_follower_throttled(image, replica, node);
+            let followed = followed.expect("it is followed");
+            followed.is_throttled = is_follower_throttled(image, replica, node);
+            followed.is_moving = is_moving;
             return;
         }
         self.forget(replica);
@@ -236,6 +245,7 @@ impl ReplicaFetcher {
                 handle,
                 epoch: partition.leader_epoch,
                 is_throttled,
+                is_moving,
                 is_listed: false,
                 failures: 0,
             },
@@ -330,6 +340,7 @@ impl ReplicaFetcher {
             Completion::Fetched(Ok(Response::Fetch(response))) if response.error_code == ErrorCode::NONE => {
                 leader.is_fetch_in_flight = false;
                 leader.has_responded = true;
+                leader.moving_bytes = 0;
                 leader.session.on_response(response.session_id);
                 for topic in response.responses {
                     for data in topic.partitions {
@@ -408,6 +419,13 @@ impl ReplicaFetcher {
                     partition.handle.shared.set_lag(high_watermark.0 - own.0);
                     if let Some(rate) = rate.filter(|_| partition.is_throttled) {
                         lock(&self.throttle).take(batches.len(), rate, now);
+                    }
+                    if partition.is_moving && !batches.is_empty() {
+                        let bytes = leader.moving_bytes + batches.len() as u64;
+                        if !partition.handle.shared.admits_move(bytes) {
+                            return leader.delay(replica, backoff);
+                        }
+                        leader.moving_bytes = bytes;
                     }
                 }
                 self.apply(id, replica, Follow::Append { batches, high_watermark, log_start });

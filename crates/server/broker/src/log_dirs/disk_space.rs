@@ -8,12 +8,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use base::config::disk_limits;
 use storage::ballast;
 use storage::disk::Disk;
 
 /// The maximum number of bytes appended between two measurements.
 const ALLOWANCE_MAX: u64 = 8 << 20;
-const DEFAULT_RESERVE_MAX: u64 = 256 << 20;
 
 /// Tracks the free space of one directory.
 pub(super) struct SpaceGuard {
@@ -57,9 +57,9 @@ impl SpaceGuard {
             return SpaceMeasurement { spare_bytes: u64::MAX, admits_internal: true, has_changed: false };
         };
         let available = space.usable_bytes + ballast::size(&*self.disk, dir);
-        let reserve = u64::try_from(self.reserve_bytes.load(Ordering::Relaxed));
-        let floor =
-            reserve.unwrap_or(DEFAULT_RESERVE_MAX.min(space.total_bytes / 20)) + ballast::full_size(space);
+        let reserve =
+            disk_limits::reserve_bytes(self.reserve_bytes.load(Ordering::Relaxed), space.total_bytes);
+        let floor = reserve + ballast::full_size(space);
         // Writes resume a little above the level at which they stop, so that replicas do not flap.
         let spare_bytes = available.saturating_sub(if self.is_full() { floor + floor / 4 } else { floor });
         self.allowance.store(ALLOWANCE_MAX.min(spare_bytes / 2) as i64, Ordering::Relaxed);

@@ -74,6 +74,12 @@ impl LogDirState {
         self.space.as_ref().is_none_or(|space| self.measure(space).spare_bytes >= bytes)
     }
 
+    /// Returns whether `bytes` can be written without using the space that reassignments leave to live traffic.
+    pub(crate) fn has_headroom(&self, bytes: u64) -> bool {
+        let total_bytes = self.disk().and_then(|disk| disk.space(&self.path)).map_or(0, |it| it.total_bytes);
+        self.has_spare(bytes + base::config::disk_limits::headroom_bytes(total_bytes))
+    }
+
     pub(super) fn check_space(&self, reserve_bytes: i64) {
         let Some(space) = &self.space else { return };
         space.set_reserve(reserve_bytes);
