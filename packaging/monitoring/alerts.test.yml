@@ -23,6 +23,56 @@ tests:
             exp_annotations: {summary: "A node is not ready; its /readyz says why."}
   - interval: 1m
     input_series:
+      - {series: 'ottla_health_problems{job="ottla",instance="a",check="store"}', values: 0+0x19 1+0x20}
+    alert_rule_test:
+      - {alertname: OttlaStoreFailing, eval_time: 19m}
+      - alertname: OttlaStoreFailing
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ottla}
+            exp_annotations: {summary: "Tiered storage cannot use its store; ottla status says why."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_health_problems{job="ottla",instance="a",check="backup"}', values: 0+0x19 1+0x20}
+    alert_rule_test:
+      - {alertname: OttlaBackupStale, eval_time: 19m}
+      - alertname: OttlaBackupStale
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla}
+            exp_annotations: {summary: "The backup is stale or incomplete."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_health_problems{job="ottla",instance="a",check="moves"}', values: 0+0x19 1+0x20}
+    alert_rule_test:
+      - {alertname: OttlaMoveStuck, eval_time: 19m}
+      - alertname: OttlaMoveStuck
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla}
+            exp_annotations: {summary: "A reassignment is stuck, or the balancer cannot move a replica."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_health_problems{job="ottla",instance="a",check="dead_letters"}', values: 0+0x19 1+0x20}
+    alert_rule_test:
+      - {alertname: OttlaDeadLettersWaiting, eval_time: 19m}
+      - alertname: OttlaDeadLettersWaiting
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla}
+            exp_annotations: {summary: "A share group cannot write its dead letters."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_health_problems{job="ottla",instance="a",check="integrity"}', values: 0+0x19 1+0x20}
+    alert_rule_test:
+      - {alertname: OttlaUnhealthy, eval_time: 19m}
+      - alertname: OttlaUnhealthy
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla, check: integrity}
+            exp_annotations: {summary: "ottla status reports a problem."}
+  - interval: 1m
+    input_series:
       - {series: 'ottla_active_controller{job="ottla",instance="a"}', values: 1+0x19 0+0x20}
     alert_rule_test:
       - {alertname: OttlaNoActiveController, eval_time: 19m}

@@ -32,6 +32,31 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Replicas are out of sync."}
+      - alert: OttlaStoreFailing
+        expr: max by (job) (ottla_health_problems{check="store"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "Tiered storage cannot use its store; ottla status says why."}
+      - alert: OttlaBackupStale
+        expr: max by (job) (ottla_health_problems{check="backup"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The backup is stale or incomplete."}
+      - alert: OttlaMoveStuck
+        expr: max by (job) (ottla_health_problems{check="moves"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "A reassignment is stuck, or the balancer cannot move a replica."}
+      - alert: OttlaDeadLettersWaiting
+        expr: max by (job) (ottla_health_problems{check="dead_letters"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A share group cannot write its dead letters."}
+      - alert: OttlaUnhealthy
+        expr: max by (job, check) (ottla_health_problems{check!~"replication|store|backup|moves|dead_letters"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "ottla status reports a problem."}
       - alert: OttlaDiskAlmostFull
         expr: ottla_log_directory_usable_bytes / ottla_log_directory_total_bytes < 0.15
         for: 5m

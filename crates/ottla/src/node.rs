@@ -7,10 +7,13 @@
 //! Invariants: a failed startup changes nothing on disk except for formatting, the clean shutdown marker and
 //! crash recovery. A graceful shutdown writes the clean shutdown marker in every log directory.
 
+mod backup_age;
+mod balancer;
 mod cleaner;
 mod connection_admission;
 mod coordinators;
 mod fetchers;
+mod health_sampler;
 mod host_environment;
 mod http;
 mod inline_worker;
@@ -147,6 +150,7 @@ impl Settings {
     /// A message that names the invalid setting and its value.
     pub fn parse(mut given: Properties, set: &BTreeSet<String>, by_itself: bool) -> Result<Self, String> {
         let http = take_prefixed(&mut given, "ottla.http.");
+        balancer::configure(&given)?;
         let mut config = NodeConfig::parse(given).map_err(|error| error.to_string())?;
         if config.needs_host_name()
             && let Some(name) = listeners::host_name()

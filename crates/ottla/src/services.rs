@@ -2,11 +2,10 @@
 //!
 //! Invariant: services use the broker as any client does, and stop before it.
 //!
-//! Without the feature `services` there is only the balancer, and the settings of the others are errors.
+//! Without the feature `services` there are none, and their settings are errors.
 
 #![cfg_attr(not(feature = "services"), expect(dead_code, reason = "the services use these helpers"))]
 
-mod balancer;
 #[cfg(feature = "services")]
 mod connect;
 #[cfg(feature = "services")]
@@ -27,7 +26,6 @@ use std::sync::Arc;
 use base::config::Properties;
 use base::ids::NodeId;
 use client::{ClientOptions, Secured};
-use operations::balance::Balancer;
 use service::http::{Access, Settings, Users};
 use service::supervisor::{Service, Supervisor};
 
@@ -58,7 +56,6 @@ const KINDS: [&Kind; 0] = [];
 #[derive(Default)]
 pub struct Plan {
     services: Vec<(&'static Kind, Properties)>,
-    balancer: Option<Balancer>,
     /// Whether Connect forgets its connectors when it stops, unless it already has stored ones.
     pub transient_connectors: bool,
 }
@@ -84,11 +81,7 @@ impl Plan {
                 "ottla.services: '{name}' is not one of registry, connect, sql, proxy, console, all and none"
             ));
         }
-        let balancer = Balancer::configure(take_prefixed(properties, "ottla.balancer."));
-        let mut plan = Self {
-            balancer: balancer.map_err(|error| format!("ottla.balancer: {error}"))?,
-            ..Self::default()
-        };
+        let mut plan = Self::default();
         for kind in KINDS {
             let prefix = format!("ottla.{}.", kind.name);
             let own = take_prefixed(properties, &prefix);
@@ -254,7 +247,6 @@ pub struct Services {
     /// Where they are.
     pub context: Context,
     supervisors: Vec<Supervisor>,
-    _balancer: Option<balancer::Running>,
 }
 
 impl Services {
@@ -263,22 +255,7 @@ impl Services {
     /// # Errors
     /// An invalid setting, or a configured address that cannot be bound.
     pub fn start(plan: Plan, context: Context) -> Result<Self, String> {
-        let balancer = match (plan.balancer, context.broker) {
-            (Some(balancer), Some(own)) => {
-                let client = take_client(&context, &mut Properties::new(), "")?;
-                Some(
-                    balancer::start(balancer, client, own)
-                        .map_err(|error| format!("ottla.balancer: {error}"))?,
-                )
-            }
-            (Some(_), None) => {
-                tracing::warn!("ottla.balancer.enable has no effect on a node that is not a broker");
-                None
-            }
-            (None, _) => None,
-        };
         let mut services = Self {
-            _balancer: balancer,
             context: Context { transient_connectors: plan.transient_connectors, ..context },
             supervisors: Vec::new(),
         };

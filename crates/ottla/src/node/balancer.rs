@@ -1,51 +1,119 @@
-//! Runs the continuous balancer of a broker on a thread of its own.
+//! Runs the continuous balancer of a broker on a thread of its own, as the broker's dynamic configs direct.
 
+use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
-use base::ids::NodeId;
-use client::Secured;
+use base::config::Properties;
+use broker::broker::Broker;
 use operations::balance::Balancer;
-use tokio::sync::oneshot;
+use operations::{Session, Target};
+use tokio::sync::{Notify, oneshot};
 
-/// A running balancer. Dropping it stops it; reassignments in flight continue.
-pub struct Running {
-    stop: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<()>>,
+use crate::services::take_prefixed;
+
+const PREFIX: &str = "ottla.balancer.";
+const SETTINGS: [&str; 4] = ["enable", "interval.ms", "lost.broker.timeout.ms", "throttle"];
+/// The longest pause after a round with problems, so that the health shows their end soon.
+const RETRY: Duration = Duration::from_secs(30);
+
+/// The balancer's thread. It sleeps while the balancer is disabled.
+pub struct BalancerThread {
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
 }
 
-/// Starts the balancer of the broker `own`.
-pub fn start(balancer: Balancer, client: Secured, own: NodeId) -> std::io::Result<Running> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (stop, stopped) = oneshot::channel();
-    let thread = std::thread::Builder::new().name("balancer".to_owned()).spawn(move || {
-        service::panics::unwind_on_this_thread();
-        runtime.block_on(async {
-            tokio::select! {
-                _ = stopped => {}
-                () = run(balancer, client, own) => {}
-            }
+/// Returns the balancer that a node's configs describe, if they enable it.
+///
+/// # Errors
+/// An unknown setting or an invalid value.
+pub fn configure(configs: &Properties) -> Result<Option<Balancer>, String> {
+    Balancer::configure(take_prefixed(&mut configs.clone(), PREFIX))
+        .map_err(|error| format!("ottla.balancer: {error}"))
+}
+
+impl BalancerThread {
+    /// `client` has the settings with which this node reaches its cluster.
+    ///
+    /// # Errors
+    /// The thread cannot be created, or the client settings are invalid.
+    pub fn start(broker: &Arc<Broker>, client: &Properties) -> Result<Self, String> {
+        let failed = |error: &dyn std::fmt::Display| format!("the balancer cannot start: {error}");
+        let target = Target::take(&mut client.clone()).map_err(|error| failed(&error))?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| failed(&error))?;
+        let (configured, (stop, stopped)) = (Arc::new(Notify::new()), oneshot::channel());
+        let (notify, broker) = (configured.clone(), broker.clone());
+        broker.on_configured(Box::new(move |_, _| notify.notify_one()));
+        let thread = std::thread::Builder::new().name("balancer".to_owned()).spawn(move || {
+            service::panics::unwind_on_this_thread();
+            runtime.block_on(async {
+                tokio::select! {
+                    _ = stopped => {}
+                    () = run(&broker, &target, &configured) => {}
+                }
+            });
         });
-    })?;
-    Ok(Running { stop: Some(stop), thread: Some(thread) })
+        Ok(Self { stop, thread: thread.map_err(|error| failed(&error))? })
+    }
+
+    /// Stops the balancer. Reassignments in flight continue.
+    pub fn stop(self) {
+        drop(self.stop);
+        let _ = self.thread.join();
+    }
 }
 
-async fn run(mut balancer: Balancer, client: Secured, own: NodeId) {
+async fn run(broker: &Broker, target: &Target, configured: &Notify) {
+    let (mut kept, mut problems) = (None::<Balancer>, Vec::new());
     loop {
-        tokio::time::sleep(balancer.interval()).await;
-        let round = async {
-            balancer
-                .round(&client.clone().admin().await?, own, |text| tracing::info!("balancer: {text}"))
-                .await
+        let applied = settings(broker);
+        let changed = async {
+            while settings(broker) == applied {
+                configured.notified().await;
+            }
         };
-        if let Err(error) = round.await {
-            tracing::warn!("balancer: {error}");
+        let wanted = match configure(&applied) {
+            Ok(Some(wanted)) => wanted,
+            other => {
+                let mut found = Vec::from_iter(other.err());
+                if let Some(balancer) = kept.take().filter(Balancer::is_interrupted) {
+                    let session = Session::new(target.clone());
+                    let reverted = async { balancer.revert(session.admin().await?).await }.await;
+                    found.extend(
+                        reverted.err().map(|error| format!("balancer: its moves were not reverted: {error}")),
+                    );
+                }
+                report(broker, &mut problems, found);
+                changed.await;
+                continue;
+            }
+        };
+        let balancer = kept.get_or_insert_with(|| wanted.clone());
+        balancer.reconfigure(&wanted);
+        let pause = if problems.is_empty() { balancer.interval() } else { balancer.interval().min(RETRY) };
+        if tokio::time::timeout(pause, changed).await.is_ok() {
+            continue;
         }
+        let (session, is_enabled) = (Session::new(target.clone()), || broker.config().ottla_balancer_enable);
+        let log = |text: &str| tracing::info!("balancer: {text}");
+        let round =
+            async { balancer.round_while(session.admin().await?, broker.node(), log, is_enabled).await };
+        let message = round.await.err().map(|error| error.message).unwrap_or_default();
+        report(broker, &mut problems, message.lines().map(|line| format!("balancer: {line}")).collect());
     }
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.stop.take();
-        let _ = self.thread.take().map(JoinHandle::join);
-    }
+/// Returns the effective values of the balancer's settings. Other dynamic configs with its prefix are its own records.
+fn settings(broker: &Broker) -> Properties {
+    let mut all = broker.layers().effective();
+    all.retain(|name, _| name.strip_prefix(PREFIX).is_some_and(|name| SETTINGS.contains(&name)));
+    all
+}
+
+/// Publishes the problems to the health model, and logs the new ones.
+fn report(broker: &Broker, known: &mut Vec<String>, problems: Vec<String>) {
+    problems.iter().filter(|one| !known.contains(one)).for_each(|problem| tracing::warn!("{problem}"));
+    known.clone_from(&problems);
+    broker.health().set_balancer_problems(problems);
 }

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use broker::broker::Broker;
-use broker::health;
+use broker::health::{self, Scope};
 use net::clock::SystemClock;
 use net::listener::Connections;
 use net::permits::Permits;
@@ -67,8 +67,10 @@ async fn health(State(observed): State<Observed>) -> (StatusCode, &'static str) 
 
 /// Only problems of this node fail the probe: one that all nodes share would take all of them out of service.
 async fn readiness(State(observed): State<Observed>, caller: Caller) -> (StatusCode, String) {
-    let broker = &observed.broker;
-    let mut problems = health::node_problems(broker, observed.clock.now());
+    let (own, others): (Vec<_>, Vec<_>) = health::findings(&observed.broker, observed.clock.now())
+        .into_iter()
+        .partition(|finding| finding.scope == Scope::Node);
+    let mut problems: Vec<String> = own.into_iter().map(|finding| finding.text).collect();
     if !observed.ready.load(Ordering::Acquire) {
         problems.push("the node is shutting down".to_owned());
     }
@@ -81,8 +83,7 @@ async fn readiness(State(observed): State<Observed>, caller: Caller) -> (StatusC
         return (status, verdict.to_owned());
     }
     let errors = problems.into_iter().map(|problem| format!("error: {problem}\n"));
-    let warnings =
-        health::replica_problems(broker).into_iter().chain(health::cluster_problems(&broker.image()));
+    let warnings = others.into_iter().map(|finding| finding.text);
     let lines: String = errors.chain(warnings.map(|warning| format!("warning: {warning}\n"))).collect();
     (status, format!("{verdict}{lines}"))
 }

@@ -5,6 +5,7 @@
 mod clients;
 mod exporter_names;
 mod groups;
+mod health;
 mod node;
 mod page;
 mod share_groups;
@@ -49,6 +50,7 @@ pub async fn scrape(observed: Observed) -> String {
         let mut page = Page::default();
         node::add(&mut page, &observed);
         topics::add(&mut page, &observed.broker);
+        health::add(&mut page, &observed.broker, observed.clock.now());
         tiered_storage::add(&mut page, &observed.broker, observed.clock.now());
         coordinated.add(&mut page, observed.clock.now().wall);
         clients::add(&mut page, &observed.broker.telemetry().pushed(observed.clock.mono()));

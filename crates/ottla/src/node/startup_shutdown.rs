@@ -24,6 +24,7 @@ use tokio::sync::oneshot;
 use transactions::TransactionCoordinator;
 
 use super::Settings;
+use super::balancer::BalancerThread;
 use super::cleaner::{CleanerMetrics, CleanerThreads};
 use super::coordinators::CoordinatorThread;
 use super::host_environment::Machine;
@@ -63,6 +64,7 @@ pub struct Node {
     shares: Option<ShareThreads>,
     remote: Option<RemoteThreads>,
     shards: Vec<ShardThreads>,
+    balancer: Option<BalancerThread>,
     cleaner: CleanerThreads,
     movers: MoverThreads,
     scrubber: ScrubberThread,
@@ -148,6 +150,15 @@ impl Node {
                 .start(&broker, clock, &for_services.client)
                 .map_err(|error| format!("tiered storage cannot start: {error}"))?;
         }
+        let balancer = match for_services.broker {
+            Some(_) => Some(BalancerThread::start(&broker, &for_services.client)?),
+            None if config.broker.ottla_balancer_enable => {
+                tracing::warn!("ottla.balancer.enable has no effect on a node that is not a broker");
+                None
+            }
+            None => None,
+        };
+        runtime.spawn(super::health_sampler::run(broker.clone(), clock));
         service.observe(&runtime, settings.http, &for_services, cleaned)?;
         service.listen(&runtime, clients);
         drop(entered);
@@ -167,6 +178,7 @@ impl Node {
             shares,
             remote,
             shards,
+            balancer,
             cleaner,
             movers,
             scrubber,
@@ -205,6 +217,7 @@ impl Node {
     /// writes the clean shutdown markers.
     pub fn stop(self) {
         self.ready.store(false, Ordering::Release);
+        self.balancer.into_iter().for_each(BalancerThread::stop);
         if self.hands_over {
             self.metadata.hand_over(HAND_OVER);
         }

@@ -88,6 +88,8 @@ impl RemoteThreads {
             .with_interval_ms(config.ottla_backup_interval_ms);
             let target = Target::take(&mut client.clone()).map_err(io::Error::other)?;
             self.runtime.spawn(back_up(backup, target, Duration::from_millis(interval_ms), broker.clone()));
+            let (store, prefix) = (self.store.clone(), self.key_prefix.clone());
+            self.runtime.spawn(super::backup_age::watch(store, prefix, broker.clone(), clock));
         }
         Ok(())
     }

@@ -33,6 +33,7 @@ use crate::controller_channel::ControllerHandle;
 use crate::delayed_metadata_response::Failover;
 use crate::dynamic_configs::{ConfigListener, Configs};
 use crate::groups::{GroupCoordinators, GroupQueue};
+use crate::health::HealthState;
 use crate::inter_broker_requests::Others;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
@@ -85,6 +86,7 @@ pub struct Broker {
     others: Others,
     random: Random,
     failover: Failover,
+    health: HealthState,
     access: AccessControl,
     quotas: Quotas,
     metrics: Metrics,
@@ -125,6 +127,7 @@ impl Broker {
             tiers: None,
             random,
             failover: Failover::default(),
+            health: HealthState::default(),
             metrics: Metrics::default(),
             telemetry: Telemetry::default(),
             refused_batches: RefusedBatches::default(),
@@ -211,6 +214,11 @@ impl Broker {
     /// Returns the tracker of other brokers' recent crashes.
     pub fn failover(&self) -> &Failover {
         &self.failover
+    }
+
+    /// Returns what the health checks remember.
+    pub fn health(&self) -> &HealthState {
+        &self.health
     }
 
     /// Returns the broker's counters.
@@ -302,6 +310,7 @@ impl Broker {
             self.metrics.retain_topics(&image);
         }
         self.telemetry.on_metadata_update(&image);
+        self.health.on_metadata_update(&image, self.node);
         let before = std::mem::replace(
             &mut *self.image.write().unwrap_or_else(PoisonError::into_inner),
             image.clone(),

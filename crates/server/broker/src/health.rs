@@ -1,16 +1,27 @@
-//! Health checks of a node, for `/readyz` and `ottla status`.
+//! The health model of a node. `/readyz`, the metrics, `ottla status` and the console all show its [`findings`].
+//!
+//! Invariant: only a fault of this node has the [`Scope::Node`], which makes it unready. One that all nodes share, such as a
+//! stale backup or a store outage, would take the whole cluster out of service.
+
+mod backup;
+mod moves;
+mod rejoin;
 
 use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use base::ids::NodeId;
-use base::time::Now;
-use metadata::image::Image;
+use base::time::{Now, WallTime};
+use metadata::image::{Image, Partition};
+use storage::file_names::TopicPartition;
 use storage::quarantine;
 
 use crate::broker::Broker;
-use crate::partition::{PartitionHandle, PartitionShared};
+use crate::partition::{Health, PartitionHandle, PartitionShared};
 use crate::repair_state::Repair;
+use crate::share::DeadLetterHealth;
+pub use backup::max_age_ms as backup_max_age_ms;
 
 /// A high watermark that has not moved for this long, with records waiting, is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
@@ -19,39 +30,192 @@ const EXAMPLES: usize = 3;
 /// The replication factor that an internal topic should have, given enough brokers.
 const INTERNAL_REPLICAS: usize = 3;
 
-/// Returns this node's problems, one sentence each. The node is ready if there are none.
-pub fn node_problems(broker: &Broker, now: Now) -> Vec<String> {
-    let mut problems = Vec::new();
-    if broker.controller().active() == NodeId::NONE {
-        problems.push("no active controller is known".to_owned());
-    } else if broker
-        .controller()
-        .last_heartbeat()
-        .is_some_and(|at| at.plus_ms(broker.config().broker_session_timeout_ms.into()) < now.mono)
-    {
-        problems.push("no controller has responded within broker.session.timeout.ms".to_owned());
+/// What a finding is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Check {
+    /// The node's contact with the controllers, and its registration.
+    Controller,
+    /// Failed and full log directories.
+    Disks,
+    /// Partitions that have no leader, lack replicas or cannot commit.
+    Replication,
+    /// Lost and corrupt records.
+    Integrity,
+    /// The replication factor of internal topics.
+    InternalTopics,
+    /// The object store of tiered storage.
+    Store,
+    /// The backup's age.
+    Backup,
+    /// Reassignments that are stuck, and replicas that the balancer cannot move.
+    Moves,
+    /// The dead letters of share groups.
+    DeadLetters,
+}
+
+impl Check {
+    /// Every check, with its label in the metrics.
+    pub const LABELS: &[(Self, &str)] = &[
+        (Self::Controller, "controller"),
+        (Self::Disks, "disks"),
+        (Self::Replication, "replication"),
+        (Self::Integrity, "integrity"),
+        (Self::InternalTopics, "internal_topics"),
+        (Self::Store, "store"),
+        (Self::Backup, "backup"),
+        (Self::Moves, "moves"),
+        (Self::DeadLetters, "dead_letters"),
+    ];
+}
+
+/// Where the fault behind a finding is. Every finding makes the cluster unhealthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Scope {
+    /// In this node, which is therefore not ready.
+    Node,
+    /// In a replica of this node, or in something that it needs. The node must stay reachable for the repair.
+    Replica,
+    /// In the cluster. Several nodes may report it, in the same words.
+    Cluster,
+    /// In the partitions' metadata, from which `ottla status` derives the same, also for Apache Kafka.
+    Metadata,
+}
+
+/// One problem.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Finding {
+    /// What it is about.
+    pub check: Check,
+    /// Where the fault is.
+    pub scope: Scope,
+    /// A sentence for the operator.
+    pub text: String,
+}
+
+/// What the checks remember. [`sample`] keeps it current.
+#[derive(Debug, Default)]
+pub struct HealthState {
+    rejoin: Mutex<rejoin::Rejoin>,
+    moves: Mutex<moves::Moves>,
+    backup: Mutex<backup::BackupAge>,
+    balancer_problems: Mutex<Vec<String>>,
+    pub(crate) dead_letters: DeadLetterHealth,
+}
+
+impl HealthState {
+    /// Records the time of the newest backup in the store, or that there is none.
+    pub fn set_backup_time(&self, saved_at: Option<WallTime>) {
+        lock(&self.backup).saved_at = saved_at;
     }
-    if broker.image().broker(broker.node()).is_some_and(|own| own.fenced) {
-        problems.push("the broker is fenced".to_owned());
+
+    /// Returns the age of the backup, or `None` if none is expected.
+    pub fn backup_age_ms(&self, now: Now) -> Option<i64> {
+        lock(&self.backup).age_ms(now)
+    }
+
+    /// Records what the balancer could not do in its last round, one sentence each.
+    pub fn set_balancer_problems(&self, problems: Vec<String>) {
+        *lock(&self.balancer_problems) = problems;
+    }
+
+    pub(crate) fn on_metadata_update(&self, image: &Image, node: NodeId) {
+        lock(&self.rejoin).on_metadata_update(image, node);
+    }
+}
+
+/// Measures what can only be judged over time. The node calls this every few seconds.
+pub fn sample(broker: &Broker, now: Now) {
+    let state = broker.health();
+    lock(&state.moves).sample(broker, now.mono);
+    lock(&state.backup).sample(broker, now);
+    state.dead_letters.sample(broker, now.mono);
+}
+
+/// Returns all problems that this node knows of.
+pub fn findings(broker: &Broker, now: Now) -> Vec<Finding> {
+    let (state, image) = (broker.health(), broker.image());
+    let mut all = node_findings(broker, now);
+    all.extend(replica_findings(broker));
+    let mut add = |check, scope, texts: Vec<String>| all.extend(label(check, scope, texts));
+    add(Check::InternalTopics, Scope::Cluster, cluster_problems(&image));
+    add(Check::Backup, Scope::Cluster, Vec::from_iter(lock(&state.backup).problem(broker, now)));
+    add(Check::Moves, Scope::Cluster, moves::blocked(&image).collect());
+    add(Check::Moves, Scope::Cluster, lock(&state.balancer_problems).clone());
+    add(Check::DeadLetters, Scope::Cluster, state.dead_letters.problems(broker));
+    let partitions = [
+        name_examples(partitions_where(&image, |one| one.leader == NodeId::NONE), "no leader"),
+        name_examples(
+            partitions_where(&image, |one| one.isr.len() < one.replicas.len()),
+            "replicas are out of sync",
+        ),
+    ];
+    add(Check::Replication, Scope::Metadata, partitions.into_iter().flatten().collect());
+    all
+}
+
+/// Returns the faults of this node, one sentence each. The node is ready if there are none.
+pub fn node_problems(broker: &Broker, now: Now) -> Vec<String> {
+    texts(node_findings(broker, now), &[Scope::Node])
+}
+
+/// Returns the problems of this node's replicas. They do not make it unready.
+pub fn replica_problems(broker: &Broker) -> Vec<String> {
+    texts(replica_findings(broker), &[Scope::Replica])
+}
+
+/// Returns the reassignments to this broker that are stuck, one sentence for each cause.
+pub(crate) fn stuck_moves(broker: &Broker) -> Vec<String> {
+    lock(&broker.health().moves).problems(broker)
+}
+
+/// Returns the sentences of the findings with these scopes.
+pub(crate) fn texts(findings: Vec<Finding>, scopes: &[Scope]) -> Vec<String> {
+    findings.into_iter().filter(|one| scopes.contains(&one.scope)).map(|one| one.text).collect()
+}
+
+/// Runs the checks that can make the node unready.
+fn node_findings(broker: &Broker, now: Now) -> Vec<Finding> {
+    let (image, partitions, mut all) = (broker.image(), broker.partitions(), Vec::new());
+    let mut add = |check, scope, text: Option<String>| all.extend(label(check, scope, text));
+    let session_ms = broker.config().broker_session_timeout_ms.into();
+    let is_expired = broker.controller().last_heartbeat().map(|at| at.plus_ms(session_ms) < now.mono);
+    if broker.controller().active() == NodeId::NONE {
+        // A broker serves during an election. Once its session has expired, it may be the one that is cut off.
+        let scope = if is_expired == Some(false) { Scope::Replica } else { Scope::Node };
+        add(Check::Controller, scope, Some("no active controller is known".to_owned()));
+    } else if is_expired == Some(true) {
+        let text = "no controller has responded within broker.session.timeout.ms";
+        add(Check::Controller, Scope::Node, Some(text.to_owned()));
+    }
+    if image.broker(broker.node()).is_some_and(|own| own.fenced) {
+        add(Check::Controller, Scope::Node, Some("the broker is fenced".to_owned()));
     }
     for dir in broker.log_dirs() {
         let path = dir.path().display();
-        if let Some(reason) = dir.failure() {
-            problems.push(format!("log directory {path} has failed ({reason})"));
-        } else if dir.is_full() {
-            problems.push(format!("log directory {path} is low on disk space and refuses writes"));
-        }
+        let failure = dir.failure().map(|reason| format!("log directory {path} has failed ({reason})"));
+        let full = || format!("log directory {path} is low on disk space and refuses writes");
+        add(Check::Disks, Scope::Node, failure.or_else(|| dir.is_full().then(full)));
     }
+    let waiting = lock(&broker.health().rejoin).waiting(&image);
+    add(Check::Replication, Scope::Node, name_examples(waiting, "the broker has not rejoined the ISR yet"));
     let is_stalled = |shared: &PartitionShared| {
         shared.waiting_since().is_some_and(|since| now.mono.since(since) >= STALLED_AFTER)
     };
-    problems.extend(finding(&broker.partitions(), "the high watermark is stalled", is_stalled));
-    problems
+    let waits_for_others = |shared: &PartitionShared| {
+        shared.health() == Health::UnderMinIsr
+            || image.partition(shared.topic_id, shared.index).is_none_or(|one| one.isr != [broker.node()])
+    };
+    for (scope, of_others) in [(Scope::Node, false), (Scope::Replica, true)] {
+        let applies = |shared: &PartitionShared| is_stalled(shared) && waits_for_others(shared) == of_others;
+        add(Check::Replication, scope, finding(&partitions, "the high watermark is stalled", applies));
+    }
+    all
 }
 
-/// Returns the problems of this node's replicas. They do not make it unready: it must be reachable to repair
-/// them.
-pub fn replica_problems(broker: &Broker) -> Vec<String> {
+fn replica_findings(broker: &Broker) -> Vec<Finding> {
     let (partitions, image) = (broker.partitions(), broker.image());
     let is_corrupt =
         |shared: &PartitionShared| matches!(shared.repair(), Repair::Corrupt(_) | Repair::Resigning(_));
@@ -62,7 +226,7 @@ pub fn replica_problems(broker: &Broker) -> Vec<String> {
             .is_some_and(|partition| partition.leader != NodeId::NONE)
     };
     let waiting = "lost records and waits for a complete replica to lead (kafka-leader-election --election-type unclean elects another one)";
-    let findings = [
+    let damage = [
         finding(&partitions, "a segment file was removed; restart the broker to re-fetch it", |one| {
             one.has_removed_segment.load(Ordering::Relaxed)
         }),
@@ -76,10 +240,13 @@ pub fn replica_problems(broker: &Broker) -> Vec<String> {
             !one.tier_failures().is_empty()
         })
     });
-    findings.into_iter().chain([tiers]).flatten().collect()
+    label(Check::Integrity, Scope::Replica, damage.into_iter().flatten())
+        .chain(label(Check::Store, Scope::Replica, tiers))
+        .chain(label(Check::Moves, Scope::Replica, stuck_moves(broker)))
+        .collect()
 }
 
-/// Returns cluster-wide problems, which every node reports alike.
+/// Returns the internal topics that have too few replicas, one sentence each.
 pub fn cluster_problems(image: &Image) -> Vec<String> {
     let wanted = image.brokers().count().min(INTERNAL_REPLICAS);
     let internal = image.topics().filter(|topic| Broker::is_internal(&topic.name));
@@ -94,6 +261,7 @@ pub fn cluster_problems(image: &Image) -> Vec<String> {
 pub fn notices(broker: &Broker) -> Vec<String> {
     let mut notices = broker.tiered_storage().map_or_else(Vec::new, |tiers| tiers.backup_problems());
     notices.truncate(EXAMPLES);
+    notices.extend(broker.health().dead_letters.losses().into_iter().map(|(_, sentence)| sentence));
     for dir in broker.log_dirs().iter().filter(|dir| dir.is_online() && dir.disk().is_some()) {
         let (path, facts) = (dir.path().display(), broker.log_dir_facts(dir.path()));
         if !dir.is_full() && (0..facts.total_bytes / 10).contains(&facts.usable_bytes) {
@@ -124,7 +292,33 @@ fn finding(
         .iter()
         .map(|handle| &handle.shared)
         .filter(|shared| !shared.is_offline() && applies(shared));
-    let mut names: Vec<String> = affected.map(|shared| shared.name().to_string()).collect();
+    name_examples(affected.map(|shared| shared.name().to_string()).collect(), what)
+}
+
+fn partitions_where(image: &Image, applies: impl Fn(&Partition) -> bool) -> Vec<String> {
+    let mut names = Vec::new();
+    for topic in image.topics() {
+        let affected = topic.partitions.iter().filter(|(_, partition)| applies(partition));
+        names
+            .extend(affected.map(|(index, _)| TopicPartition::new(topic.name.as_ref(), index.0).to_string()));
+    }
+    names
+}
+
+fn label(
+    check: Check,
+    scope: Scope,
+    texts: impl IntoIterator<Item = String>,
+) -> impl Iterator<Item = Finding> {
+    texts.into_iter().map(move |text| Finding { check, scope, text })
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns a sentence that names a few of these partitions, or `None` if there are none.
+fn name_examples(mut names: Vec<String>, what: &str) -> Option<String> {
     names.sort();
     let more =
         if names.len() > EXAMPLES { format!(" and {} more", names.len() - EXAMPLES) } else { String::new() };

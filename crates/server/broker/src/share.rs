@@ -7,6 +7,7 @@
 //! One [`ShareWorker`] owns the broker's share sessions and share partitions. Like the coordinator runtime,
 //! it has no thread or clock and is driven through a queue.
 
+mod dead_letter_health;
 mod dead_letters;
 pub(crate) mod group_state;
 mod partition_persistence;
@@ -36,6 +37,7 @@ use crate::broker::Broker;
 use crate::coordinator_runtime::{self, CoordinatorQueue, Leading, Logged, OnEffect};
 use crate::mpsc_queue::Queue;
 use crate::shard::Op;
+pub(crate) use dead_letter_health::DeadLetterHealth;
 use state_client::StateCall;
 use worker::Message;
 pub use worker::{Event, GroupCounts, ShareStatistics, ShareWorker};

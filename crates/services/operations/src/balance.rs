@@ -1,14 +1,19 @@
 //! Moves replicas between brokers: balancing, decommissioning and raising a replication factor.
 //!
-//! It uses only Kafka's admin APIs and stores nothing, so an interrupted run is resumed by planning again.
+//! It uses only Kafka's admin APIs and stores no plan, so an interrupted run is resumed by planning again.
 //!
-//! Invariant: a replica is removed only by a reassignment, which the controller completes after the new replicas are in sync.
+//! Invariant: a replica that has records is removed only by a reassignment, which the controller completes after the new
+//! replicas are in sync.
 
 mod cluster_layout;
 mod continuous;
 mod execute;
 mod plan;
+mod recreate;
+mod space;
+mod target;
 mod throttle;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,13 +24,18 @@ use client::admin::{Admin, ConfigChange, ResourceType};
 use serde_json::{Value as Json, json};
 
 use crate::{Error, ErrorKind, Result};
-use cluster_layout::{CORDONED, Survey};
+use cluster_layout::Survey;
 pub use continuous::Balancer;
 pub use execute::{Progress, cancel};
-use plan::{Layout, Role};
+use plan::Role;
+use space::CORDONED;
+use target::Target;
 
 /// The default limit of each broker's replication traffic for moves, in bytes per second.
 pub const DEFAULT_THROTTLE: u64 = 50 << 20;
+
+/// The partitions that one error lists.
+const OBSTACLES_SHOWN: usize = 10;
 
 /// What a plan must achieve.
 #[derive(Clone, Debug)]
@@ -48,20 +58,33 @@ pub enum Goal {
 #[derive(Debug)]
 pub struct Plan {
     survey: Survey,
-    target: Layout,
+    target: Target,
 }
 
 impl Plan {
     /// Plans from the cluster's current state. Traffic is measured for the duration of `sample`, unless that is zero.
     ///
     /// # Errors
-    /// The cluster cannot be described, or the goal cannot be reached safely. The message says why.
+    /// The cluster cannot be described, or the goal cannot be reached safely. The message says why. A plan that replaces lost
+    /// replicas is not refused for the partitions that it must leave out, as long as it moves others.
     pub async fn new(admin: &Admin, goal: &Goal, sample: Duration) -> Result<Self> {
+        let plan = Self::closest(admin, goal, &BTreeSet::new(), sample).await?;
+        if !plan.survey.needs_repair() || plan.moves().is_empty() {
+            refuse(&plan.target.obstacles)?;
+        }
+        Ok(plan)
+    }
+
+    /// Plans whatever is possible. While there are `absent` brokers, which are down and keep their replicas, it only repairs.
+    async fn closest(
+        admin: &Admin,
+        goal: &Goal,
+        absent: &BTreeSet<NodeId>,
+        sample: Duration,
+    ) -> Result<Self> {
         let mut survey = Survey::take(admin, sample).await?;
-        survey.apply(goal)?;
-        let mut target = survey.layout.clone();
-        plan::solve(&mut target, !matches!(goal, Goal::Replicate { .. }));
-        survey.check_space(&target)?;
+        survey.apply(goal, absent)?;
+        let target = target::find(&survey, absent.is_empty() && !matches!(goal, Goal::Replicate { .. }));
         Ok(Self { survey, target })
     }
 
@@ -82,9 +105,9 @@ impl Plan {
 
     /// The brokers before and after, the moves, and their totals.
     pub fn to_json(&self) -> Json {
-        let (before, after) = (self.survey.layout.totals(), self.target.totals());
+        let (before, after) = (self.survey.layout.totals(), self.target.layout.totals());
         let brokers = self.survey.brokers.iter().enumerate().map(|(index, broker)| {
-            let state = match self.target.brokers[index].role {
+            let state = match self.target.layout.brokers[index].role {
                 Role::Active => "active",
                 Role::Cordoned => "cordoned",
                 Role::Draining => "draining",
@@ -106,6 +129,7 @@ impl Plan {
             "moves": rows.collect::<Vec<_>>(),
             "new_replicas": moves.iter().map(|one| one.added().count()).sum::<usize>(),
             "bytes": self.bytes(),
+            "left_out": self.target.obstacles,
             "in_progress": moves.iter().filter(|one| one.is_in_flight).count(),
         })
     }
@@ -113,29 +137,59 @@ impl Plan {
     /// Runs the moves, elects the preferred leaders and removes the throttle. `throttle` is in bytes per second; 0 is no limit.
     ///
     /// # Errors
-    /// The moves were cancelled, cannot finish, or were refused. Those in flight continue.
+    /// The moves were cancelled, cannot finish, or were refused; those in flight continue. Or all others have finished, and
+    /// the message lists the partitions that were left out.
     pub async fn execute(&self, admin: &Admin, throttle: u64, report: impl FnMut(&Progress)) -> Result<()> {
-        execute::run(admin, self.moves(), throttle, report).await
+        self.check_throttle(throttle)?;
+        let left_out = execute::run(admin, self.moves(), throttle, report, || true).await?;
+        refuse(&[self.target.obstacles.clone(), left_out].concat())
+    }
+
+    /// Refuses a throttle under which a replica could never catch up, unless that would hold up a repair.
+    fn check_throttle(&self, throttle: u64) -> Result<()> {
+        match self.moves().iter().find_map(|one| one.outruns(throttle)) {
+            Some(reason) if !self.survey.needs_repair() => Err(Error::invalid(reason)),
+            _ => Ok(()),
+        }
     }
 
     fn moves(&self) -> Vec<execute::Move> {
+        let (survey, id) = (&self.survey, |broker: &usize| self.survey.brokers[*broker].id);
         let rows =
-            self.survey.partitions.iter().zip(&self.survey.layout.partitions).zip(&self.target.partitions);
-        let moves = rows.filter_map(|((now, submitted), target)| {
-            let to: Vec<NodeId> =
-                target.replicas.iter().map(|index| self.survey.brokers[*index].id).collect();
-            (now.is_in_flight || to != now.replicas).then(|| execute::Move {
+            survey.partitions.iter().zip(&survey.layout.partitions).zip(&self.target.layout.partitions);
+        let moves = rows.enumerate().filter_map(|(index, ((now, submitted), target))| {
+            let to: Vec<NodeId> = target.replicas.iter().map(id).collect();
+            let recreated =
+                target.replicas.iter().filter(|at| self.target.recreated.contains(&(index, **at)));
+            let recreated: Vec<NodeId> = recreated.map(id).collect();
+            let directories = target.replicas.iter().filter(|at| survey.brokers[**at].directories.len() > 1);
+            let directories = directories
+                .filter_map(|at| Some((id(at), self.target.directories.get(&(index, *at))?.clone())));
+            let is_changed = now.is_in_flight || to != now.replicas || !recreated.is_empty();
+            (now.has_leader && is_changed).then(|| execute::Move {
                 partition: now.name.clone(),
                 from: now.replicas.clone(),
                 to,
+                recreated,
+                directories: directories.collect(),
                 size: target.bytes,
                 traffic: target.traffic,
+                is_repair: survey.has_lost_replica(index),
                 is_in_flight: now.is_in_flight,
                 is_submitted: now.is_in_flight && submitted.replicas == target.replicas,
             })
         });
         moves.collect()
     }
+}
+
+/// Fails with a line for each of the first obstacles, if there are any.
+fn refuse(obstacles: &[String]) -> Result<()> {
+    let mut lines: Vec<String> = obstacles.iter().take(OBSTACLES_SHOWN).cloned().collect();
+    if obstacles.len() > lines.len() {
+        lines.push(format!("{} more partitions cannot be moved.", obstacles.len() - lines.len()));
+    }
+    if lines.is_empty() { Ok(()) } else { Err(Error::new(ErrorKind::Conflict, lines.join("\n"))) }
 }
 
 /// Drains brokers and unregisters them. `plan` is that of [`Goal::Drain`] for the same brokers.
@@ -150,7 +204,7 @@ pub async fn decommission(
     mut report: impl FnMut(&Progress),
 ) -> Result<()> {
     let goal = Goal::Drain(brokers.clone());
-    execute::check_throttle(&plan.moves(), throttle)?;
+    plan.check_throttle(throttle)?;
     set_cordon(admin, brokers, ConfigChange::Set("*".to_owned())).await?;
     plan.execute(admin, throttle, &mut report).await?;
     // A topic may have been created between the plan and the cordon.

@@ -2,6 +2,7 @@
 
 mod backup;
 mod backup_format;
+mod backup_time;
 mod compacted;
 mod configs;
 mod inventory;
@@ -22,6 +23,7 @@ use serde_json::{Value as Json, json};
 use storage::remote::StoreError;
 
 pub use backup::Backup;
+pub use backup_time::backup_time;
 pub use restore::Restore;
 pub use store::ObjectStorage;
 

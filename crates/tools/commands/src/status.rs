@@ -140,12 +140,17 @@ impl Facts {
                 let partition = TopicPartition::new(topic.name.clone(), row.index.0);
                 let size = |id: NodeId| self.cluster.sizes.get(&(id, partition.clone())).copied();
                 let leader = row.leader.map_or("nobody leads".to_owned(), |id| format!("{id} leads"));
+                let is_alive = |id: &NodeId| self.cluster.alive.as_ref().is_some_and(|all| all.contains(id));
                 let missing = row.replicas.iter().filter(|id| !row.isr.contains(id)).map(|id| {
                     match (row.leader.and_then(size), size(*id)) {
                         (Some(whole), Some(part)) => {
                             format!("{id} is {} bytes behind", (whole - part).max(0))
                         }
-                        _ => format!("{id} is away"),
+                        _ if !is_alive(id) => format!("{id} is away"),
+                        (_, None) if row.offline_replicas.contains(id) => {
+                            format!("{id} has it in a failed log directory")
+                        }
+                        _ => format!("{id} is out of sync"),
                     }
                 });
                 format!("  {partition}: {leader}, {}\n", missing.collect::<Vec<_>>().join(", "))
@@ -217,7 +222,7 @@ node  address               process      leads   follows
 2     127.0.0.1:9093        -                0         3
 
   t-1: 1 leads, 2 is 300 bytes behind
-  t-2: nobody leads, 1 is away
+  t-2: nobody leads, 1 is out of sync
 ";
         assert_eq!(facts.draw(), expect);
 

@@ -12,7 +12,7 @@ spec:
   serviceName: {{ include "ottla.name" . }}-headless
   replicas: {{ .Values.replicaCount }}
   podManagementPolicy: Parallel
-  # Time for a restarted broker to catch up before the next one stops.
+  # A restarted broker is ready once it is back in its ISRs. This adds time for clients to follow.
   minReadySeconds: 30
   selector:
     matchLabels: {{- include "ottla.labels" . | nindent 6 }}

@@ -103,9 +103,6 @@ static GAUGES: &[Gauge] = &[
                 as i64
         },
     ),
-    ("ottla_ready", "1 if /readyz succeeds", |observed| {
-        broker::health::node_problems(&observed.broker, observed.clock.now()).is_empty().into()
-    }),
 ];
 
 fn count(observed: &Observed, is_meant: fn(&PartitionShared) -> bool) -> i64 {

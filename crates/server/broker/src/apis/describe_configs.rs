@@ -20,7 +20,7 @@ use security::acl::Operation;
 use crate::broker::Broker;
 use crate::dynamic_configs::to_properties;
 use crate::handler_context::Call;
-use crate::health;
+use crate::health::{self, Scope};
 use crate::loggers::BROKER_LOGGER;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
@@ -124,14 +124,15 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
         health_keys::ALLOW_EVERYONE,
         health_keys::CLUSTER,
         health_keys::NOTICES,
+        health_keys::MOVES,
     ];
     let requested = all.into_iter().filter(|name| keys.unwrap_or_default().iter().any(|key| key == name));
+    let found = std::cell::LazyCell::new(|| health::findings(broker, now));
     let config = |name: &str| {
         let findings = match name {
-            health_keys::BROKER => {
-                [health::node_problems(broker, now), health::replica_problems(broker)].concat()
-            }
-            health_keys::CLUSTER => health::cluster_problems(&broker.image()),
+            health_keys::BROKER => health::texts(found.to_vec(), &[Scope::Node, Scope::Replica]),
+            health_keys::CLUSTER => health::texts(found.to_vec(), &[Scope::Cluster]),
+            health_keys::MOVES => health::stuck_moves(broker),
             health_keys::SUPER_USERS => {
                 broker.access().policy().iter().flat_map(|policy| policy.super_users.clone()).collect()
             }

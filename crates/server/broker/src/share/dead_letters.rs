@@ -112,7 +112,7 @@ impl Write {
 
 /// Returns the dead-letter topic's id and config. The broker writes without an ACL check, so the topic must
 /// have the configured prefix and must opt in.
-fn destination(broker: &Broker, name: &str) -> Result<(TopicId, TopicConfig), String> {
+pub(super) fn destination(broker: &Broker, name: &str) -> Result<(TopicId, TopicConfig), String> {
     const OPT_IN: &str = "errors.deadletterqueue.group.enable";
     let (image, config) = (broker.image(), broker.config());
     check_dead_letter_topic(name, &config.errors_deadletterqueue_topic_name_prefix)

@@ -103,6 +103,8 @@ pub(super) struct Delivery {
     is_dead_lettering: bool,
     dead_letter_failures: u32,
     dead_letter_after: Option<MonoTime>,
+    /// The waiting dead letters that the log start offset has passed since the last flush.
+    lost_dead_letters: i64,
     watch: Option<Arc<FetchWaiter>>,
     warn_after: MonoTime,
     /// The time at which the worker has a timer for it.
@@ -134,6 +136,7 @@ impl Delivery {
             is_dead_lettering: false,
             dead_letter_failures: 0,
             dead_letter_after: None,
+            lost_dead_letters: 0,
             watch: None,
             warn_after: MonoTime(0),
             timer: None,
@@ -223,7 +226,10 @@ impl Delivery {
     pub(super) fn advance(&mut self, now: Now) {
         let Some(partition) = &mut self.partition else { return };
         partition.expire(now.mono);
-        if let lost @ 1.. = partition.truncate_below(self.log.reader().ends().log_start.0) {
+        let log_start = self.log.reader().ends().log_start.0;
+        let passed = partition.dead_letters().map(|one| one.offsets.end.min(log_start) - one.offsets.start);
+        self.lost_dead_letters += passed.take_while(|count| *count > 0).sum::<i64>();
+        if let lost @ 1.. = partition.truncate_below(log_start) {
             self.warn(
                 now,
                 "records were deleted from the log before a share group completed them",
@@ -235,6 +241,9 @@ impl Delivery {
     /// Starts a WriteShareGroupState and a dead-letter write, if they are needed.
     pub(super) fn flush(&mut self, services: &mut Services<'_>) {
         let now = services.now;
+        if let lost @ 1.. = std::mem::take(&mut self.lost_dead_letters) {
+            services.broker.health().dead_letters.add_lost(&self.address.key.group, lost);
+        }
         for after in [&mut self.write_after, &mut self.dead_letter_after] {
             after.take_if(|after| *after <= now.mono);
         }

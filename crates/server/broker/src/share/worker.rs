@@ -280,7 +280,7 @@ impl ShareWorker {
     }
 }
 
-fn settings(broker: &Broker, group: &str) -> Arc<Settings> {
+pub(super) fn settings(broker: &Broker, group: &str) -> Arc<Settings> {
     let surroundings = broker.surroundings();
     Arc::new(Settings::new(&surroundings.group_config(group), &surroundings.config))
 }

@@ -1,18 +1,17 @@
 //! Reads a cluster into a [`Layout`], and refuses goals that cannot be reached safely.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
 use client::TopicPartition;
-use client::admin::{Admin, OffsetSpec, TopicPartitionDescription};
+use client::admin::{Admin, TopicPartitionDescription};
 
-use super::Goal;
 use super::plan::{self, Layout, Role};
+use super::space::{self, Directory};
+use super::{Goal, recreate, traffic};
 use crate::{Error, ErrorKind, Result};
-
-pub(super) const CORDONED: &str = "cordoned.log.dirs";
 
 /// The brokers and partitions have the same indexes as in `layout`.
 #[derive(Debug)]
@@ -28,9 +27,8 @@ pub(super) struct Survey {
 pub(super) struct Broker {
     pub(super) id: NodeId,
     pub(super) rack: Option<String>,
-    is_up: bool,
-    is_cordoned: bool,
-    usable_bytes: Option<u64>,
+    pub(super) is_up: bool,
+    pub(super) directories: Vec<Directory>,
 }
 
 #[derive(Debug)]
@@ -39,7 +37,11 @@ pub(super) struct Partition {
     /// Without those that a reassignment is adding.
     pub(super) replicas: Vec<NodeId>,
     pub(super) is_in_flight: bool,
-    has_leader: bool,
+    pub(super) has_leader: bool,
+    /// The running brokers whose replica was in a log directory that failed.
+    pub(super) lost: Vec<usize>,
+    /// Whether those can be removed before they are replaced: all other replicas are in sync, and none is moving.
+    pub(super) may_recreate: bool,
 }
 
 pub(super) type Described = BTreeMap<TopicPartition, TopicPartitionDescription>;
@@ -90,17 +92,22 @@ pub(super) async fn sizes_on(admin: &Admin, broker: NodeId) -> Result<HashMap<To
 impl Survey {
     pub(super) async fn take(admin: &Admin, sample: Duration) -> Result<Self> {
         let (up, registered) = (admin.describe_cluster().await?.brokers, registered(admin).await?);
+        let (traffic, factors) =
+            (traffic::measure(admin, sample).await?, recreate::recorded_factors(admin).await?);
         let (mut brokers, mut sizes) = (BTreeMap::new(), HashMap::<TopicPartition, u64>::new());
         for broker in up {
-            for (partition, size) in sizes_on(admin, broker.id).await? {
-                sizes.entry(partition).and_modify(|largest| *largest = size.max(*largest)).or_insert(size);
+            let directories = space::directories(admin, broker.id).await?;
+            for (partition, &size) in directories.iter().flat_map(|dir| &dir.sizes) {
+                sizes
+                    .entry(partition.clone())
+                    .and_modify(|largest| *largest = size.max(*largest))
+                    .or_insert(size);
             }
-            brokers.insert(broker.id, Broker::describe(admin, broker.id, broker.rack).await?);
+            brokers.insert(broker.id, Broker { id: broker.id, rack: broker.rack, is_up: true, directories });
         }
-        let traffic = measure_traffic(admin, &sizes, sample).await?;
         let (mut in_flight, described) = (admin.list_reassignments().await?, describe(admin, None).await?);
         for name in described.values().flat_map(|row| &row.replicas).chain(&registered) {
-            let down = Broker { id: *name, rack: None, is_up: false, is_cordoned: false, usable_bytes: None };
+            let down = Broker { id: *name, rack: None, is_up: false, directories: Vec::new() };
             brokers.entry(*name).or_insert(down);
         }
         let brokers: Vec<Broker> = brokers.into_values().collect();
@@ -113,10 +120,11 @@ impl Survey {
         };
         for broker in &survey.brokers {
             let rack = survey.brokers.iter().position(|other| other.rack == broker.rack).unwrap_or(0);
-            survey.layout.brokers.push(plan::Broker {
-                rack,
-                role: if broker.is_cordoned { Role::Cordoned } else { Role::Active },
-            });
+            let is_cordoned = broker.is_up && !broker.directories.iter().any(|dir| dir.is_open);
+            survey
+                .layout
+                .brokers
+                .push(plan::Broker { rack, role: if is_cordoned { Role::Cordoned } else { Role::Active } });
         }
         let mut topic = 0;
         for (name, row) in described {
@@ -132,13 +140,23 @@ impl Survey {
                 .filter(|id| !removing.contains(id))
                 .filter_map(|id| indexes.get(id).copied())
                 .collect();
+            let is_lost = |index: &usize| {
+                let Broker { id, directories, .. } = &survey.brokers[*index];
+                row.offline_replicas.contains(id)
+                    && directories.iter().any(|dir| dir.has_failed)
+                    && !directories.iter().any(|dir| dir.sizes.contains_key(&name))
+            };
+            let lost: Vec<usize> = replicas.iter().copied().filter(is_lost).collect();
+            let may_recreate = !is_in_flight
+                && replicas.iter().all(|at| lost.contains(at) != row.isr.contains(&survey.brokers[*at].id));
             let of = |values: &HashMap<TopicPartition, u64>| values.get(&name).copied().unwrap_or(0);
             survey.layout.partitions.push(plan::Partition {
                 topic,
-                factor: replicas.len(),
+                factor: replicas.len().max(factors.get(&name).copied().unwrap_or(0)),
                 replicas,
                 bytes: of(&sizes),
                 traffic: of(&traffic),
+                excluded: Vec::new(),
             });
             survey.has_unpreferred_leaders |=
                 all.first().is_some_and(|first| row.leader != Some(*first) && row.isr.contains(first));
@@ -148,13 +166,20 @@ impl Survey {
                 replicas,
                 is_in_flight,
                 has_leader: row.leader.is_some(),
+                lost,
+                may_recreate,
             });
         }
         Ok(survey)
     }
 
-    /// Sets the roles and replication factors that a goal asks for.
-    pub(super) fn apply(&mut self, goal: &Goal) -> Result<()> {
+    /// Sets the roles and replication factors that a goal asks for. The `absent` brokers are down, and keep their replicas.
+    pub(super) fn apply(&mut self, goal: &Goal, absent: &BTreeSet<NodeId>) -> Result<()> {
+        for (broker, planned) in self.brokers.iter().zip(&mut self.layout.brokers) {
+            if absent.contains(&broker.id) {
+                planned.role = Role::Cordoned;
+            }
+        }
         match goal {
             Goal::Balance => {}
             Goal::Drain(ids) => {
@@ -168,7 +193,8 @@ impl Survey {
             }
             Goal::Replicate { factor, topics } => {
                 let mut unknown = topics.clone();
-                for (now, partition) in self.partitions.iter().zip(&mut self.layout.partitions) {
+                for (now, partition) in self.partitions.iter_mut().zip(&mut self.layout.partitions) {
+                    now.lost.clear();
                     let is_named = topics.contains(&*now.name.topic);
                     if is_named && partition.factor > *factor {
                         return refuse(format!(
@@ -192,7 +218,7 @@ impl Survey {
     fn check(&mut self) -> Result<()> {
         let totals = self.layout.totals();
         for ((broker, planned), total) in self.brokers.iter().zip(&mut self.layout.brokers).zip(totals) {
-            if !broker.is_up && planned.role != Role::Draining {
+            if !broker.is_up && planned.role == Role::Active {
                 if total.replicas > 0 {
                     return refuse(format!(
                         "Broker {0} is down. Start it, or replace its replicas with ottla cluster decommission {0}.",
@@ -214,46 +240,27 @@ impl Survey {
         }
         if let Some((with, without)) =
             active().find(|broker| broker.rack.is_some()).zip(active().find(|broker| broker.rack.is_none()))
+            && !self.needs_repair()
         {
             return refuse(format!(
                 "Broker {} has a broker.rack and broker {} has none. Set it on all or on none.",
                 with.id, without.id
             ));
         }
-        for (now, partition) in self.partitions.iter().zip(&self.layout.partitions) {
-            if !now.has_leader {
-                return refuse(format!(
-                    "{} has no leader, so its records cannot be copied. Start one of its brokers, or delete the topic.",
-                    now.name
-                ));
-            }
-            let candidates = self.layout.candidates(partition);
-            if candidates < partition.factor {
-                return refuse(format!(
-                    "{} needs {} replicas, and only {candidates} brokers would be available.",
-                    now.name, partition.factor
-                ));
-            }
-        }
         Ok(())
     }
 
-    /// Refuses a layout in which a broker grows by more than its free space.
-    pub(super) fn check_space(&self, target: &Layout) -> Result<()> {
-        for (broker, (before, after)) in
-            self.brokers.iter().zip(self.layout.totals().into_iter().zip(target.totals()))
-        {
-            let growth = after.bytes.saturating_sub(before.bytes);
-            if let Some(usable) = broker.usable_bytes.filter(|usable| growth > *usable) {
-                return refuse(format!(
-                    "Broker {} would get {} MiB more, and has {} MiB free.",
-                    broker.id,
-                    growth >> 20,
-                    usable >> 20
-                ));
-            }
-        }
-        Ok(())
+    /// Whether a partition has a replica in a failed log directory, or on a broker that is down and must be drained.
+    pub(super) fn has_lost_replica(&self, partition: usize) -> bool {
+        let is_gone =
+            |at: &usize| !self.brokers[*at].is_up && self.layout.brokers[*at].role == Role::Draining;
+        !self.partitions[partition].lost.is_empty()
+            || self.layout.partitions[partition].replicas.iter().any(is_gone)
+    }
+
+    /// Whether any partition has a lost replica.
+    pub(super) fn needs_repair(&self) -> bool {
+        (0..self.partitions.len()).any(|partition| self.has_lost_replica(partition))
     }
 }
 
@@ -268,62 +275,4 @@ pub(super) async fn registered(admin: &Admin) -> Result<Vec<NodeId>> {
         endpoints => endpoints,
     };
     Ok(endpoints?.into_iter().map(|endpoint| endpoint.node.id).collect())
-}
-
-impl Broker {
-    async fn describe(admin: &Admin, id: NodeId, rack: Option<String>) -> Result<Self> {
-        let configs = admin.describe_broker_configs(id, &[CORDONED]).await?;
-        let cordoned = configs
-            .into_iter()
-            .find(|entry| entry.name == CORDONED)
-            .and_then(|entry| entry.value)
-            .unwrap_or_default();
-        let mut volumes = admin.describe_volumes(id).await?;
-        volumes.retain(|volume| {
-            volume.error.is_none()
-                && !cordoned.split(',').any(|dir| ["*", &volume.path].contains(&dir.trim()))
-        });
-        let usable_bytes = volumes.iter().map(|volume| volume.usable_bytes.map(i64::unsigned_abs)).sum();
-        Ok(Self { id, rack, is_up: true, is_cordoned: volumes.is_empty(), usable_bytes })
-    }
-}
-
-/// Estimates bytes per second from the growth of each end offset and the average size of a record. Retention does not distort that.
-async fn measure_traffic(
-    admin: &Admin,
-    sizes: &HashMap<TopicPartition, u64>,
-    sample: Duration,
-) -> Result<HashMap<TopicPartition, u64>> {
-    if sample.is_zero() {
-        return Ok(HashMap::new());
-    }
-    let described = describe(admin, None).await?;
-    let led: Vec<_> = described
-        .iter()
-        .filter(|(name, row)| row.leader.is_some() && sizes.get(name).is_some_and(|size| *size > 0))
-        .collect();
-    if led.is_empty() {
-        return Ok(HashMap::new());
-    }
-    let list = async |spec: OffsetSpec| {
-        let listed = admin
-            .list_offsets(&led.iter().map(|(name, _)| ((*name).clone(), spec)).collect::<Vec<_>>())
-            .await?;
-        Ok::<_, Error>(
-            listed
-                .into_iter()
-                .filter_map(|(name, listed)| Some((name, listed.ok()?.offset.0)))
-                .collect::<HashMap<_, _>>(),
-        )
-    };
-    let (start, first, since) =
-        (list(OffsetSpec::Earliest).await?, list(OffsetSpec::Latest).await?, Instant::now());
-    tokio::time::sleep(sample).await;
-    let (last, seconds) = (list(OffsetSpec::Latest).await?, since.elapsed().as_secs_f64());
-    let rate = |(name, last): (TopicPartition, i64)| {
-        let record_bytes = *sizes.get(&name)? as f64 / (first.get(&name)? - start.get(&name)?).max(1) as f64;
-        let rate = (last - first.get(&name)?) as f64 * record_bytes / seconds;
-        Some((name, rate as u64))
-    };
-    Ok(last.into_iter().filter_map(rate).collect())
 }

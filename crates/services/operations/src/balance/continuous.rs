@@ -1,13 +1,14 @@
-//! Balances at intervals, and replaces the replicas of brokers that stay down.
+//! Balances at intervals, and replaces the replicas of failed log directories and of brokers that stay down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use base::config::Properties;
 use base::ids::NodeId;
+use client::TopicPartition;
 use client::admin::Admin;
 
-use super::{DEFAULT_THROTTLE, Goal, Plan, cluster_layout, parse_rate};
+use super::{DEFAULT_THROTTLE, Goal, Plan, cluster_layout, execute, parse_rate, refuse};
 use crate::{Error, Result, take_flag};
 
 const MAX_SAMPLE: Duration = Duration::from_secs(30);
@@ -19,8 +20,8 @@ pub struct Balancer {
     lost_timeout: Duration,
     throttle: u64,
     down_since: BTreeMap<NodeId, Instant>,
-    /// Whether the reassignments in progress are its own.
-    is_executing: bool,
+    /// The partitions of its run that has not ended. Their reassignments are its own.
+    executing: Option<Vec<TopicPartition>>,
 }
 
 impl Balancer {
@@ -51,8 +52,28 @@ impl Balancer {
             lost_timeout,
             throttle,
             down_since: BTreeMap::new(),
-            is_executing: false,
+            executing: None,
         }))
+    }
+
+    /// Takes the settings of `other`, and keeps what it has observed.
+    pub fn reconfigure(&mut self, other: &Self) {
+        (self.interval, self.lost_timeout, self.throttle) =
+            (other.interval, other.lost_timeout, other.throttle);
+    }
+
+    /// Whether its last round failed, and may have left moves in flight.
+    pub fn is_interrupted(&self) -> bool {
+        self.executing.is_some()
+    }
+
+    /// Reverts the moves that a failed round left in flight, and removes their throttle.
+    ///
+    /// # Errors
+    /// Those of [`cancel`](super::cancel).
+    pub async fn revert(self, admin: &Admin) -> Result<()> {
+        let own = BTreeSet::from_iter(self.executing.into_iter().flatten());
+        execute::cancel_where(admin, |partition| own.contains(partition)).await.map(drop)
     }
 
     /// The time between two rounds.
@@ -65,34 +86,54 @@ impl Balancer {
     /// # Errors
     /// Those of [`Plan::new`] and [`Plan::execute`].
     pub async fn round(&mut self, admin: &Admin, own: NodeId, log: impl Fn(&str)) -> Result<()> {
+        self.round_while(admin, own, log, || true).await
+    }
+
+    /// Runs one round like [`Balancer::round`]. Once `is_enabled` fails, it reverts its moves in flight and returns.
+    ///
+    /// # Errors
+    /// Those of [`Plan::new`] and [`Plan::execute`]. The partitions that it had to leave out are listed after it has moved
+    /// all others.
+    pub async fn round_while(
+        &mut self,
+        admin: &Admin,
+        own: NodeId,
+        log: impl Fn(&str),
+        is_enabled: impl Fn() -> bool,
+    ) -> Result<()> {
         let up: BTreeSet<NodeId> =
             admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
         let down: BTreeSet<NodeId> =
             cluster_layout::registered(admin).await?.into_iter().filter(|id| !up.contains(id)).collect();
         self.down_since.retain(|id, _| down.contains(id));
         down.iter().for_each(|id| _ = self.down_since.entry(*id).or_insert_with(Instant::now));
-        if up.first() != Some(&own)
-            || self.down_since.values().any(|since| since.elapsed() < self.lost_timeout)
-        {
+        if up.first() != Some(&own) {
             return Ok(());
         }
-        let plan = Plan::new(admin, &Goal::Drain(down), MAX_SAMPLE.min(self.interval / 10)).await?;
-        // An operator's reassignment keeps its throttle, unless it waits for a lost broker.
-        if plan.is_resumed() && !self.is_executing && self.down_since.is_empty()
-            || plan.moves().is_empty() && !self.is_executing
-        {
-            return Ok(());
+        let (lost, absent): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+            down.iter().partition(|id| self.down_since[id].elapsed() >= self.lost_timeout);
+        let (lost_ids, sample) =
+            (Vec::from_iter(lost.iter().map(|id| id.0)), MAX_SAMPLE.min(self.interval / 10));
+        let plan = Plan::closest(admin, &Goal::Drain(lost), &absent, sample).await?;
+        let (moves, mut obstacles) = (plan.moves(), plan.target.obstacles.clone());
+        // An operator's reassignment keeps its throttle, unless replicas are lost.
+        let is_due = moves.iter().any(|one| one.is_repair)
+            || absent.is_empty() && (self.executing.is_some() || !moves.is_empty() && !plan.is_resumed());
+        if is_due && is_enabled() {
+            log(&format!(
+                "reassigning {} partitions, {} bytes to copy, lost brokers {lost_ids:?}",
+                moves.len(),
+                plan.bytes()
+            ));
+            self.executing = Some(moves.iter().map(|one| one.partition.clone()).collect());
+            obstacles.extend(execute::run(admin, moves, self.throttle, |_| {}, &is_enabled).await?);
+            self.executing = None;
+            if !is_enabled() {
+                log("disabled: its moves in flight were reverted");
+            } else if obstacles.is_empty() {
+                log("the cluster is balanced");
+            }
         }
-        let lost: Vec<i32> = self.down_since.keys().map(|id| id.0).collect();
-        log(&format!(
-            "reassigning {} partitions, {} bytes to copy, lost brokers {lost:?}",
-            plan.moves().len(),
-            plan.bytes()
-        ));
-        self.is_executing = true;
-        plan.execute(admin, self.throttle, |_| {}).await?;
-        self.is_executing = false;
-        log("the cluster is balanced");
-        Ok(())
+        refuse(&obstacles)
     }
 }

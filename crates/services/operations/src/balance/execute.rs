@@ -4,25 +4,28 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::config::health_keys;
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
 use client::TopicPartition;
 use client::admin::{Admin, ElectionType};
 use tokio::time::{sleep, timeout};
 
-use super::{cluster_layout, throttle};
+use super::{cluster_layout, recreate, space, throttle};
 use crate::{Error, ErrorKind, Result};
 
 /// The replicas that one broker copies at a time.
 const MOVES_PER_BROKER: usize = 16;
 /// The reassignments in one request.
 const MOVES_PER_REQUEST: usize = 1000;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a broker's metadata may lag behind the controller's.
-const METADATA_LAG: Duration = Duration::from_secs(15);
-/// How long to wait for a broker that is down.
+pub(super) const METADATA_LAG: Duration = Duration::from_secs(15);
+/// How long to wait for a broker that is down, and for moves that a broker reports as stuck.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(120);
+/// A directory with less room does not take the next fetch.
+const FETCH_BYTES: u64 = 1 << 20;
 
 /// The reassignment of one partition.
 #[derive(Clone, Debug)]
@@ -30,8 +33,14 @@ pub(super) struct Move {
     pub(super) partition: TopicPartition,
     pub(super) from: Vec<NodeId>,
     pub(super) to: Vec<NodeId>,
+    /// The brokers in both lists whose replica is lost, and is created again.
+    pub(super) recreated: Vec<NodeId>,
+    /// The log directory of each new replica whose broker has several.
+    pub(super) directories: Vec<(NodeId, String)>,
     pub(super) size: u64,
     pub(super) traffic: u64,
+    /// Whether the partition has a lost replica.
+    pub(super) is_repair: bool,
     pub(super) is_in_flight: bool,
     /// Whether it is in flight with this target. Submitting it again would make the controller forget which replicas are new.
     pub(super) is_submitted: bool,
@@ -39,11 +48,22 @@ pub(super) struct Move {
 
 impl Move {
     pub(super) fn added(&self) -> impl Iterator<Item = NodeId> {
-        self.to.iter().copied().filter(|id| !self.from.contains(id))
+        self.to.iter().copied().filter(|id| !self.from.contains(id) || self.recreated.contains(id))
     }
 
     pub(super) fn bytes(&self) -> u64 {
         self.size * self.added().count() as u64
+    }
+
+    /// Returns the reason if a new replica could never catch up under this throttle.
+    pub(super) fn outruns(&self, rate: u64) -> Option<String> {
+        (rate > 0 && self.added().next().is_some() && leader_traffic(self) >= rate).then(|| {
+            format!(
+                "The replicas of {} need {} bytes per second to keep up, and the throttle is {rate}. Raise it.",
+                self.partition,
+                leader_traffic(self)
+            )
+        })
     }
 }
 
@@ -59,6 +79,8 @@ pub struct Progress {
     pub bytes: u64,
     /// Brokers that are down and hold up a move.
     pub waiting_for: BTreeSet<NodeId>,
+    /// The moves that their destinations report as stuck, one sentence for each cause.
+    pub stuck: BTreeSet<String>,
 }
 
 struct Run<'a> {
@@ -69,19 +91,25 @@ struct Run<'a> {
     /// Since when a move is neither in progress nor visibly complete.
     unconfirmed_since: Option<Instant>,
     blocked_since: Option<Instant>,
+    stuck_since: Option<Instant>,
+    /// Why moves were not started or were reverted, one sentence each.
+    left_out: Vec<String>,
     finished_bytes: u64,
     progress: Progress,
 }
 
+/// Returns why moves were left out. Once `is_wanted` fails, it reverts those in flight and returns.
 pub(super) async fn run(
     admin: &Admin,
-    moves: Vec<Move>,
+    mut moves: Vec<Move>,
     rate: u64,
     mut report: impl FnMut(&Progress),
-) -> Result<()> {
-    check_throttle(&moves, rate)?;
+    is_wanted: impl Fn() -> bool,
+) -> Result<Vec<String>> {
+    let left_out = moves.iter().filter_map(|one| one.outruns(rate)).collect();
+    moves.retain(|one| one.outruns(rate).is_none());
     let mut queued = VecDeque::from(moves);
-    queued.make_contiguous().sort_by_key(|one| !one.is_in_flight);
+    queued.make_contiguous().sort_by_key(|one| (!one.is_in_flight, !one.is_repair));
     if queued.iter().any(|one| one.added().next().is_some()) {
         throttle::set_rates(admin, rate).await?;
     }
@@ -93,11 +121,18 @@ pub(super) async fn run(
         in_flight: Vec::new(),
         unconfirmed_since: None,
         blocked_since: None,
+        stuck_since: None,
+        left_out,
         finished_bytes: 0,
         progress,
     };
     let mut measured = Instant::now();
     while !run.queued.is_empty() || !run.in_flight.is_empty() {
+        if !is_wanted() {
+            run.revert(run.in_flight.iter().map(|one| one.partition.clone()).collect()).await?;
+            throttle::clear(admin).await?;
+            return Ok(Vec::new());
+        }
         if run.unconfirmed_since.is_none() {
             run.start(rate).await?;
         }
@@ -110,24 +145,14 @@ pub(super) async fn run(
         report(&run.progress);
     }
     throttle::clear(admin).await?;
-    elect_preferred_leaders(admin).await
-}
-
-/// Refuses a throttle under which a replica could never catch up.
-pub(super) fn check_throttle(moves: &[Move], rate: u64) -> Result<()> {
-    match moves.iter().find(|one| rate > 0 && one.added().next().is_some() && leader_traffic(one) >= rate) {
-        None => Ok(()),
-        Some(one) => Err(Error::invalid(format!(
-            "The replicas of {} need {} bytes per second to keep up, and the throttle is {rate}. Raise it.",
-            one.partition,
-            leader_traffic(one)
-        ))),
-    }
+    recreate::forget_finished(admin).await?;
+    elect_preferred_leaders(admin).await?;
+    Ok(run.left_out)
 }
 
 /// What the leader sends to all followers during the move, apart from the backlog.
 fn leader_traffic(one: &Move) -> u64 {
-    one.traffic * (one.from.len() + one.added().count()).saturating_sub(1) as u64
+    one.traffic * (one.from.len() - one.recreated.len() + one.added().count()).saturating_sub(1) as u64
 }
 
 impl Run<'_> {
@@ -163,6 +188,8 @@ impl Run<'_> {
             return Ok(());
         }
         self.update_throttles(new).await?;
+        recreate::remove_lost(self.admin, new).await?;
+        self.choose_directories(new).await?;
         let targets = new
             .iter()
             .filter(|one| !one.is_submitted)
@@ -179,6 +206,36 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Tells the destinations where to create the new replicas.
+    async fn choose_directories(&self, moves: &[Move]) -> Result<()> {
+        let mut by_broker = BTreeMap::<NodeId, Vec<(TopicPartition, String)>>::new();
+        for one in moves {
+            for (broker, path) in &one.directories {
+                by_broker.entry(*broker).or_default().push((one.partition.clone(), path.clone()));
+            }
+        }
+        for (broker, replicas) in by_broker {
+            // A broker refuses the replica that it does not have yet, and remembers the directory.
+            self.admin.alter_replica_log_dirs(broker, &replicas).await?;
+        }
+        Ok(())
+    }
+
+    /// Cancels moves in flight. Returns the partitions that have their former replicas again.
+    async fn revert(&mut self, partitions: Vec<TopicPartition>) -> Result<BTreeSet<TopicPartition>> {
+        if partitions.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let targets = partitions.into_iter().map(|partition| (partition, None)).collect();
+        let results = self.admin.alter_reassignments(&targets, true).await?.into_iter();
+        let reverted: BTreeSet<_> =
+            results.filter(|(_, result)| result.is_ok()).map(|(name, _)| name).collect();
+        let moves: Vec<Move> =
+            self.in_flight.extract_if(.., |one| reverted.contains(&one.partition)).collect();
+        self.update_throttles(&moves).await?;
+        Ok(reverted)
+    }
+
     /// Removes the moves that are complete, or whose topic is deleted.
     async fn collect(&mut self) -> Result<()> {
         let listed = self.admin.list_reassignments().await?;
@@ -191,6 +248,7 @@ impl Run<'_> {
         };
         let done: Vec<Move> = self.in_flight.extract_if(.., is_done).collect();
         self.progress.moved += done.len();
+        self.stuck_since = self.stuck_since.filter(|_| done.is_empty());
         self.finished_bytes += done.iter().map(Move::bytes).sum::<u64>();
         self.progress.bytes = self.progress.bytes.max(self.finished_bytes);
         match self.in_flight.iter().find(|one| ended(one)) {
@@ -210,9 +268,9 @@ impl Run<'_> {
     /// Rewrites the throttled replicas of the topics of these moves.
     async fn update_throttles(&self, changed: &[Move]) -> Result<()> {
         let is_throttled = |one: &&Move| self.is_throttled && one.added().next().is_some();
-        for topic in
-            changed.iter().filter(is_throttled).map(|one| &one.partition.topic).collect::<BTreeSet<_>>()
-        {
+        // An earlier run may have throttled a move in flight.
+        let changed = changed.iter().filter(|one| is_throttled(one) || one.is_in_flight);
+        for topic in changed.map(|one| &one.partition.topic).collect::<BTreeSet<_>>() {
             let moves: Vec<&Move> = self
                 .in_flight
                 .iter()
@@ -224,21 +282,46 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Finds out how much the destinations have copied, and whether they are up.
+    /// Finds out how much the destinations have copied, and whether they can go on.
     async fn measure(&mut self) -> Result<()> {
         let up: BTreeSet<NodeId> =
             self.admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
         let destinations: BTreeSet<NodeId> = self.in_flight.iter().flat_map(Move::added).collect();
-        let mut bytes = self.finished_bytes;
-        for id in destinations.intersection(&up) {
-            let Ok(Ok(sizes)) = timeout(PROGRESS_INTERVAL, cluster_layout::sizes_on(self.admin, *id)).await
-            else {
+        let (mut bytes, mut too_large) = (self.finished_bytes, BTreeMap::new());
+        self.progress.stuck.clear();
+        for &id in destinations.intersection(&up) {
+            let describe = async {
+                let stuck = self.admin.describe_broker_configs(id, &[health_keys::MOVES]).await?;
+                Ok::<_, Error>((space::directories(self.admin, id).await?, stuck))
+            };
+            let Ok(Ok((directories, stuck))) = timeout(2 * PROGRESS_INTERVAL, describe).await else {
                 continue;
             };
-            let moves = self.in_flight.iter().filter(|one| one.added().any(|added| added == *id));
-            bytes += moves.filter_map(|one| Some(one.size.min(*sizes.get(&one.partition)?))).sum::<u64>();
+            let stuck = stuck.iter().filter_map(|entry| entry.value.as_deref()).flat_map(str::lines);
+            self.progress.stuck.extend(stuck.map(|line| format!("Broker {id}: {line}")));
+            for one in self.in_flight.iter().filter(|one| one.added().any(|added| added == id)) {
+                let found = directories.iter().find_map(|dir| Some((dir, *dir.sizes.get(&one.partition)?)));
+                let Some((dir, copied)) = found else { continue };
+                bytes += copied.min(one.size);
+                if dir.room < one.size.saturating_sub(copied).max(FETCH_BYTES) {
+                    too_large.insert(one.partition.clone(), (id, dir.path.clone()));
+                }
+            }
         }
         self.progress.bytes = self.progress.bytes.max(bytes);
+        let reverted = self.revert(too_large.keys().cloned().collect()).await?;
+        for (partition, (id, path)) in too_large.iter().filter(|(name, _)| reverted.contains(name)) {
+            self.left_out.push(format!(
+                "The move of {partition} was reverted: log directory {path} of broker {id} has no space for it."
+            ));
+        }
+        match self.progress.stuck.first() {
+            None => self.stuck_since = None,
+            Some(first) if self.stuck_since.get_or_insert_with(Instant::now).elapsed() > BROKER_TIMEOUT => {
+                return Err(Error::new(ErrorKind::Unavailable, first.clone()));
+            }
+            Some(_) => {}
+        }
         let sources = self
             .in_flight
             .iter()
@@ -299,13 +382,22 @@ async fn elect_preferred_leaders(admin: &Admin) -> Result<()> {
     }
 }
 
-/// Reverts all reassignments in progress and removes the throttle. Returns how many there were.
+/// Reverts all reassignments in progress and removes its own throttles. Returns how many there were.
 ///
 /// # Errors
 /// The controller refuses, for example because only a new replica is in sync.
 pub async fn cancel(admin: &Admin) -> Result<usize> {
-    let targets: BTreeMap<_, _> =
-        admin.list_reassignments().await?.into_keys().map(|partition| (partition, None)).collect();
+    cancel_where(admin, |_| true).await
+}
+
+pub(super) async fn cancel_where(admin: &Admin, applies: impl Fn(&TopicPartition) -> bool) -> Result<usize> {
+    let targets: BTreeMap<_, _> = admin
+        .list_reassignments()
+        .await?
+        .into_keys()
+        .filter(applies)
+        .map(|partition| (partition, None))
+        .collect();
     if !targets.is_empty() {
         for (partition, result) in admin.alter_reassignments(&targets, true).await? {
             match result {

@@ -40,6 +40,8 @@ pub(super) struct Partition {
     pub(super) bytes: u64,
     /// Bytes written per second.
     pub(super) traffic: u64,
+    /// The brokers that must not get a new replica of it.
+    pub(super) excluded: Vec<usize>,
 }
 
 /// The load of one broker.
@@ -69,7 +71,9 @@ impl Layout {
     /// The brokers that a partition can have replicas on.
     pub(super) fn candidates(&self, partition: &Partition) -> usize {
         let kept = partition.replicas.iter().filter(|broker| self.brokers[**broker].role == Role::Cordoned);
-        kept.count() + self.brokers.iter().filter(|broker| broker.role == Role::Active).count()
+        let is_allowed =
+            |broker: &usize| partition.replicas.contains(broker) || !partition.excluded.contains(broker);
+        kept.count() + self.active().into_iter().filter(is_allowed).count()
     }
 
     fn active(&self) -> Vec<usize> {

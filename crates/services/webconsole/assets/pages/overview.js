@@ -11,7 +11,7 @@ function health({ troubles, notices }) {
   const others = notices.map((text) => notice("warn", text));
   if (!troubles) return notice("", "The cluster's health is not shown, because it needs the Describe permission on the cluster.");
   if (troubles.length) return [notice("bad", h("strong", {}, "Not healthy"), troubles.map((text) => `\n${text}`)), others];
-  return [notice("good", h("strong", {}, "Healthy."), " All replicas are in sync, and all controllers follow the leader."), others];
+  return [notice("good", h("strong", {}, "Healthy."), " All replicas are in sync, all controllers follow the leader, and no broker reports a problem."), others];
 }
 
 const BROKERS = [numeric("Id", "id"), { title: "Address", key: "address" }, { title: "Rack", key: "rack" }, numeric("Leaders", "leaders"), numeric("Replicas", "replicas"), numeric("Size", "size", bytes)];

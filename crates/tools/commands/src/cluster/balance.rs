@@ -25,7 +25,7 @@ pub(crate) enum Command {
         /// Run the plan, or resume an interrupted one
         #[arg(long)]
         execute: bool,
-        /// Revert all reassignments in progress, and remove the throttle
+        /// Revert all reassignments in progress, and remove the throttle that ottla set
         #[arg(long, conflicts_with_all = ["execute", "throttle", "sample"])]
         cancel: bool,
         #[command(flatten)]
@@ -129,7 +129,10 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
 async fn execute(admin: &Admin, goal: &Goal, plan: Plan, throttle: u64) -> Result<()> {
     let (total, mut logged, mut waiting_for) = (plan.bytes(), Instant::now(), BTreeSet::new());
     let bar = terminal::progress::byte_bar(total);
+    let mut stuck = BTreeSet::new();
     let report = |progress: &Progress| {
+        progress.stuck.difference(&stuck).for_each(|line| bar.suspend(|| eprintln!("{line}")));
+        stuck.clone_from(&progress.stuck);
         let moved = format!("{} of {} partitions", progress.moved, progress.total);
         if progress.waiting_for != waiting_for {
             waiting_for.clone_from(&progress.waiting_for);
@@ -177,6 +180,13 @@ fn describe(plan: &Json) -> String {
         })
     });
     let mut text = table(&brokers.collect(), "broker rack state replicas leaders size writes/s");
+    let left_out = rows("left_out");
+    for reason in left_out.iter().take(MOVES_SHOWN).filter_map(Json::as_str) {
+        text += &format!("Left out: {reason}\n");
+    }
+    if left_out.len() > MOVES_SHOWN {
+        text += &format!("and {} more; --output json lists all\n", left_out.len() - MOVES_SHOWN);
+    }
     let mut moves = rows("moves");
     let count = moves.len();
     if count == 0 {

@@ -211,7 +211,7 @@ impl<'a> Placement<'a> {
     fn movable(&self, from: usize, to: usize) -> impl Iterator<Item = usize> {
         let is_same_rack = self.layout.brokers[from].rack == self.layout.brokers[to].rack;
         self.hosted[from].iter().copied().filter(move |partition| {
-            !self.replicas(*partition).contains(&to)
+            self.accepts(*partition, to)
                 && (is_same_rack || self.in_rack(*partition, to) < self.in_rack(*partition, from))
         })
     }
@@ -225,7 +225,7 @@ impl<'a> Placement<'a> {
                 load * (1.0 + 0.001 * self.topic_count(partition, *to).min(20) as f64),
             )
         };
-        let free = self.active.iter().filter(|to| !self.replicas(partition).contains(to));
+        let free = self.active.iter().filter(|to| self.accepts(partition, **to));
         free.map(|to| (*to, key(to))).min_by(|a, b| compare(a.1, b.1)).map(|(to, _)| to)
     }
 
@@ -235,6 +235,11 @@ impl<'a> Placement<'a> {
         brokers
             .filter(|other| other.rack == self.layout.brokers[broker].rack && other.role != Role::Draining)
             .count()
+    }
+
+    fn accepts(&self, partition: usize, broker: usize) -> bool {
+        let Partition { replicas, excluded, .. } = &self.layout.partitions[partition];
+        !replicas.contains(&broker) && !excluded.contains(&broker)
     }
 
     fn replicas(&self, partition: usize) -> &[usize] {

@@ -18,6 +18,7 @@ fn partitions(random: &mut Random, count: usize, used: usize, factor: usize) -> 
         factor,
         bytes: (1 + random.below(100) as u64) * MIB,
         traffic: 0,
+        excluded: Vec::new(),
     };
     (0..count).map(partition).collect()
 }
@@ -83,6 +84,7 @@ fn busy_partitions_are_spread_although_sizes_are_even() {
         factor: 1,
         bytes: 100 * MIB,
         traffic: if index.is_multiple_of(4) { 10 * MIB } else { 0 },
+        excluded: Vec::new(),
     };
     let after = solved(&Layout { brokers: brokers(4, 1), partitions: (0..32).map(partition).collect() });
     assert_even(&after, |total| total.traffic, 0.2);
@@ -123,6 +125,7 @@ fn any_layout_gets_a_valid_and_stable_plan() {
                 replicas,
                 bytes,
                 traffic,
+                excluded: Vec::new(),
             };
             before
                 .partitions

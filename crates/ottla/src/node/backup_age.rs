@@ -1,0 +1,36 @@
+//! Reads the time of the newest backup from the store, on every broker and apart from the task that writes it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::config::remote::METADATA_TOPIC;
+use base::time::WallTime;
+use broker::broker::Broker;
+use net::clock::SystemClock;
+use operations::tiers::{ObjectStorage, backup_time};
+
+/// The longest pause while the backup is overdue.
+const RETRY_MS: i64 = 5_000;
+
+/// Runs until the runtime shuts down.
+pub async fn watch(store: ObjectStorage, prefix: String, broker: Arc<Broker>, clock: SystemClock) {
+    let interval_ms = broker.config().ottla_backup_interval_ms;
+    loop {
+        let incarnation = broker.image().topic_by_name(METADATA_TOPIC).map(|topic| topic.id);
+        let mut pause_ms = interval_ms.min(RETRY_MS);
+        if let Some(incarnation) = incarnation {
+            match backup_time(&store, &prefix, incarnation).await {
+                Ok(saved_at) => {
+                    broker.health().set_backup_time(saved_at.map(WallTime));
+                    let age_ms = saved_at.map(|time| clock.now().wall.0.saturating_sub(time));
+                    if age_ms.is_some_and(|age_ms| age_ms / 2 < interval_ms) {
+                        pause_ms = interval_ms;
+                    }
+                }
+                // The last known backup keeps aging.
+                Err(error) => tracing::debug!(%error, "cannot read the time of the backup"),
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
+    }
+}

@@ -1,0 +1,23 @@
+//! The findings of the health model.
+
+use base::time::Now;
+use broker::broker::Broker;
+use broker::health::{self, Check, Scope};
+
+use super::page::Page;
+
+pub(super) fn add(page: &mut Page, broker: &Broker, now: Now) {
+    let findings = health::findings(broker, now);
+    let is_ready = findings.iter().all(|finding| finding.scope != Scope::Node);
+    page.gauge("ottla_ready", "1 if /readyz succeeds", &[]).add([], f64::from(u8::from(is_ready)));
+    let family =
+        page.gauge("ottla_health_problems", "Problems that this node reports to ottla status", &["check"]);
+    for (check, label) in Check::LABELS {
+        family.add([(*label).into()], findings.iter().filter(|one| one.check == *check).count() as f64);
+    }
+    let Some(age_ms) = broker.health().backup_age_ms(now) else { return };
+    page.gauge("ottla_backup_age_seconds", "Age of the newest backup that this node found in the store", &[])
+        .add([], age_ms as f64 / 1000.0);
+    page.gauge("ottla_backup_max_age_seconds", "Age above which the backup is stale", &[])
+        .add([], health::backup_max_age_ms(broker) as f64 / 1000.0);
+}

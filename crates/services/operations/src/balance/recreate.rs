@@ -1,0 +1,99 @@
+//! Recreates a replica of a failed log directory on its own broker: one reassignment removes it, and the next adds it again.
+//!
+//! Invariant: the partition's replication factor is recorded before the replica is removed, and until it is back, so the plan
+//! after an interruption adds it again. The record is the name of a cluster-wide broker config, because Kafka hides the
+//! values of configs that it does not know.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use base::ids::NodeId;
+use client::TopicPartition;
+use client::admin::{Admin, ConfigChange, ResourceType};
+
+use super::cluster_layout::describe;
+use super::execute::{METADATA_LAG, Move, POLL_INTERVAL};
+use crate::{Error, ErrorKind, Result, time};
+
+/// Followed by `FACTOR.PARTITION.TOPIC`.
+const FACTOR: &str = "ottla.balancer.factor.";
+
+/// Returns the replication factors that were recorded.
+pub(super) async fn recorded_factors(admin: &Admin) -> Result<BTreeMap<TopicPartition, usize>> {
+    let parse = |name: &str| {
+        let (factor, rest) = name.strip_prefix(FACTOR)?.split_once('.')?;
+        let (index, topic) = rest.split_once('.')?;
+        Some((TopicPartition::new(topic, index.parse::<i32>().ok()?), factor.parse().ok()?))
+    };
+    let configs = admin.describe_config(ResourceType::Broker, "", false).await?;
+    Ok(configs.iter().filter_map(|entry| parse(&entry.name)).collect())
+}
+
+/// Removes the lost replicas of these moves, and returns once their brokers know that.
+pub(super) async fn remove_lost(admin: &Admin, moves: &[Move]) -> Result<()> {
+    let moves: Vec<&Move> = moves.iter().filter(|one| !one.recreated.is_empty()).collect();
+    if moves.is_empty() {
+        return Ok(());
+    }
+    let records: Vec<_> = moves.iter().map(|one| (record(&one.partition, one.to.len()), present())).collect();
+    admin.alter_config(ResourceType::Broker, "", &records).await?;
+    let remaining = |one: &Move| one.from.iter().copied().filter(|id| !one.recreated.contains(id)).collect();
+    let targets = moves.iter().map(|one| (one.partition.clone(), Some(remaining(one)))).collect();
+    for (partition, result) in admin.alter_reassignments(&targets, true).await? {
+        result.map_err(|error| Error::from(error).at(partition))?;
+    }
+    // The controller completes a removal at once if the remaining replicas are in sync.
+    let mut pending = admin.list_reassignments().await?;
+    pending.retain(|partition, _| targets.contains_key(partition));
+    if let Some(partition) = pending.keys().next() {
+        admin.alter_reassignments(&pending.keys().map(|one| (one.clone(), None)).collect(), true).await?;
+        let message = format!("{partition} cannot be repaired while another replica is out of sync.");
+        return Err(Error::new(ErrorKind::Conflict, message));
+    }
+    let mut brokers: Vec<NodeId> = moves.iter().flat_map(|one| one.recreated.clone()).collect();
+    brokers.sort_unstable();
+    brokers.dedup();
+    for broker in brokers {
+        await_metadata(admin, broker).await?;
+    }
+    Ok(())
+}
+
+/// Deletes the records of the partitions that have their replicas again, or were deleted.
+pub(super) async fn forget_finished(admin: &Admin) -> Result<()> {
+    let factors = recorded_factors(admin).await?;
+    if factors.is_empty() {
+        return Ok(());
+    }
+    let (in_flight, described) = (admin.list_reassignments().await?, describe(admin, None).await?);
+    let finished = factors.iter().filter(|(partition, factor)| {
+        !in_flight.contains_key(partition)
+            && described.get(partition).is_none_or(|row| row.replicas.len() >= **factor)
+    });
+    let changes: Vec<_> =
+        finished.map(|(partition, factor)| (record(partition, *factor), ConfigChange::Delete)).collect();
+    Ok(admin.alter_config(ResourceType::Broker, "", &changes).await?)
+}
+
+/// Waits until a broker has applied all earlier metadata, by writing a config and reading it back from that broker.
+async fn await_metadata(admin: &Admin, broker: NodeId) -> Result<()> {
+    let (name, since) = (format!("ottla.balancer.barrier.{}", time::now_ms()), Instant::now());
+    let resource = broker.to_string();
+    admin.alter_config(ResourceType::Broker, &resource, &[(name.clone(), present())]).await?;
+    let mut is_applied = false;
+    while !is_applied && since.elapsed() < METADATA_LAG {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        is_applied = !admin.describe_broker_configs(broker, &[&name]).await?.is_empty();
+    }
+    admin.alter_config(ResourceType::Broker, &resource, &[(name, ConfigChange::Delete)]).await?;
+    let message = || format!("The metadata of broker {broker} lags behind the controller's.");
+    is_applied.then_some(()).ok_or_else(|| Error::new(ErrorKind::Unavailable, message()))
+}
+
+fn record(partition: &TopicPartition, factor: usize) -> String {
+    format!("{FACTOR}{factor}.{}.{}", partition.partition, partition.topic)
+}
+
+fn present() -> ConfigChange {
+    ConfigChange::Set("true".to_owned())
+}
