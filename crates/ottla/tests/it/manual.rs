@@ -3,6 +3,8 @@
 //! Each `sh` block runs in order in one shell. A line that ends in `&` starts a server, one with `# fails` must fail, and each line
 //! of a `text` block that follows must appear in the output. A `properties` block that starts with `# NAME` is written to that file.
 
+mod cluster_runbooks;
+
 use std::fmt::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,5 +1,7 @@
 //! Balancing, decommissioning and raising replication factors, on real processes.
 
+mod obstacles;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;

@@ -60,6 +60,7 @@ fn a_stalled_high_watermark_is_reported() {
         || rig.readyz(1),
         |response| response.contains("t-0: the high watermark is stalled"),
     );
+    assert!(rig.readyz(1).contains("200 OK"), "a follower's fault leaves the leader ready");
     rig.signal(3, "-CONT");
     rig.await_status(true, "healthy");
 }

@@ -332,6 +332,19 @@ impl Rig {
         self.get(id, "/readyz")
     }
 
+    /// The value of a series, which is named with its labels.
+    pub fn metric(&self, id: i32, series: &str) -> Option<f64> {
+        let page = self.get(id, "/metrics");
+        page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+    }
+
+    /// Waits until a node's metrics count problems of a health check.
+    #[track_caller]
+    pub fn await_problems(&self, id: i32, check: &str) {
+        let series = format!(r#"ottla_health_problems{{check="{check}"}}"#);
+        eventually(&series, TIMEOUT, || self.metric(id, &series), |count| *count > Some(0.0));
+    }
+
     /// The number of heartbeats that a controller has received.
     pub fn heartbeats(&self, id: i32) -> u64 {
         let page = self.get(id, "/metrics");
