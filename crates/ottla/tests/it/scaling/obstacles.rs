@@ -193,7 +193,7 @@ fn the_balancer_obeys_its_dynamic_configs_and_keeps_the_throttles_of_others() {
     rig.start(&[CONTROLLER, 1, 2]);
     rig.create("t", "1:2,2:1,1:2,2:1,1:2,2:1");
     rig.create("own", "1:2,2:1");
-    write(&rig, "t", 600);
+    write(&rig, "t", 240);
     rig.tool("kafka-configs --alter --topic own --add-config leader.replication.throttled.replicas=0:1");
     rig.tool("kafka-configs --alter --entity-type brokers --entity-name 1 --add-config leader.replication.throttled.rate=777777");
     let await_own_throttles = |rig: &Rig| {

@@ -91,9 +91,9 @@ pub(super) async fn sizes_on(admin: &Admin, broker: NodeId) -> Result<HashMap<To
 
 impl Survey {
     pub(super) async fn take(admin: &Admin, sample: Duration) -> Result<Self> {
-        let (up, registered) = (admin.describe_cluster().await?.brokers, registered(admin).await?);
         let (traffic, factors) =
             (traffic::measure(admin, sample).await?, recreate::recorded_factors(admin).await?);
+        let (up, registered) = (admin.describe_cluster().await?.brokers, registered(admin).await?);
         let (mut brokers, mut sizes) = (BTreeMap::new(), HashMap::<TopicPartition, u64>::new());
         for broker in up {
             let directories = space::directories(admin, broker.id).await?;

@@ -114,7 +114,12 @@ impl Balancer {
             down.iter().partition(|id| self.down_since[id].elapsed() >= self.lost_timeout);
         let (lost_ids, sample) =
             (Vec::from_iter(lost.iter().map(|id| id.0)), MAX_SAMPLE.min(self.interval / 10));
-        let plan = Plan::closest(admin, &Goal::Drain(lost), &absent, sample).await?;
+        let goal = Goal::Drain(lost);
+        // Requests to a broker that has just failed would be retried until they time out.
+        let plan = tokio::select! {
+            plan = Plan::closest(admin, &goal, &absent, sample) => plan?,
+            () = execute::until_any_down(admin, &up) => return Ok(()),
+        };
         let (moves, mut obstacles) = (plan.moves(), plan.target.obstacles.clone());
         // An operator's reassignment keeps its throttle, unless replicas are lost.
         let is_due = moves.iter().any(|one| one.is_repair)

@@ -343,15 +343,12 @@ impl Run<'_> {
     }
 }
 
-/// Returns once the cluster no longer lists a broker.
-pub(super) async fn until_down(admin: &Admin, id: NodeId) {
+/// Returns once the cluster no longer lists one of these brokers.
+pub(super) async fn until_any_down(admin: &Admin, ids: &BTreeSet<NodeId>) {
     loop {
         sleep(PROGRESS_INTERVAL).await;
-        if admin
-            .describe_cluster()
-            .await
-            .is_ok_and(|cluster| cluster.brokers.iter().all(|broker| broker.id != id))
-        {
+        let Ok(cluster) = admin.describe_cluster().await else { continue };
+        if !ids.iter().all(|id| cluster.brokers.iter().any(|broker| broker.id == *id)) {
             return;
         }
     }

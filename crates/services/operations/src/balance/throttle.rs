@@ -24,7 +24,7 @@ const UNSET: &str = "unset";
 /// Sets the rates of the running brokers, or restores their previous ones if `rate` is 0.
 pub(super) async fn set_rates(admin: &Admin, rate: u64) -> Result<()> {
     for broker in admin.describe_cluster().await?.brokers {
-        let name = broker.id.to_string();
+        let (name, ids) = (broker.id.to_string(), BTreeSet::from([broker.id]));
         let alter = async {
             let mut configs = admin.describe_config(ResourceType::Broker, &name, false).await?;
             configs.retain(|entry| entry.source == ConfigSource::DynamicBroker);
@@ -38,7 +38,7 @@ pub(super) async fn set_rates(admin: &Admin, rate: u64) -> Result<()> {
         // A broker that has just failed is listed until its session expires. A rate alone throttles nothing.
         tokio::select! {
             result = alter => result?,
-            () = super::execute::until_down(admin, broker.id) => {}
+            () = super::execute::until_any_down(admin, &ids) => {}
         }
     }
     Ok(())
