@@ -2,6 +2,7 @@
 
 mod backup;
 mod backup_format;
+mod backup_time;
 mod cluster;
 mod compacted;
 mod configs;
@@ -25,6 +26,7 @@ use serde_json::{Value as Json, json};
 use storage::remote::StoreError;
 
 pub use backup::Backup;
+pub use backup_time::backup_time;
 pub use cluster::{ClusterApi, Reply};
 pub use lost_offsets::LostOffsets;
 pub use restore::Restore;
