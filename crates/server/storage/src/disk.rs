@@ -245,7 +245,12 @@ pub fn remove_dir_with_files(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         let path = dir.join(&entry.name);
         disk.remove_file(&path).context("remove", &path)?;
     }
-    disk.remove_dir(dir).context("remove", dir)
+    match disk.remove_dir(dir) {
+        // A symbolic link to a directory on another volume.
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => disk.remove_file(dir),
+        removed => removed,
+    }
+    .context("remove", dir)
 }
 
 /// Removes a file; no error if there is none.

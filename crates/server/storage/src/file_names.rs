@@ -16,6 +16,10 @@ use base::uuid::Uuid;
 
 /// The topic of the metadata log, which lives in a log directory but is not loaded as a partition.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
+/// The file in the metadata log's directory that has its high watermark.
+pub const COMMITTED_OFFSET_FILE: &str = "committed-offset";
+/// The file in the metadata log's directory that keeps the node from starting, and says why.
+pub const HALTED_FILE: &str = "halted";
 
 /// Kafka's limit for the name of a directory.
 const NAME_LENGTH_MAX: usize = 255;

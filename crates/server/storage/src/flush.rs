@@ -20,6 +20,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::ids::Offset;
 use base::time::{MonoTime, Now};
@@ -115,6 +116,7 @@ impl SyncJob {
     /// Runs the fsyncs. The result must be passed to [`Log::synced`].
     pub fn run(self) -> Synced {
         let result = self.sync();
+        self.location.has_failed_sync.fetch_or(result.is_err(), Ordering::AcqRel);
         let synced_dirs = !self.dirs.is_empty();
         let location = self.location.clone();
         Synced { location, up_to: self.up_to, closed_below: self.closed_below, synced_dirs, result }
@@ -289,6 +291,8 @@ impl Log {
     /// log that was never written, it covers only the partition directory's entry, because loading re-creates
     /// the files.
     pub(crate) fn closing_sync_job(&mut self) -> Result<Option<SyncJob>, Error> {
+        // A job in flight may not have synced the directory yet.
+        self.durability.dir_changed |= self.durability.in_flight;
         let unflushed = &self.durability;
         let is_durable = self.ends.durable_end >= self.ends.log_end
             && unflushed.closed.is_empty()

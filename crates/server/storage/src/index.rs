@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::ids::Offset;
 
-use crate::disk::{File, OpenMode, read_full};
+use crate::disk::{File, OpenMode, read_full, replace_file};
 use crate::file_names::FileKind;
 use crate::location::{LazyFile, LogLocation};
 
@@ -176,6 +176,31 @@ impl<E: Entry> Index<E> {
         let length = read_full(&*file, &mut block[..(high - low) * E::SIZE], (low * E::SIZE) as u64)?;
         let entries = block[..length].chunks_exact(E::SIZE).map(|bytes| E::decode(base, bytes));
         Ok(entries.take_while(|entry| entry.key() <= key).last().or(floor))
+    }
+
+    /// Returns all entries.
+    pub(crate) fn entries(&self, location: &LogLocation, base: Offset) -> io::Result<Vec<E>> {
+        let state = self.lock_loaded(location, base)?;
+        let mut bytes = vec![0; state.in_file.unwrap_or(0) * E::SIZE];
+        if !bytes.is_empty() {
+            // Not the cached handle, which would hide that the file was removed.
+            let file = location.disk().open(&location.path(E::KIND, base), OpenMode::Read)?;
+            read_full(&*file, &mut bytes, 0)?;
+        }
+        let in_file = bytes.chunks_exact(E::SIZE).map(|bytes| E::decode(base, bytes));
+        Ok(in_file.chain(state.tail.iter().copied()).collect())
+    }
+
+    /// Atomically and durably replaces all entries.
+    pub(crate) fn replace(&self, location: &LogLocation, base: Offset, entries: &[E]) -> io::Result<()> {
+        let mut bytes = Vec::with_capacity(entries.len() * E::SIZE);
+        entries.iter().for_each(|entry| entry.encode(base, &mut bytes));
+        let mut state = self.lock();
+        replace_file(location.disk(), &location.path(E::KIND, base), &bytes)?;
+        self.file.release();
+        let last = entries.last().copied();
+        *state = IndexState { exists: true, last, ..IndexState::new(Some(entries.len())) };
+        Ok(())
     }
 
     /// Returns the last entry.

@@ -41,6 +41,7 @@ pub use self::leader_epochs as epochs;
 
 mod index;
 mod location;
+mod log_start_file;
 mod producer_snapshots;
 mod recover;
 mod retention;

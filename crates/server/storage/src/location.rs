@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use base::ids::Offset;
@@ -16,11 +17,13 @@ use crate::file_names::FileKind;
 pub(crate) struct LogLocation {
     disk: Arc<dyn Disk>,
     dir: Mutex<Arc<Path>>,
+    /// A sync job has failed, whether or not the log has received its result.
+    pub(crate) has_failed_sync: AtomicBool,
 }
 
 impl LogLocation {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Arc<Self> {
-        Arc::new(Self { disk, dir: Mutex::new(dir.into()) })
+        Arc::new(Self { disk, dir: Mutex::new(dir.into()), has_failed_sync: AtomicBool::new(false) })
     }
 
     pub(crate) fn disk(&self) -> &dyn Disk {

@@ -26,6 +26,7 @@
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::ids::{LeaderEpoch, Offset, TopicId};
 use base::time::{Now, WallTime};
@@ -111,6 +112,8 @@ pub struct Log {
     pub(crate) remote_prefix: Option<(Offset, Epochs)>,
     /// The offset in the `tiered-log-start` file; zero if there is none.
     pub(crate) stored_log_start: Offset,
+    /// The offset in the `log-start-offset` file; zero if there is none.
+    pub(crate) deleted_below: Offset,
 }
 
 /// The writer's private state for the active segment.
@@ -269,6 +272,10 @@ impl Log {
         if let Some(job) = self.closing_sync_job()? {
             self.synced(job.run(), now)?;
         }
+        // The result of a job that was in flight never arrives, and a second fsync hides its failure.
+        if self.location.has_failed_sync.load(Ordering::Acquire) {
+            return Err(Error::Offline(self.location.dir().to_path_buf()));
+        }
         self.remove_deleted_files_now()?;
         self.durability.is_closed = true;
         self.publish();
@@ -398,6 +405,7 @@ impl LogParts {
             cleaning: CleanerHandle::default(),
             remote_prefix: None,
             stored_log_start: Offset::ZERO,
+            deleted_below: Offset::ZERO,
         };
         log.set_high_watermark(self.ends.high_watermark);
         log

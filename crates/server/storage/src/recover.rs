@@ -42,6 +42,7 @@ use crate::flush::Durability;
 use crate::leader_epochs::{self, Epochs};
 use crate::location::LogLocation;
 use crate::log::{ActiveSegment, Log, LogParts, LogSpec, Recovery};
+use crate::log_start_file;
 use crate::partition_metadata;
 use crate::producers::Producers;
 use crate::quarantine;
@@ -100,12 +101,20 @@ impl Log {
     }
 
     /// Loads a log whose directory contains the files `names`.
-    fn load(mut spec: LogSpec, names: Vec<String>, recovery: Recovery, now: Now) -> Result<Self, Error> {
+    fn load(mut spec: LogSpec, names: Vec<String>, mut recovery: Recovery, now: Now) -> Result<Self, Error> {
         let location = LogLocation::new(spec.disk.clone(), spec.dir.clone());
         let has_topic_id = names.iter().any(|name| name == partition_metadata::FILE_NAME);
         spec.topic_id = check_topic_id(&spec, has_topic_id)?;
         let has_epochs = names.iter().any(|name| name == leader_epochs::FILE_NAME);
         let has_log_start = names.iter().any(|name| name == crate::remote::log_start::FILE_NAME);
+        let deleted_below = match names.iter().any(|name| name == log_start_file::FILE_NAME) {
+            true => log_start_file::read(&*spec.disk, &spec.dir)?,
+            false => Offset::ZERO,
+        };
+        // After a clean shutdown the checkpoint is exact, even if a version without that file has run since.
+        if !recovery.clean {
+            recovery.log_start = recovery.log_start.max(deleted_below);
+        }
         let found = temporary_files::clear(&location, names)?;
         let mut loading = LogLoader {
             location,
@@ -127,6 +136,8 @@ impl Log {
         let mut log = loading.finish(spec)?;
         // Persist rebuilt epochs now: the recovery point may pass their segments before the next append.
         log.write_epochs()?;
+        log.deleted_below = deleted_below;
+        log.limit_deletion(log.ends.log_start)?;
         if has_log_start {
             log.load_log_start()?;
         }

@@ -18,7 +18,7 @@ use base::time::{MonoTime, Now};
 
 use crate::disk::remove_if_there;
 use crate::error::{Error, IoContext};
-use crate::file_names::{FileKind, suffix, with_suffix};
+use crate::file_names::{FileKind, METADATA_TOPIC, suffix, with_suffix};
 use crate::log::Log;
 use crate::segment::{SEGMENT_FILES, Segment};
 
@@ -54,10 +54,11 @@ impl Log {
         Ok(count)
     }
 
-    /// Advances the log start offset, for DeleteRecords or to follow the leader. A lower offset is ignored.
+    /// Durably advances the log start offset, for DeleteRecords or to follow the leader. A lower offset is
+    /// ignored.
     ///
     /// # Errors
-    /// The offset is above the high watermark.
+    /// The offset is above the high watermark, or an I/O operation failed.
     pub fn advance_log_start(&mut self, offset: Offset) -> Result<(), Error> {
         if offset > self.ends.high_watermark {
             return Err(Error::OutOfRange {
@@ -66,6 +67,10 @@ impl Log {
                 start: self.ends.log_start.0,
                 end: self.ends.high_watermark.0,
             });
+        }
+        // The metadata log's snapshots determine its start.
+        if offset > self.ends.log_start && *self.topic_partition.topic != *METADATA_TOPIC {
+            self.record_deletion(offset)?;
         }
         self.move_log_start(offset)
     }

@@ -3,6 +3,8 @@
 //! A batch's CRC does not cover its offset, length or leader epoch. These are checked against its neighbours
 //! and the log's epochs.
 
+mod indexes;
+
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -60,6 +62,7 @@ struct SegmentBounds {
     size: u64,
     /// The next segment's base offset, or the log end.
     limit: Offset,
+    is_active: bool,
 }
 
 impl LogReader {
@@ -108,7 +111,8 @@ impl LogReader {
         let view = self.view();
         let index = view.segment_of(offset);
         let limit = view.segments.get(index + 1).map_or(view.ends.log_end, |next| next.base());
-        SegmentBounds { segment: view.segments[index].clone(), size: view.size_of(index), limit }
+        let is_active = index + 1 == view.segments.len();
+        SegmentBounds { segment: view.segments[index].clone(), size: view.size_of(index), limit, is_active }
     }
 
     fn verify(
@@ -194,7 +198,7 @@ impl Log {
         self.check_online()?;
         let found = self.reader.scrub(offset, 0)?.corruption.filter(|found| found.offset == offset);
         let Some(Corruption { position, .. }) = found else { return Ok(Patched::Repaired) };
-        let SegmentBounds { segment, size, limit } = self.reader.segment_bounds(offset);
+        let SegmentBounds { segment, size, limit, .. } = self.reader.segment_bounds(offset);
         let (mut length, mut next, mut outcome) = (0, offset, Patched::NoCopy);
         for batch in Batches::new(copy).map_while(Result::ok) {
             let is_same = self.reader.epoch_of(batch.last_offset()) == Some(batch.partition_leader_epoch());

@@ -291,6 +291,18 @@ impl Segment {
         self.on_times("reset", |index| index.truncate_unread(&self.location, self.base))
     }
 
+    /// Returns the entries of the offset index and the time index.
+    pub(crate) fn index_entries(&self) -> Result<(Vec<OffsetEntry>, Vec<TimeEntry>), Error> {
+        let offsets = self.on_offsets("read", |index| index.entries(&self.location, self.base))?;
+        Ok((offsets, self.on_times("read", |index| index.entries(&self.location, self.base))?))
+    }
+
+    /// Replaces the time index and then the offset index, in the order that tail recovery needs.
+    pub(crate) fn replace_indexes(&self, offsets: &[OffsetEntry], times: &[TimeEntry]) -> Result<(), Error> {
+        self.on_times("write", |index| index.replace(&self.location, self.base, times))?;
+        self.on_offsets("write", |index| index.replace(&self.location, self.base, offsets))
+    }
+
     /// Empties all indexes.
     pub(crate) fn reset_indexes(&self) -> Result<(), Error> {
         self.reset_aborted()?;

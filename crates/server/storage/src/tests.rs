@@ -28,6 +28,7 @@ mod crash_states;
 mod deletion;
 mod faults;
 mod future;
+mod indexes;
 mod integrity;
 mod log_dir;
 mod model;

@@ -70,6 +70,7 @@ impl Log {
         let removed = segments.split_off(kept);
         let last = segments.last().expect("the first segment begins at or before the offset").clone();
         let (position, end) = last.truncation_point(offset)?;
+        self.limit_deletion(end)?;
         // Hide the records from readers before removing them.
         self.truncate_offsets(end);
         self.durability.on_truncate(end);
@@ -139,6 +140,7 @@ impl Log {
         high_watermark: Offset,
         now: Now,
     ) -> Result<(), Error> {
+        self.limit_deletion(log_start)?;
         let segment = Arc::new(Segment::create(self.location.clone(), offset)?);
         self.durability.dir_changed = true;
         self.active = ActiveSegment::new(segment.clone(), now.wall);

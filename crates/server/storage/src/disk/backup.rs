@@ -59,11 +59,17 @@ impl KeepingDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).copies.clone()
     }
 
-    /// Recursively moves a directory to the backup directory.
+    /// Recursively moves a directory to the backup directory. A symbolic link is moved, not followed.
     ///
     /// # Errors
     /// An I/O operation failed; some files may exist in both places.
     pub fn set_aside(&self, dir: &Path) -> io::Result<()> {
+        if let Some(parent) = dir.parent()
+            && self.list(parent)?.iter().any(|entry| entry.is_link && parent.join(&entry.name) == dir)
+        {
+            self.inner.create_dir_all(&self.backup_path(parent))?;
+            return self.inner.rename(dir, &self.backup_path(dir));
+        }
         for entry in self.list(dir)? {
             let path = dir.join(&entry.name);
             if entry.is_dir { self.set_aside(&path)? } else { self.remove_file(&path)? }

@@ -57,22 +57,22 @@ impl LogReader {
         })
     }
 
-    /// Returns the first record with the largest timestamp; `None` if no record has one. As in Kafka, it may
-    /// be below the log start offset until its segment is deleted.
+    /// Returns the first record at or above the log start offset with the largest timestamp; `None` if no
+    /// such record has one.
     ///
     /// # Errors
     /// An I/O operation failed, or a batch is corrupt.
     pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampOffset>, Error> {
-        self.search(|parts, _| {
+        self.search(|parts, log_start| {
             let mut largest: Option<(i64, &SegmentSlice)> = None;
             for part in parts {
-                let found = part.largest_timestamp()?;
+                let found = part.largest_timestamp_from(log_start)?;
                 if found >= 0 && largest.is_none_or(|(timestamp, _)| found > timestamp) {
                     largest = Some((found, part));
                 }
             }
             match largest {
-                Some((timestamp, part)) => part.first_from(timestamp, Offset::ZERO),
+                Some((timestamp, part)) => part.first_from(timestamp, log_start),
                 None => Ok(None),
             }
         })
@@ -137,6 +137,23 @@ impl SegmentSlice {
         Ok(largest)
     }
 
+    /// Returns the largest timestamp at or above `log_start`, or -1.
+    fn largest_timestamp_from(&self, log_start: Offset) -> Result<i64, Error> {
+        if self.segment.base() >= log_start {
+            return self.largest_timestamp();
+        }
+        let (mut largest, mut scan) = (-1, self.segment.scan_near(log_start, self.size)?);
+        while let Some(batch) = self.segment.step(scan.next_header())? {
+            if batch.base_offset >= log_start {
+                largest = largest.max(batch.max_timestamp);
+            } else if batch.last_offset >= log_start {
+                let found = largest_in_batch(&self.bytes_of(&batch)?, log_start);
+                largest = largest.max(found.map_err(|reason| self.segment.corrupt(batch.position, reason))?);
+            }
+        }
+        Ok(largest)
+    }
+
     fn bytes_of(&self, at: &BatchInfo) -> Result<Bytes, Error> {
         let mut bytes = vec![0; at.size];
         let filled = read_full(&*self.segment.opened()?, &mut bytes, at.position)
@@ -170,4 +187,17 @@ pub(crate) fn first_in_batch(
         records.find(|record| record.as_ref().map_or(true, fits)).transpose()
     });
     Ok(record.map_err(|error| error.to_string())?.map(|record| found(record.timestamp, record.offset)))
+}
+
+/// Returns the largest timestamp of a batch's records at or above `log_start`, or -1.
+pub(crate) fn largest_in_batch(bytes: &Bytes, log_start: Offset) -> Result<i64, String> {
+    let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
+    let largest = DECOMPRESSORS.with_borrow_mut(|decompressors| {
+        RecordCursor::new(&batch, Reading::Lenient, decompressors)?.try_fold(-1, |largest: i64, record| {
+            record.map(
+                |record| if record.offset >= log_start { largest.max(record.timestamp) } else { largest },
+            )
+        })
+    });
+    largest.map_err(|error| error.to_string())
 }

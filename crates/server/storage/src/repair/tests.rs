@@ -174,3 +174,33 @@ fn an_interrupted_repair_can_be_resumed() {
         open_all(&disk, &format!("operation {at}"));
     }
 }
+
+#[test]
+fn a_resumed_repair_still_finds_a_corrupt_last_batch() {
+    let disk = healthy();
+    let path = files(&disk, "plain-0", ".log").pop().unwrap();
+    let mut bytes = read_file(&disk, &path).unwrap().unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    disk.set_content(&path, &bytes);
+    // The first step of the interrupted repair.
+    crate::clean_shutdown::remove(&disk, Path::new(DATA)).unwrap();
+    assert_eq!(repaired(&disk, &planned(&disk, &known())).lost.len(), 1);
+    assert_eq!(report(&disk).wrong().count(), 0);
+}
+
+#[test]
+fn a_linked_directory_is_set_aside_or_deleted_as_a_link() {
+    use crate::disk::os::OsDisk;
+    let home = tempfile::tempdir().unwrap();
+    let [data, kept, target] = ["data", "kept", "target"].map(|name| home.path().join(name));
+    [&data.join("foreign"), &target].into_iter().for_each(|dir| OsDisk.create_dir_all(dir).unwrap());
+    crate::disk::replace_file(&OsDisk, &target.join("file"), b"kept").unwrap();
+    for link in ["foreign/link", "link", "t-0"] {
+        std::os::unix::fs::symlink(&target, data.join(link)).unwrap();
+    }
+    let disk = crate::disk::backup::KeepingDisk::new(std::sync::Arc::new(OsDisk), &data, &kept);
+    ["foreign", "link"].into_iter().for_each(|name| disk.set_aside(&data.join(name)).unwrap());
+    assert_eq!(OsDisk.list(&target).unwrap().len(), 1);
+    crate::disk::remove_dir_with_files(&OsDisk, &data.join("t-0")).unwrap();
+    assert_eq!(OsDisk.list(&data).unwrap(), []);
+}

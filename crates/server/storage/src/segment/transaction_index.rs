@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use base::ids::Offset;
 
 use super::Segment;
-use crate::disk::{File, OpenMode, read_file, remove_if_there};
+use crate::disk::{File, OpenMode, read_file, remove_if_there, replace_file};
 use crate::error::{Error, IoContext};
 use crate::file_names::FileKind;
 use crate::index::{ABORTED_SIZE, AbortedTransaction};
@@ -68,6 +68,16 @@ impl Segment {
         kept.retain(|transaction| transaction.last_offset < end);
         self.reset_aborted()?;
         self.append_aborted(&kept)
+    }
+
+    /// Atomically and durably replaces the transaction index.
+    pub(crate) fn replace_aborted(&self, aborted: &[AbortedTransaction]) -> Result<(), Error> {
+        let mut bytes = Vec::with_capacity(aborted.len() * ABORTED_SIZE);
+        aborted.iter().for_each(|transaction| transaction.encode(&mut bytes));
+        let path = self.location.path(FileKind::TransactionIndex, self.base);
+        replace_file(self.location.disk(), &path, &bytes).context("write", &path)?;
+        self.set_has_aborts();
+        Ok(())
     }
 
     /// Removes the transaction index.

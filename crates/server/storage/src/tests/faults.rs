@@ -128,3 +128,14 @@ fn a_failed_write_or_sync_is_final() {
         assert!(log.close(now(0)).is_err(), "a part of the second batch may be there");
     }
 }
+
+#[test]
+fn a_sync_that_fails_during_shutdown_fails_the_close() {
+    let disk = disk();
+    let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
+    append(&mut log, now(0), batch(&[(0, "v")])).unwrap();
+    let job = log.sync_job().unwrap();
+    disk.plan(Fault::Once { at: disk.operations(), error: io::ErrorKind::Other });
+    assert!(!job.run().is_ok());
+    assert!(log.close(now(0)).is_err());
+}

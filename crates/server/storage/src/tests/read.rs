@@ -192,10 +192,13 @@ fn timestamps_need_not_ascend() {
     let expect = model.iter().position(|found| *found == largest).unwrap();
     let newest = |log: &Log| log.reader().offset_of_max_timestamp().unwrap().unwrap().offset.0 as usize;
     assert_eq!(newest(&log), expect);
-    // Records below the log start offset count until their segment is deleted.
+    // Deleted records do not count, wherever the log start offset is in a segment or a batch.
     log.set_high_watermark(Offset(300));
-    log.advance_log_start(Offset(expect as i64 + 1)).unwrap();
-    assert_eq!(newest(&log), expect);
+    for start in 1..model.len() {
+        log.advance_log_start(Offset(start as i64)).unwrap();
+        let largest = model[start..].iter().max().unwrap();
+        assert_eq!(newest(&log), start + model[start..].iter().position(|found| found == largest).unwrap());
+    }
 }
 
 #[test]

@@ -177,3 +177,32 @@ fn without_timestamps_the_files_age_counts() {
         assert_eq!(bases(&log), expect, "{at}");
     }
 }
+
+#[test]
+fn an_acknowledged_deletion_survives_a_crash() {
+    use crate::disk::memory::Crash;
+    let tiered = base::config::TopicConfig { remote_storage_enable: true, ..Default::default() };
+    for tiering in [None, crate::remote::Tiering::of(&tiered)] {
+        let disk = disk();
+        let reopen = |log: Log, crash| {
+            drop(log);
+            disk.crash(crash);
+            let mut log = open(&disk, small_config(), POWER_LOSS, now(0));
+            log.open_tiered(tiering);
+            log
+        };
+        let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
+        log.open_tiered(tiering);
+        let write =
+            |log: &mut Log| (0..10).for_each(|at| _ = append(log, now(0), batch(&[(at, "v")])).unwrap());
+        write(&mut log);
+        log.advance_log_start(Offset(6)).unwrap();
+        let mut log = reopen(log, Crash::KeepAll);
+        assert_eq!((log.ends().log_start, read_all(&log.reader(), 100).len()), (Offset(6), 4));
+        // An unclean election takes the log back below that offset. The new records there are not deleted.
+        log.truncate_to(Offset(3), now(0)).unwrap();
+        write(&mut log);
+        let log = reopen(log, Crash::KeepAll);
+        assert_eq!((log.ends().log_start, read_all(&log.reader(), 100).len()), (Offset(3), 10));
+    }
+}

@@ -88,7 +88,15 @@ fn files(
     decompressors: &mut Decompressors,
     report: &mut Report,
 ) -> Result<PartitionFiles, Error> {
-    const KNOWN: [&str; 3] = [epochs::FILE_NAME, partition_metadata::FILE_NAME, "quorum-state"];
+    const KNOWN: [&str; 7] = [
+        epochs::FILE_NAME,
+        partition_metadata::FILE_NAME,
+        "quorum-state",
+        crate::file_names::COMMITTED_OFFSET_FILE,
+        crate::file_names::HALTED_FILE,
+        crate::log_start_file::FILE_NAME,
+        crate::remote::log_start::FILE_NAME,
+    ];
     let mut files = PartitionFiles::default();
     for entry in disk.list(dir).context("list", dir)? {
         let (path, name) = (dir.join(&entry.name), entry.name.as_str());
@@ -133,7 +141,8 @@ fn segments(
     for (at, base) in bases.iter().enumerate() {
         let next = bases.get(at + 1).copied();
         let synced = hints.recovery_point.zip(next).is_some_and(|(point, next)| next <= point);
-        let bounds = Bounds { base: *base, next, trusted: hints.clean || synced };
+        let synced_end = hints.recovery_point.unwrap_or(Offset::ZERO);
+        let bounds = Bounds { base: *base, next, trusted: hints.clean || synced, synced_end };
         let has = |kind| files.indexes.get(&kind).is_some_and(|bases| bases.contains(base));
         let path = FileKind::Log.path(dir, *base);
         let mut on_batch = |batch: &BatchInfo, report: &mut Report| {

@@ -26,6 +26,8 @@ pub(super) struct Bounds {
     pub(super) next: Option<Offset>,
     /// The next startup would not rebuild its indexes.
     pub(super) trusted: bool,
+    /// The recovery point. No crash can tear a batch below it.
+    pub(super) synced_end: Offset,
 }
 
 /// A callback for each batch.
@@ -64,7 +66,10 @@ pub(super) fn verify(
         match scan.next_verified().context("read", &path)? {
             Step::End => break,
             Step::Bad(bad) => {
-                let severity = severity_of(&*file, &bad, bounds, length).context("read", &path)?;
+                let severity = match end < bounds.synced_end {
+                    true => Severity::Wrong,
+                    false => severity_of(&*file, &bad, bounds, length).context("read", &path)?,
+                };
                 report.add(
                     Fault::Batch { base: bounds.base, end },
                     severity,

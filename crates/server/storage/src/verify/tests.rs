@@ -108,7 +108,12 @@ fn crash_residue_is_not_corruption() {
     };
     let last = |disk: &MemoryDisk, suffix: &str| files(disk, "plain-0", suffix).pop().unwrap();
     check(&|_| {}, "");
-    check(&|disk| change(disk, &last(disk, ".log"), |bytes| bytes.truncate(bytes.len() - 5)), "bytes, ");
+    let torn = |disk: &MemoryDisk| {
+        // A crash tears only batches above the recovery point.
+        disk.set_content(&Path::new(DATA).join(RECOVERY_POINTS), b"0\n0\n");
+        change(disk, &last(disk, ".log"), |bytes| bytes.truncate(bytes.len() - 5));
+    };
+    check(&torn, "bytes, ");
     check(&|disk| change(disk, &last(disk, ".log"), |bytes| bytes.extend([0; 3000])), "");
     check(&|disk| change(disk, &last(disk, ".index"), |bytes| bytes.extend([0; 800])), "zeros");
     check(&|disk| disk.remove_file(&last(disk, ".timeindex")).unwrap(), "is missing");
