@@ -29,6 +29,8 @@ mod update_features;
 pub use self::replica_placement as placement;
 pub use self::topic_names as names;
 
+pub(crate) use broker_lifecycle::fence_offline;
+
 use base::ids::{BrokerEpoch, NodeId};
 use base::time::{MonoTime, Now};
 use machine::{Decision, Soft, Ticket, TimerChange, View};

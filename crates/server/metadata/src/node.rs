@@ -20,10 +20,12 @@
 
 #[cfg(test)]
 mod apache_interop_tests;
+mod committed;
 mod files;
 mod follower;
 mod inbound_requests;
 mod load;
+pub mod recovery;
 #[cfg(test)]
 mod scale_tests;
 mod snapshots;
@@ -32,9 +34,10 @@ mod tests;
 mod voter_changes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::config::BrokerConfig;
 use base::error_code::ErrorCode;
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicId};
 use base::time::{MonoTime, Now, WallTime};
@@ -59,6 +62,7 @@ use crate::delta::Delta;
 use crate::error::Error;
 use crate::image::{Image, KRAFT_VERSION, METADATA_VERSION};
 use crate::record_versions::record_version;
+use committed::Committed;
 use files::Files;
 pub(crate) use files::io_error;
 pub use follower::Message;
@@ -141,6 +145,7 @@ pub struct MetadataReplica {
     settings: NodeSettings,
     pub(crate) log: Log,
     files: Files,
+    committed: Committed,
     quorum: Quorum,
     shard: Shard<Controller>,
     snapshots: Snapshots,
@@ -194,13 +199,23 @@ impl MetadataReplica {
         random: Box<dyn Random>,
     ) -> Result<Self, Error> {
         let bootstrap = bootstrap::read(&*disk, &settings.metadata_dir)?;
-        let (mut log, files) = open_log(&disk, &settings, now)?;
+        let dir = log_dir(&settings.metadata_dir);
+        let mut committed = Committed::read(&disk, &dir)?;
+        committed.check_not_halted()?;
+        let config = settings.controller.configs.broker_config().ok();
+        let (mut log, files) = open_log(&disk, &dir, config.as_ref(), committed.offset(), now)?;
         let loaded =
             load::load(&mut log, &files, &settings.cluster_id, settings.static_voters.as_ref(), now)?;
         let quorum = open_quorum(&settings, &log, &files, &loaded, now)?;
+        let (log_end, known) = (log.ends().log_end, committed.offset());
+        if log_end < known && quorum.is_voter() && quorum.history().voters().len() == 1 {
+            return Err(
+                committed.halt(&format!("the log ends at offset {log_end}, but {known} was committed here"))
+            );
+        }
+        committed.set(known.min(log_end))?;
         let controller = Controller::new(settings.controller.clone(), settings.node_id, random, bootstrap);
         let mut shard = Shard::new(loaded.committed.clone(), controller);
-        let log_end = log.ends().log_end;
         shard.load(loaded.committed, loaded.committed_end, loaded.state.clone(), log_end);
         let snapshots = Snapshots::new(&settings, loaded.snapshots, loaded.bytes_since_snapshot, now);
         let cluster_id = settings.cluster_id.clone();
@@ -208,6 +223,7 @@ impl MetadataReplica {
             settings,
             log,
             files,
+            committed,
             quorum,
             shard,
             snapshots,
@@ -256,6 +272,7 @@ impl MetadataReplica {
             self.handle_outputs(now);
         }
         self.log.write_staged(now)?;
+        self.record_committed()?;
         self.maintain(now)?;
         self.retry_delayed_fetches(now)?;
         effects.append(&mut self.effects);
@@ -362,8 +379,16 @@ impl MetadataReplica {
         if self.snapshots.is_due_at_shutdown() {
             self.snapshot(now)?;
         }
+        self.record_committed()?;
+        self.committed.sync()?;
         self.log.close(now)?;
         Ok(())
+    }
+
+    /// Records the high watermark, as far as no power loss can take the records below it.
+    fn record_committed(&mut self) -> Result<(), Error> {
+        let durable = self.shard.high_watermark().min(self.log.ends().durable_end);
+        self.committed.set(durable.max(self.committed.offset()))
     }
 
     /// Executes the effects of the Raft state machine, in order.
@@ -566,21 +591,32 @@ fn encode(
     Ok(batch.finish())
 }
 
-fn open_log(disk: &Arc<dyn Disk>, settings: &NodeSettings, now: Now) -> Result<(Log, Files), Error> {
+/// Returns the metadata log's folder in a log directory.
+fn log_dir(metadata_dir: &Path) -> PathBuf {
+    metadata_dir.join(TopicPartition::new(METADATA_TOPIC, 0).dir_name())
+}
+
+/// Opens the log in `dir`. Recovery quarantines what it truncates below `committed`.
+fn open_log(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    broker: Option<&BrokerConfig>,
+    committed: Offset,
+    now: Now,
+) -> Result<(Log, Files), Error> {
     let topic_partition = TopicPartition::new(METADATA_TOPIC, 0);
-    let dir = settings.metadata_dir.join(topic_partition.dir_name());
+    let (parent, dir) = (dir.parent().unwrap_or(dir), dir.to_owned());
     disk.create_dir_all(&dir).map_err(|error| io_error("create", &dir, error))?;
     // The directory's entry must be durable before any file in it counts as durable.
-    disk.sync_dir(&settings.metadata_dir).map_err(|error| io_error("sync", &settings.metadata_dir, error))?;
+    disk.sync_dir(parent).map_err(|error| io_error("sync", parent, error))?;
     let files = Files::new(disk.clone(), dir.clone());
     files.remove_leftovers()?;
     // Snapshot retention drives deletion: segments are deleted only below the log start offset.
-    let (broker, default) = (settings.controller.configs.broker_config().ok(), LogConfig::default());
+    let default = LogConfig::default();
     let config = LogConfig {
         segment_bytes: broker
-            .as_ref()
             .map_or(default.segment_bytes, |broker| broker.metadata_log_segment_bytes.unsigned_abs()),
-        segment_ms: broker.as_ref().map_or(default.segment_ms, |broker| broker.metadata_log_segment_ms),
+        segment_ms: broker.map_or(default.segment_ms, |broker| broker.metadata_log_segment_ms),
         retention_ms: -1,
         retention_bytes: -1,
         max_message_bytes: BATCH_BYTES_MAX,
@@ -596,8 +632,11 @@ fn open_log(disk: &Arc<dyn Disk>, settings: &NodeSettings, now: Now) -> Result<(
         config: Arc::new(config),
     };
     // The metadata log has no clean shutdown marker. It is small, so it is always recovered.
-    let recovery = Recovery { clean: false, ..Recovery::NEW };
-    Ok((Log::open(spec, recovery, now)?, files))
+    let mut log =
+        Log::open(spec, Recovery { clean: false, high_watermark: committed, ..Recovery::NEW }, now)?;
+    // Only the quorum advances the high watermark.
+    log.set_high_watermark(Offset::ZERO);
+    Ok((log, files))
 }
 
 fn open_quorum(

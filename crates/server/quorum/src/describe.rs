@@ -79,7 +79,7 @@ impl Quorum {
             error_code: ErrorCode::NONE,
             leader_id: self.local.key.id.0,
             leader_epoch: self.epoch().0,
-            high_watermark: self.high_watermark.map_or(-1, |offset| offset.0),
+            high_watermark: self.leader_high_watermark().map_or(-1, |offset| offset.0),
             current_voters: voters.iter().map(state).collect(),
             observers: observers.collect(),
             ..Default::default()

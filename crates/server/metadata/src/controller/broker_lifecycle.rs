@@ -11,8 +11,9 @@
 use std::collections::BTreeSet;
 
 use base::error_code::ErrorCode;
-use base::ids::{BrokerEpoch, DirectoryId, NodeId, Offset};
+use base::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset};
 use base::refusal::Refusal;
+use machine::{Hard, Stamp};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
@@ -25,7 +26,7 @@ use protocol::records::unregister_broker_record::UnregisterBrokerRecord;
 
 use super::broker_sessions::Sessions;
 use super::partition_leader_election::{BrokerEvent, Defaults, elect, leads_any};
-use crate::image::{Broker, Image, METADATA_VERSION, SupportedVersions};
+use crate::image::{Broker, Image, METADATA_VERSION, ReplayError, SupportedVersions};
 use crate::record_versions::level;
 use crate::state::State;
 
@@ -361,6 +362,26 @@ impl Brokers<'_> {
     fn metadata_version(&self) -> i16 {
         self.image().feature(METADATA_VERSION)
     }
+}
+
+/// Returns the records that fence these brokers, for a quorum that is rebuilt while no controller runs.
+pub(crate) fn fence_offline(
+    mut state: State,
+    brokers: impl Iterator<Item = NodeId>,
+    mut next_offset: Offset,
+    epoch: LeaderEpoch,
+) -> Result<Vec<MetadataRecord>, ReplayError> {
+    let (mut all, defaults) = (Vec::new(), Defaults { unclean: false, min_insync_replicas: 1 });
+    for id in brokers {
+        let Some(broker) = state.image().broker(id).filter(|broker| !broker.fenced) else { continue };
+        let records = Brokers { state: &state, next_offset, defaults }.fence(broker);
+        for record in &records {
+            state.replay(Stamp::new(next_offset, epoch), record)?;
+            next_offset = next_offset.next();
+        }
+        all.extend(records);
+    }
+    Ok(all)
 }
 
 impl BrokerState {

@@ -7,8 +7,8 @@
 //!   `an_undecodable_snapshot_is_not_stored`. A record that decodes but fails to replay is already in the log
 //!   when the node halts.
 //! - The node halts rather than truncate below its high watermark, or install a snapshot that ends below it.
-//!   The high watermark is not persisted: after a restart it starts at the end of the latest snapshot. Tested
-//!   by `committed_records_are_never_discarded`.
+//!   That also holds after a restart, as does the halt: see `committed`. Tested by
+//!   `committed_records_are_never_discarded`.
 //! - While the process runs, the offset of the published image never decreases. `Hosting::publish` asserts it
 //!   on a broker, and `no_topic_seems_deleted_during_truncation_or_voter_changes` checks that no delta
 //!   deletes a topic.
@@ -19,6 +19,7 @@ use bytes::Bytes;
 use machine::Stamp;
 use protocol::metadata_record::MetadataRecord;
 use protocol::request::{Request, Response};
+use quorum::fetch_messages::Payload;
 use quorum::{
     Answer, Asker, Asking, Content, Endpoint, LogBatch, LogBatches, Silence, Snapshot, SnapshotId,
     log_divergence,
@@ -49,7 +50,8 @@ impl MetadataReplica {
     /// Returns the next Raft request to send; call it until it returns `None`. Report each result to
     /// [`MetadataReplica::on_answer`].
     pub fn next_question(&mut self, now: Now) -> Option<Message> {
-        let Asking { number, whom: to, question } = self.quorum.next_question(now)?;
+        let Asking { number, whom: to, mut question } = self.quorum.next_question(now)?;
+        self.committed.redirect(number, &mut question, &self.log);
         let sender = Asker {
             cluster_id: self.settings.cluster_id.clone(),
             key: self.quorum.local().key,
@@ -76,15 +78,19 @@ impl MetadataReplica {
             })
         });
         let mut effects = Vec::new();
-        let reply = match reply {
+        let mut reply = match reply {
             Ok(reply) => reply,
             Err(failure) => {
                 self.quorum.on_silence(number, failure, now, &mut effects);
                 return self.apply(effects, now);
             }
         };
-        let replied = self.quorum.on_answer(number, reply, now, &mut effects);
-        replied.map_err(|error| Error::Quorum { path: self.log.dir().to_path_buf(), error })?;
+        self.committed.check_probe(number, &mut reply)?;
+        let diverges = matches!(reply.content, Payload::Diverges { .. });
+        self.quorum.on_answer(number, reply, now, &mut effects).map_err(|error| match diverges {
+            true => self.committed.halt(&error.to_string()),
+            false => Error::Quorum { path: self.log.dir().to_path_buf(), error },
+        })?;
         self.apply(effects, now)
     }
 
@@ -154,8 +160,14 @@ impl MetadataReplica {
         let own = self.log.reader().end_offset_for_epoch(epoch);
         let to = log_divergence::cut_at(own, epoch, end, self.log.ends().log_start);
         self.check_keeps_committed(to)?;
-        tracing::info!(%to, "truncated the metadata log where it diverges from the leader's");
-        self.log.truncate_to(to, now)?;
+        if self.quorum.high_watermark().is_none() && to < self.log.ends().log_end {
+            // The recorded high watermark may be stale, so these records may have been committed.
+            let dir = self.log.quarantine_and_truncate(to, now)?;
+            tracing::warn!(%to, quarantine = %dir.display(), "truncated metadata records that the leader lacks");
+        } else {
+            tracing::info!(%to, "truncated the metadata log where it diverges from the leader's");
+            self.log.truncate_to(to, now)?;
+        }
         self.reload(now)
     }
 
@@ -180,15 +192,13 @@ impl MetadataReplica {
         self.reload(now)
     }
 
-    /// Checks that discarding the log from offset `end` on loses no committed record. After a restart, the
-    /// records of the latest snapshot are known to be committed.
+    /// Checks that discarding the log from offset `end` on loses no committed record. Otherwise halts.
     fn check_keeps_committed(&self, end: Offset) -> Result<(), Error> {
-        let committed = self.shard.high_watermark();
+        let committed = self.shard.high_watermark().max(self.committed.offset());
         if end < committed {
-            return Err(Error::Refused(format!(
-                "{}: following the leader would discard the log from offset {end}, but the records below \
-                 {committed} were committed here: the quorum has lost committed metadata",
-                self.log.dir().display()
+            return Err(self.committed.halt(&format!(
+                "following the leader would discard the log from offset {end}, but the records below \
+                 {committed} were committed here"
             )));
         }
         Ok(())

@@ -107,6 +107,12 @@ fn a_new_leader_reports_no_high_watermark_until_it_commits_in_its_epoch() {
     // As it was known to the follower.
     quorum.high_watermark = Some(Offset(40));
     assert_eq!(quorum.leader_high_watermark(), None);
+    let partitions = vec![PartitionData::default()];
+    let topics = vec![TopicData { topic_name: crate::fetch_messages::TOPIC.to_owned(), partitions }];
+    assert_eq!(
+        quorum.describe(&DescribeQuorumRequest { topics }, NOW).topics[0].partitions[0].high_watermark,
+        -1
+    );
     durable(&mut quorum, 46);
     assert_eq!(quorum.leader_high_watermark(), Some(Offset(46)));
 }

@@ -3,6 +3,7 @@
 pub(super) mod features;
 mod format;
 mod info;
+mod quorum;
 mod repair;
 mod verify;
 
@@ -62,6 +63,25 @@ pub(crate) const TOOL: Tool = Tool {
             exclusive: &[],
         },
         REPAIR,
+        Command {
+            name: "recover-quorum",
+            about: "Rebuilds the metadata quorum on a stopped controller, from one surviving metadata log.",
+            flags: &[
+                required(CONFIG),
+                value("from", "DIR", "Use the metadata log in this log directory of another node."),
+                switch("execute", "Rebuild the quorum. Without it, the metadata log is only described."),
+            ],
+            exclusive: &[],
+        },
+        Command {
+            name: "reset-metadata",
+            about: "Quarantines a stopped node's metadata log, so that the node fetches the quorum's.",
+            flags: &[
+                required(CONFIG),
+                switch("execute", "Quarantine the metadata log. Without it, the log is only described."),
+            ],
+            exclusive: &[],
+        },
     ]),
     run,
 };
@@ -133,6 +153,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             let (directories, node_id) = to_verify(arguments)?;
             repair::run(&directories, node_id, arguments, console)
         }
+        Some("recover-quorum") => quorum::recover(arguments, &config(arguments)?, console),
+        Some("reset-metadata") => quorum::reset(arguments, &config(arguments)?, console),
         _ => {
             let id: Uuid = draw_id(&mut SystemRandom);
             console.line(format_args!("{id}"));

@@ -353,8 +353,49 @@ fn committed_records_are_never_discarded() {
         };
         let error = result.expect_err("the leader lacks committed records");
         assert!(error.to_string().contains("were committed here"), "{error}");
-        follower.restart(now);
-        assert_eq!(follower.node.log.ends().log_end, end);
+        assert_halted(&follower.disk, end, now);
+    }
+}
+
+/// Asserts that the replica refuses to start, and that its log still ends at `end`.
+fn assert_halted(disk: &MemoryDisk, end: Offset, now: Now) {
+    let opened = MetadataReplica::open(disk.shared(), follower_settings(), now, Box::new(Counting(500)));
+    assert!(opened.is_err_and(|error| error.to_string().contains("recover-quorum")));
+    let dir = crate::node::log_dir(&follower_settings().metadata_dir);
+    let (log, _) =
+        crate::node::open_log(&disk.shared(), &dir, None, Offset::ZERO, now).expect("an intact log");
+    assert_eq!(log.ends().log_end, end);
+}
+
+/// The wiped leader has the same epoch. With more topics, its log also has the follower's end offset.
+#[test]
+fn a_restarted_follower_does_not_follow_a_wiped_leader() {
+    for topics in [0, 5] {
+        let mut leader = Harness::serving();
+        let mut follower = Follower::new(leader.now);
+        leader.submit(create("kept", 1));
+        follower.catch_up(&mut leader);
+        // The run after the fsync records the high watermark.
+        follower.publish(leader.now);
+        let end = follower.node.log.ends().log_end;
+        let mut wiped = Harness::serving();
+        (0..topics).for_each(|number| _ = wiped.submit(create(&format!("other{number}"), 1)));
+        wiped.run();
+        follower.restart(wiped.now);
+        let halts = (0..5).any(|_| {
+            follower.publish(wiped.now);
+            let reply = follower.ask(&mut wiped).expect("a fetch is due");
+            // A fetch at the end of the leader's log is delayed.
+            wiped.advance(1_000);
+            wiped.run();
+            let response = reply.try_recv().expect("a response");
+            follower
+                .node
+                .on_answer(follower.asked, Ok(Response::Fetch(response.to_fetch())), wiped.now)
+                .is_err()
+        });
+        assert!(halts, "{topics} topics");
+        assert_halted(&follower.disk, end, wiped.now);
     }
 }
 

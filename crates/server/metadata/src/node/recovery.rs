@@ -1,0 +1,227 @@
+//! Offline recovery of a metadata quorum that has lost its majority, or has gone back to an old state.
+//!
+//! ```text
+//!  rebuild  surviving log ─copy─► staging folder ─new epoch, voters─► replaces the controller's log
+//!  reset    a node's log ─► quarantine; the node fetches the quorum's log at its next start
+//! ```
+//! Invariant: neither deletes a record. The replaced log stays beside the new one, in a `-stray` folder. The
+//! caller holds the locks of the log directories.
+
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base::ids::{LeaderEpoch, NodeId, Offset};
+use base::time::Now;
+use base::uuid::Uuid;
+use protocol::records::leader_change_message::LeaderChangeMessage;
+use quorum::control_records::control_batch;
+use quorum::{ControlRecord, Endpoint, ReplicaKey, Voter, VoterSet, state_file};
+use storage::append::Origin;
+use storage::disk::{Disk, OpenMode, read_file, rename_dir};
+use storage::file_names::{DirKind, HALTED_FILE, METADATA_TOPIC, TopicPartition};
+use storage::log::Log;
+use storage::meta_properties::MetaProperties;
+
+use super::committed::Committed;
+use super::files::Files;
+use super::load::{self, Loaded};
+use super::{KRAFT_VERSIONS, encode, io_error, log_dir, open_log};
+use crate::controller::fence_offline;
+use crate::error::Error;
+use crate::image::METADATA_VERSION;
+
+/// How far the epoch of a rebuilt quorum is raised. No other log then has records of its epochs, so every
+/// replica detects where it diverges.
+const EPOCH_GAP: i32 = 1_000;
+
+/// A stopped node's copy of the metadata log.
+pub struct StoredMetadata {
+    disk: Arc<dyn Disk>,
+    metadata_dir: PathBuf,
+    cluster_id: String,
+    key: ReplicaKey,
+    static_voters: Vec<NodeId>,
+}
+
+/// What a copy of the metadata log holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The epoch of its last record.
+    pub last_epoch: LeaderEpoch,
+    /// Its log end offset.
+    pub log_end: Offset,
+    /// The names of its topics.
+    pub topics: Vec<String>,
+    /// The ids of its voters.
+    pub voters: Vec<NodeId>,
+    /// Whether the voters come from `controller.quorum.voters`.
+    pub is_static: bool,
+    /// Why the node has halted, if it has.
+    pub halt_reason: Option<String>,
+}
+
+impl StoredMetadata {
+    /// Returns the copy in the log directory `metadata_dir`. `static_voters` are those of
+    /// `controller.quorum.voters`.
+    ///
+    /// # Errors
+    /// The directory is not formatted.
+    pub fn new(disk: Arc<dyn Disk>, metadata_dir: &Path, static_voters: Vec<NodeId>) -> Result<Self, Error> {
+        let identity = MetaProperties::read(&*disk, metadata_dir)?
+            .and_then(|meta| Some((meta.cluster_id?, ReplicaKey::new(meta.node_id?, meta.directory_id?))));
+        let (cluster_id, key) = identity.ok_or_else(|| {
+            Error::Refused(format!("{} is not a formatted log directory", metadata_dir.display()))
+        })?;
+        Ok(Self { disk, metadata_dir: metadata_dir.to_owned(), cluster_id, key, static_voters })
+    }
+
+    /// Loads the log, with the crash recovery of a start, and describes it.
+    ///
+    /// # Errors
+    /// There is no log, or it cannot be loaded.
+    pub fn summary(&self, now: Now) -> Result<Summary, Error> {
+        let dir = log_dir(&self.metadata_dir);
+        self.disk.metadata(&dir).map_err(|error| io_error("open", &dir, error))?;
+        let (log, loaded, committed) = self.load(&dir, now)?;
+        let is_static = loaded.history.voters_offset().is_none();
+        let in_log = loaded.history.voters().iter().map(|voter| voter.key.id).collect();
+        Ok(Summary {
+            last_epoch: loaded.last_epoch,
+            log_end: log.ends().log_end,
+            topics: loaded.state.image().topics().map(|topic| topic.name.to_string()).collect(),
+            voters: if is_static { self.static_voters.clone() } else { in_log },
+            is_static,
+            halt_reason: committed.halt_reason()?,
+        })
+    }
+
+    /// Makes this controller lead with the records of `source`, which may be this copy. With dynamic voters it
+    /// becomes the only voter, at `endpoints`. Returns the folder with its previous log, if it had one.
+    ///
+    /// The brokers on the other voters are fenced, because they may have lost their disks too. Otherwise the
+    /// surviving replicas would leave each ISR first, and could not be elected.
+    ///
+    /// # Errors
+    /// `source` is empty or belongs to another cluster, or an I/O operation failed.
+    pub fn rebuild(
+        &self,
+        source: &Self,
+        endpoints: Vec<Endpoint>,
+        now: Now,
+    ) -> Result<Option<PathBuf>, Error> {
+        let (summary, shown) = (source.summary(now)?, source.metadata_dir.display());
+        let refuse = |reason: String| Err(Error::Refused(format!("{shown} {reason}")));
+        if source.cluster_id != self.cluster_id {
+            return refuse(format!("belongs to the cluster {}, not {}", source.cluster_id, self.cluster_id));
+        }
+        if summary.log_end == Offset::ZERO {
+            return refuse("has no metadata: rebuild from a node that kept its disk".to_owned());
+        }
+        if summary.is_static && !summary.voters.contains(&self.key.id) {
+            return refuse(format!(
+                "has static voters: name node {} in controller.quorum.voters",
+                self.key.id
+            ));
+        }
+        let staging = self.unused_stray(now);
+        source.copy_log(&*self.disk, &staging)?;
+        let (mut log, loaded, mut committed) = self.load(&staging, now)?;
+        committed.set(committed.offset().min(log.ends().log_end))?;
+        let state = Files::new(source.disk.clone(), log_dir(&source.metadata_dir)).read_state();
+        let seen = state.ok().flatten().map_or(loaded.last_epoch, |state| state.leader_epoch);
+        let epoch = LeaderEpoch(seen.max(loaded.last_epoch).0.saturating_add(EPOCH_GAP));
+
+        let leader = LeaderChangeMessage { version: 0, leader_id: self.key.id.0, ..Default::default() };
+        let mut controls = vec![ControlRecord::LeaderChange(leader)];
+        if !summary.is_static {
+            let local = Voter { key: self.key, endpoints, kraft_versions: KRAFT_VERSIONS };
+            controls.push(ControlRecord::Voters(VoterSet::default().with(local).to_record()));
+        }
+        let batch = control_batch(log.staged_end(), epoch, now.wall, &controls);
+        append(&mut log, epoch, batch, now)?;
+
+        let lost = summary.voters.iter().copied().filter(|id| *id != source.key.id);
+        let metadata_version = loaded.state.image().feature(METADATA_VERSION);
+        let records = fence_offline(loaded.state, lost, log.staged_end(), epoch)
+            .map_err(|error| Error::Replay { path: staging.clone(), error })?;
+        for records in records.chunks(1_000) {
+            let batch = encode(epoch, log.staged_end(), records, metadata_version, now.wall);
+            append(&mut log, epoch, batch.map_err(Error::Refused)?, now)?;
+        }
+        committed.sync()?;
+        log.close(now)?;
+        let previous = self.quarantine(now)?;
+        rename_dir(&*self.disk, &staging, &log_dir(&self.metadata_dir))?;
+        Ok(previous)
+    }
+
+    /// Quarantines the log, so that the node fetches the quorum's. Returns its folder, if there was one.
+    ///
+    /// # Errors
+    /// The node is the only voter, or an I/O operation failed.
+    pub fn reset(&self, now: Now) -> Result<Option<PathBuf>, Error> {
+        // A log that cannot be loaded is a reason to reset it.
+        let voters = self.summary(now).map_or_else(|_| self.static_voters.clone(), |summary| summary.voters);
+        if voters == [self.key.id] {
+            return Err(Error::Refused(format!(
+                "node {} is the only voter, so it has no quorum to fetch from: use recover-quorum",
+                self.key.id
+            )));
+        }
+        self.quarantine(now)
+    }
+
+    fn load(&self, dir: &Path, now: Now) -> Result<(Log, Loaded, Committed), Error> {
+        let committed = Committed::read(&self.disk, dir)?;
+        let (mut log, files) = open_log(&self.disk, dir, None, committed.offset(), now)?;
+        let loaded = load::load(&mut log, &files, &self.cluster_id, None, now)?;
+        Ok((log, loaded, committed))
+    }
+
+    /// Durably copies the log's files, without this node's vote and halt.
+    fn copy_log(&self, disk: &dyn Disk, to: &Path) -> Result<(), Error> {
+        let from = log_dir(&self.metadata_dir);
+        let copy = || {
+            disk.create_dir_all(to)?;
+            for entry in self.disk.list(&from)? {
+                if entry.is_dir || [HALTED_FILE, state_file::NAME].contains(&entry.name.as_str()) {
+                    continue;
+                }
+                let bytes =
+                    read_file(&*self.disk, &from.join(&entry.name))?.ok_or(std::io::ErrorKind::NotFound)?;
+                let file = disk.open(&to.join(&entry.name), OpenMode::Truncate)?;
+                file.write_at(&mut [IoSlice::new(&bytes)], 0)?;
+                file.sync_data()?;
+            }
+            disk.sync_dir(to)
+        };
+        copy().map_err(|error| io_error("copy", &from, error))
+    }
+
+    fn quarantine(&self, now: Now) -> Result<Option<PathBuf>, Error> {
+        let (dir, stray) = (log_dir(&self.metadata_dir), self.unused_stray(now));
+        match self.disk.metadata(&dir) {
+            Ok(_) => Ok(rename_dir(&*self.disk, &dir, &stray).map(|()| Some(stray))?),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(io_error("stat", &dir, error)),
+        }
+    }
+
+    fn unused_stray(&self, now: Now) -> PathBuf {
+        let name = TopicPartition::new(METADATA_TOPIC, 0);
+        let path = |unique| self.metadata_dir.join(name.renamed_dir(DirKind::Stray, Uuid::from_u128(unique)));
+        let mut unique = u128::from(now.wall.0.unsigned_abs());
+        while self.disk.metadata(&path(unique)).is_ok() {
+            unique += 1;
+        }
+        path(unique)
+    }
+}
+
+fn append(log: &mut Log, epoch: LeaderEpoch, batch: bytes::Bytes, now: Now) -> Result<(), Error> {
+    let staged = log.stage(now, epoch, batch, Origin::RaftLeader);
+    staged.map_err(|refusal| Error::Refused(format!("{}: {}", log.dir().display(), refusal.reason)))?;
+    Ok(log.write_staged(now)?)
+}

@@ -1,0 +1,103 @@
+//! `ottla storage recover-quorum` and `reset-metadata`: recovery after the metadata quorum has lost its
+//! majority or gone back to an old state. Without `--execute`, both only describe the metadata log.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base::config::NodeConfig;
+use base::time::{Now, WallTime};
+use metadata::node::recovery::{StoredMetadata, Summary};
+use quorum::Endpoint;
+use storage::disk::Lock;
+use storage::disk::os::OsDisk;
+
+use super::verify::held;
+use crate::console::Console;
+use crate::failure::{Failure, Result, failed};
+use crate::flags::Arguments;
+use crate::time;
+
+/// How many topics a summary names.
+const TOPICS_SHOWN: usize = 5;
+
+pub(super) fn recover(arguments: &Arguments, config: &NodeConfig, console: &mut Console) -> Result<()> {
+    let own_dir = Path::new(&config.metadata_log_dir);
+    let (_lock, own) = open(own_dir, config)?;
+    let from = arguments.get("from").map(Path::new);
+    let other = from.map(|dir| open(dir, config)).transpose()?;
+    let source = other.as_ref().map_or(&own, |(_, other)| other);
+    let summary = source.summary(now()).map_err(failure)?;
+    describe(from.unwrap_or(own_dir), &summary, console);
+    if !arguments.has("execute") {
+        console
+            .line(format_args!("Nothing was changed. With --execute, the quorum continues from this log."));
+        return Ok(());
+    }
+    let node = config.node_id;
+    if !config.roles.controller {
+        return failed(format!(
+            "Node {node} is not a controller. Copy its directory to a controller, and name it there with --from."
+        ));
+    }
+    let endpoints = config.controllers_as_told().into_iter().map(|listener| Endpoint {
+        name: listener.name,
+        host: listener.host.unwrap_or_default(),
+        port: listener.port,
+    });
+    report_quarantine(own.rebuild(source, endpoints.collect(), now()).map_err(failure)?, console);
+    match (summary.is_static, summary.voters.len() / 2) {
+        (true, others @ 1..) => console.line(format_args!(
+            "Start node {node} and exactly {others} of the other voters. Start the rest once the quorum has a leader."
+        )),
+        _ => console.line(format_args!("Node {node} is the only voter. Start it first.")),
+    }
+    Ok(())
+}
+
+pub(super) fn reset(arguments: &Arguments, config: &NodeConfig, console: &mut Console) -> Result<()> {
+    let dir = Path::new(&config.metadata_log_dir);
+    let (_lock, own) = open(dir, config)?;
+    match own.summary(now()) {
+        Ok(summary) => describe(dir, &summary, console),
+        Err(error) => console.line(format_args!("The metadata log cannot be loaded: {error}")),
+    }
+    if !arguments.has("execute") {
+        console.line(format_args!("Nothing was changed. With --execute, this log is quarantined."));
+        return Ok(());
+    }
+    report_quarantine(own.reset(now()).map_err(failure)?, console);
+    console.line(format_args!("Node {} fetches the quorum's metadata at its next start.", config.node_id));
+    Ok(())
+}
+
+fn open(dir: &Path, config: &NodeConfig) -> Result<(Option<Box<dyn Lock>>, StoredMetadata)> {
+    let (lock, voters) = (held(dir, true)?, config.voters.iter().map(|voter| voter.id).collect());
+    Ok((lock, StoredMetadata::new(Arc::new(OsDisk), dir, voters).map_err(failure)?))
+}
+
+fn describe(dir: &Path, summary: &Summary, console: &mut Console) {
+    let Summary { last_epoch, log_end, topics, .. } = summary;
+    let voters: Vec<_> = summary.voters.iter().map(ToString::to_string).collect();
+    let more = if topics.len() > TOPICS_SHOWN { ", ..." } else { "" };
+    let named = topics[..topics.len().min(TOPICS_SHOWN)].join(", ");
+    console.line(format_args!("{}: epoch {last_epoch}, end offset {log_end}", dir.display()));
+    console.line(format_args!("Voters: {}", voters.join(", ")));
+    console.line(format_args!("Topics ({}): {named}{more}", topics.len()));
+    if let Some(reason) = &summary.halt_reason {
+        console.line(format_args!("Halted: {reason}"));
+    }
+}
+
+fn report_quarantine(folder: Option<PathBuf>, console: &mut Console) {
+    if let Some(folder) = folder {
+        console.line(format_args!("The previous metadata log is kept in {}", folder.display()));
+    }
+}
+
+fn now() -> Now {
+    Now { wall: WallTime(time::now_ms()), ..Now::default() }
+}
+
+fn failure(error: metadata::Error) -> Failure {
+    Failure::Error(error.to_string())
+}
