@@ -18,6 +18,7 @@ use storage::log::Log;
 use crate::broker::Broker;
 use crate::log_dirs::LogDirs;
 use crate::partition::PartitionHandle;
+use crate::scrubber::rebuild_indexes;
 use crate::shard::Op;
 
 /// A compaction in progress. Each step blocks until the log's shard has run it.
@@ -49,7 +50,16 @@ impl<F: FnMut()> Cleaning<'_, F> {
     /// # Errors
     /// The log has changed since it was planned, or the disk failed.
     pub fn begin(&mut self, plan: Cleanable) -> Result<CleanJob, CleanError> {
-        let job = self.visit(move |log, now| Ok(log.clean_job(&plan, now)))?.ok_or(CleanError::Aborted)?;
+        let (job, now) = self.visit(move |log, now| Ok((log.clean_job(&plan, now), now)))?;
+        let job = job.ok_or(CleanError::Aborted)?;
+        // Without its index entry, an aborted record would replace the committed ones of its key for good.
+        let (reader, mut offset) = (self.handle.shared.reader(), plan.first_dirty);
+        while offset < plan.first_uncleanable {
+            if reader.check_transaction_index(offset, now).is_err() {
+                self.visit(move |log, now| rebuild_indexes(log, offset, now))?;
+            }
+            offset = reader.segment_range(offset).end.max(offset.next());
+        }
         if plan.is_first {
             self.write_first_dirty()?;
         }

@@ -4,6 +4,10 @@
 //! librdkafka then waits up to a second for its next scan if that response still names the old leader, and
 //! again if it both moves the leader and drops the old broker. So a response is delayed while one of its
 //! leaders is suspected to have crashed, and a crashed broker stays listed briefly.
+//!
+//! It stays listed longer for librdkafka on a cluster with transactions. librdkafka stops the thread of a broker
+//! that Metadata omits, even if it has cached that broker as the group coordinator, and then never returns from
+//! `send_offsets_to_transaction`. While the broker is listed, a failed reconnect makes it find the new one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -22,6 +26,9 @@ const LISTED_MS: i64 = 1_000;
 /// A broker that crashes this soon after another crash is dropped at once: that resets librdkafka's reconnect
 /// backoff, which otherwise grows to 10 s in a series of crashes.
 const SERIES_MS: i64 = 30_000;
+/// How long a crashed broker stays listed for librdkafka's transactional producers: two reconnects at its largest
+/// default backoff, and a margin.
+const LISTED_FOR_TRANSACTIONS_MS: i64 = 30_000;
 
 /// Recent crashes of other brokers, as this one sees them.
 #[derive(Default)]
@@ -33,6 +40,8 @@ struct FailoverState {
     last_crash: Option<MonoTime>,
     /// The crashed broker that is still listed, and until when.
     listed: Option<(NodeId, MonoTime)>,
+    /// When each broker last crashed.
+    crashed_at: BTreeMap<NodeId, MonoTime>,
     delayed: Vec<Weak<dyn Expire>>,
 }
 
@@ -67,6 +76,11 @@ impl Failover {
         self.state().listed.is_some_and(|(listed, until)| listed == id && now.mono < until)
     }
 
+    /// Returns whether a librdkafka producer may still have this crashed broker cached as its group coordinator.
+    pub(crate) fn may_be_cached(&self, id: NodeId, now: Now) -> bool {
+        self.state().crashed_at.get(&id).is_some_and(|at| now.mono < at.plus_ms(LISTED_FOR_TRANSACTIONS_MS))
+    }
+
     /// Records the brokers that `image` fences without a controlled shutdown. Returns the delayed responses
     /// to send once it is published.
     pub(crate) fn record_crashes(
@@ -82,6 +96,7 @@ impl Failover {
         };
         let (mut state, mut released) = (self.state(), Vec::new());
         for id in delta.brokers_changed.iter().filter(has_crashed) {
+            state.crashed_at.insert(*id, now.mono);
             let is_isolated =
                 state.last_crash.replace(now.mono).is_none_or(|last| last.plus_ms(SERIES_MS) < now.mono);
             state.listed = is_isolated.then_some((*id, now.mono.plus_ms(LISTED_MS)));

@@ -97,13 +97,20 @@ const COMPONENTS: [(&str, &[&str]); 11] = [
     ),
 ];
 
+/// The other loggers of a running Apache Kafka 4.3 node, each after its component.
+const OTHER_LOGGERS: &str = include_str!("loggers.txt");
+
 /// Every logger except [`ROOT`], with its component.
 static LOGGERS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
     let of_component = |(component, names): (&'static str, &'static [&str])| {
         let own = Some(component).filter(|component| *component != ALL);
         names.iter().copied().chain(own).map(move |name| (name, component))
     };
-    COMPONENTS.into_iter().flat_map(of_component).collect()
+    let others = OTHER_LOGGERS
+        .lines()
+        .filter_map(|line| line.split_once(' '))
+        .map(|(component, name)| (name, component));
+    COMPONENTS.into_iter().flat_map(of_component).chain(others).collect()
 });
 
 /// Kafka's levels, least verbose first. FATAL behaves like ERROR.

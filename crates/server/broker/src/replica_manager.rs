@@ -232,6 +232,8 @@ impl Hosting {
             self.drop_unassigned_repairs(&image);
         }
         self.repairs.persist();
+        self.rename_strays(now);
+        self.rewrite_stale_checkpoints(&write_checkpoints);
         self.create(new, now);
         for (id, index) in touched {
             if let Some(handle) = self.broker.hosted(id, index) {
@@ -251,7 +253,6 @@ impl Hosting {
                 self.configure(&image, topic);
             }
         }
-        self.rename_strays(now);
         assert!(!self.has_unclaimed(), "every startup log is hosted or renamed by the first update");
         self.is_published = true;
         let held = self.broker.failover().record_crashes(&before, &image, delta, now);

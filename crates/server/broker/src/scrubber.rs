@@ -1,5 +1,5 @@
 //! The background scrub: verifies every log at a limited rate, and repairs corrupt batches from other
-//! replicas.
+//! replicas. It also checks each segment's indexes, and rebuilds damaged ones.
 //!
 //! ```text
 //!  pass over all logs ─┐
@@ -7,6 +7,7 @@
 //! ```
 //! Call [`Scrubber::run`] on a thread that may block on the disk.
 
+mod indexes;
 mod missing_segments;
 mod patch;
 
@@ -19,6 +20,7 @@ use base::time::{MonoTime, Now};
 use replication::throttle::Throttle;
 use storage::quarantine;
 
+pub(crate) use self::indexes::rebuild_indexes;
 use crate::broker::Broker;
 use crate::partition::{PartitionHandle, TopicIdPartition};
 use crate::repair_state::Repair;
@@ -57,6 +59,7 @@ impl Scrubber {
             for handle in sorted_partitions(broker) {
                 if let Some(offset) = handle.shared.take_suspect() {
                     self.verify(broker, &handle, offset, SUSPECT_BYTES, now);
+                    indexes::check(&handle, offset, now);
                 }
             }
         }
@@ -92,6 +95,10 @@ impl Scrubber {
         {
             let Some(handle) = broker.hosted(replica.0, replica.1) else { continue };
             let (bytes, next) = self.verify(broker, &handle, from, STEP_BYTES, now);
+            let segment_end = handle.shared.reader().segment_range(from).end.min(end);
+            if next.is_none_or(|next| next >= segment_end) {
+                indexes::check(&handle, from, now);
+            }
             self.pass.extend(next.filter(|next| *next < end).map(|next| (replica, next, end)));
             (cost, self.pass_ended) = (cost + bytes.max(STEP_COST_MIN), now.mono);
         }

@@ -141,7 +141,7 @@ pub(crate) fn decide(upkeep: &mut Upkeep, context: &Context<'_>, id: &str, verb:
             }
             ShareVerb::Initialized { done, is_fenced } => draft.initialized(upkeep, done, is_fenced)?,
             ShareVerb::BeginDelete(topics) => reply.delete = draft.begin_delete(upkeep, topics)?,
-            ShareVerb::Deleted(topics) => draft.deleted(&topics),
+            ShareVerb::Deleted(topics) => draft.deleted(upkeep, &topics),
         }
         Ok(draft.reply(Reply::Share(Ok(reply))))
     });

@@ -4,8 +4,11 @@
 //! The proof has two parts: a reason for suspicion (the heartbeat connection closed, or this controller just
 //! became active), and a refused connection at an address where the process responded within the last session
 //! timeout. In all other cases the session decides, as in Kafka.
+//!
+//! A new active controller suspects all brokers, and a new firewall rule makes all of them refuse. So after a
+//! takeover, a refusal counts only once another broker has responded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::config::SecurityProtocol;
 use base::ids::{BrokerEpoch, NodeId};
@@ -22,6 +25,8 @@ const SUSPICION_PROBES: u32 = 4;
 pub(crate) struct FailureDetector {
     session_timeout_ms: i64,
     brokers: BTreeMap<NodeId, WatchedBroker>,
+    /// The brokers that are suspected only because of a takeover, while no broker has responded since.
+    unconfirmed: BTreeSet<NodeId>,
 }
 
 struct WatchedBroker {
@@ -46,7 +51,7 @@ pub(crate) fn probe_route(endpoint: &Endpoint) -> Route {
 
 impl FailureDetector {
     pub(crate) fn new(session_timeout_ms: i64) -> Self {
-        Self { session_timeout_ms, brokers: BTreeMap::new() }
+        Self { session_timeout_ms, brokers: BTreeMap::new(), unconfirmed: BTreeSet::new() }
     }
 
     /// Watches the unfenced brokers other than `own`. The inter-broker `listener` is tried first.
@@ -80,11 +85,20 @@ impl FailureDetector {
 
     /// Probes at once the brokers that `is_suspected` selects.
     pub(crate) fn suspect(&mut self, is_suspected: impl Fn(NodeId, BrokerEpoch) -> bool) {
-        for (_, watched) in
+        for (id, watched) in
             self.brokers.iter_mut().filter(|(id, watched)| is_suspected(**id, watched.identity.epoch))
         {
+            self.unconfirmed.remove(id);
             watched.suspicion_probes = SUSPICION_PROBES;
             watched.next_probe = watched.next_probe.and(Some(MonoTime(0)));
+        }
+    }
+
+    /// Probes all brokers at once, because this controller has become active.
+    pub(crate) fn suspect_all(&mut self) {
+        self.suspect(|_, _| true);
+        if self.brokers.len() > 1 {
+            self.unconfirmed = self.brokers.keys().copied().collect();
         }
     }
 
@@ -116,9 +130,13 @@ impl FailureDetector {
             Ok(Response::ApiVersions(response))
                 if Identity::read(response).as_ref() == Some(&watched.identity) =>
             {
-                watched.reached_at = Some(now.mono)
+                watched.reached_at = Some(now.mono);
+                let unconfirmed = std::mem::take(&mut self.unconfirmed);
+                self.suspect(|other, _| other != id && unconfirmed.contains(&other));
             }
-            Err(PeerError::Refused(_)) if watched.reached_at.is_some() => return probes_left > 0,
+            Err(PeerError::Refused(_)) if watched.reached_at.is_some() => {
+                return probes_left > 0 && !self.unconfirmed.contains(&id);
+            }
             Err(_) if watched.reached_at.is_some() => {
                 if probes_left > 1 {
                     (watched.suspicion_probes, watched.next_probe) = (probes_left - 1, Some(now.mono));
@@ -137,5 +155,53 @@ impl FailureDetector {
 
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
         self.brokers.values().filter_map(|watched| watched.next_probe).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::messages::api_versions_response::ApiVersionsResponse;
+
+    use super::*;
+
+    /// Returns the brokers that are proven dead after a takeover, if those in `refusing` refuse connections.
+    fn dead_after_takeover(refusing: &[i32]) -> Vec<i32> {
+        let (mut detector, now) = (FailureDetector::new(9_000), Now::default());
+        let identity = |id| Identity::new("cluster", id, BrokerEpoch(7));
+        for id in [1, 2, 3].map(NodeId) {
+            let endpoint = Endpoint { name: "A".into(), host: "host".into(), port: 1, security_protocol: 0 };
+            let watched = WatchedBroker {
+                identity: identity(id),
+                endpoints: vec![endpoint],
+                current: 0,
+                reached_at: Some(now.mono),
+                next_probe: Some(now.mono.plus_ms(3_000)),
+                suspicion_probes: 0,
+            };
+            detector.brokers.insert(id, watched);
+        }
+        detector.suspect_all();
+        let mut dead = Vec::new();
+        for _ in 0..SUSPICION_PROBES {
+            for (id, epoch, _) in detector.due_probes(now) {
+                let mut response = ApiVersionsResponse::default();
+                identity(id).write(&mut response);
+                let result = match refusing.contains(&id.0) {
+                    true => Err(PeerError::Refused(String::new())),
+                    false => Ok(Response::ApiVersions(response)),
+                };
+                dead.extend(detector.on_probe(id, epoch, &result, now).then_some(id.0));
+            }
+        }
+        dead.dedup();
+        dead
+    }
+
+    #[test]
+    fn refusals_from_all_brokers_at_once_prove_no_death() {
+        assert_eq!(dead_after_takeover(&[1, 2, 3]), [0; 0]);
+        for refusing in [&[1][..], &[3], &[1, 2]] {
+            assert_eq!(dead_after_takeover(refusing), refusing);
+        }
     }
 }

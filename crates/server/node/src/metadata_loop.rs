@@ -419,7 +419,7 @@ impl Metadata {
     fn probe_brokers(&mut self, now: Now) {
         let is_active = self.replica.is_active() && self.replica.image().offset() >= Offset::ZERO;
         if !std::mem::replace(&mut self.was_active, is_active) && is_active {
-            self.detector.suspect(|_, _| true);
+            self.detector.suspect_all();
         }
         for (id, epoch, endpoint) in self.detector.due_probes(now) {
             let events = self.events.clone();

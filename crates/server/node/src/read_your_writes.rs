@@ -9,7 +9,7 @@
 //! `a_response_is_sent_once_when_the_metadata_catches_up_or_at_the_deadline`.
 //!
 //! Read-your-writes is best effort. The response can be sent before the metadata has caught up: at the
-//! deadline, if DescribeQuorum fails, or if a newly elected controller reports a stale high watermark.
+//! deadline, if DescribeQuorum fails, or if a newly elected controller does not know the high watermark yet.
 
 use std::sync::{Arc, OnceLock};
 

@@ -153,6 +153,12 @@ impl ShareCoordinator {
             }
             (snapshot_epoch, leader_epoch) = (stored.next_snapshot_epoch(), stored.state.leader_epoch);
         }
+        if start_offset != NO_START_OFFSET
+            && let Some(partition) = self.image.partition(key.topic, key.partition)
+        {
+            // The offset refers to the current leader's log, which a later leader compares with its own.
+            leader_epoch = leader_epoch.max(partition.leader_epoch.0);
+        }
         let complete_count = if start_offset == NO_START_OFFSET { -1 } else { 0 };
         let state = State { state_epoch, leader_epoch, start_offset, complete_count, batches: Vec::new() };
         Ok(Some(store::snapshot(key, snapshot_epoch, &state, now.wall.0, now.wall.0)))

@@ -116,6 +116,16 @@ impl State {
         Self { state_epoch, leader_epoch, start_offset, complete_count, batches }
     }
 
+    /// Returns the state without the offsets from `end` on, or `None` if it has none of them.
+    pub fn truncated_to(&self, end: i64) -> Option<Self> {
+        if self.start_offset <= end && self.batches.iter().all(|batch| batch.last_offset < end) {
+            return None;
+        }
+        let below = self.batches.iter().filter(|batch| batch.first_offset < end);
+        let batches = below.map(|batch| StateBatch { last_offset: batch.last_offset.min(end - 1), ..*batch });
+        Some(Self { start_offset: self.start_offset.min(end), batches: batches.collect(), ..*self })
+    }
+
     /// Applies an update. Its state epoch is ignored.
     pub fn apply(&mut self, update: &Self) {
         if update.start_offset != NO_START_OFFSET {

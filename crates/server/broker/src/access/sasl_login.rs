@@ -82,7 +82,8 @@ impl LoginState {
     /// Checks that a request may be dispatched now.
     pub(crate) fn admit(&mut self, header: &RequestHeader, now: Now) -> Result<(), String> {
         match (header.api_key, self.exchange.is_some(), self.is_established()) {
-            (ApiKey::SASL_AUTHENTICATE, true, _) => Ok(()),
+            // The handler of ApiVersions responds with an error, and closes the connection.
+            (ApiKey::SASL_AUTHENTICATE | ApiKey::API_VERSIONS, true, _) => Ok(()),
             (key, true, _) => Err(format!("unexpected {key} request during the SASL exchange")),
             (ApiKey::SASL_HANDSHAKE, ..) => Ok(()),
             (_, _, true) if self.expires.is_some_and(|at| at <= now.mono) => {

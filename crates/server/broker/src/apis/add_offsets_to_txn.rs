@@ -2,7 +2,7 @@
 //! transaction version 2 (KIP-890) do not send it.
 
 use base::error_code::ErrorCode;
-use base::ids::{PartitionIndex, ProducerEpoch, ProducerId};
+use base::ids::{ProducerEpoch, ProducerId};
 use groups::OFFSETS_TOPIC;
 use machine::Producer;
 use net::session::Close;
@@ -28,7 +28,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&respond(ErrorCode::INVALID_REQUEST));
     }
     let image = call.broker.image();
-    let PartitionIndex(index) = GroupCoordinators::partition_of(&image, &request.group_id);
+    let index = match image.topic_by_name(OFFSETS_TOPIC) {
+        Some(_) => GroupCoordinators::partition_of(&image, &request.group_id).0,
+        // The client's FindCoordinator creates the topic next.
+        None => groups::partition_of(&request.group_id, call.broker.config().offsets_topic_num_partitions),
+    };
     let verb = Verb::AddPartitions {
         id: request.transactional_id.as_str().into(),
         producer: Producer {

@@ -22,6 +22,13 @@ use crate::handler_context::{self, Call};
 use crate::response_queue::Reply;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
+    if call.gathered.login.as_ref().is_some_and(|login| login.exchange().is_some()) {
+        let response =
+            ApiVersionsResponse { error_code: ErrorCode::ILLEGAL_SASL_STATE, ..Default::default() };
+        let output = handler_context::frame(&call.context, &response).ok();
+        super::sasl::reject(call, "SASL", "unexpected ApiVersions request during the SASL exchange", output);
+        return Ok(());
+    }
     let version = call.context.header.api_version;
     let is_supported = ApiKey::API_VERSIONS.api().is_some_and(|api| api.serves(version));
     if !is_supported {

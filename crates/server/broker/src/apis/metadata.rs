@@ -44,7 +44,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&topic_ids_unsupported(&request));
     }
     let rights = call.rights();
-    let response = describe(call.broker, &call.context, &rights, &request, call.now);
+    let is_librdkafka = call.gathered.software.as_deref().is_some_and(is_librdkafka);
+    let response = describe(call.broker, &call.context, &rights, &request, is_librdkafka, call.now);
     let leaders = response
         .topics
         .iter()
@@ -54,7 +55,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&response);
     };
     let (broker, context, now) = (call.broker.clone(), call.context.clone(), call.now);
-    let respond = call.answer_later(move |()| describe(&broker, &context, &rights, &request, now));
+    let respond =
+        call.answer_later(move |()| describe(&broker, &context, &rights, &request, is_librdkafka, now));
     let delayed: Arc<dyn Expire> = Arc::new(DelayedResponse(Mutex::new(Some(respond))));
     call.broker.failover().hold(&delayed);
     call.tickets.expire_at(call.ticket, until, delayed);
@@ -76,6 +78,7 @@ fn describe(
     context: &RequestContext,
     rights: &Rights,
     request: &MetadataRequest,
+    is_librdkafka: bool,
     now: Now,
 ) -> MetadataResponse {
     let (image, version) = (broker.image(), context.header.api_version);
@@ -85,9 +88,14 @@ fn describe(
         broker.create_missing_topics(missing);
     }
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
-    let endpoints = broker.endpoints(&context.connection).filter(|endpoint| {
-        !endpoint.is_fenced || (names_topics && broker.failover().is_still_listed(endpoint.id, now))
-    });
+    let may_hang = is_librdkafka && image.topic_by_name("__transaction_state").is_some();
+    let is_still_listed = |id: NodeId| {
+        broker.failover().is_still_listed(id, now)
+            || (may_hang && (id == broker.node() || broker.failover().may_be_cached(id, now)))
+    };
+    let endpoints = broker
+        .endpoints(&context.connection)
+        .filter(|endpoint| !endpoint.is_fenced || (names_topics && is_still_listed(endpoint.id)));
     let brokers = endpoints.map(|endpoint| MetadataResponseBroker {
         node_id: endpoint.id.0,
         host: endpoint.host,
@@ -105,6 +113,11 @@ fn describe(
         response.cluster_authorized_operations = rights.cluster_operations();
     }
     response
+}
+
+/// Returns whether a client's software name or version is that of librdkafka or one of its bindings.
+fn is_librdkafka((name, version): &(String, String)) -> bool {
+    name.contains("rdkafka") || name.starts_with("confluent-kafka") || version.contains("rdkafka")
 }
 
 fn uses_id(topic: &MetadataRequestTopic) -> bool {

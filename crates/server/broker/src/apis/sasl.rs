@@ -95,7 +95,7 @@ pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-fn reject(call: Call<'_>, mechanism: &str, cause: &str, response: Option<Output>) {
+pub(super) fn reject(call: Call<'_>, mechanism: &str, cause: &str, response: Option<Output>) {
     call.broker.access().audit_login(call.caller(), mechanism, Err(cause));
     let rejection =
         Rejection { replies: call.replies.clone(), tickets: [call.ticket, call.tickets.issue()], response };

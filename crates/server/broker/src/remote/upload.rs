@@ -73,6 +73,10 @@ impl Context {
         }) {
             Some(earlier) => earlier,
             None => {
+                reader.check_transaction_index(local.start, self.now()).map_err(|error| {
+                    replica.shared().suspect(local.start);
+                    local_failure(replica, error)
+                })?;
                 let described = reader.describe_upload(
                     &local,
                     replica.partition(),

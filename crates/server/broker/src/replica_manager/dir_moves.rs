@@ -211,10 +211,18 @@ impl Hosting {
             if hosted.is_none() && self.broker.offline_log_dir_count() > 0 {
                 continue;
             }
-            if let Err(error) = remove_dir_with_files(&*self.disk, &future.path) {
-                target.observe(&error);
+            if hosted.is_none() && self.topic_of(&future).is_some() {
+                // No deletion is recorded, and this may be the only copy.
+                let name =
+                    future.topic_partition.renamed_dir(DirKind::Stray, Uuid::from_u128((self.random)()));
+                tracing::warn!(partition = %future.topic_partition, "renaming a stray future replica");
+                if let Err(error) = rename_dir(&*self.disk, &future.path, &future.path.with_file_name(name)) {
+                    target.observe(&error);
+                }
                 continue;
             }
+            self.remove_future(&future);
+            let hosted = hosted.filter(|_| target.is_online());
             if let Some(handle) = hosted.filter(|handle| !Arc::ptr_eq(&handle.shared.log_dir(), &target)) {
                 // `begin_move` has logged any failure; the replica stays where it is.
                 let _ = self.begin_move(handle, target, now);
@@ -222,7 +230,13 @@ impl Hosting {
         }
     }
 
-    fn topic_of(&self, future: &PartitionDir) -> Option<base::ids::TopicId> {
+    pub(super) fn remove_future(&self, future: &PartitionDir) {
+        if let Err(error) = remove_dir_with_files(&*self.disk, &future.path) {
+            self.observe(&future.path, &error);
+        }
+    }
+
+    pub(super) fn topic_of(&self, future: &PartitionDir) -> Option<base::ids::TopicId> {
         partition_metadata::read(&*self.disk, &future.path.join(partition_metadata::FILE_NAME)).ok().flatten()
     }
 }

@@ -1,14 +1,10 @@
 //! Chooses the log directory for a new log.
 //!
-//! Invariant: while any log directory is offline, `choose_dir` returns a directory only in two cases:
-//! - The current metadata update assigns the partition to this broker, and it is not the first update since
-//!   startup.
-//! - AlterReplicaLogDirs has named an online directory for the partition. This is honored even if the offline
-//!   directory has a log of that partition.
+//! Invariant: while any log directory is offline, `choose_dir` returns a directory only if the current
+//! metadata update assigns the partition to this broker, and it is not the first update since startup.
 //!
 //! Any other partition may have its log in the offline directory, and a new, empty log would hide that data.
-//! The test `only_new_partitions_are_created_while_a_directory_is_offline` does not cover
-//! AlterReplicaLogDirs.
+//! Tested by `only_new_partitions_are_created_while_a_directory_is_offline`.
 
 use base::ids::{DirectoryId, PartitionIndex, TopicId};
 use storage::file_names::TopicPartition;
@@ -35,6 +31,10 @@ impl Hosting {
         name: &TopicPartition,
         is_new: bool,
     ) -> Option<usize> {
+        let any_offline = self.broker.offline_log_dir_count() > 0;
+        if any_offline && !is_new {
+            return None;
+        }
         let preferred = self.preferred.remove(name);
         let is_online = |dir: &usize| self.dirs[*dir].state.is_online();
         let online = (0..self.dirs.len()).filter(is_online);
@@ -42,10 +42,6 @@ impl Hosting {
             |dir: &usize| Some(self.dirs[*dir].state.path()) == preferred.as_ref().map(|dir| dir.path());
         if let Some(preferred) = online.clone().find(is_preferred) {
             return Some(preferred);
-        }
-        let any_offline = self.broker.offline_log_dir_count() > 0;
-        if any_offline && !is_new {
-            return None;
         }
         if let Some(assigned_dir) = online.clone().find(|dir| self.dirs[*dir].state.id() == Some(assigned)) {
             return Some(assigned_dir);

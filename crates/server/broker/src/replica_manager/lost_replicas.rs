@@ -18,6 +18,7 @@ use metadata::image::{Image, METADATA_VERSION, Partition};
 use metadata::record_versions::level;
 use storage::checkpoint::Offsets;
 use storage::file_names::TopicPartition;
+use storage::inventory::Extent;
 
 use super::Hosting;
 use crate::log_dirs::{Audit, LogDirs};
@@ -74,7 +75,16 @@ impl Repairs {
         }
     }
 
-    /// Drops a log's inventory entry and repair state before it is deleted.
+    /// Empties a log's inventory entry, so that its deletion does not look like data loss.
+    pub(super) fn expect_nothing(&self, name: &TopicPartition) {
+        if let Some(audit) = &self.audit
+            && let Err(error) = audit.inventory.entry(name).and_then(|entry| entry.record(Extent::EMPTY))
+        {
+            audit.home.observe(&error);
+        }
+    }
+
+    /// Drops a log's inventory entry and repair state.
     pub(super) fn remove(&mut self, name: &TopicPartition) {
         self.set(name, None);
         self.unreported.remove(name);
@@ -92,6 +102,8 @@ impl Hosting {
         self.repairs.incomplete =
             dirs.audit.as_ref().map(|audit| audit.incomplete.clone()).unwrap_or_default();
         self.repairs.audit.clone_from(&dirs.audit);
+        // The checkpoints may list logs that are gone.
+        self.has_stale_checkpoints |= !self.repairs.incomplete.is_empty();
     }
 
     /// Returns whether the broker must stay fenced, because the controller could elect a replica that lacks

@@ -1,14 +1,14 @@
 //! Removes replicas from this node: releases the log, renames its directory immediately, and deletes the
 //! files later.
 //!
-//! Invariant: after the first metadata update, the offset checkpoint files are rewritten between the rename
+//! Invariant: the offset checkpoint files are rewritten between the rename
 //! of a removed replica's directory and the creation of a log with the same name. The files are keyed by
 //! topic name, so after a crash the new log would otherwise inherit the old log start offset and recovery
 //! point. A failed rewrite is reported as an error of that log directory, and does not itself stop the
 //! creation.
 //!
-//! The first update creates its logs before the rewrite, which must wait until every log found at startup is
-//! claimed. The test `topic_recreated_in_one_update_gets_a_new_log` checks a later update.
+//! In the first update, the rewrite waits until every log found at startup is claimed. It also drops the entries
+//! of logs that were renamed just before a crash.
 
 use std::path::PathBuf;
 
@@ -37,8 +37,7 @@ impl Hosting {
         }
         self.cancel_move(&handle, now);
         self.assignments.set(handle.shared.replica(), None);
-        self.repairs.remove(&name);
-        self.rename_log_dir(&name, handle.shared.reader(), DirKind::Deleted, now);
+        self.delete_log(&name, handle.shared.reader(), now);
         let (shard, slot) = (handle.shard.clone(), handle.slot);
         handle.shard.submit_one(Op::Release(
             slot,
@@ -47,6 +46,14 @@ impl Hosting {
                 shard.vacate(slot);
             }),
         ));
+    }
+
+    /// Marks a hosted log for deletion. Its inventory entry stays until the rename: after a crash in between,
+    /// a log without one would be taken for an operator's copy, and kept as a stray.
+    pub(super) fn delete_log(&mut self, name: &TopicPartition, reader: &LogReader, now: Now) {
+        self.repairs.expect_nothing(name);
+        self.rename_log_dir(name, reader, DirKind::Deleted, now);
+        self.repairs.remove(name);
     }
 
     /// Renames a partition directory with a `-delete` or `-stray` suffix, so that it is never opened again.

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use base::ids::{NodeId, TopicId};
+use base::ids::{LeaderEpoch, NodeId, Offset, TopicId};
 use base::time::Now;
 use metadata::image::{Image, Topic};
 use storage::file_names::{DirKind, TopicPartition};
@@ -39,18 +39,40 @@ impl Hosting {
         now: Now,
     ) {
         let deleted = std::cell::LazyCell::new(deleted_topics);
-        for (name, mut logs) in std::mem::take(&mut self.found) {
-            let is_obsolete = |id: TopicId| match image.partition(id, name.partition) {
-                Some(partition) => !self.is_assigned_here(partition) && partition.leader != NodeId::NONE,
+        let is_obsolete = |node, id: TopicId, name: &TopicPartition, epoch: Option<LeaderEpoch>| {
+            match image.partition(id, name.partition) {
+                // A log with a later leader epoch proves that the metadata has gone back.
+                Some(partition) => {
+                    !partition.replicas.contains(&node)
+                        && partition.leader != NodeId::NONE
+                        && epoch <= Some(partition.leader_epoch)
+                }
                 None => deleted.contains(&id),
-            };
+            }
+        };
+        let node = self.broker.node();
+        for future in std::mem::take(&mut self.futures) {
+            match self
+                .topic_of(&future)
+                .is_some_and(|id| is_obsolete(node, id, &future.topic_partition, None))
+            {
+                true => self.remove_future(&future),
+                false => self.futures.push(future),
+            }
+        }
+        for (name, mut logs) in std::mem::take(&mut self.found) {
             let was_hosted = self.repairs.was_hosted(&name);
-            let obsolete: Vec<_> =
-                logs.extract_if(.., |log| was_hosted && log.topic_id().is_some_and(is_obsolete)).collect();
-            for log in obsolete {
+            // A crash during a log's creation leaves it empty, without an inventory entry or even a topic id.
+            let is_empty = |log: &Log| log.ends().log_end == Offset::ZERO;
+            let obsolete = logs.extract_if(.., |log| match log.topic_id() {
+                Some(id) => {
+                    (was_hosted || is_empty(log)) && is_obsolete(node, id, &name, log.reader().latest_epoch())
+                }
+                None => is_empty(log) && image.topic_by_name(&name.topic).is_none(),
+            });
+            for log in obsolete.collect::<Vec<_>>() {
                 tracing::info!(partition = %name, "deleting a replica that was deleted or reassigned meanwhile");
-                self.repairs.remove(&name);
-                self.rename_log_dir(&name, &log.reader(), DirKind::Deleted, now);
+                self.delete_log(&name, &log.reader(), now);
             }
             if !logs.is_empty() {
                 self.found.insert(name, logs);

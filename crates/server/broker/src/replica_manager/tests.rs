@@ -282,3 +282,63 @@ fn missing_future_replica_of_a_deleted_topic_does_not_fail_the_target() {
         assert_eq!(node.dirs[1].is_online(), is_deleted);
     }
 }
+
+#[test]
+fn a_requested_directory_does_not_hide_a_log_in_an_offline_one() {
+    let mut node = Node::new();
+    node.dirs[1].fail("a test");
+    node.hosting.preferred.insert(TopicPartition::new("t", 0), node.dirs[0].clone());
+    node.publish(topic("t", 1));
+    assert!(!node.hosts(1));
+}
+
+impl Node {
+    /// Leaves an empty log of `t-0` in `/a`, as a previous process does.
+    fn find_at_startup(&mut self, number: u128) {
+        let spec = LogSpec {
+            disk: self.disk.shared(),
+            dir: "/a/t-0".into(),
+            topic_partition: TopicPartition::new("t", 0),
+            topic_id: Some(TopicId(id(number))),
+            config: Arc::default(),
+        };
+        self.hosting.found(Box::new(Log::create(spec, NOW).expect("the disk has no faults")));
+    }
+}
+
+#[test]
+fn topic_recreated_while_the_broker_was_down_inherits_no_checkpoint() {
+    let mut node = Node::new();
+    node.find_at_startup(1);
+    node.publish(topic("t", 2));
+    let listed = node.checkpoints.borrow()[0].clone();
+    assert!(matches!(&listed[..], [old] if old.ends_with("-stray of 1")), "{listed:?}");
+}
+
+#[test]
+fn a_log_whose_creation_was_interrupted_is_deleted_only_with_its_topic() {
+    for (deleted, suffix) in [(1, "-delete of 1"), (2, "-stray of 1")] {
+        let mut node = Node::new();
+        node.find_at_startup(1);
+        node.hosting.delete_obsolete(&node.image, || [TopicId(id(deleted))].into(), NOW);
+        node.publish([]);
+        assert!(partitions_in(&node.disk, "/a")[0].ends_with(suffix));
+    }
+}
+
+#[test]
+fn a_future_replica_is_deleted_only_with_its_topic() {
+    for (deleted, kept) in [(1, 0), (2, 1)] {
+        let mut node = Node::new();
+        let (topic_partition, kind) = (TopicPartition::new("t", 0), storage::file_names::DirKind::Future);
+        let path = Path::new("/a").join(topic_partition.renamed_dir(kind, id(5)));
+        node.disk.create_dir_all(&path).expect("the disk has no faults");
+        partition_metadata::write(&node.disk, &path.join(partition_metadata::FILE_NAME), TopicId(id(1)))
+            .expect("the disk has no faults");
+        node.hosting.found_futures(vec![PartitionDir { topic_partition, path, kind, is_link: false }]);
+        node.hosting.delete_obsolete(&node.image, || [TopicId(id(deleted))].into(), NOW);
+        node.publish([]);
+        let left = partitions_in(&node.disk, "/a");
+        assert!(left.len() == kept && left.iter().all(|one| one.ends_with("-stray of 1")), "{left:?}");
+    }
+}

@@ -39,8 +39,11 @@ use crate::shard::OnWritten;
 
 /// The maximum number of dead letters in one write.
 const RECORDS_MAX: usize = 1_000;
-/// The maximum size of a batch of dead letters, in bytes.
-const READ_BYTES: usize = 1 << 20;
+/// The maximum size of a batch of several dead letters, in bytes. A single one may be as large as its topic
+/// allows.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The header of a dead letter whose original is too large to copy. Its value says why.
+const OMITTED_HEADER: &str = "__dlq.errors.omitted";
 
 /// A batch of dead letters and its destination.
 pub(super) struct Write {
@@ -69,7 +72,7 @@ impl Write {
         let image = broker.image();
         let count = image.topic_by_id(topic).map_or(1, |topic| topic.partitions.len().max(1));
         let partition = PartitionIndex(key.partition.0 % count as i32);
-        let max_bytes = usize::try_from(config.max_message_bytes).unwrap_or(0).min(READ_BYTES);
+        let topic_limit = usize::try_from(config.max_message_bytes).unwrap_or(0);
         let (mut batch, mut offsets) = (BatchBuilder::new(Compression::None), Vec::<Range<i64>>::new());
         let mut originals = Originals { log, decompressors, read_to: 0, records: BTreeMap::new() };
         let letters = source
@@ -85,6 +88,7 @@ impl Write {
             let copy = original.map(|record| {
                 (record.key, record.value, record.headers.iter().chain(context.clone()).collect::<Vec<_>>())
             });
+            let max_bytes = if batch.is_empty() { topic_limit } else { topic_limit.min(BATCH_BYTES_MAX) };
             let fits = |(key, value, headers): &(Option<Bytes>, Option<Bytes>, Vec<_>)| {
                 batch.size_with(now.wall.0, key.as_deref(), value.as_deref(), headers) <= max_bytes
             };
@@ -93,7 +97,12 @@ impl Write {
                 true => letter,
                 false if !batch.is_empty() => break,
                 // The headers still say where the original is.
-                false => (None, None, context.to_vec()),
+                false => {
+                    let reason = format!("The record exceeds max.message.bytes={topic_limit} of {name}.");
+                    tracing::warn!(group = %key.group, topic = %log.topic, offset, reason, "a dead letter has no key and value");
+                    let omitted = RecordHeader::new(OMITTED_HEADER, reason);
+                    (None, None, context.into_iter().chain([omitted]).collect())
+                }
             };
             batch.append(now.wall.0, key.as_deref(), value.as_deref(), &headers);
             match offsets.last_mut().filter(|last| last.end == offset) {

@@ -8,6 +8,9 @@
 //! - If no share-partition start offset is stored, no record is delivered until the one that
 //!   `share.auto.offset.reset` chose is written. Otherwise the next leader would choose again, and could skip
 //!   records. `Delivery::deliverable` enforces it. Later moves of that offset do not hold up delivery.
+//! - State for offsets that the log has lost is discarded before any record is delivered, because new records
+//!   reuse those offsets. The stored leader epoch shows where the log has diverged since, as it does for a
+//!   follower. Tested by `a_share_group_follows_a_log_that_was_truncated`.
 //!
 //! If `group.share.persister.class.name` disables persistence, a write succeeds without storing anything. The
 //! simulator test `share_groups_keep_their_promises` checks only the resulting deliveries.
@@ -46,7 +49,9 @@ const WARNING_INTERVAL_MS: i64 = 60_000;
 
 /// The completion of an asynchronous operation that a [`Delivery`] started.
 pub(super) enum Completion {
+    Summarized(Outcome),
     Loaded(Outcome),
+    Lowered(Outcome),
     Written(Outcome),
     DeadLettered(Vec<Range<i64>>, ErrorCode),
     /// The log's high watermark or leadership changed.
@@ -90,6 +95,10 @@ pub(super) struct Delivery {
     /// `None` while the state is being read.
     pub(super) partition: Option<SharePartition>,
     is_start_stored: bool,
+    /// The state epoch that an earlier leader stored, and the offset at which that leader's log ends in this one.
+    common_end: Option<(i32, i64)>,
+    /// The state without the offsets that the log has lost, while it is being stored.
+    lowered: Option<State>,
     /// The error that ends this delivery. The worker reports it to the waiting requests and removes the
     /// delivery.
     pub(super) failure: Option<Refusal>,
@@ -126,6 +135,8 @@ impl Delivery {
             settings,
             partition: None,
             is_start_stored: false,
+            common_end: None,
+            lowered: None,
             failure: None,
             fetches: BTreeSet::new(),
             unwritten: Vec::new(),
@@ -138,7 +149,8 @@ impl Delivery {
             warn_after: MonoTime(0),
             timer: None,
         };
-        delivery.call(state_client, Operation::Read(delivery.leader_epoch.0), Completion::Loaded);
+        // Only the summary has the previous leader epoch, which a read replaces.
+        delivery.call(state_client, Operation::ReadSummary, Completion::Summarized);
         delivery
     }
 
@@ -200,12 +212,44 @@ impl Delivery {
     pub(super) fn complete(&mut self, completion: Completion, services: &mut Services<'_>) -> Vec<u64> {
         let now = services.now;
         match completion {
-            Completion::Loaded(Ok(state)) => self.load(&state, now),
+            Completion::Summarized(Ok(summary)) => {
+                let (reader, previous) = (self.log.reader(), summary.leader_epoch);
+                self.common_end = (0..self.leader_epoch.0).contains(&previous).then(|| {
+                    let end = reader.ends().log_end;
+                    (summary.state_epoch, reader.start_of_epoch(LeaderEpoch(previous + 1)).unwrap_or(end).0)
+                });
+                self.call(services.state_client, Operation::Read(self.leader_epoch.0), Completion::Loaded);
+            }
+            Completion::Summarized(Err(refusal)) if is_retriable(refusal.code) => {
+                self.warn(now, "cannot read the state of a share partition; retrying", &refusal.to_string());
+                self.call(services.state_client, Operation::ReadSummary, Completion::Summarized);
+            }
+            Completion::Loaded(Ok(state)) => {
+                let common_end = self.common_end.filter(|(state_epoch, _)| *state_epoch == state.state_epoch);
+                self.lowered = common_end.and_then(|(_, end)| state.truncated_to(end));
+                match self.lowered {
+                    Some(_) => self.store_lowered(services.state_client),
+                    None => self.load(&state, now),
+                }
+            }
+            Completion::Lowered(Ok(_)) => {
+                let Some(state) = self.lowered.take() else { return Vec::new() };
+                let detail = format!("it continues at offset {}", state.start_offset);
+                self.warn(now, "the log has lost records that a share group had received", &detail);
+                self.load(&state, now);
+                // The initialization has stored only the start offset.
+                self.partition.iter_mut().for_each(|partition| partition.restore_update(state.clone()));
+            }
+            Completion::Lowered(Err(refusal)) if is_retriable(refusal.code) => {
+                self.store_lowered(services.state_client)
+            }
             Completion::Loaded(Err(refusal)) if is_retriable(refusal.code) => {
                 self.warn(now, "cannot read the state of a share partition; retrying", &refusal.to_string());
                 self.call(services.state_client, Operation::Read(self.leader_epoch.0), Completion::Loaded);
             }
-            Completion::Loaded(Err(refusal)) => self.failure = Some(for_client(refusal)),
+            Completion::Summarized(Err(refusal))
+            | Completion::Loaded(Err(refusal))
+            | Completion::Lowered(Err(refusal)) => self.failure = Some(for_client(refusal)),
             Completion::Written(outcome) => return self.written(outcome, now),
             Completion::DeadLettered(offsets, ErrorCode::NONE) => {
                 (self.is_dead_lettering, self.dead_letter_failures) = (false, 0);
@@ -291,7 +335,7 @@ impl Delivery {
                 && partition.acquired_count() == 0
                 && partition.dead_letters().next().is_none()
         };
-        self.fetches.is_empty() && self.writing.is_none() && self.partition.as_ref().is_none_or(is_settled)
+        self.fetches.is_empty() && self.writing.is_none() && self.partition.as_ref().is_some_and(is_settled)
     }
 
     /// Ends the delivery. Returns the requests whose acknowledgements were not confirmed.
@@ -314,6 +358,13 @@ impl Delivery {
             CALL_TIMEOUT_MS,
             Box::new(move |outcome| address.send(completion(outcome))),
         ));
+    }
+
+    /// Stores the lowered start offset. A WriteShareGroupState cannot lower it.
+    fn store_lowered(&self, state_client: &mut StateClient) {
+        if let Some(State { state_epoch, start_offset, .. }) = self.lowered {
+            self.call(state_client, Operation::Initialize { state_epoch, start_offset }, Completion::Lowered);
+        }
     }
 
     fn load(&mut self, state: &State, now: Now) {

@@ -10,6 +10,10 @@ use super::{Initialization, Partitions, check_empty};
 use crate::consumer::Upkeep;
 use crate::share_streams_common::GroupDraft;
 
+/// The attempt that stands for a deletion in flight. DeleteShareGroupState has no epoch, so a retry of it would
+/// erase state that was initialized meanwhile. No initialization starts until it has ended or expired.
+const DELETION: (u64, i32) = (0, -1);
+
 impl GroupDraft<'_, ShareGroup> {
     /// Starts to initialize these partitions, unless another initialization is in flight.
     pub(super) fn begin_initialization(
@@ -30,6 +34,10 @@ impl GroupDraft<'_, ShareGroup> {
         partitions: Partitions,
     ) -> Result<Initialization, Refusal> {
         check_empty(&self.group)?;
+        let in_flight = upkeep.attempts.in_flight.get(&self.id);
+        if in_flight.is_some_and(|(attempt, until)| *attempt == DELETION && self.context.now.mono < *until) {
+            return Err(Refusal::of(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+        }
         self.bump_epoch();
         Ok(self.start_attempt(upkeep, partitions))
     }
@@ -111,12 +119,24 @@ impl GroupDraft<'_, ShareGroup> {
             states.deleting.retain(|topic| !wanted.contains(topic));
             states.deleting.extend(&wanted);
         });
+        if wanted.iter().any(|id| self.context.surroundings.image.topic_by_id(*id).is_some()) {
+            let retry_ms = self.context.surroundings.config.group_share_initialize_retry_interval_ms;
+            upkeep.attempts.in_flight.insert(self.id.clone(), (DELETION, self.context.after_ms(retry_ms)));
+        }
         let existing = wanted.iter().filter_map(|id| self.context.surroundings.image.topic_by_id(*id));
         Ok(existing.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index))).collect())
     }
 
-    pub(super) fn deleted(&mut self, topics: &[TopicId]) {
+    pub(super) fn deleted(&mut self, upkeep: &mut Upkeep, topics: &[TopicId]) {
         self.update_states(|states| states.deleting.retain(|topic| !topics.contains(topic)));
+        let image = &self.context.surroundings.image;
+        let is_complete = self.group.states.deleting.iter().all(|topic| image.topic_by_id(*topic).is_none());
+        if is_complete
+            && upkeep.attempts.in_flight.get(&self.id).is_some_and(|(attempt, _)| *attempt == DELETION)
+        {
+            upkeep.attempts.in_flight.remove(&self.id);
+            upkeep.request_refresh(&self.id);
+        }
     }
 
     fn update_states(&mut self, update: impl FnOnce(&mut PartitionStates)) {

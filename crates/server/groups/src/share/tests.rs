@@ -108,3 +108,16 @@ fn an_initialization_from_before_a_failover_does_not_complete_a_later_one() {
     let late = ShareVerb::Initialized { done: old, is_fenced: false };
     assert_eq!(send(&mut harness, late), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
 }
+
+#[test]
+fn no_state_is_initialized_while_a_deletion_could_erase_it() {
+    let mut harness = harness();
+    heartbeat(&mut harness, "a", 0).unwrap();
+    heartbeat(&mut harness, "a", -1).unwrap();
+    let deleting = send(&mut harness, ShareVerb::BeginDelete(None)).unwrap().delete;
+    let joined = heartbeat(&mut harness, "b", 0).unwrap();
+    assert_eq!(joined.initialize, None);
+    send(&mut harness, ShareVerb::Deleted(deleting.iter().map(|(topic, _)| *topic).collect())).unwrap();
+    let initialize = heartbeat(&mut harness, "b", joined.response.member_epoch).unwrap().initialize;
+    assert_eq!(initialize.unwrap().partitions, deleting);
+}

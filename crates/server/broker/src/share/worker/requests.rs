@@ -339,6 +339,18 @@ impl ShareWorker {
         is_expired: bool,
         now: Now,
     ) -> bool {
+        // Another broker may lead by now, and its members may have completed these records.
+        let session_ms = broker.config().broker_session_timeout_ms.into();
+        if broker.controller().last_heartbeat().is_some_and(|at| at.plus_ms(session_ms) < now.mono) {
+            // Waiting for the deadline keeps clients from retrying in a tight loop.
+            let is_over = is_expired
+                || keys.iter().filter_map(|key| self.deliveries.get(key)).any(|one| one.failure.is_some());
+            for key in keys.iter().filter(|_| is_over) {
+                response.partitions.entry(key.topic_partition()).or_default().fetch_error =
+                    Some(Refusal::of(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            }
+            return is_over;
+        }
         let (mut has_failure, mut available_bytes) = (false, 0);
         for key in keys {
             let Some(delivery) = self.deliveries.get_mut(key) else { continue };
