@@ -56,6 +56,26 @@ pub const USAGE: &str = concat!(
                "  ottla --version | --help",
 );
 
+const REGISTRY_USAGE: &str = "\
+Usage: ottla registry [FILE | HOST:PORT] [OPTIONS]
+
+Starts only a schema registry. FILE has its properties, and HOST:PORT is a broker of its cluster.
+
+Options:
+  --listen HOST:PORT    the address of the REST API
+  --set NAME=VALUE      set a property; may be repeated";
+
+const SQL_SERVER_USAGE: &str = "\
+Usage: ottla sql server [FILE | HOST:PORT] [OPTIONS]
+
+Starts only a SQL server, with a schema registry unless ksql.schema.registry.url names one. FILE has its
+properties, and HOST:PORT is a broker of its cluster.
+
+Options:
+  --listen HOST:PORT    the address of the REST API
+  --registry HOST:PORT  the address of its schema registry
+  --set NAME=VALUE      set a property, such as ksql.service.id; may be repeated";
+
 const PRINT_CONFIG: &str = "--print-config";
 
 /// The top-level commands, other than the names of tools.
@@ -79,6 +99,8 @@ const COMMANDS: [&str; 12] = [
 pub enum Command {
     /// Print the usage.
     Help,
+    /// Print the usage of one command.
+    Usage(&'static str),
     /// Print the version.
     Version,
     /// Run a node.
@@ -204,7 +226,14 @@ impl Command {
             "registry"
                 if cfg!(feature = "services") && rest.iter().any(|flag| flag == "--help" || flag == "-h") =>
             {
-                Ok(Self::Help)
+                Ok(Self::Usage(REGISTRY_USAGE))
+            }
+            "sql"
+                if cfg!(feature = "services")
+                    && rest.first().is_some_and(|word| word == "server")
+                    && rest.iter().any(|flag| flag == "--help" || flag == "-h") =>
+            {
+                Ok(Self::Usage(SQL_SERVER_USAGE))
             }
             "registry" => Ok(Self::Registry(rest.to_vec())),
             name if commands::NAMES.contains(&name) => Ok(Self::Commands(arguments[1..].to_vec())),

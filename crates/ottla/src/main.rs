@@ -61,6 +61,10 @@ fn run(command: Command) -> ExitCode {
             println!("{}", arguments::USAGE);
             ExitCode::SUCCESS
         }
+        Command::Usage(usage) => {
+            println!("{usage}");
+            ExitCode::SUCCESS
+        }
         Command::Version => {
             println!("ottla {} (Apache Kafka 4.3.0)", env!("CARGO_PKG_VERSION"));
             ExitCode::SUCCESS

@@ -125,7 +125,10 @@ fn check(arguments: &Arguments) -> Result<Entity> {
 }
 
 async fn describe(admin: &Admin, entity: &Entity, all: bool, console: &mut Console) -> Result<()> {
-    if let Some(name) = missing(admin, entity).await? {
+    // Every group has all group configs, at least as defaults.
+    if !(all && entity.kind == ResourceType::Group)
+        && let Some(name) = missing(admin, entity).await?
+    {
         let kind = singular(entity.kind);
         console.line(format_args!("The {kind} '{name}' doesn't exist and doesn't have dynamic config."));
         return Ok(());

@@ -18,11 +18,13 @@ use client::{Error, TopicPartition};
 use metadata::controller::placement::spread;
 
 use super::{SystemRandom, Tool};
-use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, read_text};
+use crate::configuration::{
+    BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options, read_text,
+};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
-use crate::reach::connect;
+use crate::reach::connect_as_told;
 use plan::{Plan, join, plural};
 
 const FILE: &str = "reassignment-json-file";
@@ -32,6 +34,7 @@ pub(crate) const TOOL: Tool = Tool {
     about: "Moves partitions between brokers and log directories.",
     flags: Flags::of(&[
         BOOTSTRAP,
+        BOOTSTRAP_CONTROLLER,
         COMMAND_CONFIG,
         switch("generate", "Propose a replica assignment for topics without applying it."),
         switch("execute", "Start the reassignment in the file."),
@@ -83,8 +86,8 @@ const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
         ],
     ),
     ("verify", &[FILE], &["preserve-throttles"]),
-    ("cancel", &[FILE], &["preserve-throttles", "timeout"]),
-    ("list", &[], &[]),
+    ("cancel", &[FILE], &["preserve-throttles", "timeout", "bootstrap-controller"]),
+    ("list", &[], &["bootstrap-controller"]),
 ];
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
@@ -101,7 +104,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     };
     let options = client_options(arguments, console)?;
     block_on(async {
-        let admin = connect(options, console).await?;
+        let admin = connect_as_told(arguments, options, console).await?;
         match action {
             "generate" => generate(&admin, &topics, arguments, console).await,
             "execute" => execute(&admin, &plan, arguments, console).await,
@@ -316,10 +319,14 @@ async fn cancel(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mut
         ));
     }
     log_dirs::call_off(admin, &plan.log_dirs, arguments.parsed("timeout")?, console).await?;
-    if !arguments.has("preserve-throttles") {
-        throttles::clear(admin, plan, console).await?;
+    if arguments.has("preserve-throttles") {
+        return Ok(());
     }
-    Ok(())
+    if arguments.has("bootstrap-controller") {
+        console.error(format_args!("Broker-level throttle rates are unchanged; --verify clears them."));
+        return throttles::clear_topics(admin, plan, console).await;
+    }
+    throttles::clear(admin, plan, console).await
 }
 
 async fn list(admin: &Admin, console: &mut Console) -> Result<()> {

@@ -26,7 +26,7 @@ pub(super) fn of(arguments: &Arguments) -> Result<Vec<(String, ConfigChange)>> {
 }
 
 fn check_key(key: &str) -> Result<()> {
-    let legal = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | '-');
+    let legal = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | '-' | '$');
     if key.chars().all(legal) {
         return Ok(());
     }

@@ -72,12 +72,18 @@ pub(super) async fn clear(admin: &Admin, plan: &Plan, console: &mut Console) -> 
     let join = |names: Vec<String>| names.join(",");
     let ids = join(brokers.iter().map(ToString::to_string).collect());
     console.line(format_args!("Clearing broker-level throttles on broker{} {ids}", plural(brokers.len())));
-    let delete = |names: &[&str]| -> Vec<(String, ConfigChange)> {
-        names.iter().map(|name| ((*name).to_owned(), ConfigChange::Delete)).collect()
-    };
     alter_brokers(admin, &brokers, &delete(&[LEADER_RATE, FOLLOWER_RATE, LOG_DIRS_RATE]), console).await?;
+    clear_topics(admin, plan, console).await
+}
+
+fn delete(names: &[&str]) -> Vec<(String, ConfigChange)> {
+    names.iter().map(|name| ((*name).to_owned(), ConfigChange::Delete)).collect()
+}
+
+/// Removes the throttled replicas of the plan's topics. Without them, a broker's rates have no effect.
+pub(super) async fn clear_topics(admin: &Admin, plan: &Plan, console: &mut Console) -> Result<()> {
     let topics: BTreeSet<&str> = plan.partitions.keys().map(|partition| partition.topic.as_ref()).collect();
-    let names = join(topics.iter().map(|topic| (*topic).to_owned()).collect());
+    let names = topics.iter().copied().collect::<Vec<_>>().join(",");
     console.line(format_args!("Clearing topic-level throttles on topic{} {names}", plural(topics.len())));
     for topic in topics {
         let changes = delete(&[LEADER_REPLICAS, FOLLOWER_REPLICAS]);
