@@ -16,6 +16,7 @@ mod incidents;
 mod ledger;
 mod link;
 mod machine;
+mod metadata_loss;
 mod operator;
 mod plan;
 pub mod queues;
@@ -208,11 +209,14 @@ impl Run for World {
             self.step()?;
         }
         let end = self.counts.steps + self.steps;
+        let mut old_copies = None;
         while self.counts.steps < end {
+            self.copy_controllers_when_due(end, &mut old_copies);
             self.disturb()?;
             self.step()?;
         }
-        self.bring_to_end()
+        self.bring_to_end()?;
+        old_copies.map_or(Ok(()), |copies| self.lose_and_recover_metadata(&copies))
     }
 
     fn transcript(&self) -> &Transcript {

@@ -379,3 +379,78 @@ fn a_partition_that_is_added_later_is_read_from_its_start() {
             .contains("xxx")
     );
 }
+
+#[test]
+fn a_share_group_follows_a_log_that_was_truncated() {
+    let mut rig = single("");
+    configure(&rig, "");
+    produce(&rig, &vec![Vec::new(); 3]);
+    let segment = rig.files(1, "t-0", ".log").remove(0);
+    let kept_bytes = segment.metadata().unwrap().len();
+    produce(&rig, &vec![Vec::new(); 5]);
+    let mut member = Member::join(&rig, "a");
+    assert_eq!(member.fetch(100), [(0, 7, 1)]);
+    assert_eq!(member.acknowledge(&[(0, 0, ACCEPT), (1, 1, RELEASE), (2, 7, ACCEPT)]), ErrorCode::NONE);
+    // First the completed records pass the end of the log, and then the start offset does.
+    for expected in [vec![(1, 1, 2), (3, 12, 1)], vec![(3, 12, 1)]] {
+        rig.end(1, "-TERM");
+        std::fs::File::options().write(true).open(&segment).unwrap().set_len(kept_bytes).unwrap();
+        rig.start(&[1]);
+        eventually("the replica serves again", TIMEOUT, || rig.leader(), |leader| *leader == 1);
+        rig.await_status(true, "healthy");
+        produce(&rig, &vec![Vec::new(); 10]);
+        let mut member = Member::join(&rig, "a");
+        assert_eq!(member.fetch(100), expected);
+        let accepted: Vec<_> = expected.iter().map(|(first, last, _)| (*first, *last, ACCEPT)).collect();
+        assert_eq!(member.acknowledge(&accepted), ErrorCode::NONE);
+    }
+    // A reset in a later leader epoch is no divergence.
+    rig.end(1, "-TERM");
+    rig.start(&[1]);
+    rig.write(2, 10);
+    heartbeat(&rig, "a", -1);
+    let reset =
+        || rig.try_tool("kafka-share-groups --group g --topic t --reset-offsets --to-latest --execute");
+    eventually("the offsets are reset", TIMEOUT, reset, |(is_ok, _)| *is_ok);
+    rig.write(1, 10);
+    assert_eq!(Member::join(&rig, "a").fetch(100), [(15, 15, 1)]);
+}
+
+#[test]
+fn a_leader_without_a_controller_delivers_nothing() {
+    let mut rig = single("broker.session.timeout.ms=6000 broker.heartbeat.interval.ms=500");
+    configure(&rig, "");
+    let mut member = Member::join(&rig, "a");
+    rig.end(CONTROLLER, "-KILL");
+    let mut fetch = || member.send(&[], 10, 100).unwrap();
+    let is_refused = |data: &PartitionData| data.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER;
+    eventually("the broker's session is over", TIMEOUT, &mut fetch, is_refused);
+    produce(&rig, &[Vec::new()]);
+    assert_eq!(fetch().acquired_records, []);
+    rig.start(&[CONTROLLER]);
+    eventually("delivery resumes", TIMEOUT, fetch, |data| !data.acquired_records.is_empty());
+}
+
+#[test]
+fn a_dead_letter_is_copied_up_to_its_topics_limit() {
+    let rig = single("message.max.bytes=8000000");
+    rig.tool("kafka-topics --create --topic dlq.t --config errors.deadletterqueue.group.enable=true --config max.message.bytes=3000000");
+    configure(
+        &rig,
+        "errors.deadletterqueue.topic.name=dlq.t,errors.deadletterqueue.copy.record.enable=true,",
+    );
+    let mut member = Member::join(&rig, "a");
+    for (offset, size) in [(0, 2_000_000), (1, 4_000_000)] {
+        rig.write(1, size);
+        assert_eq!(member.fetch(1), [(offset, offset, 1)]);
+        assert_eq!(member.acknowledge(&[(offset, offset, REJECT)]), ErrorCode::NONE);
+    }
+    let letters = rig.tool("kafka-console-consumer --topic dlq.t --from-beginning --max-messages 2 --timeout-ms 30000 --formatter-property print.headers=true");
+    let letters: Vec<_> = letters
+        .lines()
+        .take(2)
+        .map(|line| (line.len() > 2_000_000, line.contains("__dlq.errors.omitted:")))
+        .collect();
+    assert_eq!(letters, [(true, false), (false, true)]);
+    rig.await_log(1, "a dead letter has no key and value");
+}

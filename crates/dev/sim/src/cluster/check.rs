@@ -33,6 +33,8 @@ pub(super) struct Promises {
     shown: BTreeSet<(TopicId, PartitionIndex, i64, RecordId)>,
     /// The latest metadata offset that the transcript reports.
     told: Option<Offset>,
+    /// The controllers that have lost metadata. Their images are not checked.
+    pub(super) untrusted: Vec<usize>,
 }
 
 fn broken(check: &'static str, what: String) -> Result<(), Violation> {
@@ -58,6 +60,9 @@ impl Promises {
 
     /// Checks the image that a machine has published. Returns whether it is new for that machine.
     pub(super) fn published(&mut self, place: usize, image: Arc<Image>) -> Result<bool, Violation> {
+        if self.untrusted.contains(&place) {
+            return Ok(false);
+        }
         let offset = image.offset();
         let before = self.newest.insert(place, offset);
         if before.is_some_and(|before| offset < before) {

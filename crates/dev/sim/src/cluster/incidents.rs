@@ -42,6 +42,9 @@ pub(super) struct Incidents {
     /// Brokers reject connections from controllers.
     pub(super) firewall: bool,
     pub(super) swapped_addresses: bool,
+    /// After the run, the controllers are rolled back or a majority of them is wiped: see `metadata_loss`. The
+    /// value is how many steps before the end the old copies are taken.
+    pub(super) metadata_loss: Option<u64>,
 }
 
 impl Incidents {
@@ -55,6 +58,7 @@ impl Incidents {
             local_listener: random.chance(1, 2),
             firewall: random.chance(1, 5),
             swapped_addresses: random.chance(1, 4),
+            metadata_loss: random.chance(1, 3).then(|| 1 + random.below(8_000)),
         }
     }
 

@@ -1,10 +1,16 @@
 //! Failure detection. The session timeout is so long here that a broker is fenced only on proof that its
 //! process exited.
 
+use protocol::api::ApiKey;
+use protocol::messages::api_versions_request::ApiVersionsRequest;
+use protocol::messages::api_versions_response::ApiVersionsResponse;
+use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use protocol::messages::metadata_response::MetadataResponse;
 use testkit::eventually;
 
 use super::rig::{CONTROLLER, Rig, TIMEOUT};
 use crate::node::free_port;
+use crate::wire::Connection;
 
 const LONG_SESSIONS: &str = "broker.session.timeout.ms=600000";
 
@@ -95,4 +101,28 @@ fn tools_skip_a_bootstrap_server_that_does_not_respond() {
         config.display()
     ));
     assert!(is_ok && !output.contains("does not answer"), "{output}");
+}
+
+/// `tests/faults/coordinator_kills` runs the real client.
+#[test]
+fn a_crashed_broker_stays_listed_for_transactional_librdkafka_producers() {
+    let mut rig = Rig::new(1, 2, "").started();
+    rig.create("t", "2:1");
+    rig.create("__transaction_state", "1");
+    rig.write(1, 10);
+    rig.end(2, "-KILL");
+    let listed = |software: &str| {
+        let mut connection = Connection::dial(&rig.address(1));
+        let request = ApiVersionsRequest {
+            client_software_name: software.to_owned(),
+            client_software_version: "2.16.0".to_owned(),
+        };
+        let _: ApiVersionsResponse = connection.ask(ApiKey::API_VERSIONS, 3, &request).unwrap();
+        let topics = Some(vec![MetadataRequestTopic { name: Some("t".to_owned()), ..Default::default() }]);
+        let request = MetadataRequest { topics, ..Default::default() };
+        let response: MetadataResponse = connection.ask(ApiKey::METADATA, 9, &request).unwrap();
+        (response.brokers.len(), response.topics[0].partitions[0].leader_id)
+    };
+    eventually("other clients drop it", TIMEOUT, || listed("apache-kafka-java"), |found| *found == (1, 1));
+    assert_eq!([listed("librdkafka"), listed("confluent-kafka-python")], [(2, 1); 2]);
 }

@@ -235,3 +235,17 @@ fn ten_thousand_stalled_logins_cost_little_and_time_out() {
     assert_eq!(Connection::dial(&site.raw).exchange(&vec![0; 512 * 1024 + 1]), None);
     site.wait_for_log("exceeds sasl.server.max.receive.size");
 }
+
+#[test]
+fn api_versions_during_a_login_gets_an_error_before_the_connection_closes() {
+    use protocol::messages::api_versions_request::ApiVersionsRequest;
+    use protocol::messages::api_versions_response::ApiVersionsResponse;
+    let site = Site::start("");
+    let mut connection = Connection::dial(&site.raw);
+    let handshake = SaslHandshakeRequest { mechanism: "PLAIN".into() };
+    let _: SaslHandshakeResponse = connection.ask(ApiKey::SASL_HANDSHAKE, 1, &handshake).unwrap();
+    let response: ApiVersionsResponse =
+        connection.ask(ApiKey::API_VERSIONS, 0, &ApiVersionsRequest::default()).unwrap();
+    assert_eq!((response.error_code, response.api_keys.len()), (ErrorCode::ILLEGAL_SASL_STATE, 0));
+    assert!(!connection.is_served());
+}

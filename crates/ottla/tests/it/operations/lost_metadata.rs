@@ -1,0 +1,156 @@
+//! The runbooks for a lost or rolled-back metadata quorum, with the commands that the manual gives.
+
+use std::fs;
+use std::process::Command;
+
+use testkit::eventually;
+
+use super::rig::{CONTROLLER, Rig, TIMEOUT, ottla};
+use crate::node::free_port;
+
+const RUNBOOK: &str = include_str!("../../../../../docs/runbooks-quorum.md");
+const HALTED: &str = "the metadata quorum has lost committed records";
+const ALL: [i32; 3] = [1, 2, 3];
+
+/// Runs the runbook's command that ends with `end` for node `id`. Broker 1 is the survivor.
+#[track_caller]
+fn documented(rig: &Rig, id: i32, end: &str) -> String {
+    let line = RUNBOOK.lines().map(str::trim).find(|line| line.starts_with("ottla ") && line.ends_with(end));
+    let line = line
+        .expect("the runbook has the command")
+        .replace("server.properties", &rig.file(id))
+        .replace("survivor", &rig.dir(1).display().to_string())
+        .replace("a:9092", &rig.address(1))
+        .replace("CLUSTER_ID", "b3R0bGEtb3JhY2xlLTAwMQ");
+    // A voter change is refused until the previous one is committed, and the new voter has caught up.
+    let run = || ottla(&line["ottla ".len()..]);
+    eventually(&line, TIMEOUT, run, |(is_ok, said)| *is_ok || said.contains("already part of")).1
+}
+
+fn assert_stays_halted(rig: &mut Rig, id: i32) {
+    rig.end(id, "-KILL");
+    let (is_ok, said) = ottla(&format!("server {}", rig.file(id)));
+    assert!(!is_ok && said.contains(HALTED), "{said}");
+}
+
+/// Three combined nodes with the topic `t`.
+fn combined(is_static: bool) -> Rig {
+    let mut rig = Rig::new(0, 3, "process.roles=broker,controller");
+    let addresses = ALL.map(|_| format!("127.0.0.1:{}", free_port()));
+    let voters = |directory: fn(i32) -> String| {
+        ALL.map(|id| format!("{id}@{}{}", addresses[id as usize - 1], directory(id))).join(",")
+    };
+    for (id, address) in ALL.into_iter().zip(&addresses) {
+        rig.set(id, &format!("listeners=PLAINTEXT://{},CONTROLLER://{address}", rig.address(id)));
+        match is_static {
+            true => rig.set(id, &format!("controller.quorum.voters={}", voters(|_| String::new()))),
+            false => rig.set(id, &format!("controller.quorum.bootstrap.servers={}", addresses.join(","))),
+        }
+    }
+    if !is_static {
+        let initial = voters(|id| format!(":directory{id}AAAAAAAAAAAA"));
+        rig.format_flags = format!("--initial-controllers {initial}").leak();
+    }
+    let rig = rig.started();
+    rig.create("t", "1:2:3");
+    rig
+}
+
+fn check_wiped_majority(is_static: bool) {
+    let mut rig = combined(is_static);
+    rig.write(5, 10);
+    rig.await_records(&ALL, 5);
+    rig.await_isr(&ALL);
+    ALL.into_iter().for_each(|id| rig.end(id, "-KILL"));
+    for id in [2, 3] {
+        fs::remove_dir_all(rig.dir(id)).unwrap();
+        rig.format(id);
+    }
+    rig.start(&[2, 3]);
+    rig.spawn(1);
+    // If the survivor wins an election, it is the others that have committed what the leader lacks.
+    let halted = || ALL.into_iter().find(|id| rig.log(*id).contains(HALTED));
+    let halted = eventually("a node halts", TIMEOUT, halted, Option::is_some).unwrap();
+    assert_stays_halted(&mut rig, halted);
+    ALL.into_iter().filter(|id| *id != halted).for_each(|id| rig.end(id, "-KILL"));
+
+    assert!(documented(&rig, 1, "recover-quorum --config server.properties").contains("Topics (1): t"));
+    documented(&rig, 1, "recover-quorum --config server.properties --execute");
+    for id in [2, 3] {
+        fs::remove_dir_all(rig.dir(id)).unwrap();
+        match is_static {
+            true => rig.format(id),
+            false => drop(documented(&rig, id, "--no-initial-controllers")),
+        }
+    }
+    rig.start(if is_static { &[1, 2] } else { &[1] });
+    rig.start(if is_static { &[3] } else { &[2, 3] });
+    for id in [2, 3].into_iter().filter(|_| !is_static) {
+        documented(&rig, id, "add-controller");
+    }
+    rig.await_isr(&ALL);
+    rig.await_records(&ALL, 5);
+    // The new voters are a majority without the survivor.
+    rig.end(1, "-TERM");
+    rig.write(1, 10);
+    rig.create("after", "2:3");
+}
+
+#[test]
+fn a_wiped_majority_is_rebuilt_from_one_survivor() {
+    check_wiped_majority(false);
+}
+
+#[test]
+fn a_wiped_majority_of_static_voters_is_rebuilt_from_one_survivor() {
+    check_wiped_majority(true);
+}
+
+#[test]
+fn a_controller_restored_from_an_old_copy_is_rebuilt_from_a_broker() {
+    let mut rig = Rig::new(1, 1, "").started();
+    let (own, copy) = (rig.dir(CONTROLLER), rig.home.path().join("copy"));
+    assert!(Command::new("cp").arg("-a").args([&own, &copy]).status().unwrap().success());
+    rig.create("t", "1");
+    rig.write(5, 10);
+    [1, CONTROLLER].into_iter().for_each(|id| rig.end(id, "-TERM"));
+    fs::remove_dir_all(&own).unwrap();
+    fs::rename(&copy, &own).unwrap();
+    rig.start(&[CONTROLLER]);
+    rig.spawn(1);
+    rig.await_log(1, HALTED);
+    assert_stays_halted(&mut rig, 1);
+
+    let command = format!("storage reset-metadata --config {} --execute", rig.file(CONTROLLER));
+    assert!(ottla(&command).1.contains("in use by another process"));
+    rig.end(CONTROLLER, "-TERM");
+    assert!(ottla(&command).1.contains("is the only voter"));
+    documented(&rig, CONTROLLER, "--from survivor --execute");
+    documented(&rig, 1, "reset-metadata --config server.properties --execute");
+    rig.start(&[CONTROLLER, 1]);
+    rig.await_records(&[1], 5);
+    rig.await_status(true, "healthy");
+    for id in [1, CONTROLLER] {
+        assert_eq!(rig.files(id, "", "-stray").len(), 1, "the replaced metadata log is kept");
+    }
+}
+
+#[test]
+fn accepting_an_old_copy_keeps_the_replicas_that_it_does_not_know() {
+    let mut rig = Rig::new(1, 2, "").started();
+    rig.create("t", "1");
+    rig.write(5, 10);
+    let (own, copy) = (rig.dir(CONTROLLER), rig.home.path().join("copy"));
+    assert!(Command::new("cp").arg("-a").args([&own, &copy]).status().unwrap().success());
+    rig.tool(&format!("{} --execute", rig.reassignment(r#""replicas":[2]"#)));
+    rig.await_isr(&[2]);
+    rig.write(1, 10);
+    // Broker 1 is not restarted, so the old copy keeps it as the leader.
+    [CONTROLLER, 1, 2].into_iter().for_each(|id| rig.end(id, "-KILL"));
+    fs::remove_dir_all(&own).unwrap();
+    fs::rename(&copy, &own).unwrap();
+    documented(&rig, 2, "reset-metadata --config server.properties --execute");
+    rig.start(&[CONTROLLER, 2]);
+    let strays = rig.files(2, "", "-stray");
+    assert!(strays.iter().any(|path| path.to_string_lossy().contains("/t-0.")), "{strays:?}");
+}
