@@ -124,9 +124,23 @@ impl Authenticator {
         &self,
         path: &str,
         authorization: Option<&HeaderValue>,
-        (address, certified): (IpAddr, Option<&Principal>),
+        peer: (IpAddr, Option<&Principal>),
         is_open: bool,
     ) -> std::result::Result<Caller, Response> {
+        match self.principal(path, authorization, peer, is_open).await? {
+            Some(principal) => self.authorize(&principal, peer.0).await.map_err(|cause| unavailable(&cause)),
+            None => Ok(Caller::not_logged_in()),
+        }
+    }
+
+    /// Like [`Self::caller`], without the permissions. Returns `None` for an `is_open` request that has no credentials.
+    pub(super) async fn principal(
+        &self,
+        path: &str,
+        authorization: Option<&HeaderValue>,
+        (address, certified): (IpAddr, Option<&Principal>),
+        is_open: bool,
+    ) -> std::result::Result<Option<Principal>, Response> {
         let has_own_users = self.realm.is_some() || self.tokens.is_some();
         let requires_login = has_own_users || self.users.as_ref().is_some_and(|users| users.requires_login());
         let principal = match authorization.map(parse) {
@@ -134,13 +148,21 @@ impl Authenticator {
             Some(Some(credentials)) => self.log_in(credentials, address).await?,
             Some(None) => return Err(self.unauthorized()),
             None if self.skip_paths.iter().any(|pattern| matches(pattern, path)) => Principal::anonymous(),
-            None if is_open => return Ok(Caller::not_logged_in()),
+            None if is_open => return Ok(None),
             None => certified.filter(|_| !has_own_users).cloned().ok_or_else(|| self.unauthorized())?,
         };
+        Ok(Some(principal))
+    }
+
+    pub(super) async fn authorize(&self, principal: &Principal, address: IpAddr) -> Result<Caller> {
         match &self.users {
-            Some(users) => users.authorize(&principal, address).await.map_err(|cause| unavailable(&cause)),
+            Some(users) => users.authorize(principal, address).await,
             None => Ok(Caller::default()),
         }
+    }
+
+    pub(super) fn has_cluster_users(&self) -> bool {
+        self.users.is_some()
     }
 
     async fn log_in(

@@ -65,7 +65,8 @@ impl Caller {
         })
     }
 
-    pub(super) fn record_change(&self, request: &str, status: StatusCode) {
+    /// Adds a request, or one of the changes that it makes, to the audit log.
+    pub fn record_change(&self, request: &str, status: StatusCode) {
         self.0.iter().for_each(|own| own.permissions.record_change(request, status.as_u16()));
     }
 

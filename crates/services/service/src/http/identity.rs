@@ -1,5 +1,6 @@
 //! The credentials of a request or connection, which can be checked again while it lasts.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use net::transport::{LoginBudget, Transport};
-use security::{Error, Result};
+use security::{Error, Principal, Result};
 use tokio::net::TcpStream;
 
 use super::authentication::has_password;
@@ -77,12 +78,21 @@ impl Identity {
     /// # Errors
     /// [`Error::Authentication`], or [`Error::Unavailable`] if logins cannot be checked now.
     pub async fn caller(&self) -> Result<Caller> {
-        self.0.authenticate().await.map_err(|response| match response.status() {
-            StatusCode::SERVICE_UNAVAILABLE => {
-                Error::Unavailable("logins cannot be checked now: see the server's log".to_owned())
-            }
-            _ => Error::Authentication("authentication failed".to_owned()),
-        })
+        self.0.authenticate().await.map_err(|response| refusal(&response))
+    }
+
+    /// Checks the credentials, and returns the principal and address to store with work that outlives its request. Returns
+    /// `None` on a listener without logins and ACLs, and for the node's other services.
+    ///
+    /// # Errors
+    /// Those of [`Self::caller`].
+    pub async fn principal(&self) -> Result<Option<(Principal, IpAddr)>> {
+        let Sender { access, password, peer, authorization, path, is_open } = &*self.0;
+        let (Some(login), None) = (&access.login, password) else { return Ok(None) };
+        let principal = login
+            .principal(path, authorization.as_ref(), (peer.address, peer.principal.as_ref()), *is_open)
+            .await;
+        Ok(principal.map_err(|response| refusal(&response))?.map(|principal| (principal, peer.address)))
     }
 
     /// Whether the login, or a permission that `caller` has used, is known to no longer hold.
@@ -102,7 +112,32 @@ impl Identity {
     }
 }
 
+fn refusal(response: &Response) -> Error {
+    match response.status() {
+        StatusCode::SERVICE_UNAVAILABLE => {
+            Error::Unavailable("logins cannot be checked now: see the server's log".to_owned())
+        }
+        _ => Error::Authentication("authentication failed".to_owned()),
+    }
+}
+
 impl Access {
+    /// Whether the users and ACLs of a Kafka cluster apply.
+    pub fn has_cluster_users(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| login.has_cluster_users())
+    }
+
+    /// The current permissions of a stored [principal](Identity::principal).
+    ///
+    /// # Errors
+    /// The ACLs cannot be read now.
+    pub async fn permissions_of(&self, principal: &Principal, address: IpAddr) -> Result<Caller> {
+        match &self.login {
+            Some(login) => login.authorize(principal, address).await,
+            None => Ok(Caller::default()),
+        }
+    }
+
     /// Whether any listener has a certificate, which [`Self::accept`] can use.
     pub fn offers_tls(&self) -> bool {
         self.tls.is_some() || self.more.iter().any(|(_, tls)| tls.is_some())
