@@ -135,6 +135,11 @@ impl Catalog {
 
     /// Expands the user-defined type names in a type.
     pub(crate) fn resolve(&self, kind: &SqlType) -> Result<SqlType> {
+        let resolved = self.expand(kind)?;
+        crate::plan_size::check_type(&resolved).map(|()| resolved)
+    }
+
+    fn expand(&self, kind: &SqlType) -> Result<SqlType> {
         Ok(match kind {
             SqlType::Named(name) => {
                 self.types.get(name).cloned().or_else(|| postgres_type(name)).ok_or_else(|| {
@@ -142,11 +147,11 @@ impl Catalog {
                     Error::statement(format!("Cannot resolve unknown type: {name}.{near}"))
                 })?
             }
-            SqlType::Array(item) => SqlType::array(self.resolve(item)?),
-            SqlType::Map(key, value) => SqlType::map(self.resolve(key)?, self.resolve(value)?),
+            SqlType::Array(item) => SqlType::array(self.expand(item)?),
+            SqlType::Map(key, value) => SqlType::map(self.expand(key)?, self.expand(value)?),
             SqlType::Struct(fields) => {
                 let field =
-                    |field: &Field| Ok(Field { name: field.name.clone(), kind: self.resolve(&field.kind)? });
+                    |field: &Field| Ok(Field { name: field.name.clone(), kind: self.expand(&field.kind)? });
                 SqlType::Struct(fields.iter().map(field).collect::<Result<Vec<_>>>()?.into())
             }
             simple => simple.clone(),

@@ -6,10 +6,13 @@
 mod statement_checks;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::Record;
+use serde::{Deserialize, Serialize};
 
+use crate::budget::Budget;
 use crate::catalog::{Catalog, Source};
 use crate::error::{Error, Result};
 use crate::formats::check;
@@ -23,6 +26,29 @@ use crate::syntax::parser::{Parsed, statements};
 use crate::syntax::statement::{Constraint, Create, Kind, Query, Settings, Statement};
 use crate::syntax::variables::substitute;
 
+/// The user whose ACLs and quotas apply to a query.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Owner {
+    /// Such as `User:alice`.
+    pub(crate) principal: String,
+    /// Where the statement came from, for ACLs that name a host.
+    pub(crate) address: IpAddr,
+    /// If so, the query runs only while the user has one.
+    #[serde(default)]
+    pub(crate) has_scram_password: bool,
+}
+
+impl Owner {
+    pub(crate) fn new(principal: String, address: IpAddr) -> Self {
+        Self { principal, address, has_scram_password: false }
+    }
+
+    /// The principal without its type.
+    pub(crate) fn name(&self) -> &str {
+        self.principal.split_once(':').map_or(&self.principal, |(_, name)| name)
+    }
+}
+
 /// A persistent query, which writes a topic until it is terminated.
 #[derive(Clone)]
 pub(crate) struct Persistent {
@@ -35,6 +61,8 @@ pub(crate) struct Persistent {
     /// The properties at its creation.
     pub(crate) properties: Properties,
     pub(crate) is_paused: bool,
+    /// `None` if an earlier release, a server without logins or the server itself stored it.
+    pub(crate) owner: Option<Owner>,
 }
 
 /// An action that the caller must perform for a statement.
@@ -72,12 +100,16 @@ pub(crate) struct Engine {
     pub(crate) variables: BTreeMap<String, String>,
     pub(crate) queries: BTreeMap<String, Persistent>,
     pub(crate) next_query: usize,
+    /// The principal that created each source, if that is known.
+    pub(crate) source_owners: BTreeMap<String, String>,
+    /// The owner of what the current statement creates or assigns.
+    pub(crate) owner: Option<Owner>,
 }
 
 impl Engine {
     /// Substitutes variables and parses the statements. Returns each with its text.
     pub(crate) fn prepare(&self, sql: &str) -> Result<Vec<(Statement, String)>> {
-        let sql = substitute(sql, &self.variables);
+        let sql = substitute(sql, &self.variables)?;
         let one = |Parsed { statement, text }: Parsed| (statement, sql[text].to_owned() + ";");
         Ok(statements(&sql)?.into_iter().map(one).collect())
     }
@@ -86,7 +118,15 @@ impl Engine {
     pub(crate) fn execute(&mut self, statement: &Statement, sql: &str, now: i64) -> Result<Effect> {
         self.check_statement(statement)?;
         match statement {
-            Statement::Create(create) => self.create(create, sql),
+            Statement::Create(create) => {
+                let is_new = !self.catalog.sources.contains_key(&create.name);
+                let effect = self.create(create, sql)?;
+                if let Some(owner) = self.owner.as_ref().filter(|_| is_new) {
+                    self.source_owners.insert(create.name.clone(), owner.principal.clone());
+                }
+                Ok(effect)
+            }
+            Statement::AlterQuery { id, owner } => self.assign(id, owner),
             Statement::CreateType { name, if_not_exists, kind } => {
                 if self.catalog.types.contains_key(name) {
                     if *if_not_exists {
@@ -171,7 +211,9 @@ impl Engine {
                     false => Ok(value.clone()),
                 };
                 let values = values.iter().map(resolve).collect::<Result<Vec<_>>>()?;
-                insert_values::record(source, columns, &values, now).map(Effect::Insert)
+                Budget::of(&self.properties)
+                    .run(|| insert_values::record(source, columns, &values, now))?
+                    .map(Effect::Insert)
             }
             Statement::Terminate(id) => {
                 let ids = self.ids(id.as_deref())?;
@@ -206,6 +248,22 @@ impl Engine {
             }
             other => Ok(Effect::Ask(other.clone())),
         }
+    }
+
+    /// Gives a query, and the source that it has created, to another user.
+    fn assign(&mut self, id: &str, principal: &str) -> Result<Effect> {
+        self.ids(Some(id))?;
+        let is_valid = principal.strip_prefix("User:").is_some_and(|name| !["", "*"].contains(&name));
+        let owner = self.owner.clone().filter(|owner| is_valid && owner.principal == principal);
+        let owner = owner.ok_or_else(|| {
+            Error::statement(format!("Invalid owner {principal:?}: use the form 'User:alice'."))
+        })?;
+        let query = self.queries.get_mut(id).expect("its id was found");
+        if query.planned.creates.is_some() {
+            self.source_owners.insert(query.sink.name.clone(), owner.principal.clone());
+        }
+        query.owner = Some(owner);
+        Ok(Effect::Done(format!("The owner of {id} is now {principal}.")))
     }
 
     /// Whether CREATE FUNCTION defined this name. A Rust function cannot be changed by a statement.
@@ -318,6 +376,7 @@ impl Engine {
             planned: Arc::new(planned),
             properties: self.properties.clone(),
             is_paused: false,
+            owner: self.owner.clone(),
         };
         self.queries.insert(id.clone(), query);
         Ok(Effect::Started(id))
@@ -367,6 +426,7 @@ impl Engine {
             .collect();
         writers.iter().for_each(|id| drop(self.queries.remove(id)));
         self.catalog.sources.remove(name);
+        self.source_owners.remove(name);
         self.catalog.partitions.remove(&source.topic);
         Ok(Effect::Dropped { source, delete_topic })
     }

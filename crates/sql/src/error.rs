@@ -82,8 +82,11 @@ impl std::error::Error for Error {}
 
 /// Returns ` Did you mean NAME?` if one of the names is similar.
 pub(crate) fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    /// Comparing two names takes memory for the product of their lengths.
+    const LENGTH_MAX: usize = 300;
     let near = known
         .into_iter()
+        .filter(|other| name.len().max(other.len()) <= LENGTH_MAX)
         .map(|other| (strsim::damerau_levenshtein(&name.to_uppercase(), &other.to_uppercase()), other))
         .filter(|(distance, other)| *distance <= 1 + other.chars().count() / 4)
         .min_by_key(|(distance, _)| *distance);

@@ -3,7 +3,8 @@
 //! ```text
 //! syntax tree with slots ──► compile (type check, literal coercion) ──► Compiled ──► evaluate(row)
 //! ```
-//! Invariant: evaluation never fails. An error yields null, and its reason is recorded in [`problems`].
+//! Invariant: evaluation never fails. An error yields null, and its reason is recorded in [`problems`]. Only a row
+//! that exceeds its [`Budget`] fails as a whole.
 
 mod arithmetic;
 mod calls;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 
 pub(crate) use like::matches as like_matches;
 
+use crate::budget::{self, Budget, Exceeded};
 use crate::data::cast;
 use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
@@ -82,8 +84,32 @@ impl Compiled {
         }
     }
 
-    /// Evaluates the expression for a row.
+    /// Counts each result against the row's budget, unless its type has a small, fixed size.
+    fn charged(self) -> Self {
+        let kind = match &self.kind {
+            _ if self.operand.is_some() => return self,
+            Some(kind @ (SqlType::String | SqlType::Bytes | SqlType::Decimal { precision: 100.., .. })) => {
+                kind.clone()
+            }
+            Some(kind) if is_container(kind) => kind.clone(),
+            _ => return self,
+        };
+        let run = self.run;
+        Self::new(kind.clone(), move |env| {
+            let value = run(env)?;
+            budget::charge_value(&value, &kind)?;
+            Ok(value)
+        })
+    }
+
+    /// Evaluates the expression for a row. Outside [`Budget::run`] it has a default budget of its own.
     pub(crate) fn evaluate(&self, row: &[Value]) -> Value {
+        if self.operand.is_none() && !budget::is_open() {
+            return Budget::default().run(|| self.evaluate(row)).unwrap_or_else(|exceeded| {
+                problem(exceeded.into());
+                Value::Null
+            });
+        }
         (self.run)(&Env { row, variables: &[] }).unwrap_or_else(|error| {
             problem(error);
             Value::Null
@@ -96,6 +122,29 @@ impl Compiled {
     }
 }
 
+/// Evaluates the columns of a result into an empty row.
+#[inline]
+pub(crate) fn project(values: &[Compiled], input: &[Value], row: &mut Vec<Value>) -> Result<(), Exceeded> {
+    let kinds = values.iter().map(|value| value.kind.as_ref());
+    budget::build_row(row, values.iter().map(|value| value.evaluate(input)), kinds)
+}
+
+fn is_container(kind: &SqlType) -> bool {
+    matches!(kind, SqlType::Array(_) | SqlType::Map(..) | SqlType::Struct(_))
+}
+
+/// Makes a cast of a container check the budget first: it can add fields or digits to every item.
+fn bounded(cast: cast::Cast, from: &SqlType, to: &SqlType) -> cast::Cast {
+    if !is_container(from) {
+        return cast;
+    }
+    let kind = if is_container(to) { to.clone() } else { from.clone() };
+    Arc::new(move |value| {
+        budget::reserve_value(value, &kind)?;
+        cast(value)
+    })
+}
+
 thread_local! {
     static PROBLEMS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
@@ -103,8 +152,12 @@ thread_local! {
 /// The most errors kept per thread: a few for each row of a batch.
 const PROBLEMS_MAX: usize = 4000;
 
-/// Records an evaluation error.
-pub(crate) fn problem(text: String) {
+/// Records an evaluation error, unless it follows from an exceeded budget, which is reported once for its row.
+pub(crate) fn problem(mut text: String) {
+    if budget::check().is_err() {
+        return;
+    }
+    crate::processing_errors::shorten(&mut text);
     PROBLEMS.with_borrow_mut(|problems| {
         if problems.len() < PROBLEMS_MAX {
             problems.push(text);
@@ -131,6 +184,15 @@ pub(crate) fn compile_constant(expression: &Expression) -> Result<Compiled> {
 /// Like [`compile`], but coerces the expression to this type.
 pub(crate) fn compile_as(expression: &Expression, slots: &[SqlType], kind: &SqlType) -> Result<Compiled> {
     Compiler::of(expression, slots).compile_as(expression, kind)
+}
+
+/// Whether an expression makes a new value. Others return a part of their input, or a number.
+fn builds_value(expression: &Expression) -> bool {
+    use Expression::{Arithmetic, Call, Cast, Concat, Map, Negate, Struct, UserCall};
+    matches!(
+        expression,
+        Arithmetic(..) | Call { .. } | Cast(..) | Concat(..) | Map(_) | Negate(_) | Struct(_) | UserCall(..)
+    )
 }
 
 type Variables = Vec<(String, Option<SqlType>)>;
@@ -161,7 +223,11 @@ impl<'a> Compiler<'a> {
         {
             return Ok(compiled.clone());
         }
-        let compiled = self.compile_anew(expression)?;
+        let mut compiled = self.compile_anew(expression)?;
+        if builds_value(expression) {
+            compiled.kind.iter().try_for_each(crate::plan_size::check_type)?;
+            compiled = compiled.charged();
+        }
         if let Some(known) = self.known.get_mut(&part) {
             *known = Some((self.variables.clone(), compiled.clone()));
         }
@@ -348,7 +414,7 @@ impl<'a> Compiler<'a> {
         let Some(cast) = cast::cast(from, kind) else {
             return Err(Error::statement(format!("Cast of {from} to {kind} is not supported")));
         };
-        let run = inside.run;
+        let (cast, run) = (bounded(cast, from, kind), inside.run);
         Ok(Compiled::new(kind.clone(), move |env| {
             Ok(cast(&run(env)?).unwrap_or_else(|error| {
                 problem(error);

@@ -1,6 +1,9 @@
 //! The scalar function registry: each entry has a name, signatures, a description and an implementation.
 //!
 //! Invariant: a function is deterministic, except for those that return the current time or random values.
+//!
+//! The caller charges each result to the row's [`budget`]. A function whose result can be many times the size of its largest
+//! argument must also reserve it beforehand.
 
 mod arrays;
 mod conditional;
@@ -16,8 +19,9 @@ mod urls;
 pub(crate) mod user_defined;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
+use crate::budget;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::error::{Error, Result, did_you_mean};
@@ -191,8 +195,20 @@ fn array(items: Vec<Value>) -> Value {
     Value::Array(items.into())
 }
 
-fn text_array(items: impl IntoIterator<Item = impl AsRef<str>>) -> Value {
-    Value::Array(items.into_iter().map(Value::text).collect::<Arc<[Value]>>())
+/// Collects many small strings or byte strings, and stops when they exceed the row's budget.
+fn pieces(items: impl IntoIterator<Item = Result<Value, String>>) -> Result<Value, String> {
+    let mut bytes = 0;
+    let reserved = |item: Result<Value, String>| {
+        let item = item?;
+        bytes += budget::ITEM + item.as_str().map_or(0, str::len);
+        budget::reserve(bytes)?;
+        Ok(item)
+    };
+    items.into_iter().map(reserved).collect::<Result<_, String>>().map(array)
+}
+
+fn text_array(items: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Value, String> {
+    pieces(items.into_iter().map(|item| Ok(Value::text(item))))
 }
 
 #[cfg(test)]

@@ -85,7 +85,10 @@ pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression],
         let compiled = compile_as(value, &[], &kind).map_err(|error| {
             Error::statement(format!("Failed to insert into {}: {}", quoted(column), error.message))
         })?;
+        // Errors that other statements have left on this thread are not this one's to show.
+        problems();
         let stored = compiled.evaluate(&[]);
+        crate::budget::check()?;
         // Coercing a literal to its column's type may drop its fraction, but nothing else.
         if matches!(value, Expression::Bigint(_) | Expression::Decimal(_) | Expression::Double(_))
             && matches!(kind, SqlType::Integer | SqlType::Bigint)

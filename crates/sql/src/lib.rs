@@ -8,6 +8,7 @@
 //! on the test driver of `streams` as in a cluster.
 
 mod aggregates;
+mod budget;
 mod catalog;
 mod clock_and_random;
 #[cfg(test)]
@@ -22,6 +23,7 @@ mod functions;
 mod http_client;
 mod insert_values;
 mod json_column_inference;
+mod plan_size;
 mod processing_errors;
 pub mod prompt;
 mod pull_executor;
@@ -33,11 +35,13 @@ pub mod script;
 mod server;
 mod settings;
 mod sorted_runs;
+mod state_dir;
 mod stored_plan;
 mod streaming_query;
 mod syntax;
 mod table_functions;
 mod table_store;
+mod throttle;
 
 pub use ::formats::data::value::Value;
 pub use data::types::{Field, SqlType};

@@ -10,6 +10,15 @@ const UNLOGGED_MAX: usize = 1000;
 /// Longer messages, which quote large values, are truncated.
 const TEXT_MAX: usize = 1000;
 
+/// Replaces a message for users that may not read the records that it could quote.
+pub(crate) const HIDDEN: &str = "The message is shown only to users with Read on the query's input.";
+
+/// Truncates a message, and frees the rest of its memory.
+pub(crate) fn shorten(text: &mut String) {
+    text.truncate(text.floor_char_boundary(TEXT_MAX));
+    text.shrink_to(TEXT_MAX);
+}
+
 #[derive(Debug)]
 pub(crate) struct Problem {
     pub(crate) text: String,
@@ -43,7 +52,7 @@ impl Problems {
     }
 
     fn record(&self, count: u64, mut text: String, unreadable_in: Option<&str>) {
-        text.truncate(text.floor_char_boundary(TEXT_MAX));
+        shorten(&mut text);
         self.count.fetch_add(count, Ordering::Relaxed);
         let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
         if unlogged.len() < UNLOGGED_MAX {

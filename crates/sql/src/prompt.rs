@@ -246,7 +246,13 @@ impl Prompt {
 
     /// Runs all statements of a text, up to the first one that is refused.
     async fn text(&mut self, text: &str) -> bool {
-        let sql = substitute(text, &self.variables);
+        let sql = match substitute(text, &self.variables) {
+            Ok(sql) => sql,
+            Err(error) => {
+                outln!("{error}");
+                return false;
+            }
+        };
         let all = match statements(&sql) {
             Ok(all) => all,
             Err(error) => {

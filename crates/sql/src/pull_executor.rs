@@ -27,6 +27,7 @@ use decode::Decoder;
 pub(crate) use row_operators::RowByRow;
 use row_operators::{Stage, feed};
 
+use crate::budget::{Budget, Exceeded};
 use crate::data::codec;
 use crate::data::value::Value;
 use crate::error::{Error, Result};
@@ -47,6 +48,12 @@ pub(crate) enum Stop {
 impl From<Error> for Stop {
     fn from(error: Error) -> Self {
         Self::Failed(Box::new(error))
+    }
+}
+
+impl From<Exceeded> for Stop {
+    fn from(exceeded: Exceeded) -> Self {
+        Error::from(exceeded).into()
     }
 }
 
@@ -88,6 +95,7 @@ pub(crate) struct Resources<'a> {
     /// In bytes, for all operators together.
     pub(crate) memory: usize,
     pub(crate) threads: usize,
+    pub(crate) budget: Budget,
 }
 
 struct Context<'a> {
@@ -153,11 +161,13 @@ struct Pipeline<'a> {
 impl Pipeline<'_> {
     /// A LIMIT ends it without an error, whether its own or one further on.
     fn run(mut self, sink: Sink<'_>) -> Outcome {
-        let mut ticker = self.context.ticker();
+        let (mut ticker, budget) = (self.context.ticker(), self.context.resources.budget);
         let outcome = if self.stages.iter().any(Stage::is_exhausted) {
             Ok(())
         } else {
-            (self.source)(&mut |row| ticker.tick().and_then(|()| feed(&mut self.stages, row, sink)))
+            (self.source)(&mut |row| {
+                ticker.tick().and_then(|()| budget.run(|| feed(&mut self.stages, row, sink))?)
+            })
         };
         self.context.resources.problems.collect();
         if matches!(outcome, Err(Stop::Done)) { Ok(()) } else { outcome }

@@ -8,12 +8,15 @@
 //! Invariant: a server starts whatever the command topic contains. A statement that fails on replay is
 //! skipped and reported.
 
+mod audit;
+mod bounded_queue;
 mod command_replay;
 mod command_topic;
 mod entities;
 mod headless;
 mod internal_topics;
 mod listeners;
+mod owners;
 mod permissions;
 mod persistent_queries;
 mod postgres;
@@ -22,13 +25,14 @@ mod pull_query;
 mod push_query;
 mod push_query_registry;
 mod query_dispatch;
+mod read_only_topics;
 mod rest;
 mod results;
 mod schema_registry;
 mod session;
-mod state_dir;
 mod statement_inputs;
 mod table_shards;
+mod tenants;
 mod topic_scan;
 mod topics;
 mod undeclared_topics;
@@ -43,12 +47,16 @@ use registry::{SchemaRegistry, Shared};
 use crate::error::{Error, Result};
 use crate::functions::user_defined::{Function, check_name};
 use crate::settings::{Properties, limits};
+use crate::state_dir;
 use command_replay::State;
 use command_topic::Statements;
-use persistent_queries::Queries;
+use owners::Owners;
+use persistent_queries::{Queries, Supervision};
 use processing_log::ProcessingLog;
 use push_query_registry::Clients;
+use read_only_topics::ReadOnlyTopics;
 use table_shards::Tables;
+use tenants::Tenants;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -143,6 +151,9 @@ struct Inner {
     queries: Queries,
     clients: Clients,
     processing_log: ProcessingLog,
+    owners: Arc<Owners>,
+    tenants: Arc<Tenants>,
+    read_only: ReadOnlyTopics,
     /// One for each pull query that has a thread.
     pull_permits: Arc<Semaphore>,
     pull_permits_max: usize,
@@ -215,7 +226,12 @@ impl Server {
         let tables =
             Tables::open(&client, &directory, properties.limit(limits::TABLE_REPLICAS) as usize).await?;
         let processing_log = ProcessingLog::new(&properties, &options.service_id, producer.clone());
-        let queries = Queries::start(&options, state.clone(), processing_log.clone());
+        let owners = Arc::new(Owners::new(admin.clone(), !options.security.properties().is_empty()));
+        let tenants = Arc::new(Tenants::new(admin.clone(), properties.limit(limits::USER_CONCURRENCY)));
+        let read_only = ReadOnlyTopics::new(&properties)?;
+        let supervision =
+            Supervision { owners: owners.clone(), tenants: tenants.clone(), read_only: read_only.clone() };
+        let queries = Queries::start(&options, state.clone(), processing_log.clone(), supervision);
         let pull_permits_max = (properties.limit(limits::CONCURRENCY) as usize).min(Semaphore::MAX_PERMITS);
         let inner = Inner {
             options,
@@ -229,6 +245,9 @@ impl Server {
             statements,
             tables,
             processing_log,
+            owners,
+            tenants,
+            read_only,
             pull_permits: Arc::new(Semaphore::new(pull_permits_max)),
             pull_permits_max,
             spilled_bytes: AtomicU64::new(0),
@@ -238,6 +257,7 @@ impl Server {
         };
         let server = Self(Arc::new(inner));
         server.spawn(server.0.tables.clone().maintain(server.0.state.clone()));
+        server.spawn(server.0.tenants.clone().maintain());
         server.clear_abandoned_queries();
         if let Err(error) = server.create_processing_log().await {
             tracing::warn!(%error, "cannot create the processing log");

@@ -2,6 +2,7 @@
 
 pub(crate) mod limits;
 pub(crate) mod property_validation;
+pub(crate) mod session_limits;
 
 use std::collections::BTreeMap;
 

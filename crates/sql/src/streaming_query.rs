@@ -22,10 +22,12 @@ use std::sync::Arc;
 
 use streams::{KStream, KTable, StreamsBuilder, Topology, Windowed};
 
+use crate::budget::Budget;
 use crate::catalog::{Catalog, Source, Windowing};
 use crate::data::types::SqlType;
 use crate::data::value::{Key, Row};
 use crate::error::{Error, Result};
+use crate::expression::Compiled;
 use crate::formats::Encoding;
 use crate::processing_errors::Problems;
 use crate::schema::Schema;
@@ -33,6 +35,7 @@ use crate::settings::Properties;
 use crate::stored_plan::Step;
 use crate::syntax::expression::Expression;
 use crate::syntax::statement::{Create, Emit, From, JoinKind, Kind, Query, Relation as Named};
+use crate::throttle::Throttle;
 pub(crate) use name_resolution::{Part, Scope, Slot};
 pub(crate) use source::{Columns, Place, TimeOf, key_serde, row_serde};
 
@@ -115,6 +118,8 @@ pub(crate) struct Planned {
     pub(crate) reads: Vec<Arc<Source>>,
     /// Its processing errors.
     pub(crate) problems: Arc<Problems>,
+    /// Applies its user's quotas.
+    pub(crate) throttle: Arc<Throttle>,
     /// Describes what its stores hold. A query can take over the state of another one only if this is equal.
     pub(crate) state: Vec<String>,
     pub(crate) outline: Step,
@@ -133,7 +138,30 @@ struct Planner<'a> {
     state: Vec<String>,
     /// The steps whose output no other step reads yet.
     steps: Vec<Step>,
+    guard: Guard,
+    throttle: Arc<Throttle>,
+}
+
+/// A named query is planned again wherever it is used, so a short text can have a huge plan.
+pub(crate) const RELATIONS_MAX: usize = 1000;
+
+/// Keeps the steps of a query within the budget of a row, and counts the records that they skip for it.
+#[derive(Clone)]
+struct Guard {
+    budget: Budget,
     problems: Arc<Problems>,
+}
+
+impl Guard {
+    /// For steps that cannot pass an error to the application's handler.
+    fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+        self.budget.run(work).map_err(|exceeded| self.problems.add(exceeded.into())).ok()
+    }
+
+    fn condition(&self, condition: Compiled) -> impl Fn(&Row) -> bool + Send + Sync + use<> {
+        let guard = self.clone();
+        move |row| guard.run(|| condition.holds(&row.0)) == Some(true)
+    }
 }
 
 /// Plans a query.
@@ -159,7 +187,8 @@ pub(crate) fn plan(
         stores: 0,
         state: Vec::new(),
         steps: Vec::new(),
-        problems: Arc::default(),
+        guard: Guard { budget: Budget::of(properties), problems: Arc::default() },
+        throttle: Arc::default(),
     };
     planner.plan(query, target)
 }
@@ -227,7 +256,8 @@ impl Planner<'_> {
             schema,
             windowing,
             reads,
-            problems: self.problems.clone(),
+            problems: self.guard.problems.clone(),
+            throttle: self.throttle.clone(),
         })
     }
 
@@ -282,7 +312,7 @@ impl Planner<'_> {
                 _ => None,
             };
             let right = self.relation(&join.right, &named, size)?;
-            relation = join::join(relation, right, join, seen.len() > 2, self.catalog)?;
+            relation = join::join(relation, right, join, seen.len() > 2, self.catalog, self.guard.budget)?;
             let within = join
                 .within
                 .map(|within| format!(" within {} ms before and {} ms after", within.before, within.after));
@@ -322,7 +352,7 @@ impl Planner<'_> {
         }
         let mut select = query.select.clone();
         if let Some(keys) = &query.partition_by {
-            relation = repartition::partitioned(relation, keys, self.catalog)?;
+            relation = repartition::partitioned(relation, keys, self.catalog, self.guard.budget)?;
             self.step(
                 "Repartition",
                 keys.iter().map(Expression::to_string).collect::<Vec<_>>().join(", "),
@@ -331,7 +361,7 @@ impl Planner<'_> {
         }
         if let Some(explode) = explode::extract(&relation.scope, &mut select, self.catalog)? {
             self.step("Explode", explode.shown.clone(), 1);
-            relation = explode::exploded(relation, explode)?;
+            relation = explode::exploded(relation, explode, self.guard.clone())?;
         }
         let projection = projection::project(&relation, &select, self.catalog, is_client)?;
         Ok((relation, projection))
@@ -351,6 +381,11 @@ impl Planner<'_> {
         named: &[(String, Query)],
         window_size: Option<i64>,
     ) -> Result<Relation> {
+        if self.stores >= RELATIONS_MAX {
+            return Err(Error::statement(format!(
+                "A query can read at most {RELATIONS_MAX} sources and subqueries."
+            )));
+        }
         let query = match &from.from {
             From::Nothing => return Err(Error::syntax(from.at.0, "Syntax Error: expected FROM")),
             From::Catalog(_) => {
@@ -374,10 +409,8 @@ impl Planner<'_> {
             let store = self.store(&source.name);
             self.step("Source", format!("{} {}", source.kind.word(), source.name), 0);
             let placement = copartition::Placement::of(&source, self.catalog)?;
-            let check = Some(placement.check(&source, self.problems.clone()));
-            let used = self.used_columns.clone();
-            let relation =
-                source::relation(&self.builder, &source, &alias(name), store, window_size, used, check)?;
+            let check = Some(placement.check(&source, self.guard.problems.clone()));
+            let relation = self.source(&source, &alias(name), store, window_size, check)?;
             return Ok(Relation { placement: Some(placement), ..relation });
         };
         let name = match &from.from {
@@ -390,8 +423,8 @@ impl Planner<'_> {
             _ => named.len(),
         };
         let (relation, projection) = self.select(&query, &named[..before], false)?;
-        let (store, problems) = (self.store(&name), self.problems.clone());
-        projection::as_relation(relation, projection, &name, store, problems)
+        let store = self.store(&name);
+        projection::as_relation(relation, projection, &name, store, &self.guard)
     }
 
     /// Allocates a store name for a table.
@@ -403,10 +436,11 @@ impl Planner<'_> {
     /// Adds a filter step.
     fn filtered(&self, relation: Relation, condition: &Expression, clause: &str) -> Result<Relation> {
         let (_, compiled) = relation.scope.condition(condition, clause, self.catalog)?;
+        let holds = self.guard.condition(compiled);
         let flow = match relation.flow {
-            Flow::Stream(stream) => Flow::Stream(rows_where(&stream, move |row| compiled.holds(&row.0))),
-            Flow::Table(table) => Flow::Table(table.filter(move |_, row| compiled.holds(&row.0))),
-            Flow::Windows(table) => Flow::Windows(table.filter(move |_, row| compiled.holds(&row.0))),
+            Flow::Stream(stream) => Flow::Stream(rows_where(&stream, holds)),
+            Flow::Table(table) => Flow::Table(table.filter(move |_, row| holds(row))),
+            Flow::Windows(table) => Flow::Windows(table.filter(move |_, row| holds(row))),
         };
         Ok(Relation { flow, ..relation })
     }

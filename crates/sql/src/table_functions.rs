@@ -50,6 +50,7 @@ fn cube(value: &Value) -> Result<Vec<Value>, String> {
         return Err(format!("the array has {} items, and the limit is {COLUMNS_MAX}", items.len()));
     }
     let known: Vec<usize> = (0..items.len()).filter(|place| !items[*place].is_null()).collect();
+    crate::budget::charge((1 << known.len()) * size_of_val(&items[..]))?;
     let row = |choice: usize| {
         let mut row = vec![Value::Null; items.len()];
         for (bit, place) in known.iter().rev().enumerate() {

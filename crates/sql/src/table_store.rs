@@ -81,7 +81,7 @@ impl TableStore {
         let store = Self { directory, manifest: Mutex::default(), contents: RwLock::default() };
         if let Err(error) = store.load() {
             tracing::warn!(directory = %store.directory.display(), %error, "rebuilding a table's shard from its topic");
-            let _ = fs::remove_dir_all(&store.directory);
+            crate::state_dir::remove_own(&store.directory);
         }
         store
     }
@@ -136,7 +136,7 @@ impl TableStore {
     pub(crate) fn remove(&self) {
         let mut manifest = self.manifest();
         if !std::mem::replace(&mut manifest.is_removed, true) {
-            let _ = fs::remove_dir_all(&self.directory);
+            crate::state_dir::remove_own(&self.directory);
         }
     }
 

@@ -32,7 +32,7 @@ pub(crate) fn memory_size(values: &[Value]) -> usize {
     let heap = |value: &Value| match value {
         Value::String(text) => ALLOCATION + text.len(),
         Value::Bytes(bytes) => ALLOCATION + bytes.len(),
-        Value::Decimal(_) => 3 * ALLOCATION,
+        Value::Decimal(number) => 3 * ALLOCATION + (number.unscaled.bits() / 8) as usize,
         Value::Array(items) | Value::Struct(items) => ALLOCATION + memory_size(items),
         Value::Map(entries) => {
             let parts = entries.iter().flat_map(|(key, value)| [key, value]);

@@ -5,11 +5,13 @@
 use std::borrow::Cow;
 
 use super::{Compiled, Compiler, Env, Evaluate};
+use crate::budget;
 use crate::data::cast;
 use crate::data::decimal::{Decimal, Rounding};
 use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
+use crate::plan_size::OPERAND_PRECISION_MAX;
 use crate::syntax::expression::{Arithmetic, Expression};
 
 type Binary = fn(&Value, &Value) -> Result<Value, String>;
@@ -24,6 +26,15 @@ impl Compiler<'_> {
         let (Some(from), Some(to)) = (&left.kind, &right.kind) else { return Err(unsupported()) };
         if how == Arithmetic::Add && *from == SqlType::String && *to == SqlType::String {
             return Ok(joined(left.run, right.run));
+        }
+        if [from, to]
+            .into_iter()
+            .filter_map(SqlType::as_decimal)
+            .any(|(precision, _)| precision > OPERAND_PRECISION_MAX)
+        {
+            return Err(Error::statement(format!(
+                "An operand can have at most {OPERAND_PRECISION_MAX} digits. CAST it to a smaller DECIMAL."
+            )));
         }
         let kind = result(how, from, to).ok_or_else(unsupported)?;
         if let SqlType::Decimal { scale, .. } = kind {
@@ -71,6 +82,7 @@ impl Compiler<'_> {
             let run = compiled.run;
             Ok(std::sync::Arc::new(move |env: &Env<'_>| {
                 let value = run(env)?;
+                budget::reserve_value(&value, &kind)?;
                 Ok(if value.is_null() { value } else { Value::text(cast::text(&value, &kind)) })
             }))
         };
@@ -81,7 +93,10 @@ impl Compiler<'_> {
 
 fn joined(left: Evaluate, right: Evaluate) -> Compiled {
     Compiled::new(SqlType::String, move |env| match (left(env)?, right(env)?) {
-        (Value::String(a), Value::String(b)) => Ok(Value::text(format!("{a}{b}"))),
+        (Value::String(a), Value::String(b)) => {
+            budget::reserve(a.len() + b.len())?;
+            Ok(Value::text(format!("{a}{b}")))
+        }
         _ => Ok(Value::Null),
     })
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Compiled, Compiler, problem};
+use super::{Compiled, Compiler, bounded, problem};
 use crate::aggregates;
 use crate::data::cast::{Cast, widen};
 use crate::data::types::SqlType;
@@ -53,13 +53,16 @@ impl Compiler<'_> {
         let mut letters = separator.chars();
         let (Some(separator), None) = (letters.next(), letters.next()) else { return Ok(None) };
         let (text, skipped) = (self.compile(text)?.run, *position as usize - 1);
-        Ok(Some(Compiled::new(SqlType::String, move |env| {
-            let text = text(env)?;
-            Ok(text
-                .as_str()
-                .and_then(|text| text.split(separator).nth(skipped))
-                .map_or(Value::Null, Value::text))
-        })))
+        Ok(Some(
+            Compiled::new(SqlType::String, move |env| {
+                let text = text(env)?;
+                Ok(text
+                    .as_str()
+                    .and_then(|text| text.split(separator).nth(skipped))
+                    .map_or(Value::Null, Value::text))
+            })
+            .charged(),
+        ))
     }
 
     pub(super) fn call(&mut self, name: &str, arguments: &[Expression]) -> Result<Compiled> {
@@ -87,7 +90,7 @@ impl Compiler<'_> {
         let resolved = functions::resolved(name, &kinds)?;
         let widened = |(from, to): (&Option<SqlType>, &Option<SqlType>)| -> Option<Cast> {
             let (from, to) = (from.as_ref()?, to.as_ref()?);
-            if from == to { None } else { widen(from, to) }
+            if from == to { None } else { Some(bounded(widen(from, to)?, from, to)) }
         };
         let casts: Vec<Option<Cast>> = kinds.iter().zip(&resolved.parameters).map(widened).collect();
         let runs: Vec<_> = compiled.into_iter().map(|one| one.run).collect();

@@ -1,6 +1,6 @@
 //! Coercion of literals, and the common type of a list of expressions.
 
-use super::{Compiled, Compiler};
+use super::{Compiled, Compiler, bounded};
 use crate::data::cast::{self, cast, parse};
 use crate::data::types::{Field, SqlType, shown};
 use crate::data::value::Value;
@@ -40,7 +40,8 @@ impl Compiler<'_> {
                 return Ok(Compiled::new(wanted.clone(), move |env| {
                     let items = items.iter().map(|item| item(env)).collect::<Result<Vec<_>, _>>()?;
                     Ok(Value::Array(items.into()))
-                }));
+                })
+                .charged());
             }
             (Expression::Map(entries), SqlType::Map(key, value)) => {
                 let entry = |(k, v): &(Expression, Expression)| {
@@ -50,7 +51,8 @@ impl Compiler<'_> {
                 return Ok(Compiled::new(wanted.clone(), move |env| {
                     let entries = entries.iter().map(|(key, value)| Ok((key(env)?, value(env)?)));
                     Ok(functions::map(entries.collect::<Result<Vec<_>, String>>()?))
-                }));
+                })
+                .charged());
             }
             _ => {}
         }
@@ -74,8 +76,8 @@ impl Compiler<'_> {
                 shown(Some(kind))
             )));
         };
-        let run = compiled.run;
-        Ok(Compiled::new(wanted.clone(), move |env| cast(&run(env)?)))
+        let (cast, run) = (bounded(cast, kind, wanted), compiled.run);
+        Ok(Compiled::new(wanted.clone(), move |env| cast(&run(env)?)).charged())
     }
 }
 

@@ -1,6 +1,7 @@
 //! TRANSFORM, FILTER and REDUCE.
 
-use super::{Compiled, Compiler, Env, Evaluate};
+use super::{Compiled, Compiler, Env, Evaluate, bounded};
+use crate::budget;
 use crate::data::cast::cast;
 use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
@@ -8,8 +9,12 @@ use crate::error::{Error, Result};
 use crate::functions;
 use crate::syntax::expression::Expression;
 
+/// What a call costs even if it builds nothing, so that nested loops end.
+const CALL_BYTES: usize = 16;
+
 /// Calls the body of a lambda.
 fn apply(body: &Evaluate, env: &Env<'_>, arguments: &[&Value]) -> Result<Value, String> {
+    budget::charge(CALL_BYTES)?;
     let mut variables = env.variables.to_vec();
     variables.extend(arguments.iter().map(|one| (*one).clone()));
     body(&Env { row: env.row, variables: &variables })
@@ -117,7 +122,7 @@ impl Compiler<'_> {
 fn reduce(all: Evaluate, initial: Compiled, body: Compiled) -> Result<Compiled> {
     let kind = initial.kind.clone().or_else(|| body.kind.clone());
     let kind = kind.ok_or_else(|| Error::statement("the state of REDUCE has no type; CAST it"))?;
-    let same = body.kind.as_ref().and_then(|from| cast(from, &kind));
+    let same = body.kind.as_ref().and_then(|from| Some(bounded(cast(from, &kind)?, from, &kind)));
     let same = same.ok_or_else(|| Error::statement(format!("the lambda of REDUCE must return {kind}")))?;
     Ok(Compiled::new(kind, move |env| {
         let mut state = (initial.run)(env)?;

@@ -1,6 +1,7 @@
 //! Functions of arrays.
 
 use super::{Call, Function, array, f, n};
+use crate::budget;
 use crate::data::cast;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
@@ -39,6 +40,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
                 return Ok(Value::Null);
             }
             let separator = if call.has(1) { call.text(1) } else { "," };
+            budget::reserve(call.items(0).len().saturating_sub(1).saturating_mul(separator.len()))?;
             let items: Vec<String> = call.items(0).iter().map(cast::display).collect();
             Ok(Value::text(items.join(separator)))
         },
@@ -108,6 +110,7 @@ fn series(call: &Call<'_>) -> Result<Value, String> {
     if !(0..=SERIES_MAX).contains(&count) {
         return Err("GENERATE_SERIES has a step in the wrong direction, or too many numbers".to_owned());
     }
+    budget::reserve(count as usize * size_of::<Value>())?;
     let is_int = matches!(call.result, SqlType::Array(item) if **item == SqlType::Integer);
     let number = |index: i128| {
         let number = (start + index * step) as i64;

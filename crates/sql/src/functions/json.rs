@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use super::{Call, Function, f, n, text_array};
+use crate::budget;
 use crate::data::value::Value;
 use crate::formats::json;
 
@@ -16,7 +17,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "(STRING, STRING) -> STRING",
         "The value at a path such as $.address.lines[0].",
         |call| {
-            let document: &RawValue = read(call.text(0))?;
+            let document: &RawValue = parse(call.text(0))?;
             let Some(found) = at_path(document, call.text(1))? else { return Ok(Value::Null) };
             // A number keeps its digits.
             let is_number = found.get().starts_with(|c: char| c == '-' || c.is_ascii_digit());
@@ -24,11 +25,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
         },
     ),
     n("IS_JSON_STRING", "(STRING) -> BOOLEAN", "Whether the text is JSON.", |call| {
-        Ok(Value::Boolean(call.arguments[0].as_str().is_some_and(|text| read::<Json>(text).is_ok())))
+        Ok(Value::Boolean(call.arguments[0].as_str().is_some_and(|text| read(text).is_ok())))
     }),
     f("JSON_ARRAY_CONTAINS", "(STRING, T) -> BOOLEAN", "Whether the JSON array has the value.", |call| {
         let Json::Array(items) = read(call.text(0))? else { return Ok(Value::Boolean(false)) };
         let kind = call.kinds[1].clone().ok_or("a value without a type")?;
+        budget::reserve_value(&call.arguments[1], &kind)?;
         let wanted = json::to_json(&call.arguments[1], &kind);
         Ok(Value::Boolean(items.contains(&wanted)))
     }),
@@ -44,11 +46,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ),
     f("JSON_ITEMS", "(STRING) -> ARRAY<STRING>", "The items of the JSON array, each as text.", |call| {
         let Json::Array(items) = read(call.text(0))? else { return Err("it is not a JSON array".to_owned()) };
-        Ok(text_array(items.iter().map(Json::to_string)))
+        text_array(items.iter().map(Json::to_string))
     }),
     f("JSON_KEYS", "(STRING) -> ARRAY<STRING>", "The names of the JSON object's fields.", |call| {
         let Json::Object(fields) = read(call.text(0))? else { return Ok(Value::Null) };
-        Ok(text_array(fields.keys()))
+        text_array(fields.keys())
     }),
     f(
         "JSON_RECORDS",
@@ -61,13 +63,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ),
     n("TO_JSON_STRING", "(T) -> STRING", "Any value as JSON.", |call| {
         let kind = call.kinds[0].clone().ok_or("a null without a type")?;
+        budget::reserve_value(&call.arguments[0], &kind)?;
         let mut text = String::new();
         json::write_value(&mut text, &call.arguments[0], &kind, true);
         Ok(Value::text(text))
     }),
 ];
 
-fn read<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, String> {
+/// Builds the tree of a document, which can be fifty times the size of its text.
+fn read(text: &str) -> Result<Json, String> {
+    budget::reserve(budget::decoded_json_size(text.as_bytes()))?;
+    parse(text)
+}
+
+fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, String> {
     serde_json::from_str(text).map_err(|error| format!("Invalid JSON format: {error}"))
 }
 
@@ -82,9 +91,13 @@ fn plain(value: &Json) -> Value {
 
 fn at_path<'a>(mut value: &'a RawValue, path: &str) -> Result<Option<&'a RawValue>, String> {
     let item =
-        |value: &'a RawValue, index: usize| read::<Vec<&RawValue>>(value.get()).ok()?.get(index).copied();
+        |value: &'a RawValue, index: usize| parse::<Vec<&RawValue>>(value.get()).ok()?.get(index).copied();
     let field =
-        |value: &'a RawValue, name: &str| read::<HashMap<String, &RawValue>>(value.get()).ok()?.remove(name);
+        |value: &'a RawValue, name: &str| parse::<HashMap<String, &RawValue>>(value.get()).ok()?.remove(name);
+    // Only a large document is worth a scan.
+    if value.get().len() > 64 << 10 {
+        budget::reserve(budget::decoded_json_size(value.get().as_bytes()) / 4)?;
+    }
     let rest =
         path.strip_prefix('$').ok_or_else(|| format!("Invalid JSON path '{path}': it must begin with $"))?;
     for step in rest.split(['.', '[']).filter(|step| !step.is_empty()) {
@@ -102,7 +115,11 @@ fn at_path<'a>(mut value: &'a RawValue, path: &str) -> Result<Option<&'a RawValu
 }
 
 fn concat(call: &Call<'_>) -> Result<Value, String> {
-    let all = (0..call.arguments.len()).map(|place| read(call.text(place))).collect::<Result<Vec<_>, _>>()?;
+    let charged = |place| {
+        budget::charge(budget::decoded_json_size(call.text(place).as_bytes()))?;
+        parse(call.text(place))
+    };
+    let all = (0..call.arguments.len()).map(charged).collect::<Result<Vec<Json>, _>>()?;
     if all.iter().all(Json::is_object) {
         let fields = all
             .into_iter()

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use ::formats::regex::Regex;
 
 use super::{Call, Function, f, text_array};
+use crate::budget;
 use crate::data::value::Value;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -44,13 +45,17 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// A group of each of the first matches; `None` if the pattern has no such group.
 fn extract(call: &Call<'_>, limit: usize) -> Result<Option<Vec<Value>>, String> {
     let (text, group) = (call.text(1), if call.has(2) { call.i64(2) as usize } else { 0 });
-    let pick = |groups: ::formats::regex::Groups| {
-        Some(groups.get(group)?.clone().map_or(Value::Null, |range| Value::text(&text[range])))
+    let mut bytes = 0;
+    let mut pick = |groups: ::formats::regex::Groups| -> Result<Option<Value>, String> {
+        let Some(range) = groups.get(group) else { return Ok(None) };
+        bytes += budget::ITEM + range.as_ref().map_or(0, |range| range.len());
+        budget::reserve(bytes)?;
+        Ok(Some(range.clone().map_or(Value::Null, |range| Value::text(&text[range]))))
     };
     regex(call.text(0))?
         .matches(text)
         .take(limit)
-        .map(|found| found.map(pick).map_err(|error| error.to_string()))
+        .map(|found| pick(found.map_err(|error| error.to_string())?))
         .collect()
 }
 
@@ -62,6 +67,7 @@ fn split(call: &Call<'_>) -> Result<Value, String> {
         let found = found.map_err(|error| error.to_string())?.swap_remove(0).unwrap_or_default();
         if found.end > 0 {
             pieces.push(text.get(start..found.start).unwrap_or_default());
+            budget::reserve(pieces.len() * budget::ITEM)?;
             start = found.end;
         }
     }
@@ -69,8 +75,11 @@ fn split(call: &Call<'_>) -> Result<Value, String> {
     while pieces.len() > 1 && pieces.last() == Some(&"") && regex.is_match("") {
         pieces.pop();
     }
-    Ok(text_array(pieces))
+    text_array(pieces)
 }
+
+/// The memory that compiling takes for each byte of a pattern.
+const COMPILED_BYTES: usize = 512;
 
 /// Compiles a pattern, with a cache of recent ones.
 pub(super) fn regex(pattern: &str) -> Result<Rc<Regex>, String> {
@@ -81,6 +90,7 @@ pub(super) fn regex(pattern: &str) -> Result<Rc<Regex>, String> {
         if let Some(regex) = known.get(pattern) {
             return Ok(regex.clone());
         }
+        budget::reserve(pattern.len().saturating_mul(COMPILED_BYTES))?;
         let regex = Regex::new(pattern)
             .map(Rc::new)
             .map_err(|error| format!("invalid regular expression pattern: {error}"))?;

@@ -4,7 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 
-use super::{Call, Function, array, f, n, text_array};
+use super::{Call, Function, f, n, pieces, text_array};
+use crate::budget;
 use crate::data::value::Value;
 
 const PAD: &str = "(STRING, INT, STRING) -> STRING; (BYTES, INT, BYTES) -> BYTES";
@@ -28,18 +29,16 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "CONCAT",
         "(STRING...) -> STRING; (BYTES...) -> BYTES",
         "All arguments joined; nulls are left out.",
-        |call| Ok(joined(call, 0, &[])),
+        |call| joined(call, 0, &[]),
     ),
     n(
         "CONCAT_WS",
         "(STRING, STRING...) -> STRING; (BYTES, BYTES...) -> BYTES",
         "The arguments joined by the first one; nulls are left out.",
-        |call| {
-            Ok(match &call.arguments[0] {
-                Value::String(separator) => joined(call, 1, separator.as_bytes()),
-                Value::Bytes(separator) => joined(call, 1, separator),
-                _ => Value::Null,
-            })
+        |call| match &call.arguments[0] {
+            Value::String(separator) => joined(call, 1, separator.as_bytes()),
+            Value::Bytes(separator) => joined(call, 1, separator),
+            _ => Ok(Value::Null),
         },
     ),
     f(
@@ -138,7 +137,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "REPLACE",
         "(STRING, STRING, STRING) -> STRING",
         "Replaces each occurrence of the second string by the third.",
-        |call| Ok(Value::text(call.text(0).replace(call.text(1), call.text(2)))),
+        replace,
     ),
     f("RPAD", PAD, "Pads on the right, or truncates, to this length.", |call| padded(call, false)),
     f(
@@ -152,8 +151,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "(STRING, STRING, STRING) -> MAP<STRING, STRING>",
         "Splits into entries at the second string, and into key and value at the third.",
         |call| {
-            let entries = call.text(0).split(call.text(1)).filter_map(|entry| entry.split_once(call.text(2)));
-            Ok(super::maps::map(entries.map(|(key, value)| (Value::text(key), Value::text(value)))))
+            let entries =
+                || call.text(0).split(call.text(1)).filter_map(|entry| entry.split_once(call.text(2)));
+            budget::reserve(entries().count() * 2 * budget::ITEM)?;
+            Ok(super::maps::map(entries().map(|(key, value)| (Value::text(key), Value::text(value)))))
         },
     ),
     f(
@@ -267,7 +268,16 @@ fn chr(call: &Call<'_>) -> Result<Value, String> {
     Ok(c.map_or(Value::Null, |c| Value::text(c.to_string())))
 }
 
-fn joined(call: &Call<'_>, from: usize, separator: &[u8]) -> Value {
+fn replace(call: &Call<'_>) -> Result<Value, String> {
+    let (text, old, new) = (call.text(0), call.text(1), call.text(2));
+    let growth = new.len().saturating_sub(old.len());
+    if growth > 0 {
+        budget::reserve(text.matches(old).count().saturating_mul(growth))?;
+    }
+    Ok(Value::text(text.replace(old, new)))
+}
+
+fn joined(call: &Call<'_>, from: usize, separator: &[u8]) -> Result<Value, String> {
     let parts: Vec<&[u8]> = call.arguments[from..]
         .iter()
         .filter_map(|value| match value {
@@ -276,11 +286,13 @@ fn joined(call: &Call<'_>, from: usize, separator: &[u8]) -> Value {
             _ => None,
         })
         .collect();
+    let separators = parts.len().saturating_sub(1) * separator.len();
+    budget::reserve(separators + parts.iter().map(|part| part.len()).sum::<usize>())?;
     let bytes = parts.join(separator);
-    match call.result {
+    Ok(match call.result {
         crate::data::types::SqlType::Bytes => Value::Bytes(bytes.into()),
         _ => Value::text(String::from_utf8_lossy(&bytes)),
-    }
+    })
 }
 
 fn instr(call: &Call<'_>) -> Result<Value, String> {
@@ -294,11 +306,8 @@ fn instr(call: &Call<'_>) -> Result<Value, String> {
     let position = if call.has(2) { call.i64(2) } else { 1 };
     let mut occurrence = if call.has(3) { call.i64(3).max(1) } else { 1 };
     let length = chars.len() as i64;
-    let starts: Vec<i64> = if position < 0 {
-        (0..=length + position).rev().collect()
-    } else {
-        (position.max(1) - 1..length).collect()
-    };
+    let starts: &mut dyn Iterator<Item = i64> =
+        if position < 0 { &mut (0..=length + position).rev() } else { &mut (position.max(1) - 1..length) };
     for start in starts {
         if chars[start as usize..].starts_with(&wanted) {
             occurrence -= 1;
@@ -329,6 +338,7 @@ fn padded(call: &Call<'_>, left: bool) -> Result<Value, String> {
     if call.i64(1) > PADDED_MAX {
         return Err(format!("the length is more than {PADDED_MAX}"));
     }
+    budget::reserve(call.i64(1).max(0) as usize)?;
     if let Value::Bytes(subject) = &call.arguments[0] {
         let bytes = pad(subject.to_vec(), call.i64(1), call.bytes(2), left);
         return Ok(bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into())));
@@ -367,14 +377,13 @@ fn split(call: &Call<'_>) -> Result<Value, String> {
     if let Value::Bytes(bytes) = &call.arguments[0] {
         let separator = call.bytes(1);
         if separator.is_empty() {
-            return Ok(array(
-                bytes.iter().map(|byte| Value::Bytes(Bytes::copy_from_slice(&[*byte]))).collect(),
-            ));
+            return pieces(bytes.iter().map(|byte| Ok(Value::Bytes(Bytes::copy_from_slice(&[*byte])))));
         }
         let (mut parts, mut start, mut at) = (Vec::new(), 0, 0);
         while at + separator.len() <= bytes.len() {
             if bytes[at..].starts_with(separator) {
                 parts.push(Value::Bytes(bytes.slice(start..at)));
+                budget::reserve(parts.len() * budget::ITEM)?;
                 at += separator.len();
                 start = at;
             } else {
@@ -382,12 +391,12 @@ fn split(call: &Call<'_>) -> Result<Value, String> {
             }
         }
         parts.push(Value::Bytes(bytes.slice(start..)));
-        return Ok(array(parts));
+        return Ok(super::array(parts));
     }
     if call.text(1).is_empty() {
-        return Ok(text_array(call.text(0).chars().map(String::from)));
+        return text_array(call.text(0).chars().map(String::from));
     }
-    Ok(text_array(call.text(0).split(call.text(1))))
+    text_array(call.text(0).split(call.text(1)))
 }
 
 fn substring(call: &Call<'_>) -> Result<Value, String> {

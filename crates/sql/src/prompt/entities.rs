@@ -34,7 +34,13 @@ const LISTS: &[(&str, &str, Columns)] = &[
     (
         "queries",
         "queries",
-        &[("Query", "id"), ("State", "state"), ("Writes", "sinks"), ("Statement", "queryString")],
+        &[
+            ("Query", "id"),
+            ("State", "state"),
+            ("Owner", "owner"),
+            ("Writes", "sinks"),
+            ("Statement", "queryString"),
+        ],
     ),
     ("kafka_topics", "topics", &[("Topic", "name"), ("Replicas of partitions", "replicaInfo")]),
     ("kafka_topics_extended", "topics", &[("Topic", "name"), ("Replicas of partitions", "replicaInfo")]),
@@ -102,6 +108,7 @@ fn source(description: &Json) {
 fn query(description: &Json) {
     if !description["state"].is_null() {
         outln!("{}\nstate: {}", text(&description["statementText"]), text(&description["state"]));
+        outln!("owner: {}", description["owner"].as_str().unwrap_or("none"));
     }
     columns(description);
     for error in description["queryErrors"].as_array().into_iter().flatten() {
@@ -136,7 +143,12 @@ fn connector(description: &Json) {
 pub(super) fn print(answer: &Json) {
     let found = answer["@type"].as_str().unwrap_or_default();
     if let Some((_, field, columns)) = LISTS.iter().find(|(known, ..)| *known == found) {
-        let row = |one: &Json| columns.iter().map(|(_, field)| text(&one[*field])).collect();
+        let cell = |one: &Json, field: &str| match (field, one["pauseReason"].as_str()) {
+            ("owner", _) if one[field].is_null() => "none".to_owned(),
+            ("state", Some(reason)) => format!("{}: {reason}", text(&one[field])),
+            _ => text(&one[field]),
+        };
+        let row = |one: &Json| columns.iter().map(|(_, field)| cell(one, field)).collect();
         let rows = answer[*field].as_array().into_iter().flatten().map(row).collect::<Vec<_>>();
         return table::print(&columns.iter().map(|(name, _)| *name).collect::<Vec<_>>(), &rows);
     }

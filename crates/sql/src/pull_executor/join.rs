@@ -37,7 +37,8 @@ impl Matcher<'_, '_> {
         for (right, is_matched) in bucket {
             self.ticker.tick()?;
             self.row.extend_from_slice(right);
-            if self.conditions.iter().all(|condition| condition.holds(&self.row)) {
+            let holds = || self.conditions.iter().all(|condition| condition.holds(&self.row));
+            if self.conditions.is_empty() || self.ticker.0.resources.budget.run(holds)? {
                 (has_matched, *is_matched) = (true, true);
                 (self.sink)(&self.row)?;
             }

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::{Decoder, Outcome, RawRecord, Sink, Stop};
+use crate::budget::{self, Budget};
 use crate::data::value::Value;
 use crate::error::Result;
-use crate::expression::{Compiled, compile};
+use crate::expression::{Compiled, compile, project};
 use crate::processing_errors::Problems;
 use crate::pull_plan::{Node, Plan};
 use crate::streaming_query::explode::Explode;
@@ -48,7 +49,9 @@ impl Stage {
     }
 }
 
+/// Runs inside [`Budget::run`].
 pub(super) fn feed(stages: &mut [Stage], row: &[Value], sink: Sink<'_>) -> Outcome {
+    budget::check()?;
     let Some((stage, rest)) = stages.split_first_mut() else { return sink(row) };
     match stage {
         Stage::Filter(conditions) if conditions.iter().all(|condition| condition.holds(row)) => {
@@ -57,10 +60,13 @@ pub(super) fn feed(stages: &mut [Stage], row: &[Value], sink: Sink<'_>) -> Outco
         Stage::Filter(_) => Ok(()),
         Stage::Project(values, buffer) => {
             buffer.clear();
-            buffer.extend(values.iter().map(|value| value.evaluate(row)));
+            project(values, row, buffer)?;
             feed(rest, buffer, sink)
         }
-        Stage::Explode(explode) => explode.rows(row).try_for_each(|row| feed(rest, &row.0, sink)),
+        Stage::Explode(explode) => {
+            // A nested run ignores its own limit.
+            explode.rows(row).try_for_each(|row| Budget::default().run(|| feed(rest, &row.0, sink))?)
+        }
         Stage::Limit { left: 0, .. } => Err(Stop::Done),
         Stage::Limit { to_skip: to_skip @ 1.., .. } => {
             *to_skip -= 1;
@@ -102,15 +108,19 @@ impl RowByRow {
     pub(crate) fn process(
         &mut self,
         record: &RawRecord<'_>,
+        budget: Budget,
         problems: &Problems,
     ) -> Result<Option<Vec<Value>>> {
         let Some(row) = self.decoder.decode(record, problems)? else { return Ok(None) };
         let mut result = None;
-        // Only a LIMIT can stop it, which `is_done` shows.
-        let _ = feed(&mut self.stages, row, &mut |row| {
+        let mut sink = |row: &[Value]| {
             result = Some(row.to_vec());
             Ok(())
-        });
+        };
+        // Apart from the budget only a LIMIT can stop it, which `is_done` shows.
+        if let Err(exceeded) = budget.run(|| feed(&mut self.stages, row, &mut sink)) {
+            problems.add(exceeded.into());
+        }
         problems.collect();
         Ok(result)
     }

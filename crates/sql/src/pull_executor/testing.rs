@@ -65,6 +65,7 @@ impl Topics<'_> {
             spill: &spill,
             memory,
             threads,
+            budget: Default::default(),
         };
         execute(plan, &resources, &|row| {
             rows.lock().unwrap().push(row.to_vec());

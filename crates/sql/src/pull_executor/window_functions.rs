@@ -115,36 +115,43 @@ fn emit<'a>(
             }
             None => 0..members.partition_point(|(_, other)| other <= first_peer),
         };
-        let value = match function {
-            WindowFunction::FirstValue | WindowFunction::LastValue if frame.is_empty() => Value::Null,
-            WindowFunction::FirstValue => arguments[0].evaluate(&members[frame.start].0),
-            WindowFunction::LastValue => arguments[0].evaluate(&members[frame.end - 1].0),
-            WindowFunction::Neighbor { is_lead } => {
-                let distance = arguments.get(1).map_or(Some(1), |distance| distance.evaluate(row).as_i64());
-                distance.map_or(Value::Null, |distance| {
-                    let other = position as i128
-                        + if *is_lead { i128::from(distance) } else { -i128::from(distance) };
-                    match usize::try_from(other).ok().and_then(|other| members.get(other)) {
-                        Some((other, _)) => arguments[0].evaluate(other),
-                        None => arguments.get(2).map(|default| default.evaluate(row)).unwrap_or_default(),
+        let compute = || -> Outcome<Value> {
+            Ok(match function {
+                WindowFunction::FirstValue | WindowFunction::LastValue if frame.is_empty() => Value::Null,
+                WindowFunction::FirstValue => arguments[0].evaluate(&members[frame.start].0),
+                WindowFunction::LastValue => arguments[0].evaluate(&members[frame.end - 1].0),
+                WindowFunction::Neighbor { is_lead } => {
+                    let distance =
+                        arguments.get(1).map_or(Some(1), |distance| distance.evaluate(row).as_i64());
+                    distance.map_or(Value::Null, |distance| {
+                        let other = position as i128
+                            + if *is_lead { i128::from(distance) } else { -i128::from(distance) };
+                        match usize::try_from(other).ok().and_then(|other| members.get(other)) {
+                            Some((other, _)) => arguments[0].evaluate(other),
+                            None => arguments.get(2).map(|default| default.evaluate(row)).unwrap_or_default(),
+                        }
+                    })
+                }
+                WindowFunction::Aggregate(used) => {
+                    if position == 0 || frame.start != covered.start {
+                        (state, covered) = (used.aggregate.initial(), frame.start..frame.start);
                     }
-                })
-            }
-            WindowFunction::Aggregate(used) => {
-                if position == 0 || frame.start != covered.start {
-                    (state, covered) = (used.aggregate.initial(), frame.start..frame.start);
+                    for (other, _) in &members[covered.end..frame.end] {
+                        ticker.tick()?;
+                        used.update(&mut state, other, &mut scratch);
+                    }
+                    if memory_size(std::slice::from_ref(&state)) > context.memory {
+                        return Err(context.out_of_memory(&format!("The values of {} OVER", over.name)));
+                    }
+                    covered = frame;
+                    used.aggregate.result(&state)
                 }
-                for (other, _) in &members[covered.end..frame.end] {
-                    ticker.tick()?;
-                    used.update(&mut state, other, &mut scratch);
+                WindowFunction::RowNumber | WindowFunction::Rank | WindowFunction::DenseRank => {
+                    unreachable!("ranks keep no rows")
                 }
-                covered = frame;
-                used.aggregate.result(&state)
-            }
-            WindowFunction::RowNumber | WindowFunction::Rank | WindowFunction::DenseRank => {
-                unreachable!("ranks keep no rows")
-            }
+            })
         };
+        let value = context.resources.budget.run(compute)??;
         output.clone_from(row);
         output.push(value);
         sink(&output)?;

@@ -9,8 +9,10 @@ use crate::data::sort_key::Order;
 use crate::data::types::SqlType;
 use crate::error::{Error, Result};
 use crate::expression::{compile, compile_as};
+use crate::plan_size::RowWidth;
 use crate::schema::{Column, Role, Schema, is_window_bound};
 use crate::settings::Properties;
+use crate::streaming_query::RELATIONS_MAX;
 use crate::streaming_query::aggregate::{Grouping, add_window_bounds, has_aggregates, is_call};
 use crate::streaming_query::aggregate_calls::Used;
 use crate::streaming_query::projection::{Item, items};
@@ -19,8 +21,6 @@ use crate::syntax::expression::{Arithmetic, Expression, Over};
 use crate::syntax::print::quoted;
 use crate::syntax::statement::{self, From, Kind, Query, Relation, SelectItem, WindowKind};
 
-/// A named query is planned again wherever it is used, so a short text can have a huge plan.
-const RELATIONS_MAX: usize = 1000;
 const WINDOW_FUNCTIONS_MAX: usize = 100;
 /// The most hopping windows that contain one record.
 const OVERLAP_MAX: i64 = 100_000;
@@ -334,8 +334,10 @@ fn untyped_null() -> Error {
 
 fn project(input: Plan, items: Vec<Item>) -> Result<Plan> {
     let (kinds, mut scope, mut values) = (input.scope.kinds(), Scope::default(), Vec::new());
+    let mut width = RowWidth::default();
     for Item { name, value, at } in items {
         let kind = compile(&value, &kinds).and_then(|compiled| compiled.kind.ok_or_else(untyped_null));
+        width.add(&name, kind.as_ref().ok())?;
         scope.0.push(Slot {
             source: None,
             name,

@@ -106,7 +106,8 @@ fn key_bounds(scope: &Scope, condition: &Expression) -> Result<Option<Vec<Bound>
                 "{expression} is not a valid value for the key column {name}, which is {kind}"
             )));
         }
-        let value = compile_as(expression, &[], kind)?.evaluate(&[]);
+        let value = compile_as(expression, &[], kind)?;
+        let value = crate::budget::Budget::default().run(|| value.evaluate(&[]))?;
         Ok((!value.is_null()).then(|| Bound::from([(slot, value)])))
     };
     Ok(match condition {

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::statement_inputs::{Facts, Subjects};
 use super::table_shards::membership::Announcement;
-use crate::engine::{Effect, Engine};
+use crate::engine::{Effect, Engine, Owner};
 use crate::error::{Error, Result};
 use crate::formats::schema_registry::SchemasRef;
 use crate::settings::Properties;
@@ -16,8 +16,8 @@ use crate::stored_plan::StoredPlan;
 
 /// Format 2 repartitions join sides whose key formats differ, and is subject to more checks. Format 3 checks the columns
 /// of a source against its registered schemas. Format 4 stores the plan of a query, and writes a bare Avro `bytes` value
-/// without its length.
-pub(super) const FORMAT: u32 = 4;
+/// without its length. Format 5 adds the owner, which servers of earlier formats ignore.
+pub(super) const FORMAT: u32 = 5;
 
 /// A statement in the command topic, with all inputs needed to replay it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -35,6 +35,9 @@ pub(super) struct Entry {
     pub(super) partitions: BTreeMap<String, i32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) plan: Option<StoredPlan>,
+    /// The owner of what the statement creates or assigns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) owner: Option<Owner>,
 }
 
 /// A statement that failed on replay.
@@ -100,11 +103,12 @@ impl State {
         engine.catalog.partitions.extend(entry.partitions.clone());
         engine.properties.overlay(entry.properties.clone());
         engine.catalog.replayed_format = Some(entry.format);
+        engine.owner = entry.owner.clone();
         let mut effects = Vec::new();
         for (statement, text) in engine.prepare(&entry.sql)? {
             effects.push(engine.execute(&statement, &text, 0)?);
         }
-        engine.properties = self.engine.properties.clone();
+        (engine.properties, engine.owner) = (self.engine.properties.clone(), None);
         for effect in &effects {
             match effect {
                 Effect::AlteredSystem { name, value } => {
@@ -147,7 +151,12 @@ impl State {
                 Ok(effects.last().map_or_else(|| Outcome { message: String::new(), query: None }, told))
             }
             Err(error) => {
-                tracing::warn!(offset, sql = entry.sql, %error, "skipping a statement of the command topic");
+                tracing::warn!(
+                    offset,
+                    sql = entry.sql,
+                    error = error.message,
+                    "skipping a statement of the command topic"
+                );
                 self.set_aside(offset, &entry.sql, &error);
                 Err(error)
             }

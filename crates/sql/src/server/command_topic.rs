@@ -9,6 +9,7 @@ use registry::{Journal, JournalOptions, Shared};
 use super::command_replay::{Entry, Outcome, State};
 use super::table_shards::membership::Announcement;
 use super::{Options, unreachable};
+use crate::engine::{Effect, Engine};
 use crate::error::{Error, Result};
 
 pub(super) struct Statements {
@@ -65,15 +66,20 @@ impl Statements {
         self.journal.write(|| Ok(((), vec![(MARK.into(), Some(value.clone()))]))).await.map_err(unreachable)
     }
 
-    /// Writes an entry, unless it or `check` is refused on the latest state, and waits until it was executed here.
-    pub(super) async fn write(&self, entry: &Entry, check: impl Fn(&State) -> Result<()>) -> Result<Outcome> {
+    /// Writes an entry, unless it or `check` is refused on the latest state, and waits until it was executed here. `check` gets
+    /// the engines before and after the entry, and its effects.
+    pub(super) async fn write(
+        &self,
+        entry: &Entry,
+        check: impl Fn(&Engine, &Engine, &[Effect]) -> Result<()>,
+    ) -> Result<Outcome> {
         let random = || std::hash::RandomState::new().build_hasher().finish();
         let id = format!("{:016x}{:016x}", random(), random());
         let state = || self.state.read().unwrap_or_else(PoisonError::into_inner);
         let decide = || {
-            check(&state()).map_err(Refused)?;
-            let mut entry = Entry { plan: None, ..entry.clone() };
-            state().attempt_new(&mut entry).map_err(Refused)?;
+            let (state, mut entry) = (state(), Entry { plan: None, ..entry.clone() });
+            let (after, effects) = state.attempt_new(&mut entry).map_err(Refused)?;
+            check(&state.engine, &after, &effects).map_err(Refused)?;
             let value = serde_json::to_vec(&entry).expect("entries are JSON");
             Ok(((), vec![(Bytes::from(id.clone()), Some(value.into()))]))
         };

@@ -30,6 +30,7 @@ pub(super) fn status(statement: &Statement, text: &str, outcome: &Outcome) -> Js
         Statement::DropType { name, .. } => ("type", name.clone(), "drop"),
         Statement::CreateFunction(create) => ("function", create.name.clone(), "create"),
         Statement::DropFunction { name, .. } => ("function", name.clone(), "drop"),
+        Statement::AlterQuery { id, .. } => ("query", id.clone(), "alter"),
         Statement::AlterSystem { name, .. } => ("cluster", name.clone(), "alter"),
         Statement::Drop { kind, name, .. } => (kind.word(), name.clone(), "drop"),
         Statement::Alter { kind, name, .. } => (kind.word(), name.clone(), "alter"),
@@ -88,7 +89,7 @@ pub(super) async fn answer(
             describe::all(server, *kind, *extended, text, &session.caller).await
         }
         Statement::DescribeFunction(name) => describe::function(server, name, text),
-        Statement::ExplainQuery(id) => describe::query(server, id, text),
+        Statement::ExplainQuery(id) => describe::query(server, id, text, session),
         Statement::Explain(inner) => describe::planned(server, inner, text, session),
         Statement::Assert { what, exists, timeout } => assert(server, what, *exists, *timeout, text).await,
         Statement::Select(_) | Statement::Print { .. } => Err(Error::statement(

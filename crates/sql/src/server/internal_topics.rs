@@ -7,8 +7,11 @@ use std::collections::BTreeSet;
 
 use crate::engine::{Engine, Persistent};
 use crate::error::{Error, Result};
+use crate::streaming_query::Planned;
 
 const TOPIC_NAME_LENGTH_MAX: usize = 249;
+/// Leaves room for suffixes in a string of Kafka's protocol.
+const APPLICATION_LENGTH_MAX: usize = 32_000;
 
 /// Returns the consumer group of a query, which is also the prefix of its internal topics.
 pub(super) fn application(service_id: &str, id: &str) -> String {
@@ -32,14 +35,33 @@ pub(super) fn obsolete_topics(service_id: &str, terminated: &Persistent, engine:
     topics.into_iter().collect()
 }
 
+fn is_topic_name(name: &str) -> bool {
+    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    (1..=TOPIC_NAME_LENGTH_MAX).contains(&name.len())
+        && name.chars().all(is_legal)
+        && !matches!(name, "." | "..")
+}
+
+/// Checks that the names in a query can be those of its threads, group, stores and topics.
+pub(super) fn check_names(application: &str, planned: &Planned) -> Result<()> {
+    if application.contains('\0') || application.len() > APPLICATION_LENGTH_MAX {
+        return Err(Error::statement(
+            "The query's id is too long, or has a NUL character. Choose another name.",
+        ));
+    }
+    match planned.topology.internal_topics(application).into_iter().find(|topic| !is_topic_name(topic)) {
+        Some(topic) => Err(Error::statement(format!(
+            "The query would need the internal topic {topic:?}, which is not a valid topic name. Choose names of fewer \
+             ASCII letters, digits, '.', '_' and '-'."
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Checks a query that a new statement starts. A stored statement is replayed without this check.
 pub(super) fn check_new(query: &Persistent, is_id_given: bool, engine: &Engine) -> Result<()> {
     let id = &query.id;
-    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-    let is_topic_name = (1..=TOPIC_NAME_LENGTH_MAX).contains(&id.len())
-        && id.chars().all(is_legal)
-        && !matches!(id.as_str(), "." | "..");
-    if is_id_given && !is_topic_name {
+    if is_id_given && !is_topic_name(id) {
         return Err(Error::statement(format!(
             "Invalid QUERY_ID {id:?}: it must be a valid topic name, of 1 to {TOPIC_NAME_LENGTH_MAX} ASCII \
              letters, digits, '.', '_' and '-'."

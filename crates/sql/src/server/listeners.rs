@@ -12,12 +12,14 @@ use crate::error::{Error, Result};
 impl Server {
     /// Serves the REST API on `listener`, and the PostgreSQL protocol on `ksql.postgres.listener` if that is set, until
     /// [`Self::close`]. The servers of a service that do this share the rows of tables; one that only serves its
-    /// [`Self::router`] stores all rows.
+    /// [`Self::router`] stores all rows, creates queries without an owner, and leaves those that have one to the others.
     ///
     /// # Errors
     /// An address that cannot be bound, or an unavailable cluster.
     pub async fn listen(&self, listener: TcpListener, access: Access) -> Result<()> {
         let failed = |error: &dyn std::fmt::Display| Error::server(error.to_string());
+        self.0.owners.set_access(&access);
+        self.0.queries.reconcile();
         if let Some(address) = self.0.properties.get(postgres::PROPERTY).filter(|address| !address.is_empty())
         {
             let socket = service::http::bind(address).and_then(TcpListener::from_std);

@@ -2,16 +2,19 @@
 //!
 //! Queries run with the server's own Kafka login, so a statement is checked against its caller's ACLs before it runs. A source that
 //! the caller may not describe is refused like one that does not exist.
+//!
+//! Invariant: what a statement changes is checked again on its effects, in the state that it is applied to.
 
 use service::http::Operation::{self, Alter, Create, Delete, Describe, DescribeConfigs, Read, Write};
-use service::http::{Caller, Denied};
+use service::http::{Caller, Denied, ResourceType};
 
 use super::session::Session;
-use super::{Server, topics};
+use super::{Server, internal_topics, owners, topics};
 use crate::catalog::Source;
-use crate::engine::Engine;
+use crate::engine::{Effect, Engine};
 use crate::error::Error;
 use crate::settings::property_validation::bare;
+use crate::settings::{With, limits};
 use crate::syntax::statement::{Assert, Query, Settings, Show, Statement};
 
 /// Why a statement does not run.
@@ -42,19 +45,18 @@ impl Rejection {
 }
 
 fn authorize_properties(session: &Session) -> Result<(), Denied> {
-    let mut topics =
-        session.properties.iter().filter(|(name, _)| bare(name) == "errors.dead.letter.queue.topic.name");
+    let mut topics = session.properties.iter().filter(|(name, _)| bare(name) == owners::DEAD_LETTER_TOPIC);
     topics.try_for_each(|(_, topic)| session.caller.topic(Write, topic))
 }
 
 /// Checks a query against the engine that will plan it.
 pub(super) fn authorize_query(query: &Query, engine: &Engine, session: &Session) -> Result<(), Denied> {
     authorize_properties(session)?;
-    Checker { caller: &session.caller, engine }.query(query)
+    Checker { session, engine }.query(query)
 }
 
 struct Checker<'a> {
-    caller: &'a Caller,
+    session: &'a Session,
     engine: &'a Engine,
 }
 
@@ -65,43 +67,94 @@ impl Server {
             return Ok(());
         }
         authorize_properties(session)?;
-        self.read(|state| Checker { caller: &session.caller, engine: &state.engine }.statement(statement))
+        self.read(|state| Checker { session, engine: &state.engine }.statement(statement))
     }
 
     /// Like [`Self::authorize`], for one source.
     pub(super) fn authorize_source(
         &self,
-        caller: &Caller,
+        session: &Session,
         operation: Operation,
         name: &str,
     ) -> Result<(), Denied> {
-        self.read(|state| Checker { caller, engine: &state.engine }.source(operation, name))
+        self.read(|state| Checker { session, engine: &state.engine }.source(operation, name))
     }
 
-    /// Checks the topic of a new source, which may have to be created.
-    pub(super) async fn check_topic_of(
+    /// Checks the topic that a statement or request is about to write.
+    pub(super) fn authorize_write(&self, caller: &Caller, topic: &str) -> Result<(), Rejection> {
+        caller.topic(Write, topic)?;
+        Ok(self.0.read_only.check(topic)?)
+    }
+
+    /// Checks a statement by what it does to the engine.
+    pub(super) fn authorize_effects(
         &self,
-        caller: &Caller,
-        source: &Source,
-        is_written: bool,
+        statement: &Statement,
+        session: &Session,
+        (before, after): (&Engine, &Engine),
+        effects: &[Effect],
     ) -> Result<(), Rejection> {
-        caller.topic(if is_written { Write } else { Read }, &source.topic)?;
-        if !caller.allows_on_cluster(Create)
-            && topics::describe(&self.0.admin, &source.topic).await?.is_none()
-        {
-            caller.topic(Create, &source.topic)?;
+        let caller = &session.caller;
+        Checker { session, engine: before }.statement(statement)?;
+        for effect in effects {
+            match effect {
+                Effect::Created(source) => caller.topic(Read, &source.topic)?,
+                Effect::Dropped { source, delete_topic: true } => {
+                    caller.topic(Delete, &source.topic)?;
+                    self.0.read_only.check(&source.topic)?;
+                }
+                Effect::Started(id) => {
+                    let query = &after.queries[id];
+                    for (operation, topic) in owners::needs(query) {
+                        match operation {
+                            Write => self.authorize_write(caller, topic)?,
+                            _ => caller.topic(operation, topic)?,
+                        }
+                    }
+                    let application = internal_topics::application(&self.0.options.service_id, id);
+                    internal_topics::check_names(&application, &query.planned)?;
+                    check_query_count(session, before, after)?;
+                }
+                _ => {}
+            }
         }
         Ok(())
     }
+
+    /// Returns whether the topic of a new source has to be created, and checks that it may be.
+    pub(super) async fn check_topic_of(&self, caller: &Caller, source: &Source) -> Result<bool, Rejection> {
+        if topics::describe(&self.0.admin, &source.topic).await?.is_some() {
+            return Ok(false);
+        }
+        if !caller.allows_on_cluster(Create) {
+            caller.topic(Create, &source.topic)?;
+        }
+        self.0.read_only.check(&source.topic)?;
+        Ok(true)
+    }
+}
+
+/// A user that is over the limit can still replace a query.
+fn check_query_count(session: &Session, before: &Engine, after: &Engine) -> Result<(), Error> {
+    let count = |engine: &Engine| engine.queries.values().filter(|query| session.owns(query)).count() as u64;
+    let limit = before.properties.limit(limits::USER_PERSISTENT);
+    if count(after) > limit.max(count(before)) && !session.caller.allows_on_cluster(Alter) {
+        return Err(Error::statement(format!(
+            "You may own at most {limit} persistent queries ({}). Terminate one of them.",
+            limits::USER_PERSISTENT.0
+        )));
+    }
+    Ok(())
 }
 
 impl Checker<'_> {
     fn statement(&self, statement: &Statement) -> Result<(), Denied> {
-        let caller = self.caller;
+        let caller = &self.session.caller;
         match statement {
             Statement::Create(create) => {
                 if create.or_replace && self.engine.catalog.sources.contains_key(&create.name) {
-                    self.source(Write, &create.name)?;
+                    self.control_source(&create.name)?;
+                    self.control_writers(&create.name)?;
                 }
                 self.settings(&create.settings, if create.query.is_some() { Write } else { Read })?;
                 create.query.iter().try_for_each(|query| self.query(query))
@@ -112,11 +165,11 @@ impl Checker<'_> {
                 Ok(())
             }
             Statement::Drop { name, delete_topic, .. } => {
-                self.source(if *delete_topic { Delete } else { Write }, name)
+                if *delete_topic { self.source(Delete, name) } else { self.control_source(name) }?;
+                self.control_writers(name)
             }
-            Statement::Alter { name, .. } | Statement::InsertValues { target: name, .. } => {
-                self.source(Write, name)
-            }
+            Statement::Alter { name, .. } => self.control_source(name),
+            Statement::InsertValues { target, .. } => self.source(Write, target),
             Statement::InsertSelect { target, query, .. } => {
                 self.source(Write, target).and_then(|()| self.query(query))
             }
@@ -127,7 +180,7 @@ impl Checker<'_> {
             Statement::Assert { what: Assert::Topic { topic, .. }, .. } => caller.topic(Describe, topic),
             Statement::ExplainQuery(id) => self.running(Describe, id),
             Statement::Terminate(Some(id)) | Statement::Pause(Some(id)) | Statement::Resume(Some(id)) => {
-                self.running(Write, id)
+                self.running(Alter, id)
             }
             Statement::CreateType { .. } => caller.cluster(Create),
             Statement::CreateFunction(create) if !create.or_replace => caller.cluster(Create),
@@ -160,14 +213,36 @@ impl Checker<'_> {
             ))
         };
         match self.engine.catalog.sources.get(name) {
-            Some(source) if self.caller.sees_topic(&source.topic) => {
-                self.caller.topic(operation, &source.topic)
+            Some(source) if self.session.caller.sees_topic(&source.topic) => {
+                self.session.caller.topic(operation, &source.topic)
             }
-            Some(source) => self.caller.topic(operation, &source.topic).map_err(|_| hidden()),
+            Some(source) => self.session.caller.topic(operation, &source.topic).map_err(|_| hidden()),
             // The planner's error would suggest the names of other sources.
-            None if self.caller.allows_on_cluster(Describe) => Ok(()),
+            None if self.session.caller.allows_on_cluster(Describe) => Ok(()),
             None => Err(hidden()),
         }
+    }
+
+    /// Changing or dropping a source is for its owner, and for users that may alter or delete its topic.
+    fn control_source(&self, name: &str) -> Result<(), Denied> {
+        let owner = self.engine.source_owners.get(name);
+        let topic = self.engine.catalog.sources.get(name).map(|source| &source.topic);
+        if self.session.user.as_ref().is_some_and(|user| Some(&user.principal) == owner)
+            || topic.is_some_and(|topic| self.may_delete(topic))
+        {
+            return Ok(());
+        }
+        self.source(Alter, name)
+    }
+
+    /// Dropping or replacing a source ends the queries that write it.
+    fn control_writers(&self, name: &str) -> Result<(), Denied> {
+        let mut writers = self.engine.queries.values().filter(|query| query.sink.name == name);
+        writers.try_for_each(|query| self.running(Alter, &query.id))
+    }
+
+    fn may_delete(&self, topic: &str) -> bool {
+        self.session.caller.allows(Delete, ResourceType::Topic, topic)
     }
 
     fn query(&self, query: &Query) -> Result<(), Denied> {
@@ -176,19 +251,22 @@ impl Checker<'_> {
 
     /// Columns are inferred from the topic's schemas, or from any schema by its id.
     fn settings(&self, settings: &Settings, operation: Operation) -> Result<(), Denied> {
-        settings.iter().try_for_each(|(name, value)| match name.as_str() {
-            "KAFKA_TOPIC" => self.caller.topic(operation, &value.to_string()),
-            name if name.ends_with("SCHEMA_ID") => self.caller.cluster(Describe),
-            _ => Ok(()),
-        })
+        // The planner refuses a clause that cannot be read before it uses any of it.
+        let with = With::read(settings).unwrap_or_default();
+        with.text("KAFKA_TOPIC").iter().try_for_each(|topic| self.session.caller.topic(operation, topic))?;
+        match with.text("KEY_SCHEMA_ID").or(with.text("VALUE_SCHEMA_ID")) {
+            Some(_) => self.session.caller.cluster(Describe),
+            None => Ok(()),
+        }
     }
 
     fn running(&self, operation: Operation, id: &str) -> Result<(), Denied> {
         match self.engine.queries.get(id) {
-            Some(query) if self.caller.sees_topic(&query.sink.topic) => {
-                self.caller.topic(operation, &query.sink.topic)
+            Some(query) if self.session.owns(query) || self.may_delete(&query.sink.topic) => Ok(()),
+            Some(query) if self.session.caller.sees_topic(&query.sink.topic) => {
+                self.session.caller.topic(operation, &query.sink.topic)
             }
-            _ => self.caller.cluster(if operation == Describe { Describe } else { Alter }),
+            _ => self.session.caller.cluster(if operation == Describe { Describe } else { Alter }),
         }
     }
 }

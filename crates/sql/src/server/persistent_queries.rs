@@ -12,22 +12,44 @@ use std::time::{Duration, Instant};
 use base::error_code::ErrorCode;
 use client::{Admin, Secured};
 use registry::Shared;
+use service::http::Operation;
 use streams::{OnError, Streams, StreamsOptions, StreamsState};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::command_replay::State;
-use super::internal_topics::application;
+use super::internal_topics::{application, check_names};
+use super::owners::{self, Owners, Verdict};
 use super::processing_log::ProcessingLog;
-use super::{Options, state_dir, topics};
+use super::read_only_topics::ReadOnlyTopics;
+use super::tenants::Tenants;
+use super::{Options, topics};
 use crate::engine::Persistent;
-use crate::settings::Properties;
+use crate::settings::{Properties, session_limits};
+use crate::state_dir;
 use crate::streaming_query::Planned;
+use crate::throttle::Quotas;
 
 /// The status of a query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Health {
     pub(super) state: &'static str,
+    /// The last failure, which may quote a record.
     pub(super) error: Option<String>,
+    /// Why the server has paused it.
+    pub(super) reason: Option<String>,
+}
+
+impl Health {
+    fn of(state: &'static str) -> Self {
+        Self { state, ..Self::default() }
+    }
+}
+
+/// What decides whether, and how fast, a query may run.
+pub(super) struct Supervision {
+    pub(super) owners: Arc<Owners>,
+    pub(super) tenants: Arc<Tenants>,
+    pub(super) read_only: ReadOnlyTopics,
 }
 
 #[derive(Clone)]
@@ -37,6 +59,7 @@ pub(super) struct Queries {
     stop: Arc<watch::Sender<bool>>,
     /// The last state change whose terminated queries have all been stopped.
     ended: watch::Receiver<u64>,
+    wake: Arc<Notify>,
 }
 
 /// How long to wait for all servers to stop a query.
@@ -47,6 +70,7 @@ impl Queries {
         options: &Secured<Options>,
         state: Shared<State>,
         processing_log: ProcessingLog,
+        supervision: Supervision,
     ) -> Self {
         let health = Arc::<RwLock<BTreeMap<String, Health>>>::default();
         let (ends, ended) = watch::channel(0);
@@ -57,11 +81,19 @@ impl Queries {
             health: health.clone(),
             running: BTreeMap::new(),
             failures: BTreeMap::new(),
+            supervision,
+            verdicts: BTreeMap::new(),
             ends,
         };
         let (stop, stopped) = watch::channel(false);
-        tokio::spawn(runner.run(stopped));
-        Self { health, stop: Arc::new(stop), ended }
+        let wake = Arc::new(Notify::new());
+        tokio::spawn(runner.run(stopped, wake.clone()));
+        Self { health, stop: Arc::new(stop), ended, wake }
+    }
+
+    /// Starts the next reconciliation now.
+    pub(super) fn reconcile(&self) {
+        self.wake.notify_one();
     }
 
     /// Waits until this server has stopped the queries that the state change numbered `change` terminated.
@@ -78,7 +110,7 @@ impl Queries {
 
     pub(super) fn health(&self, id: &str) -> Health {
         let known = self.health.read().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
-        known.unwrap_or(Health { state: "REBALANCING", error: None })
+        known.unwrap_or(Health::of("REBALANCING"))
     }
 }
 
@@ -116,13 +148,37 @@ const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs
 /// A restarted query shows ERROR until it has run for this long.
 const PROBATION: Duration = Duration::from_secs(15);
 
+struct Running {
+    planned: Arc<Planned>,
+    streams: Streams,
+    /// The quotas that it was started with, and their batch size.
+    pacing: Option<(Arc<Quotas>, Option<usize>)>,
+}
+
+impl Running {
+    async fn close(self, id: &str) {
+        self.planned.throttle.release();
+        if let Err(error) = self.streams.close().await {
+            tracing::warn!(query = id, error = error.to_string(), "the query did not end cleanly");
+        }
+    }
+
+    fn is_paced_by(&self, quotas: Option<&Arc<Quotas>>) -> bool {
+        self.pacing.as_ref().map(|(own, batch)| (Arc::as_ptr(own), *batch))
+            == quotas.map(|quotas| (Arc::as_ptr(quotas), quotas.records_per_poll()))
+    }
+}
+
 struct Runner {
+    supervision: Supervision,
+    /// Of the queries that have an owner.
+    verdicts: BTreeMap<String, Verdict>,
     failures: BTreeMap<String, Failure>,
     options: Secured<Options>,
     state: Shared<State>,
     processing_log: ProcessingLog,
     health: Arc<RwLock<BTreeMap<String, Health>>>,
-    running: BTreeMap<String, (Arc<Planned>, Streams)>,
+    running: BTreeMap<String, Running>,
     ends: watch::Sender<u64>,
 }
 
@@ -130,7 +186,7 @@ struct Runner {
 const ROUND: Duration = Duration::from_secs(2);
 
 impl Runner {
-    async fn run(mut self, mut stopped: watch::Receiver<bool>) {
+    async fn run(mut self, mut stopped: watch::Receiver<bool>, wake: Arc<Notify>) {
         let mut changed = self.state.read().unwrap_or_else(PoisonError::into_inner).changes();
         loop {
             let change = *changed.borrow_and_update();
@@ -138,13 +194,12 @@ impl Runner {
             tokio::select! {
                 _ = stopped.wait_for(|stop| *stop) => break,
                 _ = changed.changed() => {}
+                () = wake.notified() => {}
                 () = tokio::time::sleep(ROUND) => {}
             }
         }
-        for (id, (_, streams)) in std::mem::take(&mut self.running) {
-            if let Err(error) = streams.close().await {
-                tracing::warn!(query = id, %error, "the query did not end cleanly");
-            }
+        for (id, running) in std::mem::take(&mut self.running) {
+            running.close(&id).await;
         }
     }
 
@@ -162,7 +217,7 @@ impl Runner {
         for query in wanted.iter().filter(|query| {
             query.planned.reads.iter().all(|source| Some(&*source.topic) != self.processing_log.topic())
         }) {
-            self.processing_log.write(&query.id, &query.planned.problems);
+            self.processing_log.write(&query.id, &query.planned.problems, self.supervision.owners.has_acls());
         }
         let runs = |id: &str, planned: &Arc<Planned>| {
             wanted.iter().any(|one| one.id == id && !one.is_paused && Arc::ptr_eq(&one.planned, planned))
@@ -170,22 +225,23 @@ impl Runner {
         let over: Vec<String> = self
             .running
             .iter()
-            .filter(|(id, (planned, _))| !runs(id, planned))
+            .filter(|(id, running)| !runs(id, &running.planned))
             .map(|(id, _)| id.clone())
             .collect();
         for id in over {
-            if let Some((_, streams)) = self.running.remove(&id)
-                && let Err(error) = streams.close().await
-            {
-                tracing::warn!(query = id, %error, "the query did not end cleanly");
-            }
-            if !wanted.iter().any(|one| one.id == id) {
-                let name = state_dir::name(&application(&self.options.service_id, &id));
-                state_dir::remove(&self.options.state_dir, &name);
-            }
+            self.stop(&id).await;
+        }
+        // A paused or failed query has state too.
+        let known = self.health.read().unwrap_or_else(PoisonError::into_inner).clone();
+        for id in known.keys().filter(|id| wanted.iter().all(|one| one.id != **id)) {
+            state_dir::remove(
+                &self.options.state_dir,
+                &state_dir::name(&application(&self.options.service_id, id)),
+            );
         }
         self.failures.retain(|id, _| wanted.iter().any(|one| one.id == *id && !one.is_paused));
         self.ends.send_replace(change);
+        self.check_owners(&wanted).await;
         let mut health = BTreeMap::new();
         for query in wanted {
             let fares = self.looked_after(&query).await;
@@ -194,15 +250,86 @@ impl Runner {
         *self.health.write().unwrap_or_else(PoisonError::into_inner) = health;
     }
 
+    async fn stop(&mut self, id: &str) {
+        if let Some(running) = self.running.remove(id) {
+            running.close(id).await;
+        }
+    }
+
+    /// While an owner cannot be checked, a running query continues and a denied one stays paused.
+    async fn check_owners(&mut self, wanted: &[Persistent]) {
+        let mut verdicts = self.supervision.owners.check(wanted).await;
+        for (id, verdict) in &mut verdicts {
+            let last = self.verdicts.get(id);
+            match (&*verdict, last) {
+                (Verdict::Unknown(_), Some(last @ Verdict::Denied(_))) => *verdict = last.clone(),
+                (Verdict::Unknown(_), Some(Verdict::Allowed)) if self.running.contains_key(id) => {
+                    *verdict = Verdict::Allowed;
+                }
+                (Verdict::Denied(reason), _) if last != Some(&*verdict) => {
+                    tracing::warn!(query = id, reason, "pausing a query");
+                    self.stop(id).await;
+                }
+                _ => {}
+            }
+        }
+        self.verdicts = verdicts;
+    }
+
+    /// Why the server does not run a query. Earlier releases stored some that new statements cannot start.
+    fn reason_to_pause(&self, query: &Persistent, application: &str) -> Option<String> {
+        if let Some(Verdict::Denied(reason) | Verdict::Unknown(reason)) = self.verdicts.get(&query.id) {
+            return Some(reason.clone());
+        }
+        if self.running.contains_key(&query.id) {
+            return None;
+        }
+        let mut written = owners::needs(query).filter(|(operation, _)| *operation == Operation::Write);
+        let checked = written.try_for_each(|(_, topic)| self.supervision.read_only.check(topic));
+        checked.and_then(|()| check_names(application, &query.planned)).err().map(|error| error.message)
+    }
+
+    /// The properties of a query, lowered to the current maxima of sessions.
+    fn properties_of(&self, query: &Persistent) -> Properties {
+        let (state, mut properties) =
+            (self.state.read().unwrap_or_else(PoisonError::into_inner), query.properties.clone());
+        for (name, value) in &mut properties.0 {
+            if let Some(maximum) = session_limits::exceeded_maximum(&state.engine.properties, name, value) {
+                tracing::warn!(
+                    query = query.id,
+                    name,
+                    value,
+                    maximum,
+                    "lowering a property of a stored query"
+                );
+                *value = maximum.to_string();
+            }
+        }
+        properties
+    }
+
     /// Starts a query if it is not running, and returns its status.
     async fn looked_after(&mut self, query: &Persistent) -> Health {
         if query.is_paused {
-            return Health { state: "PAUSED", error: None };
+            return Health::of("PAUSED");
         }
-        let state = self.running.get(&query.id).map(|(_, streams)| streams.state());
+        let id = application(&self.options.service_id, &query.id);
+        if let Some(reason) = self.reason_to_pause(query, &id) {
+            self.stop(&query.id).await;
+            return Health { reason: Some(reason), ..Health::of("PAUSED") };
+        }
+        let quotas = match &query.owner {
+            Some(owner) => Some(self.supervision.tenants.of(owner).await.quotas),
+            None => None,
+        };
+        if self.running.get(&query.id).is_some_and(|running| !running.is_paced_by(quotas.as_ref())) {
+            self.stop(&query.id).await;
+        }
+        let state = self.running.get(&query.id).map(|running| running.streams.state());
         if let Some(StreamsState::PendingShutdown | StreamsState::Error | StreamsState::NotRunning) = state
-            && let Some((_, streams)) = self.running.remove(&query.id)
+            && let Some(Running { planned, streams, .. }) = self.running.remove(&query.id)
         {
+            planned.throttle.release();
             let error = streams.wait().await.err().map(|error| error.to_string()).unwrap_or_default();
             let recent = self.failures.get(&query.id).filter(|last| last.retry_at.elapsed() < RETRY.1);
             let delay = recent.map_or(RETRY.0, |last| RETRY.1.min(last.delay * 2));
@@ -217,17 +344,19 @@ impl Runner {
                 _ => "REBALANCING",
             },
             error: failure.map(|last| last.error.clone()),
+            reason: None,
         };
         if state.is_some() || failure.is_some_and(|last| Instant::now() < last.retry_at) {
             return health;
         }
-        let id = application(&self.options.service_id, &query.id);
-        match start(&self.options, &id, &query.properties, &query.planned).await {
+        let pacing = quotas.clone().map(|quotas| (quotas.clone(), quotas.records_per_poll()));
+        match start(&self.options, &id, &self.properties_of(query), &query.planned, quotas.as_ref()).await {
             Ok(streams) => {
-                self.running.insert(query.id.clone(), (query.planned.clone(), streams));
+                self.running
+                    .insert(query.id.clone(), Running { planned: query.planned.clone(), streams, pacing });
                 health
             }
-            Err(error) => Health { state: "ERROR", error: Some(error.to_string()) },
+            Err(error) => Health { error: Some(error.to_string()), ..Health::of("ERROR") },
         }
     }
 }
@@ -236,6 +365,7 @@ impl Runner {
 fn is_own(name: &str) -> bool {
     name.starts_with("ksql.") && !name.starts_with("ksql.streams.")
         || matches!(crate::settings::property_validation::bare(name), "auto.offset.reset" | "application.id")
+        || name.ends_with("group.id")
 }
 
 /// Implements `auto.offset.reset=latest` by committing the current end offsets for a new query, so that it misses no record that
@@ -276,7 +406,9 @@ pub(super) async fn start(
     id: &str,
     properties: &Properties,
     planned: &Planned,
+    quotas: Option<&Arc<Quotas>>,
 ) -> streams::Result<Streams> {
+    planned.throttle.attach(quotas);
     let (problems, late) = (planned.problems.clone(), planned.problems.clone());
     let mut builder: StreamsOptions = Streams::builder(id, "")
         .client(super::client_of(options))
@@ -300,6 +432,13 @@ pub(super) async fn start(
 
     for (name, value) in properties.0.iter().filter(|(name, _)| !is_own(name)) {
         builder = builder.set(name.strip_prefix("ksql.streams.").unwrap_or(name), value)?;
+    }
+    // A thread waits for its quota in the middle of a batch, and commits only between batches.
+    if let Some(records) = quotas.and_then(|quotas| quotas.records_per_poll()) {
+        builder = builder.set("max.poll.records", &records.to_string())?;
+        if properties.0.keys().all(|name| !name.ends_with("transaction.timeout.ms")) {
+            builder = builder.set("transaction.timeout.ms", "60000")?;
+        }
     }
     builder.start(planned.topology.clone()).await
 }

@@ -6,8 +6,9 @@ use serde_json::json;
 use super::session::Session;
 use super::{Server, unreachable};
 use crate::error::Result;
-use crate::processing_errors::{Problem, Problems};
+use crate::processing_errors::{HIDDEN, Problem, Problems};
 use crate::settings::Properties;
+use crate::settings::property_validation::LOG_VALUES;
 use crate::syntax::print::quoted;
 
 const PREFIX: &str = "ksql.logging.processing.";
@@ -21,6 +22,8 @@ const COLUMNS: &str = "logger STRING, level STRING, time BIGINT, message STRUCT<
 pub(super) struct ProcessingLog {
     topic: Option<String>,
     producer: Producer,
+    /// Whether the operator wants messages that quote records even where ACLs apply.
+    includes_values: bool,
 }
 
 impl ProcessingLog {
@@ -31,6 +34,7 @@ impl ProcessingLog {
             topic: is_on
                 .then(|| named.map_or_else(|| format!("{service_id}ksql_processing_log"), str::to_owned)),
             producer,
+            includes_values: properties.is(LOG_VALUES, false),
         }
     }
 
@@ -39,9 +43,12 @@ impl ProcessingLog {
     }
 
     /// Sends the problems of a query that have not been logged yet. The query does not wait for it.
-    pub(super) fn write(&self, query: &str, problems: &Problems) {
+    ///
+    /// With ACLs, the readers of the log need not be readers of the query's input.
+    pub(super) fn write(&self, query: &str, problems: &Problems, has_acls: bool) {
         let (Some(topic), unlogged) = (&self.topic, problems.take_unlogged()) else { return };
         let record = |Problem { text, time, unreadable_in }: Problem| {
+            let text = if has_acls && !self.includes_values { HIDDEN } else { &text };
             let message = match unreadable_in {
                 Some(topic) => {
                     json!({"type": 0, "deserializationError": {"errorMessage": text, "cause": [], "topic": topic}})

@@ -6,15 +6,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use security::quota::QuotaType;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::Server;
 use super::results::{Found, Results, WAITING};
 use super::table_shards::{PageRequest, SHARDS, key_prefix, shard_of};
+use super::tenants::Tenant;
 use super::topic_scan::{Ranges, TopicScan, with_raw};
+use super::{Server, bounded_queue};
+use crate::budget::Budget;
 use crate::catalog::Source;
-use crate::data::value::Value;
+use crate::data::value::{Value, memory_size};
 use crate::error::{Error, Result};
 use crate::processing_errors::Problems;
 use crate::pull_executor::{self, Outcome, RawRecord, Reader, Resources, Storage};
@@ -24,9 +27,12 @@ use crate::settings::{Properties, limits};
 use crate::sorted_runs::{Block, Cursor, Merge, Spill};
 use crate::syntax::statement::Kind;
 use crate::table_store::row;
+use crate::throttle::Quotas;
 
 /// A lookup of more keys gets a thread.
 const INLINE_KEYS_MAX: usize = 64;
+/// So does a lookup whose results are larger.
+const INLINE_BYTES_MAX: usize = 4 << 20;
 /// A scan's pages grow from the first size to the second, so that a small LIMIT reads little.
 const PAGE_BYTES: (usize, usize) = (4 << 10, 256 << 10);
 /// The fewest records that are worth a thread.
@@ -67,12 +73,28 @@ impl Storage for Fetched {
 
 impl Server {
     /// `properties` are those of the session.
-    pub(super) async fn pull(&self, plan: Plan, schema: Schema, properties: &Properties) -> Result<Results> {
-        let problems = Arc::<Problems>::default();
+    pub(super) async fn pull(
+        &self,
+        plan: Plan,
+        schema: Schema,
+        properties: &Properties,
+        tenant: Tenant,
+    ) -> Result<Results> {
+        let mut problems = Arc::<Problems>::default();
         let is_lookup = !plan.reads_stream();
-        let rows = match self.fetch_keys(&plan).await? {
-            Some(fetched) => run_inline(&plan, &fetched, &problems)?,
-            None => self.run_on_thread(plan, properties, problems.clone()).await?,
+        let inline = match self.fetch_keys(&plan).await? {
+            Some(fetched) => {
+                tenant.quotas.pace(QuotaType::Fetch, fetched.0.iter().map(Bytes::len).sum()).await;
+                run_inline(&plan, &fetched, &problems, Budget::of(properties))?
+            }
+            None => None,
+        };
+        let rows = match inline {
+            Some(rows) => rows,
+            None => {
+                problems = Arc::default();
+                self.run_on_thread(plan, properties, problems.clone(), tenant).await?
+            }
         };
         let mut results = Results::new(self, schema, rows, problems);
         results.is_lookup = is_lookup;
@@ -108,6 +130,7 @@ impl Server {
         plan: Plan,
         properties: &Properties,
         problems: Arc<Problems>,
+        tenant: Tenant,
     ) -> Result<mpsc::Receiver<Result<Found>>> {
         for scan in plan.scans() {
             if super::topics::describe(&self.0.admin, &scan.source.topic).await?.is_none() {
@@ -117,6 +140,7 @@ impl Server {
                 )));
             }
         }
+        let slot = tenant.slot().await?;
         let permit = tokio::time::timeout(QUEUE_TIMEOUT, self.0.pull_permits.clone().acquire_owned())
             .await
             .map_err(|_| {
@@ -134,7 +158,9 @@ impl Server {
         let (sender, rows) = mpsc::channel(WAITING);
         // An error must reach even a client that has stopped reading, or it would take its rows for all of them.
         let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
-        let cluster = Cluster { server: self.clone(), runtime: Handle::current(), sender };
+        let cluster =
+            Cluster { server: self.clone(), runtime: Handle::current(), sender, quotas: tenant.quotas };
+        let budget = Budget::of(properties);
         let run = move || {
             service::panics::unwind_on_this_thread();
             let is_canceled = || cluster.sender.is_closed();
@@ -145,12 +171,13 @@ impl Server {
                 spill: &spill,
                 memory,
                 threads,
+                budget,
             };
             let outcome = catch_unwind(AssertUnwindSafe(|| {
                 pull_executor::execute(&plan, &resources, &|row| cluster.send(row))
             }));
             cluster.server.0.spilled_bytes.fetch_add(spill.used(), std::sync::atomic::Ordering::Relaxed);
-            drop(permit);
+            drop((permit, slot));
             if let Err(error) =
                 outcome.unwrap_or_else(|_| Err(Error::server("Internal error: see the server's log.")))
             {
@@ -163,18 +190,29 @@ impl Server {
     }
 }
 
-fn run_inline(plan: &Plan, storage: &Fetched, problems: &Problems) -> Result<mpsc::Receiver<Result<Found>>> {
-    let (found, spill) = (Mutex::new(Vec::new()), Spill::new(Default::default(), 0));
+/// Returns `None` if the results are too large to be collected.
+fn run_inline(
+    plan: &Plan,
+    storage: &Fetched,
+    problems: &Problems,
+    budget: Budget,
+) -> Result<Option<mpsc::Receiver<Result<Found>>>> {
+    let (found, spill) = (Mutex::new((Vec::new(), 0)), Spill::new(Default::default(), 0));
     let resources =
-        Resources { storage, problems, is_canceled: &|| false, spill: &spill, memory: 0, threads: 1 };
+        Resources { storage, problems, is_canceled: &|| false, spill: &spill, memory: 0, threads: 1, budget };
     pull_executor::execute(plan, &resources, &|row| {
-        found.lock().unwrap_or_else(PoisonError::into_inner).push(row.to_vec());
-        Ok(())
+        let (rows, size) = &mut *found.lock().unwrap_or_else(PoisonError::into_inner);
+        rows.push(row.to_vec());
+        *size += memory_size(row);
+        if *size > INLINE_BYTES_MAX { Err(pull_executor::Stop::Done) } else { Ok(()) }
     })?;
-    let found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let (found, size) = found.into_inner().unwrap_or_else(PoisonError::into_inner);
+    if size > INLINE_BYTES_MAX {
+        return Ok(None);
+    }
     let (sender, rows) = mpsc::channel(found.len().max(1));
     found.into_iter().for_each(|values| drop(sender.try_send(Ok(Found { values, is_gone: false }))));
-    Ok(rows)
+    Ok(Some(rows))
 }
 
 /// The topics and tables of the cluster, for threads outside the runtime.
@@ -182,6 +220,7 @@ struct Cluster {
     server: Server,
     runtime: Handle,
     sender: mpsc::Sender<Result<Found>>,
+    quotas: Arc<Quotas>,
 }
 
 impl Cluster {
@@ -197,13 +236,18 @@ impl Cluster {
     }
 
     fn send(&self, row: &[Value]) -> Outcome {
-        let Err(error) = self.sender.try_send(Ok(Found { values: row.to_vec(), is_gone: false })) else {
+        let (found, size) = (Found { values: row.to_vec(), is_gone: false }, memory_size(row));
+        let Err(error) = bounded_queue::try_send(&self.sender, Ok(found), size) else {
             return Ok(());
         };
         let stalled =
             |_| Error::server(format!("The client has read no row for {} s.", CLIENT_TIMEOUT.as_secs()));
         Ok(self.wait(async {
-            self.sender.send_timeout(error.into_inner(), CLIENT_TIMEOUT).await.map_err(stalled)
+            let sent = tokio::time::timeout(
+                CLIENT_TIMEOUT,
+                bounded_queue::send(&self.sender, error.into_inner(), size),
+            );
+            sent.await.map_err(stalled)?.then_some(()).ok_or_else(pull_executor::canceled)
         })?)
     }
 
@@ -233,7 +277,8 @@ impl Cluster {
         connected: Option<TopicScan>,
         visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome,
     ) -> Outcome {
-        let mut scan = connected.map_or_else(|| self.wait(TopicScan::connect(&self.server.0.client)), Ok)?;
+        let mut scan = connected
+            .map_or_else(|| self.wait(TopicScan::connect(&self.server.0.client, &self.quotas)), Ok)?;
         scan.add(ranges)?;
         while let Some(records) = self.wait(scan.next())? {
             records.iter().try_for_each(|record| with_raw(record, &mut *visit).unwrap_or(Ok(())))?;
@@ -247,7 +292,7 @@ impl Storage for Cluster {
         if scan.source.kind == Kind::Table {
             return Ok(vec![Box::new(|visit| self.read_table(scan, visit))]);
         }
-        let first = self.wait(TopicScan::connect(&self.server.0.client))?;
+        let first = self.wait(TopicScan::connect(&self.server.0.client, &self.quotas))?;
         let mut ranges =
             self.wait(first.ranges(&scan.source.topic, &scan.partitions, *scan.timestamps.start()))?;
         for range in ranges.values_mut() {
@@ -293,10 +338,12 @@ impl Cursor for Pages<'_> {
         while self.block.entry().is_none()
             && let Some(request) = self.next.take()
         {
-            let page = self
-                .cluster
-                .wait(self.cluster.server.0.tables.page(self.source, &request))
-                .map_err(io::Error::other)?;
+            let fetch = async {
+                let page = self.cluster.server.0.tables.page(self.source, &request).await?;
+                self.cluster.quotas.pace(QuotaType::Fetch, page.rows.len()).await;
+                Ok(page)
+            };
+            let page = self.cluster.wait(fetch).map_err(io::Error::other)?;
             self.next = page.next.map(|from| PageRequest {
                 from,
                 budget: PAGE_BYTES.1.min(request.budget * 4),

@@ -7,17 +7,26 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 
 use super::results::{Found, Results, WAITING};
+use super::tenants::QuerySlot;
 use super::topic_scan::{TopicScan, with_raw};
-use super::{Server, persistent_queries, state_dir, topics};
+use super::{Server, bounded_queue, internal_topics, persistent_queries, topics};
+use crate::budget::Budget;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::processing_errors::Problems;
 use crate::pull_executor::RowByRow;
+use crate::state_dir;
 use crate::streaming_query::{Delivered, Target, plan};
 use crate::syntax::statement::Query;
+use crate::throttle::Quotas;
 
 /// How often a query looks for new partitions.
 const PARTITION_CHECK: Duration = Duration::from_secs(5);
+
+/// The file in an application's directory that lists its internal topics, one per line.
+const TOPICS_FILE: &str = "internal-topics";
+/// The most characters of a source's name in an id.
+const NAME_MAX: usize = 100;
 
 /// Returns an id that is unique across servers and restarts. Queries with the same id would share offsets and
 /// state.
@@ -26,13 +35,20 @@ fn name(query: &Query) -> String {
         crate::syntax::statement::From::Source(name) => name.as_str(),
         _ => "SUBQUERY",
     };
-    let source = source.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+    let legal = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '_' };
+    let source: String = source.chars().take(NAME_MAX).map(legal).collect();
     format!("transient_{source}_{}", crate::clock_and_random::bits() >> 1)
 }
 
 impl Server {
     /// Starts a query with EMIT. `/close-query` and TERMINATE end it by its id.
-    pub(super) async fn push(&self, query: &Query, engine: &Engine) -> Result<Results> {
+    pub(super) async fn push(
+        &self,
+        query: &Query,
+        engine: &Engine,
+        quotas: Arc<Quotas>,
+        slot: QuerySlot,
+    ) -> Result<Results> {
         let (id, (stop, stopped)) = (name(query), watch::channel(false));
         // Filtering and projecting one stream needs no application.
         let simple = crate::pull_plan::plan(query, &engine.catalog, &engine.properties, &|_| false).ok();
@@ -40,7 +56,7 @@ impl Server {
             && let Some(steps) = RowByRow::of(&plan)?
         {
             let topic = plan.scans()[0].source.topic.clone();
-            let mut scan = TopicScan::connect(&self.0.client).await?;
+            let mut scan = TopicScan::connect(&self.0.client, &quotas).await?;
             let ranges = scan.ranges(&topic, &(0..=i64::MAX), 0).await?.into_iter();
             let is_from_start = engine.properties.starts_at_earliest();
             scan.add(
@@ -51,12 +67,21 @@ impl Server {
                     .collect(),
             )?;
             let ((sender, rows), problems) = (mpsc::channel(WAITING), Arc::<Problems>::default());
-            let follower =
-                Follower { server: self.clone(), topic, scan, steps, problems: problems.clone(), sender };
+            let (server, budget) = (self.clone(), Budget::of(&engine.properties));
+            let follower = Follower {
+                server,
+                topic,
+                scan,
+                steps,
+                budget,
+                problems: problems.clone(),
+                sender,
+                _slot: slot,
+            };
             tokio::spawn(follower.run(stopped));
             Results::new(self, schema.without_roles(), rows, problems)
         } else {
-            self.application(&id, query, engine, stopped).await?
+            self.application(&id, query, engine, stopped, (&quotas, slot)).await?
         };
         self.0.clients.add(&id, stop);
         results.id = id;
@@ -64,9 +89,6 @@ impl Server {
     }
 
     /// Deletes the state and topics of push queries that ended with their server.
-    ///
-    /// Their plans are not stored, so topics are found by the application id. It ends in 63 random bits and
-    /// contains no `-` that a user chose, so it is no other application's prefix.
     pub(super) fn clear_abandoned_queries(&self) {
         let prefix = format!("_confluent-ksql-{}transient_", self.0.options.service_id);
         for entry in std::fs::read_dir(&self.0.options.state_dir).into_iter().flatten().flatten() {
@@ -78,14 +100,26 @@ impl Server {
             };
             if application.starts_with(&prefix) && is_unlocked() {
                 let server = self.clone();
-                tokio::spawn(async move {
-                    if topics::delete_prefixed(&server.0.admin, &format!("{application}-")).await.is_ok() {
-                        state_dir::remove(&server.0.options.state_dir, &application);
-                    }
-                    persistent_queries::delete_group(&server.0.admin, &application).await;
+                let listed = std::fs::read_to_string(entry.path().join(TOPICS_FILE)).unwrap_or_else(|error| {
+                    tracing::warn!(application, %error, "an abandoned push query has no list of its topics, so they are kept");
+                    String::new()
                 });
+                let own = listed.lines().filter(|topic| topic.starts_with(&application));
+                let topics: Vec<String> = own.map(str::to_owned).collect();
+                tokio::spawn(async move { server.clean_up(&application, &topics).await });
             }
         }
+    }
+
+    /// The directory goes after the topics, so that the next start tries again if the topics cannot be deleted.
+    async fn clean_up(&self, application: &str, internal_topics: &[String]) {
+        match topics::delete(&self.0.admin, internal_topics).await {
+            Ok(()) => state_dir::remove(&self.0.options.state_dir, &state_dir::name(application)),
+            Err(error) => {
+                tracing::warn!(application, %error, "cannot delete the internal topics of a push query")
+            }
+        }
+        persistent_queries::delete_group(&self.0.admin, application).await;
     }
 
     /// Runs a query as its own streams application, whose topics are deleted when it ends.
@@ -95,6 +129,7 @@ impl Server {
         query: &Query,
         engine: &Engine,
         mut stop: watch::Receiver<bool>,
+        (quotas, slot): (&Arc<Quotas>, QuerySlot),
     ) -> Result<Results> {
         let (sender, rows) = mpsc::channel(WAITING);
         let left = AtomicU64::new(query.limit.map_or(u64::MAX, |limit| limit.max(0) as u64));
@@ -104,8 +139,11 @@ impl Server {
             if left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err() {
                 return;
             }
-            let mut result = Ok(Found { values: row.0.clone(), is_gone });
-            while let Err(mpsc::error::TrySendError::Full(back)) = sender.try_send(result) {
+            let found = Found { values: row.0.clone(), is_gone };
+            let (size, mut result) = (found.size(), Ok(found));
+            while let Err(mpsc::error::TrySendError::Full(back)) =
+                bounded_queue::try_send(&sender, result, size)
+            {
                 std::thread::sleep(Duration::from_millis(2));
                 result = back;
             }
@@ -115,14 +153,35 @@ impl Server {
         };
         let planned = plan(query, &engine.catalog, &engine.properties, Target::Client(Arc::new(deliver)))?;
         let application = format!("_confluent-ksql-{}{id}", self.0.options.service_id);
+        internal_topics::check_names(&application, &planned)?;
         if !engine.properties.starts_at_earliest() {
             let tables_too = query.joins.is_empty()
                 && query.group_by.is_none()
                 && engine.properties.get("auto.offset.reset").is_some();
             persistent_queries::skip_history(&self.0.options, &application, &planned, tables_too).await?;
         }
-        let started = persistent_queries::start(&self.0.options, &application, &engine.properties, &planned);
-        let streams = started.await.map_err(|error| Error::server(error.to_string()))?;
+        let internal_topics = Vec::from_iter(planned.topology.internal_topics(&application));
+        let started = async {
+            let directory = self.0.options.state_dir.join(state_dir::name(&application));
+            std::fs::create_dir_all(&directory)
+                .and_then(|()| std::fs::write(directory.join(TOPICS_FILE), internal_topics.join("\n")))
+                .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
+            let started = persistent_queries::start(
+                &self.0.options,
+                &application,
+                &engine.properties,
+                &planned,
+                Some(quotas),
+            );
+            started.await.map_err(|error| error.to_string())
+        };
+        let streams = match started.await {
+            Ok(streams) => streams,
+            Err(error) => {
+                self.clean_up(&application, &internal_topics).await;
+                return Err(Error::server(error));
+            }
+        };
         let (server, schema, problems) =
             (self.clone(), planned.schema.without_roles(), planned.problems.clone());
         tokio::spawn(async move {
@@ -137,13 +196,12 @@ impl Server {
                 let _ = errors.send(Err(Error::server(format!("The query failed: {error}")))).await;
             }
             drop(errors);
-            let internal_topics = Vec::from_iter(planned.topology.internal_topics(&application));
+            planned.throttle.release();
             // The planned topology has the sender: the client's results end with it.
             drop(planned);
             let _ = streams.close().await;
-            persistent_queries::delete_group(&server.0.admin, &application).await;
-            persistent_queries::delete_internal_topics(&server.0.admin, &internal_topics).await;
-            state_dir::remove(&server.0.options.state_dir, &state_dir::name(&application));
+            drop(slot);
+            server.clean_up(&application, &internal_topics).await;
         });
         Ok(Results::new(self, schema, rows, problems))
     }
@@ -155,8 +213,10 @@ struct Follower {
     topic: String,
     scan: TopicScan,
     steps: RowByRow,
+    budget: Budget,
     problems: Arc<Problems>,
     sender: mpsc::Sender<Result<Found>>,
+    _slot: QuerySlot,
 }
 
 impl Follower {
@@ -177,13 +237,16 @@ impl Follower {
             && let Some(records) = self.scan.poll().await?
         {
             for record in &records {
-                let Some(values) = with_raw(record, |record| self.steps.process(&record, &self.problems))
-                    .transpose()?
-                    .flatten()
+                let Some(values) =
+                    with_raw(record, |record| self.steps.process(&record, self.budget, &self.problems))
+                        .transpose()?
+                        .flatten()
                 else {
                     continue;
                 };
-                if self.sender.send(Ok(Found { values, is_gone: false })).await.is_err() {
+                let found = Found { values, is_gone: false };
+                let size = found.size();
+                if !bounded_queue::send(&self.sender, Ok(found), size).await {
                     return Ok(());
                 }
             }

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use service::http::Operation;
+
 use super::Server;
+use super::owners::DEAD_LETTER_TOPIC;
 use super::permissions::Rejection;
 use super::results::Results;
 use super::session::Session;
@@ -33,21 +36,31 @@ impl Server {
     /// Authorizes a query. Returns the session's engine, with a stream for each topic that the query names directly.
     pub(super) async fn engine_for(&self, query: &Query, session: &Session) -> Result<Engine, Rejection> {
         let mut engine = self.engine(session);
-        self.declare_topics(query, &mut engine, &session.caller).await?;
+        self.declare_topics(query, &mut engine, session).await?;
         super::permissions::authorize_query(query, &engine, session)?;
         Ok(engine)
     }
 
     pub(super) async fn query(&self, query: &Query, session: &Session) -> Result<Results, Rejection> {
         let engine = self.engine_for(query, session).await?;
-        session.warnings()?;
+        self.check_properties(session)?;
+        let tenant = self.0.tenants.of_session(session).await;
         let mut results = if query.emit.is_none() {
             let (plan, schema) = plan_pull(query, &engine, session)?;
-            self.pull(plan, schema, &engine.properties).await?
+            plan.scans()
+                .iter()
+                .try_for_each(|scan| session.caller.topic(Operation::Read, &scan.source.topic))?;
+            self.pull(plan, schema, &engine.properties, tenant).await?
         } else {
+            engine
+                .properties
+                .get(DEAD_LETTER_TOPIC)
+                .iter()
+                .try_for_each(|topic| self.0.read_only.check(topic))?;
+            let slot = tenant.slot().await?;
             // If the client leaves meanwhile, the query must still get far enough to clean up after itself.
             let (server, query) = (self.clone(), query.clone());
-            tokio::spawn(async move { server.push(&query, &engine).await })
+            tokio::spawn(async move { server.push(&query, &engine, tenant.quotas, slot).await })
                 .await
                 .map_err(|error| Error::server(error.to_string()))??
         };

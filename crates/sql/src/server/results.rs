@@ -20,6 +20,12 @@ pub(super) struct Found {
     pub(super) is_gone: bool,
 }
 
+impl Found {
+    pub(super) fn size(&self) -> usize {
+        crate::data::value::memory_size(&self.values)
+    }
+}
+
 pub(super) struct Results {
     /// Empty for a pull query.
     pub(super) id: String,
@@ -61,11 +67,12 @@ impl Results {
         }
         let last = self.problems.last().pop().unwrap_or_default();
         let warning = format!("records or values left out: {count}; the last: {last}");
-        tracing::warn!(query = self.id, "{warning}");
-        self.server
-            .0
-            .processing_log
-            .write(if self.id.is_empty() { "pull" } else { &self.id }, &self.problems);
+        tracing::warn!(query = self.id, "{}", warning.replace(char::is_control, " "));
+        self.server.0.processing_log.write(
+            if self.id.is_empty() { "pull" } else { &self.id },
+            &self.problems,
+            self.server.0.owners.has_acls(),
+        );
         Some(warning)
     }
 }

@@ -2,19 +2,27 @@
 
 use std::collections::BTreeMap;
 
+use security::quota::QuotaType;
 use serde_json::Value as Json;
-use service::http::{Caller, Operation, ResourceType};
+use service::http::{Caller, Identity, Operation, ResourceType, StatusCode};
 
-use super::command_replay::{Entry, FORMAT, Outcome, State};
+use super::audit::Change;
+use super::command_replay::{Entry, FORMAT, Outcome};
 use super::permissions::Rejection;
 use super::{
     Server, entities, headless, internal_topics, persistent_queries, schema_registry, topics, unreachable,
 };
-use crate::engine::{Effect, Engine};
-use crate::error::{Error, Result};
+use crate::engine::{Effect, Engine, Owner, Persistent};
+use crate::error::{Error, ErrorKind, Result};
 use crate::functions::user_defined::Function;
-use crate::settings::property_validation;
+use crate::settings::{With, property_validation, session_limits};
 use crate::syntax::statement::Statement;
+use crate::throttle::record_size;
+
+/// The most bytes in the names and values of a session's properties. They are stored with each of its statements.
+const PROPERTY_BYTES_MAX: usize = 64 << 10;
+/// A request runs no further statement once its responses have this size.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// A client's session state. Each request supplies its own.
 #[derive(Clone, Debug, Default)]
@@ -22,6 +30,8 @@ pub(super) struct Session {
     pub(super) properties: BTreeMap<String, String>,
     pub(super) variables: BTreeMap<String, String>,
     pub(super) caller: Caller,
+    /// `None` on a listener without logins and ACLs.
+    pub(super) user: Option<Owner>,
     /// Additional functions of the client's protocol.
     pub(super) functions: Vec<Function>,
     /// The server executes its own statements.
@@ -29,8 +39,21 @@ pub(super) struct Session {
 }
 
 impl Session {
+    pub(super) async fn identify(&mut self, identity: &Identity) -> security::Result<()> {
+        let principal = identity.principal().await?;
+        self.user = principal.map(|(principal, address)| Owner::new(principal.to_string(), address));
+        Ok(())
+    }
+
+    pub(super) fn owns(&self, query: &Persistent) -> bool {
+        self.user
+            .as_ref()
+            .zip(query.owner.as_ref())
+            .is_some_and(|(user, owner)| user.principal == owner.principal)
+    }
+
     /// Executes SET or UNSET. Returns a warning if the property has no effect.
-    pub(super) fn apply(&mut self, statement: &Statement) -> Result<Option<String>> {
+    fn apply(&mut self, statement: &Statement) -> Result<Option<String>> {
         let (Statement::Set { name, .. } | Statement::Unset(name)) = statement else { return Ok(None) };
         let value = if let Statement::Set { value, .. } = statement { Some(value) } else { None };
         let warning = value.map(|value| property_validation::session(name, value)).transpose()?.flatten();
@@ -41,12 +64,16 @@ impl Session {
     }
 
     /// Validates the properties, and logs and returns a warning for each that has no effect.
-    pub(super) fn warnings(&self) -> Result<Vec<String>> {
+    fn warnings(&self) -> Result<Vec<String>> {
         let warnings = self
             .properties
             .iter()
             .filter_map(|(name, value)| property_validation::session(name, value).transpose());
-        warnings.map(|warning| warning.inspect(|warning| tracing::warn!("{warning}"))).collect()
+        warnings
+            .map(|warning| {
+                warning.inspect(|warning| tracing::warn!(warning, "a session has set an unused property"))
+            })
+            .collect()
     }
 }
 
@@ -69,16 +96,57 @@ impl Server {
         engine
     }
 
+    fn check_limits(&self, session: &Session) -> Result<()> {
+        if session.properties.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+            > PROPERTY_BYTES_MAX
+        {
+            return Err(Error::statement(format!(
+                "The properties of a session can have at most {PROPERTY_BYTES_MAX} bytes."
+            )));
+        }
+        let mut properties = session.properties.iter().filter(|_| !session.is_startup);
+        properties.try_for_each(|(name, value)| {
+            let is_administrator = session.caller.allows_on_cluster(Operation::Alter);
+            self.read(|state| session_limits::check(&state.engine.properties, name, value, is_administrator))
+        })
+    }
+
+    /// Checks the properties of a session. Returns a warning for each that has no effect.
+    pub(super) fn check_properties(&self, session: &Session) -> Result<Vec<String>> {
+        self.check_limits(session).and_then(|()| session.warnings())
+    }
+
+    /// Executes SET or UNSET. A refused one leaves the session as it was.
+    pub(super) fn set_property(
+        &self,
+        statement: &Statement,
+        session: &mut Session,
+    ) -> Result<Option<String>> {
+        let before = session.properties.clone();
+        let warning = session.apply(statement)?;
+        self.check_limits(session).inspect_err(|_| session.properties = before).map(|()| warning)
+    }
+
     /// Executes all statements of a script.
     pub(super) async fn execute(&self, sql: &str, session: &mut Session) -> Result<Vec<Json>, Refused> {
         let whole =
             |error: Error| Refused { error: error.into(), statement: sql.to_owned(), before: Vec::new() };
         let statements = self.engine(session).prepare(sql).map_err(whole)?;
-        let mut warnings = session.warnings().map_err(whole)?;
-        let mut answers = Vec::new();
+        let mut warnings = self.check_properties(session).map_err(whole)?;
+        let (mut answers, mut size) = (Vec::new(), 0);
         for (statement, text) in statements {
-            match self.one(&statement, &text, session, &mut warnings).await {
-                Ok(answer) => answers.extend(answer),
+            let outcome = match size > RESPONSE_BYTES_MAX {
+                true => Err(Error::statement(format!(
+                    "The responses so far exceed {RESPONSE_BYTES_MAX} bytes. Send the remaining statements in another request."
+                ))
+                .into()),
+                false => self.audited(&statement, &text, session, &mut warnings).await,
+            };
+            match outcome {
+                Ok(answer) => {
+                    size += answer.as_ref().map_or(0, |answer| answer.to_string().len());
+                    answers.extend(answer);
+                }
                 Err(error) => return Err(Refused { error, statement: text, before: answers }),
             }
         }
@@ -86,6 +154,33 @@ impl Server {
             last.extend(warnings.iter().map(|message| serde_json::json!({ "message": message })));
         }
         Ok(answers)
+    }
+
+    async fn audited(
+        &self,
+        statement: &Statement,
+        text: &str,
+        session: &mut Session,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<Json>, Rejection> {
+        let change = self
+            .read(|state| session.caller.is_restricted().then(|| Change::of(statement, &state.engine))?);
+        let outcome = self.one(statement, text, session, warnings).await;
+        let Some(mut change) = change else { return outcome };
+        let status = match &outcome {
+            Ok(answer) => {
+                let started = answer.as_ref().and_then(|answer| answer["commandStatus"]["queryId"].as_str());
+                self.read(|state| change.add_resources(statement, &state.engine, started));
+                StatusCode::OK
+            }
+            Err(Rejection::Denied(_)) => StatusCode::FORBIDDEN,
+            Err(Rejection::Invalid(error)) if error.kind == ErrorKind::Server => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
+            Err(Rejection::Invalid(_)) => StatusCode::BAD_REQUEST,
+        };
+        session.caller.record_change(&change.to_string(), status);
+        outcome
     }
 
     async fn one(
@@ -112,20 +207,21 @@ impl Server {
             warnings.extend(property_validation::session(name, value)?);
         }
         match statement {
-            Statement::Set { .. } | Statement::Unset(_) => warnings.extend(session.apply(statement)?),
+            Statement::Set { .. } | Statement::Unset(_) => {
+                warnings.extend(self.set_property(statement, session)?)
+            }
             Statement::Define { name, value } => drop(session.variables.insert(name.clone(), value.clone())),
             Statement::Undefine(name) => drop(session.variables.remove(name)),
             Statement::InsertValues { target, .. } => {
                 let mut engine = self.engine(session);
-                schema_registry::register(
-                    &self.0.registry,
-                    crate::insert_values::target(&engine.catalog, target)?,
-                    true,
-                )
-                .await?;
+                let source = crate::insert_values::target(&engine.catalog, target)?;
+                self.authorize_write(&session.caller, &source.topic)?;
+                schema_registry::register(&self.0.registry, source, true).await?;
                 let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
                 let now = now.map_or(0, |now| now.as_millis() as i64);
                 if let Effect::Insert(record) = engine.execute(statement, text, now)? {
+                    let size = record_size(record.key.as_ref(), record.value.as_ref());
+                    self.0.tenants.of_session(session).await.quotas.pace(QuotaType::Produce, size).await;
                     self.insert(record).await?;
                 }
             }
@@ -135,6 +231,7 @@ impl Server {
             | Statement::CreateFunction(_)
             | Statement::DropFunction { .. }
             | Statement::AlterSystem { .. }
+            | Statement::AlterQuery { .. }
             | Statement::Drop { .. }
             | Statement::Alter { .. }
             | Statement::InsertSelect { .. }
@@ -155,6 +252,25 @@ impl Server {
         delivery.await.map(drop).map_err(unreachable)
     }
 
+    /// The owner of what a statement creates or assigns.
+    async fn new_owner(&self, statement: &Statement, session: &Session) -> Result<Option<Owner>> {
+        let owner = match (statement, &session.user) {
+            (Statement::AlterQuery { owner, .. }, user) => {
+                let address = user.as_ref().map_or([127, 0, 0, 1].into(), |user| user.address);
+                Owner::new(owner.clone(), address)
+            }
+            (Statement::Create(create), user) if create.query.is_none() => return Ok(user.clone()),
+            // A server that cannot check an owner would never run the query.
+            (Statement::Create(_) | Statement::InsertSelect { .. }, Some(user))
+                if self.0.owners.has_listener() =>
+            {
+                user.clone()
+            }
+            _ => return Ok(None),
+        };
+        self.0.owners.with_password(owner).await.map(Some)
+    }
+
     /// Executes a statement through the command topic, so that it applies to all servers.
     async fn change(
         &self,
@@ -171,13 +287,19 @@ impl Server {
         }
         let mut entry = Entry {
             format: FORMAT,
-            sql: text.to_owned(),
+            // Replay substitutes variables again.
+            sql: crate::syntax::variables::escape(text),
             properties: session.properties.clone(),
+            owner: self.new_owner(statement, session).await?,
             ..Entry::default()
         };
         // Topics and schemas must exist before the statement is written.
-        let ((engine, effects), before) = self
-            .read(|state| Ok::<_, Error>((state.attempt_new(&mut entry)?, state.engine.queries.clone())))?;
+        let (engine, effects, before) = self.read(|state| {
+            let (engine, effects) = state.attempt_new(&mut entry)?;
+            self.authorize_effects(statement, session, (&state.engine, &engine), &effects)?;
+            Ok::<_, Rejection>((engine, effects, state.engine.queries.clone()))
+        })?;
+        let quotas = self.0.tenants.of_session(session).await.quotas;
         let mut dropped = None;
         for effect in &effects {
             let (source, query) = match effect {
@@ -189,7 +311,9 @@ impl Server {
                 }
                 _ => continue,
             };
-            self.check_topic_of(&session.caller, source, query.is_some()).await?;
+            if self.check_topic_of(&session.caller, source).await? {
+                quotas.pace(QuotaType::Mutation, source.partitions.unwrap_or(1).max(0) as usize).await;
+            }
             let window = if let Statement::Create(create) = statement {
                 create.query.as_ref().and_then(|query| query.window)
             } else {
@@ -205,10 +329,15 @@ impl Server {
                     .and_then(|ms| ms.parse().ok()),
                 (retention, _) => retention,
             };
-            let names_partitions = matches!(statement, Statement::Create(create) if create.settings.iter().any(|(name, _)| name == "PARTITIONS"));
+            let names_partitions = match statement {
+                Statement::Create(create) => With::read(&create.settings)?.text("PARTITIONS").is_some(),
+                _ => false,
+            };
             let partitions = topics::ensure(&self.0.admin, source, names_partitions, retention).await?;
             entry.partitions.insert(source.topic.clone(), partitions);
-            if session.caller.allows(Operation::Write, ResourceType::Topic, &source.topic) {
+            if session.caller.allows(Operation::Write, ResourceType::Topic, &source.topic)
+                && !self.0.read_only.contains(&source.topic)
+            {
                 schema_registry::register(&self.0.registry, source, query.is_some()).await?;
             }
             if let Some(query) = query
@@ -223,12 +352,14 @@ impl Server {
                 .await?;
             }
         }
-        let is_new =
-            |state: &State| match session.is_startup && headless::is_in_effect(statement, &state.engine) {
-                true => Err(Error::statement("Another server has just executed this statement.")),
-                false => Ok(()),
-            };
-        let outcome = self.0.statements.write(&entry, is_new).await?;
+        let check = |before: &Engine, after: &Engine, effects: &[Effect]| {
+            if session.is_startup && headless::is_in_effect(statement, before) {
+                return Err(Error::statement("Another server has just executed this statement."));
+            }
+            self.authorize_effects(statement, session, (before, after), effects)
+                .map_err(Rejection::into_error)
+        };
+        let outcome = self.0.statements.write(&entry, check).await?;
         let terminated: Vec<_> =
             before.values().filter(|query| !engine.queries.contains_key(&query.id)).collect();
         if !terminated.is_empty() {

@@ -207,7 +207,7 @@ impl Tables {
                 && entry.file_name().to_string_lossy().starts_with("table-")
                 && !held.contains(&entry.path())
             {
-                let _ = std::fs::remove_dir_all(entry.path());
+                crate::state_dir::remove_own(&entry.path());
             }
         }
         let is_settled = lock(&self.replicas).values().all(|replica| replica.is_ready());

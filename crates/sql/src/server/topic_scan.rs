@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::Offset;
 use client::{AutoOffsetReset, Consumer, ConsumerRecord, IsolationLevel, TopicPartition};
+use security::quota::QuotaType;
 
 use super::unreachable;
 use crate::error::{Error, Result};
 use crate::pull_executor::RawRecord;
 use crate::streaming_query::Place;
+use crate::throttle::{Quotas, record_size};
 
 /// A bounded scan fails when it has made no progress for so long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,15 +25,21 @@ pub(super) struct TopicScan {
     consumer: Consumer,
     /// The next offset and the end of each partition that has not been read to its end.
     open: Ranges,
+    quotas: Arc<Quotas>,
 }
 
 impl TopicScan {
-    pub(super) async fn connect(client: &client::Secured) -> Result<Self> {
+    pub(super) async fn connect(client: &client::Secured, quotas: &Arc<Quotas>) -> Result<Self> {
         let mut options = client.consumer();
         (options.isolation_level, options.auto_offset_reset) =
             (IsolationLevel::ReadCommitted, AutoOffsetReset::Earliest);
-        (options.max_poll_records, options.fetch_max_bytes) = (2000, 8 << 20);
-        Ok(Self { consumer: options.build().await.map_err(unreachable)?, open: Ranges::new() })
+        (options.max_poll_records, options.fetch_max_bytes) =
+            (quotas.records_per_poll().unwrap_or(2000), 8 << 20);
+        Ok(Self {
+            consumer: options.build().await.map_err(unreachable)?,
+            open: Ranges::new(),
+            quotas: quotas.clone(),
+        })
     }
 
     /// What these partitions of a topic hold now, from the first record whose timestamp is not before `since`.
@@ -93,6 +102,7 @@ impl TopicScan {
             self.open.retain(|_, range| !range.is_empty());
             self.add(Ranges::new())?;
         }
+        pace_fetch(&self.quotas, &records).await;
         Ok(Some(records))
     }
 
@@ -115,6 +125,14 @@ impl TopicScan {
                 )));
             }
         }
+    }
+}
+
+/// Waits until a user's quota allows these records.
+pub(super) async fn pace_fetch(quotas: &Quotas, records: &[ConsumerRecord]) {
+    if !records.is_empty() {
+        let sizes = records.iter().map(|record| record_size(record.key.as_ref(), record.value.as_ref()));
+        quotas.pace(QuotaType::Fetch, sizes.sum()).await;
     }
 }
 

@@ -109,11 +109,3 @@ pub(super) async fn delete(admin: &Admin, topics: &[String]) -> Result<()> {
         .find(|error| error.code() != Some(base::error_code::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
         .map_or(Ok(()), |error| Err(unreachable(error)))
 }
-
-/// Deletes all topics with this prefix.
-pub(super) async fn delete_prefixed(admin: &Admin, prefix: &str) -> Result<()> {
-    let all = admin.list_topics(true).await.map_err(unreachable)?;
-    let found: Vec<String> =
-        all.iter().filter(|topic| topic.starts_with(prefix)).map(|topic| topic.to_string()).collect();
-    delete(admin, &found).await
-}

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use client::ConsumerRecord;
-use service::http::{Caller, Operation};
+use service::http::Operation;
 
 use super::permissions::Rejection;
+use super::session::Session;
 use super::topic_scan::{Ranges, TopicScan};
 use super::{Server, unreachable};
 use crate::catalog::Source;
@@ -27,9 +28,9 @@ impl Server {
         &self,
         query: &Query,
         engine: &mut Engine,
-        caller: &Caller,
+        session: &Session,
     ) -> Result<(), Rejection> {
-        let mut names = query.sources();
+        let (mut names, caller) = (query.sources(), &session.caller);
         names.retain(|name| !engine.catalog.sources.contains_key(*name));
         if names.is_empty() {
             return Ok(());
@@ -54,14 +55,16 @@ impl Server {
                 }
             };
             caller.topic(Operation::Read, topic)?;
-            let sample = self.sample(topic).await?;
+            let sample = self.sample(topic, session).await?;
             engine.catalog.insert(declare(name, topic, &sample, engine)?);
         }
         Ok(())
     }
 
-    async fn sample(&self, topic: &str) -> Result<Vec<ConsumerRecord>> {
-        let mut scan = TopicScan::connect(&self.0.client).await?;
+    async fn sample(&self, topic: &str, session: &Session) -> Result<Vec<ConsumerRecord>> {
+        let tenant = self.0.tenants.of_session(session).await;
+        let _slot = tenant.slot().await?;
+        let mut scan = TopicScan::connect(&self.0.client, &tenant.quotas).await?;
         let mut all = scan.ranges(topic, &(0..=i64::MAX), 0).await?;
         all.retain(|_, range| !range.is_empty());
         let count = (SAMPLE_RECORDS / all.len().max(1) as i64).max(10);

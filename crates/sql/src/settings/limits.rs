@@ -1,4 +1,4 @@
-//! The numeric properties of pull queries, each with its default and its least value.
+//! The numeric properties that limit queries, each with its default and its least value.
 
 pub(crate) type Limit = (&'static str, u64, u64);
 
@@ -8,4 +8,9 @@ pub(crate) const THREADS: Limit = ("ksql.query.pull.threads", 8, 1);
 pub(crate) const CONCURRENCY: Limit = ("ksql.query.pull.max.concurrent.requests", 64, 1);
 pub(crate) const TABLE_REPLICAS: Limit = ("ksql.query.pull.table.replicas", 2, 1);
 
-pub(super) const ALL: [Limit; 5] = [MEMORY, SPILL, THREADS, CONCURRENCY, TABLE_REPLICAS];
+pub(crate) const ROW_MEMORY: Limit = ("ksql.query.row.memory.bytes", 64 << 20, 64 << 10);
+pub(crate) const USER_PERSISTENT: Limit = ("ksql.user.max.persistent.queries", 20, 0);
+pub(crate) const USER_CONCURRENCY: Limit = ("ksql.user.max.concurrent.queries", 16, 1);
+
+pub(super) const ALL: [Limit; 8] =
+    [MEMORY, SPILL, THREADS, CONCURRENCY, TABLE_REPLICAS, ROW_MEMORY, USER_PERSISTENT, USER_CONCURRENCY];

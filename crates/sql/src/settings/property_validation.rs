@@ -1,10 +1,16 @@
 //! Every property takes effect, gets a warning, or is refused.
 
-use super::limits;
+use formats::regex::Regex;
+
+use super::{limits, session_limits};
 use crate::error::{Error, Result, did_you_mean};
 use crate::formats::Format;
 
-const FLAGS: [&str; 6] = [
+pub(crate) const READ_ONLY_TOPICS: &str = "ksql.readonly.topics";
+pub(crate) const LOG_VALUES: &str = "ksql.logging.processing.rows.include";
+
+const FLAGS: [&str; 7] = [
+    LOG_VALUES,
     "ksql.logging.processing.stream.auto.create",
     "ksql.logging.processing.topic.auto.create",
     "ksql.persistence.wrap.single.values",
@@ -13,7 +19,12 @@ const FLAGS: [&str; 6] = [
     "ksql.query.pull.table.scan.enabled",
 ];
 /// A request cannot set these.
-const SERVER_ONLY: [&str; 10] = [
+const SERVER_ONLY: [&str; 15] = [
+    READ_ONLY_TOPICS,
+    session_limits::DENYLIST,
+    limits::ROW_MEMORY.0,
+    limits::USER_PERSISTENT.0,
+    limits::USER_CONCURRENCY.0,
     "ksql.advertised.listener",
     "ksql.postgres.listener",
     "ksql.queries.file",
@@ -43,7 +54,7 @@ const INERT: [&str; 14] = [
     "receive.buffer.bytes",
 ];
 /// Prefixes of properties that restrict access or say where data goes. They are refused unless they switch their feature off.
-const GUARDED: [&str; 10] = [
+const GUARDED: [&str; 8] = [
     "authentication.",
     "ksql.authentication.",
     "ksql.security.",
@@ -51,8 +62,6 @@ const GUARDED: [&str; 10] = [
     "ssl.client.auth",
     "rest.servlet.",
     "ksql.schema.registry.",
-    "ksql.readonly.topics",
-    "ksql.properties.overrides.denylist",
     "ksql.timestamp.throw.on.invalid",
 ];
 
@@ -64,6 +73,20 @@ pub(crate) fn bare(name: &str) -> &str {
 pub(crate) fn is_security(name: &str) -> bool {
     let starts = std::iter::once(0).chain(name.match_indices('.').map(|(at, _)| at + 1)).take(6);
     starts.into_iter().any(|at| client::Security::is_setting(&name[at..]))
+}
+
+/// Whether the value of a property may contain a credential.
+pub(crate) fn is_secret(name: &str, value: &str) -> bool {
+    is_security(name) || name.contains("password") || (name.ends_with(".url") && value.contains('@'))
+}
+
+/// Parses a list of patterns, each of which matches whole topic names.
+pub(crate) fn topic_patterns(list: &str) -> Result<Vec<Regex>> {
+    let patterns = list.split(',').map(str::trim).filter(|pattern| !pattern.is_empty());
+    let compiled = patterns.map(|pattern| Regex::new(&format!("^(?:{pattern})$")));
+    compiled
+        .collect::<Result<_, _>>()
+        .map_err(|error| Error::statement(format!("Invalid {READ_ONLY_TOPICS}: {error}")))
 }
 
 /// Whether a property takes effect. Fails for an invalid value and for a guarded property.
@@ -89,6 +112,16 @@ fn is_effective(name: &str, value: &str) -> Result<bool> {
         | "ksql.postgres.listener"
         | "ksql.logging.processing.topic.name"
         | "ksql.logging.processing.stream.name" => true,
+        READ_ONLY_TOPICS => topic_patterns(value).map(|_| true)?,
+        session_limits::DENYLIST => true,
+        name if let Some(limited) = name.strip_prefix(session_limits::PREFIX) => {
+            if !session_limits::has_maximum(limited) {
+                return Err(Error::statement(format!(
+                    "Invalid property '{name}': {limited} has no maximum."
+                )));
+            }
+            value.trim().parse::<u64>().is_ok()
+        }
         "ksql.advertised.listener" => {
             ["http://", "https://"].iter().any(|scheme| value.trim().starts_with(scheme))
         }
@@ -126,8 +159,13 @@ pub(crate) fn server(name: &str, value: &str) -> Result<Option<String>> {
 
 /// Checks a property of SET or of a request, where an unknown name is an error.
 pub(crate) fn session(name: &str, value: &str) -> Result<Option<String>> {
+    if bare(name) == LOG_VALUES {
+        return Ok(Some(format!("The property '{name}' has no effect.")));
+    }
     if SERVER_ONLY.contains(&bare(name))
-        || name.starts_with("ksql.logging.processing.") && !name.ends_with(".rows.include")
+        || ["ksql.logging.processing.", session_limits::PREFIX]
+            .iter()
+            .any(|prefix| bare(name).starts_with(prefix))
         || name.ends_with(".bootstrap.servers")
         || is_security(name)
     {

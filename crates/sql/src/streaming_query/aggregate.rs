@@ -14,7 +14,7 @@ use streams::{EmitStrategy, KGroupedStream, Materialized, SessionWindows, TimeWi
 use super::aggregate_calls::{Totals, Used};
 use super::projection::{Item, Projection, assemble, check_not_reserved, items};
 use super::repartition::{NullKeys, has_keys, rekeyed};
-use super::{Flow, KeyColumn, Part, Planner, Relation, Scope, Slot};
+use super::{Flow, Guard, KeyColumn, Part, Planner, Relation, Scope, Slot};
 use crate::aggregates;
 use crate::catalog::{Catalog, Windowing};
 use crate::data::types::SqlType;
@@ -247,11 +247,12 @@ impl Planner<'_> {
         if let Some(having) = &query.having {
             self.step("Filter", having.to_string(), 1);
         }
+        let guard = self.guard.clone();
         let (flow, windowing) = match (&relation.flow, &query.window) {
             (Flow::Table(_), Some(_)) => {
                 return Err(Error::statement("WINDOW clause is only supported for streams"));
             }
-            (Flow::Table(table), None) => (grouped_table(table, &groups, &kinds, totals)?, None),
+            (Flow::Table(table), None) => (grouped_table(table, &groups, &kinds, totals, guard)?, None),
             (Flow::Windows(_), _) => return Err(Error::statement("windowed tables cannot be grouped again")),
             (Flow::Stream(stream), window) => {
                 let is_keyed = has_keys(&relation, &groups) && relation.windowing.is_none();
@@ -259,22 +260,28 @@ impl Planner<'_> {
                     relation.placement.iter().for_each(super::copartition::Placement::group_in_place);
                     stream.clone()
                 } else {
-                    rekeyed(stream, &relation, &groups, NullKeys::Dropped)?
+                    rekeyed(stream, &relation, &groups, NullKeys::Dropped, guard.budget)?
                 };
-                let arguments = totals.clone();
-                let grouped = stream.map_values(move |row| arguments.arguments(row)).group_by_key();
+                let copies = match window.map(|window| window.kind) {
+                    Some(WindowKind::Hopping { size, advance }) => (size / advance.max(1)).max(1) as usize,
+                    _ => 1,
+                };
+                let (calls, budget) = (totals.clone(), guard.budget);
+                let arguments = move |row: &Row| Ok(budget.run(|| calls.arguments(row, copies)).flatten()?);
+                let grouped = stream.try_map_values(arguments).group_by_key();
                 let store = Materialized::named("Aggregate-Materialize");
                 match window {
-                    None => (all_time(&grouped.materialized(store), totals), None),
-                    Some(window) => in_windows(&grouped, store, window, query.emit, totals),
+                    None => (all_time(&grouped.materialized(store), totals, guard), None),
+                    Some(window) => in_windows(&grouped, store, window, query.emit, totals, guard),
                 }
             }
         };
         let mut result = Relation { flow, scope, keys, windowing, is_partitioned: false, ..relation };
-        if let Some(compiled) = having {
+        if let Some(having) = having {
+            let holds = self.guard.condition(having);
             result.flow = match result.flow {
-                Flow::Table(table) => Flow::Table(table.filter(move |_, row| compiled.holds(&row.0))),
-                Flow::Windows(table) => Flow::Windows(table.filter(move |_, row| compiled.holds(&row.0))),
+                Flow::Table(table) => Flow::Table(table.filter(move |_, row| holds(row))),
+                Flow::Windows(table) => Flow::Windows(table.filter(move |_, row| holds(row))),
                 Flow::Stream(_) => unreachable!("an aggregate is a table"),
             };
         }
@@ -293,9 +300,10 @@ fn collect(expression: &Expression, visit: &mut dyn FnMut(&Expression) -> Result
     expression.parts().into_iter().try_for_each(|part| collect(part, visit))
 }
 
-fn all_time(grouped: &KGroupedStream<Key, Row>, totals: Arc<Totals>) -> Flow {
+fn all_time(grouped: &KGroupedStream<Key, Row>, totals: Arc<Totals>, guard: Guard) -> Flow {
     let (initial, add) = (totals.clone(), totals.clone());
-    let table = grouped.aggregate(move || initial.initial(), move |_, row, states| add.add(row, states));
+    let table = grouped
+        .aggregate(move || initial.initial(), move |_, row, states| add.add_within(&guard, row, states));
     Flow::Table(table.map_values_with_key(move |key, states| totals.results(key, None, states)))
 }
 
@@ -305,10 +313,11 @@ fn in_windows(
     clause: &WindowClause,
     emit: Option<Emit>,
     totals: Arc<Totals>,
+    guard: Guard,
 ) -> (Flow, Option<Windowing>) {
     let (initial, add, merge) = (totals.clone(), totals.clone(), totals.clone());
     let initial = move || initial.initial();
-    let add = move |_: &Key, row: &Row, states: Row| add.add(row, states);
+    let add = move |_: &Key, row: &Row, states: Row| add.add_within(&guard, row, states);
     let is_final = emit == Some(Emit::Final);
     let strategy = if is_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
     let grace = clause.grace.unwrap_or(if is_final { 0 } else { GRACE });
@@ -349,20 +358,36 @@ fn grouped_table(
     groups: &[Expression],
     kinds: &[SqlType],
     totals: Arc<Totals>,
+    guard: Guard,
 ) -> Result<Flow> {
     let groups = groups.iter().map(|group| compile(group, kinds)).collect::<Result<Vec<_>>>()?;
-    let groups = Arc::new(groups);
-    let key = {
-        let groups = groups.clone();
-        move |row: &Row| Key::of(groups.iter().map(|group| group.evaluate(&row.0)).collect())
-    };
-    let (known, arguments) = (key.clone(), totals.clone());
-    let table = table.filter(move |_, row| known(row).columns.iter().all(|value| !value.is_null()));
-    let grouped = table.group_by(move |_, row| (key(row), arguments.arguments(row)));
+    let (calls, budget, problems) = (totals.clone(), guard.budget, guard.problems.clone());
+    let entry = Arc::new(move |row: &Row| {
+        let evaluate = || {
+            let mut key = Vec::new();
+            crate::expression::project(&groups, &row.0, &mut key)?;
+            Ok((Key::of(key), calls.arguments(row, 1)?))
+        };
+        budget.run(evaluate).flatten()
+    });
+    let (trial, width) = (entry.clone(), totals.clone());
+    let table = table.filter(move |_, row| {
+        // The errors of its expressions are reported when the row is grouped.
+        problems.collect();
+        let key = trial(row).map_err(|exceeded| problems.add(exceeded.into())).map(|(key, _)| key);
+        let has_group = key.is_ok_and(|key| key.columns.iter().all(|value| !value.is_null()));
+        if has_group {
+            crate::expression::problems();
+        }
+        has_group
+    });
+    // Only a random function can exceed the budget now, after the filter has passed the row.
+    let grouped =
+        table.group_by(move |_, row| entry(row).unwrap_or_else(|_| (Key::default(), width.null_arguments())));
     let (initial, add, undo) = (totals.clone(), totals.clone(), totals.clone());
     let grouped = grouped.materialized("Aggregate-Materialize").aggregate(
         move || initial.initial(),
-        move |_, row, states| add.add(row, states),
+        move |_, row, states| add.add_within(&guard, row, states),
         move |_, row, states| undo.undo(row, states),
     );
     Ok(Flow::Table(grouped.map_values_with_key(move |key, states| totals.results(key, None, states))))

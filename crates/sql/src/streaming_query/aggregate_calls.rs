@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use crate::aggregates::{self, Aggregate, Made};
+use crate::budget::{self, Budget, Exceeded};
 use crate::data::cast::{Cast, widen};
 use crate::data::types::SqlType;
-use crate::data::value::{Key, Row, Value};
+use crate::data::value::{Key, Row, Value, memory_size};
 use crate::error::{Error, Result};
 use crate::expression::{Compiled, compile};
 use crate::settings::Properties;
@@ -42,7 +43,7 @@ impl Used {
                 ))
                 .at(at.0));
             }
-            literals.push(compiled[place].evaluate(&[]));
+            literals.push(Budget::of(properties).run(|| compiled[place].evaluate(&[]))?);
         }
         let limit =
             properties.number(&format!("ksql.functions.{}.limit", name.to_lowercase()), 1000).max(0) as usize;
@@ -89,8 +90,30 @@ impl Used {
 pub(crate) struct Totals(pub(crate) Vec<Used>);
 
 impl Totals {
-    pub(super) fn arguments(&self, row: &Row) -> Row {
-        Row(self.0.iter().flat_map(|used| used.arguments(&row.0)).collect())
+    /// `copies` is the number of windows that the row is added to.
+    pub(super) fn arguments(&self, row: &Row, copies: usize) -> Result<Row, Exceeded> {
+        let kinds = self.0.iter().flat_map(|used| &used.arguments).map(|(one, _)| one.kind.as_ref());
+        let mut arguments = Vec::new();
+        budget::build_row(&mut arguments, self.0.iter().flat_map(|used| used.arguments(&row.0)), kinds)?;
+        if copies > 1 {
+            budget::reserve(copies.saturating_mul(budget::ITEM + memory_size(&arguments)))?;
+        }
+        Ok(Row(arguments))
+    }
+
+    pub(super) fn null_arguments(&self) -> Row {
+        Row(self.0.iter().flat_map(|used| &used.arguments).map(|_| Value::Null).collect())
+    }
+
+    /// Like [`Self::add`], but skips and reports a row that would make the states of its group larger than the budget.
+    pub(super) fn add_within(&self, guard: &super::Guard, arguments: &Row, states: Row) -> Row {
+        match guard.budget.admit(memory_size(&states.0) + memory_size(&arguments.0)) {
+            Ok(()) => self.add(arguments, states),
+            Err(exceeded) => {
+                guard.problems.add(exceeded.into());
+                states
+            }
+        }
     }
 
     pub(crate) fn initial(&self) -> Row {

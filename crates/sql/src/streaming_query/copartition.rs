@@ -11,6 +11,7 @@ use streams::{BoxError, DefaultSerde, KStream, Processor, ProcessorContext, Reco
 
 use super::repartition::{NullKeys, rekeyed};
 use super::{Flow, Relation, key_serde};
+use crate::budget::Budget;
 use crate::catalog::{Catalog, Source};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::{Key, Row};
@@ -152,7 +153,12 @@ pub(super) fn check_partition_counts(left: &Relation, right: &Relation) -> Resul
 type Side<'a> = (&'a Relation, Option<&'a Expression>);
 
 /// Returns both sides co-partitioned, and their common placement. A legacy plan gets no further step, which would rename its stores.
-pub(super) fn align(left: Side<'_>, right: Side<'_>, is_legacy: bool) -> Result<(Flow, Flow, Placement)> {
+pub(super) fn align(
+    left: Side<'_>,
+    right: Side<'_>,
+    is_legacy: bool,
+    budget: Budget,
+) -> Result<(Flow, Flow, Placement)> {
     let own = |(relation, key): Side<'_>| relation.placement.clone().filter(|_| key.is_none());
     // A table stays if it can: through a repartition topic its rows could arrive after the records that look them up.
     let target = if left.0.is_table() { own(left).or(own(right)) } else { own(right).or(own(left)) }
@@ -163,9 +169,13 @@ pub(super) fn align(left: Side<'_>, right: Side<'_>, is_legacy: bool) -> Result<
     };
     let aligned = |side: Side<'_>| -> Result<Flow> {
         Ok(match (&side.0.flow, side.1) {
-            (Flow::Stream(stream), Some(key)) => {
-                Flow::Stream(routed(rekeyed(stream, side.0, std::slice::from_ref(key), NullKeys::Removed)?))
-            }
+            (Flow::Stream(stream), Some(key)) => Flow::Stream(routed(rekeyed(
+                stream,
+                side.0,
+                std::slice::from_ref(key),
+                NullKeys::Removed,
+                budget,
+            )?)),
             (flow, _) if is_legacy || own(side).is_some_and(|own| own.format == target.format) => {
                 flow.clone()
             }

@@ -1,6 +1,7 @@
 //! Table functions. Each input row produces as many rows as the longest function result.
 
-use super::{Flow, Part, Relation, Scope, Slot};
+use super::{Flow, Guard, Part, Relation, Scope, Slot};
+use crate::budget;
 use crate::catalog::Catalog;
 use crate::data::value::{Row, Value};
 use crate::error::{Error, Result};
@@ -15,6 +16,9 @@ fn slot_name(place: usize) -> String {
     format!("\u{0}exploded{place}")
 }
 
+/// What an item of a function's result costs. The array that it comes from is charged already, unless it is a column.
+const LISTED_BYTES: usize = size_of::<Value>() / 2;
+
 type Lister = Box<dyn Fn(&[Value]) -> Vec<Value> + Send + Sync>;
 
 /// The table functions of a SELECT. Each appends a column.
@@ -28,8 +32,9 @@ pub(crate) struct Explode {
 }
 
 impl Explode {
-    pub(crate) fn rows<'a>(&self, row: &'a [Value]) -> impl Iterator<Item = Row> + use<'a> {
-        let lists: Vec<Vec<Value>> = self.functions.iter().map(|function| function(row)).collect();
+    pub(crate) fn rows(&self, row: &[Value]) -> impl Iterator<Item = Row> + use<> {
+        let row = row.to_vec();
+        let lists: Vec<Vec<Value>> = self.functions.iter().map(|function| function(&row)).collect();
         (0..lists.iter().map(Vec::len).max().unwrap_or(0)).map(move |place| {
             let added = lists.iter().map(|list| list.get(place).cloned().unwrap_or_default());
             Row(row.iter().cloned().chain(added).collect())
@@ -37,12 +42,19 @@ impl Explode {
     }
 }
 
-pub(super) fn exploded(relation: Relation, explode: Explode) -> Result<Relation> {
+pub(super) fn exploded(relation: Relation, explode: Explode, guard: Guard) -> Result<Relation> {
     let Flow::Stream(stream) = &relation.flow else {
         return Err(Error::statement("Table source is not supported with table functions"));
     };
     let scope = explode.scope.clone();
-    let stream = stream.flat_map_values(move |row: &Row| explode.rows(&row.0).collect::<Vec<Row>>());
+    let stream = stream.flat_map_values(move |row: &Row| {
+        let (rows, guard, start) = (guard.run(|| explode.rows(&row.0)), guard.clone(), budget::output());
+        // A task holds all results of one record until the last is computed, so they share a budget.
+        rows.into_iter().flatten().take_while(move |_| {
+            let admitted = guard.budget.admit((budget::output() - start) as usize);
+            admitted.map_err(|exceeded| guard.problems.add(exceeded.into())).is_ok()
+        })
+    });
     Ok(Relation { flow: Flow::Stream(stream), scope, ..relation })
 }
 
@@ -93,7 +105,9 @@ pub(crate) fn extract(
         let result = kind.clone();
         explode.functions.push(Box::new(move |row| {
             let values: Vec<Value> = arguments.iter().map(|argument| argument.evaluate(row)).collect();
-            function(&Call { arguments: &values, kinds: &kinds, result: &result }).unwrap_or_else(|error| {
+            let list = function(&Call { arguments: &values, kinds: &kinds, result: &result });
+            let charged = |list: Vec<Value>| Ok(budget::charge(list.len() * LISTED_BYTES).map(|()| list)?);
+            list.and_then(charged).unwrap_or_else(|error| {
                 problem(format!("{name}: {error}"));
                 Vec::new()
             })

@@ -12,6 +12,7 @@ use streams::{JoinWindows, KStream, KTable};
 
 use super::repartition::has_keys;
 use super::{Flow, KeyColumn, Part, Relation, Scope, Slot, join_word};
+use crate::budget::Budget;
 use crate::catalog::Catalog;
 use crate::data::types::{SqlType, shown};
 use crate::data::value::{Key, Row, Value};
@@ -173,6 +174,7 @@ pub(super) fn join(
     join: &Join,
     is_chained: bool,
     catalog: &Catalog,
+    budget: Budget,
 ) -> Result<Relation> {
     let is_legacy = catalog.is_legacy();
     let mut scope = Scope(left.scope.0.iter().chain(&right.scope.0).cloned().collect());
@@ -281,6 +283,7 @@ pub(super) fn join(
             (&left, moves.0.then_some(&on.left)),
             (&right, moves.1.then_some(&on.right)),
             is_legacy,
+            budget,
         )?;
         (a, b, Some(placement))
     };

@@ -1,18 +1,17 @@
 //! The projection of SELECT: the result's columns, their names, and which of them form the key.
 
-use std::sync::Arc;
-
 use streams::{BoxError, KStream, Processor, ProcessorContext, Record, Windowed};
 
-use super::{Flow, KeyColumn, Part, Relation, Scope, Slot, source};
+use super::{Flow, Guard, KeyColumn, Part, Relation, Scope, Slot, source};
+use crate::budget::Exceeded;
 use crate::catalog::{Catalog, Source};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::{Key, Row, Span, Value};
 use crate::error::{Error, Result};
-use crate::expression::{Compiled, compile};
+use crate::expression::{self, Compiled, compile};
 use crate::formats::Format;
 use crate::formats::schema_registry::SchemasRef;
-use crate::processing_errors::Problems;
+use crate::plan_size::RowWidth;
 use crate::schema::{Column, Role, Schema, is_pseudo, is_window_bound};
 use crate::syntax::expression::Expression;
 use crate::syntax::print::quoted;
@@ -115,7 +114,9 @@ pub(crate) fn items(
 ) -> Result<Vec<Item>> {
     let mut names = Names { scope, next: 0 };
     let mut items: Vec<Item> = Vec::new();
+    let mut width = RowWidth::default();
     for item in select {
+        let first = items.len();
         match item {
             SelectItem::All { source, at } => {
                 if let Some(source) = source {
@@ -166,6 +167,7 @@ pub(crate) fn items(
                 items.push(Item { name, value: resolved, at: at.0 });
             }
         }
+        items[first..].iter().try_for_each(|item| width.add(&item.name, None))?;
     }
     Ok(items)
 }
@@ -285,7 +287,7 @@ pub(super) fn assemble(
             }
         }
     }
-    let (mut values, mut marks) = (Vec::new(), Vec::new());
+    let (mut values, mut marks, mut width) = (Vec::new(), Vec::new(), RowWidth::default());
     for (item, of_key) in items.into_iter().zip(of_key) {
         if of_key.is_some() && !is_client {
             continue;
@@ -304,6 +306,7 @@ pub(super) fn assemble(
             let text = "Can't infer a type of null. Please explicitly cast it to a required type, e.g. CAST(null AS VARCHAR).";
             return Err(Error::statement(text).at(item.at));
         };
+        width.add(&item.name, Some(&kind))?;
         let taken = values.iter().any(|(field, _): &(Field, Compiled)| field.name == item.name)
             || fields.iter().any(|key| key.name == item.name);
         if taken && !is_client {
@@ -354,22 +357,37 @@ impl Processor<Windowed<Key>, Row, Key, Row> for Unwindow {
     }
 }
 
-/// Applies the projection to the records.
-pub(super) fn finished(
-    relation: Relation,
-    projection: &Projection,
-    problems: Arc<Problems>,
-) -> KStream<Key, Row> {
+/// Whether a table's projection has exceeded its budget for this row. Other results have at least one column.
+///
+/// A table's steps cannot drop a record, and a further step would renumber the stores of stored plans. So the next step drops it.
+pub(super) fn is_skipped(row: &Row) -> bool {
+    row.0.is_empty()
+}
+
+/// Applies the projection to the records. The rows of a table may be [skipped](is_skipped).
+pub(super) fn finished(relation: Relation, projection: &Projection, guard: &Guard) -> KStream<Key, Row> {
     let values: Vec<Compiled> = projection.values.iter().map(|(_, value)| value.clone()).collect();
-    let row = move |row: &Row| {
-        let row = Row(values.iter().map(|value| value.evaluate(&row.0)).collect::<Vec<Value>>());
+    let Guard { budget, problems } = guard.clone();
+    let project = move |input: &Row| {
+        let mut row = Vec::with_capacity(values.len());
+        let outcome = budget.run(|| expression::project(&values, &input.0, &mut row)).flatten();
         problems.collect();
-        row
+        outcome.map(|()| Row(row))
+    };
+    let problems = guard.problems.clone();
+    let or_skipped = move |exceeded: Exceeded| {
+        problems.add(exceeded.into());
+        Row::default()
     };
     match relation.flow {
-        Flow::Stream(stream) => stream.map_values(row),
-        Flow::Table(table) => table.map_values(row).to_stream(),
-        Flow::Windows(table) => table.map_values(row).to_stream().process(|| Unwindow, &[]),
+        Flow::Stream(stream) => stream.try_map_values(move |row| Ok(project(row)?)),
+        Flow::Table(table) => {
+            table.map_values(move |row| project(row).unwrap_or_else(&or_skipped)).to_stream()
+        }
+        Flow::Windows(table) => table
+            .map_values(move |row| project(row).unwrap_or_else(&or_skipped))
+            .to_stream()
+            .process(|| Unwindow, &[]),
     }
 }
 
@@ -379,7 +397,7 @@ pub(super) fn as_relation(
     projection: Projection,
     name: &str,
     store: String,
-    problems: Arc<Problems>,
+    guard: &Guard,
 ) -> Result<Relation> {
     let source = Source {
         id: -1,
@@ -401,5 +419,5 @@ pub(super) fn as_relation(
         sql: String::new(),
     };
     debug_assert!(source.key.format != Format::None || source.schema.keys().is_empty(), "keys have a format");
-    source::with_columns(finished(relation, &projection, problems), &source, name, store, None)
+    source::with_columns(finished(relation, &projection, guard), &source, name, store, None)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use streams::{BoxError, KStream, Processor, ProcessorContext, Record};
 
 use super::{Flow, KeyColumn, Part, Relation, Scope};
+use crate::budget::{self, Budget, Exceeded};
 use crate::catalog::Catalog;
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
@@ -29,6 +30,7 @@ struct Rekey {
     old: Vec<usize>,
     length: usize,
     nulls: NullKeys,
+    budget: Budget,
 }
 
 impl Rekey {
@@ -43,17 +45,21 @@ impl Rekey {
         Row(row)
     }
 
-    fn key(&self, record: &Record<'_, Key, Row>) -> Vec<Value> {
+    fn key(&self, record: &Record<'_, Key, Row>) -> Result<Vec<Value>, Exceeded> {
+        let (mut columns, kinds) = (Vec::new(), self.keys.iter().map(|(key, _)| key.kind.as_ref()));
         match record.value {
-            Some(row) => self.keys.iter().map(|(key, _)| key.evaluate(&row.0)).collect(),
+            Some(row) => {
+                budget::build_row(&mut columns, self.keys.iter().map(|(key, _)| key.evaluate(&row.0)), kinds)?
+            }
             None => {
                 let row = self.key_alone(record.key);
                 let one = |(key, of_key): &(Compiled, bool)| {
                     if *of_key { key.evaluate(&row.0) } else { Value::Null }
                 };
-                self.keys.iter().map(one).collect()
+                budget::build_row(&mut columns, self.keys.iter().map(one), kinds)?;
             }
         }
+        Ok(columns)
     }
 }
 
@@ -69,7 +75,7 @@ impl Processor<Key, Row, Key, Row> for Rekeying {
         if rekey.nulls != NullKeys::Kept && record.value.is_none() {
             return Ok(());
         }
-        let columns = rekey.key(&record);
+        let columns = rekey.budget.run(|| rekey.key(&record)).flatten()?;
         let has_null = columns.iter().any(Value::is_null);
         match rekey.nulls {
             NullKeys::Dropped if has_null => Ok(()),
@@ -86,6 +92,7 @@ pub(super) fn rekeyed(
     relation: &Relation,
     keys: &[Expression],
     nulls: NullKeys,
+    budget: Budget,
 ) -> Result<KStream<Key, Row>> {
     let kinds = relation.scope.kinds();
     let old = old_keys(relation);
@@ -94,7 +101,7 @@ pub(super) fn rekeyed(
         Ok((compile(key, &kinds)?, of_key))
     };
     let keys = keys.iter().map(one).collect::<Result<Vec<_>>>()?;
-    let rekey = Arc::new(Rekey { keys, old, length: kinds.len(), nulls });
+    let rekey = Arc::new(Rekey { keys, old, length: kinds.len(), nulls, budget });
     Ok(stream.process(move || Rekeying(rekey.clone()), &[]))
 }
 
@@ -114,7 +121,12 @@ pub(super) fn has_keys(relation: &Relation, keys: &[Expression]) -> bool {
 }
 
 /// PARTITION BY.
-pub(super) fn partitioned(relation: Relation, keys: &[Expression], catalog: &Catalog) -> Result<Relation> {
+pub(super) fn partitioned(
+    relation: Relation,
+    keys: &[Expression],
+    catalog: &Catalog,
+    budget: Budget,
+) -> Result<Relation> {
     let Flow::Stream(stream) = &relation.flow else {
         return Err(Error::statement(
             "PARTITION BY is not supported for tables, whose rows have their places by their keys",
@@ -144,7 +156,7 @@ pub(super) fn partitioned(relation: Relation, keys: &[Expression], catalog: &Cat
         Ok(KeyColumn { candidates: vec![key.clone()], equal: Vec::new(), kind })
     };
     let columns = keys.iter().map(column).collect::<Result<Vec<_>>>()?;
-    let stream = rekeyed(stream, &relation, &keys, NullKeys::Kept)?;
+    let stream = rekeyed(stream, &relation, &keys, NullKeys::Kept, budget)?;
     let Relation { scope, .. } = relation.clone();
     Ok(Relation {
         flow: Flow::Stream(stream),

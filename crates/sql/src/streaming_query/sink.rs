@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use streams::{BoxError, KStream, Processor, ProcessorContext, Produced, Record};
 
-use super::projection::{OfKey, Projection, finished};
+use super::projection::{OfKey, Projection, finished, is_skipped};
 use super::source::{TimeOf, key_serde, row_serde};
 use super::{Deliver, Delivered, Planner, Relation, Target};
 use crate::catalog::{Source, check_timestamp, default_format, wrapped_by_default};
@@ -17,6 +17,7 @@ use crate::schema::Schema;
 use crate::schema_inference;
 use crate::settings::With;
 use crate::syntax::statement::{Create, Kind};
+use crate::throttle::Throttle;
 
 /// Sets each record's timestamp from a column, and drops records without one.
 struct Timed(Arc<TimeOf>);
@@ -34,6 +35,18 @@ impl Processor<Key, Row, Key, Row> for Timed {
         } else {
             context.forward(record.with_timestamp(time))
         }
+    }
+}
+
+struct DropSkipped;
+
+impl Processor<Key, Row, Key, Row> for DropSkipped {
+    fn process(
+        &mut self,
+        record: Record<'_, Key, Row>,
+        context: &mut ProcessorContext<'_, Key, Row>,
+    ) -> Result<(), BoxError> {
+        if record.value.is_some_and(is_skipped) { Ok(()) } else { context.forward(record) }
     }
 }
 
@@ -61,6 +74,12 @@ impl Processor<Key, Row, Key, Row> for Delivering {
 }
 
 impl Planner<'_> {
+    fn results(&self, relation: Relation, projection: &Projection) -> KStream<Key, Row> {
+        let is_table = relation.is_table();
+        let stream = finished(relation, projection, &self.guard);
+        if is_table { stream.process_values(|| DropSkipped, &[]) } else { stream }
+    }
+
     /// Adds the sink steps. Returns the source that the statement creates, if any.
     pub(super) fn sink(
         &self,
@@ -73,7 +92,7 @@ impl Planner<'_> {
                 // Only a table has deletions.
                 let is_table = relation.is_table();
                 let marks: Arc<[_]> = projection.marks().into();
-                let stream = finished(relation, &projection, self.problems.clone());
+                let stream = self.results(relation, &projection);
                 let stream = if is_table { stream } else { super::rows_where(&stream, |_| true) };
                 let end: KStream<Key, Row> = stream
                     .process(move || Delivering { deliver: deliver.clone(), marks: marks.clone() }, &[]);
@@ -82,8 +101,8 @@ impl Planner<'_> {
             }
             Target::Create { create, sql } => {
                 let source = self.created(&relation, projection.schema(), create, sql)?;
-                let stream = finished(relation, &projection, self.problems.clone());
-                write(&stream, &source)?;
+                let stream = self.results(relation, &projection);
+                write(&stream, &source, &self.throttle)?;
                 Ok(Some(source))
             }
             Target::Insert(source) => {
@@ -101,7 +120,7 @@ impl Planner<'_> {
                 }
                 let schema = projection.schema();
                 let casts = adapted(&schema, &source.schema)?;
-                let stream = finished(relation, &projection, self.problems.clone());
+                let stream = self.results(relation, &projection);
                 let stream = if casts.iter().all(Option::is_none) {
                     stream
                 } else {
@@ -113,7 +132,7 @@ impl Planner<'_> {
                         Ok(Row(row.0.iter().zip(&casts).map(one).collect::<Result<_, _>>()?))
                     })
                 };
-                write(&stream, &source)?;
+                write(&stream, &source, &self.throttle)?;
                 Ok(None)
             }
         }
@@ -172,8 +191,9 @@ impl Planner<'_> {
     }
 }
 
-fn write(stream: &KStream<Key, Row>, source: &Source) -> Result<()> {
-    let produced = Produced::with(key_serde(source, None)?, row_serde(source)?);
+fn write(stream: &KStream<Key, Row>, source: &Source, throttle: &Arc<Throttle>) -> Result<()> {
+    let produced =
+        Produced::with(throttle.writing(key_serde(source, None)?), throttle.writing(row_serde(source)?));
     match &source.timestamp {
         None => stream.to_with(&source.topic, produced),
         Some(column) => {

@@ -13,7 +13,7 @@ use streams::{
 };
 
 use super::copartition::Check;
-use super::{Flow, KeyColumn, Part, Relation, Scope, Slot};
+use super::{Flow, KeyColumn, Part, Planner, Relation, Scope, Slot};
 use crate::catalog::{Source, TimestampColumn, Windowing};
 use crate::data::time::Pattern;
 use crate::data::value::{Key, Row, Span, Value};
@@ -236,8 +236,12 @@ impl Columns {
     }
 }
 
-/// With a reused buffer for the row.
-struct AddColumns(Arc<Columns>, Arc<Option<Check>>, Row);
+struct AddColumns {
+    columns: Arc<Columns>,
+    check: Arc<Option<Check>>,
+    is_subquery: bool,
+    buffer: Row,
+}
 
 impl Processor<Key, Row, Key, Row> for AddColumns {
     fn process(
@@ -246,15 +250,18 @@ impl Processor<Key, Row, Key, Row> for AddColumns {
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
         let Some(row) = record.value else { return context.forward(record) };
+        if self.is_subquery && super::projection::is_skipped(row) {
+            return Ok(());
+        }
         let (partition, offset) =
             context.record_metadata().map_or((0, 0), |(_, partition, offset)| (partition, offset));
         let place = Place { timestamp: record.timestamp, partition, offset, headers: record.headers };
-        if let (Some(check), Some(key)) = (&*self.1, record.key) {
+        if let (Some(check), Some(key)) = (&*self.check, record.key) {
             check(key, partition);
         }
-        let all = &mut self.2;
+        let all = &mut self.buffer;
         all.0.extend_from_slice(&row.0);
-        self.0.complete(&mut all.0, record.key, &place);
+        self.columns.complete(&mut all.0, record.key, &place);
         let forwarded = context.forward(record.with_value(&*all));
         all.0.clear();
         forwarded
@@ -282,28 +289,32 @@ pub(super) fn used_columns(query: &Query, source: &Source) -> Vec<bool> {
     source.schema.values().iter().map(|column| is_used(&column.name)).collect()
 }
 
-/// Returns the relation of an aliased source. A table is materialized in the store. `window_size` is that of
-/// the source that it will be joined with.
-pub(super) fn relation(
-    builder: &streams::StreamsBuilder,
-    source: &Source,
-    alias: &str,
-    store: String,
-    window_size: Option<i64>,
-    used: Vec<bool>,
-    check: Option<Check>,
-) -> Result<Relation> {
-    let values = Arc::new(RowSerde(source.codec(false)?, used));
-    let mut consumed = Consumed::with(key_serde(source, window_size)?, values);
-    if let Some(column) = &source.timestamp {
-        let time = TimeOf::new(column, &source.schema)?;
-        consumed = consumed.timestamps_by(move |record: &Untimed<'_, Key, Row>| match record.value {
-            Some(_) => time.find(record.key, record.value),
-            None => record.timestamp,
-        });
+impl Planner<'_> {
+    /// Returns the relation of an aliased source. A table is materialized in the store. `window_size` is that of
+    /// the source that it will be joined with.
+    pub(super) fn source(
+        &self,
+        source: &Source,
+        alias: &str,
+        store: String,
+        window_size: Option<i64>,
+        check: Option<Check>,
+    ) -> Result<Relation> {
+        let values: SerdeRef<Row> = Arc::new(RowSerde(source.codec(false)?, self.used_columns.clone()));
+        // A timestamp extractor gets its own copy of each record.
+        let passes = 1 + usize::from(source.timestamp.is_some());
+        let keys = self.throttle.reading(key_serde(source, window_size)?, passes);
+        let mut consumed = Consumed::with(keys, self.throttle.reading(values, passes));
+        if let Some(column) = &source.timestamp {
+            let time = TimeOf::new(column, &source.schema)?;
+            consumed = consumed.timestamps_by(move |record: &Untimed<'_, Key, Row>| match record.value {
+                Some(_) => time.find(record.key, record.value),
+                None => record.timestamp,
+            });
+        }
+        let stream = self.builder.stream_with(source.topic.clone(), consumed);
+        with_columns(stream, source, alias, store, check)
     }
-    let stream = builder.stream_with(source.topic.clone(), consumed);
-    with_columns(stream, source, alias, store, check)
 }
 
 /// Adds the columns that are not in the records' values.
@@ -317,8 +328,14 @@ pub(super) fn with_columns(
     let check = Arc::new(check);
     let (columns, scope, keys) = Columns::of(source, alias);
     let columns = Arc::new(columns);
-    let stream =
-        stream.process_values(move || AddColumns(columns.clone(), check.clone(), Row::default()), &[]);
+    let is_subquery = source.topic.is_empty();
+    let add = move || AddColumns {
+        columns: columns.clone(),
+        check: check.clone(),
+        is_subquery,
+        buffer: Row::default(),
+    };
+    let stream = stream.process_values(add, &[]);
     let flow = match source.kind {
         Kind::Stream => Flow::Stream(stream),
         Kind::Table => Flow::Table(stream.materialized(Materialized::named(store)).to_table()),

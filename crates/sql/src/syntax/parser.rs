@@ -11,6 +11,7 @@ use std::ops::Range;
 use super::expression::Expression;
 use super::lexer::{Placed, Token, tokens};
 use super::statement::Statement;
+use super::variables;
 use crate::error::{Error, ErrorKind, Result};
 
 /// Reserved words, which are identifiers only if quoted.
@@ -38,7 +39,8 @@ pub(crate) fn statements(sql: &str) -> Result<Vec<Parsed>> {
 
 /// Like [`statements`], with the values of `$1`, `$2` and so on. They never pass through the tokenizer.
 pub(crate) fn statements_with(sql: &str, parameters: Vec<Expression>) -> Result<Vec<Parsed>> {
-    let mut parser = Parser { parameters, ..Parser::new(sql)? };
+    let expansion_left = variables::EXPANSION_MAX + parameters.iter().map(text_size).sum::<usize>();
+    let mut parser = Parser { parameters, expansion_left, ..Parser::new(sql)? };
     let mut all = Vec::new();
     loop {
         while parser.symbol(";") {}
@@ -52,6 +54,14 @@ pub(crate) fn statements_with(sql: &str, parameters: Vec<Expression>) -> Result<
             parser.expect_symbol(";")?;
         }
         all.push(Parsed { statement, text: start..end });
+    }
+}
+
+fn text_size(parameter: &Expression) -> usize {
+    match parameter {
+        Expression::String(text) => text.len(),
+        Expression::Decimal(number) => number.precision() as usize,
+        other => other.parts().into_iter().map(text_size).sum(),
     }
 }
 
@@ -106,13 +116,21 @@ pub(crate) struct Parser {
     /// The end offset of the previous token.
     before_end: usize,
     parameters: Vec<Expression>,
+    /// The bytes that the further uses of parameters may add.
+    expansion_left: usize,
 }
 
 impl Parser {
     fn new(sql: &str) -> Result<Self> {
         let tokens = tokens(sql)?;
         depth::check(&tokens)?;
-        Ok(Self { tokens, at: 0, before_end: 0, parameters: Vec::new() })
+        Ok(Self {
+            tokens,
+            at: 0,
+            before_end: 0,
+            parameters: Vec::new(),
+            expansion_left: variables::EXPANSION_MAX,
+        })
     }
 
     fn peek(&self) -> &Placed {
@@ -242,6 +260,8 @@ impl Parser {
         let value = self.parameters.get(usize::from(number) - 1).cloned();
         let value =
             value.ok_or_else(|| Error::syntax(self.offset(), format!("there is no parameter ${number}")))?;
+        self.expansion_left =
+            self.expansion_left.checked_sub(text_size(&value)).ok_or_else(variables::too_large)?;
         self.advance();
         Ok(Some(value))
     }

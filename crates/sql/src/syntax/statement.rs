@@ -257,6 +257,7 @@ pub(crate) enum Statement {
     Set { name: String, value: String },
     Unset(String),
     AlterSystem { name: String, value: String },
+    AlterQuery { id: String, owner: String },
     Define { name: String, value: String },
     Undefine(String),
     RunScript(String),

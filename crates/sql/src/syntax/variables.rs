@@ -4,16 +4,25 @@ use std::collections::BTreeMap;
 
 use super::parser::statements;
 use super::statement::Statement;
+use crate::error::{Error, Result};
+
+/// The most bytes that variables and parameters may add to a text. A variable can be defined as two copies of another.
+pub(super) const EXPANSION_MAX: usize = 2 << 20;
+
+pub(super) fn too_large() -> Error {
+    Error::statement(format!("Variables and parameters can add at most {EXPANSION_MAX} bytes to a request."))
+}
 
 /// Substitutes variables. A definition applies to the statements after it.
-pub(crate) fn substitute(sql: &str, variables: &BTreeMap<String, String>) -> String {
+pub(crate) fn substitute(sql: &str, variables: &BTreeMap<String, String>) -> Result<String> {
     if !sql.contains("${") {
-        return sql.to_owned();
+        return Ok(sql.to_owned());
     }
+    let mut left = EXPANSION_MAX;
     let (mut variables, mut out, mut rest) = (variables.clone(), String::new(), sql);
     while !rest.is_empty() {
         let (first, others) = rest.split_at(first_end(rest));
-        let first = replaced(first, &variables);
+        let first = replaced(first, &variables, &mut left)?;
         match statements(&first).ok().and_then(|mut all| all.pop()).map(|one| one.statement) {
             Some(Statement::Define { name, value }) => drop(variables.insert(name, value)),
             Some(Statement::Undefine(name)) => drop(variables.remove(&name)),
@@ -22,7 +31,19 @@ pub(crate) fn substitute(sql: &str, variables: &BTreeMap<String, String>) -> Str
         out.push_str(&first);
         rest = others;
     }
-    out
+    Ok(out)
+}
+
+/// Returns the text that [`substitute`] turns into this statement when there are no variables.
+pub(crate) fn escape(statement: &str) -> String {
+    let (mut out, mut rest) = (String::new(), statement);
+    while let Some(at) = rest.find("${")
+        && let Some(length) = rest[at..].find('}')
+    {
+        out.extend([&rest[..at], "$", &rest[at..=at + length]]);
+        rest = &rest[at + length + 1..];
+    }
+    out + rest
 }
 
 /// Returns the end of the first statement: after the first semicolon outside quotes and comments.
@@ -42,7 +63,7 @@ fn first_end(sql: &str) -> usize {
 }
 
 /// Substitutes known variables and leaves others unchanged. `$${name}` is a literal `${name}`.
-fn replaced(sql: &str, variables: &BTreeMap<String, String>) -> String {
+fn replaced(sql: &str, variables: &BTreeMap<String, String>, left: &mut usize) -> Result<String> {
     let mut out = String::with_capacity(sql.len());
     let mut rest = sql;
     while let Some(at) = rest.find("${") {
@@ -55,12 +76,13 @@ fn replaced(sql: &str, variables: &BTreeMap<String, String>) -> String {
             out.push_str(&rest[..at - 1]);
             out.push_str(&rest[at..=end]);
         } else {
+            *left = left.checked_sub(value.map_or(0, String::len)).ok_or_else(too_large)?;
             out.push_str(&rest[..at]);
             out.push_str(value.map_or(&rest[at..=end], |value| value));
         }
         rest = &rest[end + 1..];
     }
-    out + rest
+    Ok(out + rest)
 }
 
 #[cfg(test)]
@@ -70,11 +92,22 @@ mod tests {
     #[test]
     fn known_names_are_replaced() {
         let variables = BTreeMap::from([("topic".to_owned(), "orders".to_owned())]);
-        let check = |sql: &str, expect: &str| assert_eq!(substitute(sql, &variables), expect);
+        let check = |sql: &str, expect: &str| assert_eq!(substitute(sql, &variables).unwrap(), expect);
         check("PRINT ${topic} LIMIT 1;", "PRINT orders LIMIT 1;");
         check("'${TOPIC}-${other}'", "'orders-${other}'");
         check("DEFINE a = 'x;'; -- it's\n${a} ${topic};", "DEFINE a = 'x;'; -- it's\nx; orders;");
         check("${topic}; UNDEFINE topic; ${topic}", "orders; UNDEFINE topic; ${topic}");
         check("$${topic} ${open", "${topic} ${open");
+    }
+
+    #[test]
+    fn an_escaped_statement_is_substituted_back_to_itself() {
+        let mut random = testkit::Random::seeded();
+        for _ in 0..2000 {
+            let name: String =
+                (0..random.below(9)).map(|_| *random.pick(&["$", "{", "}", "${", "a", ";"])).collect();
+            let statement = format!("DROP STREAM `{name}`;");
+            assert_eq!(substitute(&escape(&statement), &BTreeMap::new()).unwrap(), statement);
+        }
     }
 }

@@ -498,6 +498,39 @@ fn a_reader_sees_no_other_queries_or_schemas_and_its_query_ends_with_its_acl() {
 }
 
 #[test]
+fn a_query_runs_as_its_owner_and_its_statement_is_audited() {
+    let Some(()) = crate::require_program("curl") else { return };
+    let (site, [_, _, sql]) = platform();
+    let read = "--allow-principal User:alice --operation Read --topic target";
+    site.sh(&format!(
+        "ottla kafka-acls @admin --add --allow-principal User:alice --topic own
+        ottla kafka-acls @admin --add {read}"
+    ));
+    let create =
+        || ksql(&site, "alice", &sql, "CREATE STREAM own WITH (kafka_topic='own') AS SELECT * FROM target;");
+    eventually("alice creates a query", TIMEOUT, create, |(status, _)| *status == 200);
+    let expect = |state: &str, reason: Value| {
+        let describe = || {
+            let response: Value =
+                serde_json::from_str(&ksql(&site, "admin", &sql, "EXPLAIN CSAS_OWN_2;").1).unwrap();
+            ["state", "owner", "pauseReason"].map(|field| response[0]["queryDescription"][field].clone())
+        };
+        let expected = [json!(state), json!("User:alice"), reason];
+        eventually("the query has its status", TIMEOUT, describe, |found| *found == expected);
+    };
+    expect("RUNNING", Value::Null);
+    site.sh(&format!("ottla kafka-acls @admin --remove --force {read}"));
+    expect("PAUSED", json!("Its owner User:alice lacks READ on topic target."));
+    let is_statement = |line: &str| {
+        let event: Value = serde_json::from_str(line).unwrap_or_default();
+        event["principal"] == "User:alice"
+            && event["api"] == r#"CREATE STREAM "OWN"; topics "own", "target"; queries "CSAS_OWN_2""#
+    };
+    let audit = || site.read("ottla-audit-1.jsonl");
+    eventually("the statement is audited", TIMEOUT, audit, |log| log.lines().any(is_statement));
+}
+
+#[test]
 fn a_registry_names_the_acl_that_it_lacks_and_needs_no_create() {
     let Some(()) = crate::require_program("curl") else { return };
     let mut site = Site::start("");

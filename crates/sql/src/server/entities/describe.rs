@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
-use service::http::Caller;
+use service::http::{Caller, Operation, ResourceType};
 
 use super::super::session::Session;
 use super::super::{Server, topics};
@@ -12,8 +12,10 @@ use crate::catalog::Source;
 use crate::engine::{Effect, Persistent};
 use crate::error::{Error, Result};
 use crate::functions::reference::{self, Entry};
+use crate::processing_errors::HIDDEN;
 use crate::schema::{Role, Schema};
 use crate::server::query_dispatch::Explained;
+use crate::settings::property_validation::is_secret;
 use crate::syntax::statement::{Kind, Statement};
 
 pub(crate) fn fields(columns: &Schema) -> Vec<Json> {
@@ -38,6 +40,7 @@ fn in_short(query: &Persistent) -> Json {
         "sinks": [query.sink.name],
         "sinkKafkaTopics": [query.sink.topic],
         "id": query.id,
+        "owner": query.owner.as_ref().map(|owner| &owner.principal),
         "queryType": "PERSISTENT",
     })
 }
@@ -72,6 +75,7 @@ async fn described(server: &Server, source: &Arc<Source>, extended: bool, caller
         topic.as_ref().and_then(|topic| topic.partitions.first()).map_or(0, |one| one.replicas.len());
     Ok(json!({
         "name": name,
+        "owner": server.read(|state| state.engine.source_owners.get(name).cloned()),
         "windowType": source.windowing.map(|windowing| windowing.word()),
         "readQueries": reads,
         "writeQueries": writes,
@@ -169,8 +173,9 @@ pub(super) fn function(server: &Server, name: &str, text: &str) -> Result<Json> 
     Ok(entity("describe_function", text, &fields))
 }
 
-/// Returns the full description of a running query.
-pub(super) fn running(server: &Server, id: &str) -> Result<Json> {
+/// Returns the description of a running query, without what the caller's ACLs do not cover.
+pub(super) fn running(server: &Server, id: &str, session: &Session) -> Result<Json> {
+    let caller = &session.caller;
     let health = server.0.queries.health(id);
     server.read(|state| {
         let known = state.engine.queries.get(id).ok_or_else(|| {
@@ -179,39 +184,60 @@ pub(super) fn running(server: &Server, id: &str) -> Result<Json> {
                 "Query with id:{id} does not exist, use SHOW QUERIES to view the full set of queries.{near}"
             ))
         })?;
-        let mut errors: Vec<Json> =
-            health.error.iter().map(|error| json!({"errorMessage": error, "type": "SYSTEM"})).collect();
-        errors.extend(
+        let may_on_input = |operation| {
             known
                 .planned
-                .problems
-                .last()
-                .into_iter()
-                .map(|text| json!({"errorMessage": text, "type": "USER"})),
+                .reads
+                .iter()
+                .all(|source| caller.allows(operation, ResourceType::Topic, &source.topic))
+        };
+        let (sees_values, sees_input) = (
+            may_on_input(Operation::Read),
+            may_on_input(Operation::Describe)
+                || session.owns(known)
+                || caller.allows_on_cluster(Operation::Describe),
         );
-        let reads: Vec<&str> = known.planned.reads.iter().map(|source| source.name.as_str()).collect();
+        let if_visible = |text: String| if sees_input { text } else { String::new() };
+        let reason = health.reason.map(|reason| if sees_input { reason } else { HIDDEN.to_owned() });
+        let failures = health.error.into_iter().map(|text| (text, "SYSTEM"));
+        let errors = failures.chain(known.planned.problems.last().into_iter().map(|text| (text, "USER")));
+        let errors = errors.map(|(text, kind)| (if sees_values { text } else { HIDDEN.to_owned() }, kind));
+        let errors = reason.clone().map(|reason| (reason, "SYSTEM")).into_iter().chain(errors);
+        let errors: Vec<Json> =
+            errors.map(|(text, kind)| json!({"errorMessage": text, "type": kind})).collect();
+        let reads = known.planned.reads.iter().filter(|_| sees_input);
+        let reads: Vec<&str> = reads.map(|source| source.name.as_str()).collect();
+        let sees_server = caller.allows_on_cluster(Operation::DescribeConfigs);
+        let properties: serde_json::Map<String, Json> = (known.properties.0.iter())
+            .filter(|(name, value)| sees_server || server.0.properties.0.get(*name) != Some(value))
+            .map(|(name, value)| {
+                (name.clone(), if is_secret(name, value) { "[hidden]" } else { value }.into())
+            })
+            .collect();
         Ok(json!({
             "id": id,
-            "statementText": known.sql,
+            "statementText": if_visible(known.sql.clone()),
             "windowType": known.planned.windowing.map(|windowing| windowing.word()),
             "fields": fields(&known.planned.schema),
             "sources": reads,
             "sinks": [known.sink.name],
-            "topology": known.planned.topology.describe().to_string(),
-            "executionPlan": known.planned.outline.to_string(),
-            "overriddenProperties": known.properties.0,
+            "topology": if_visible(known.planned.topology.describe()),
+            "executionPlan": if_visible(known.planned.outline.to_string()),
+            "overriddenProperties": properties,
             "ksqlHostQueryStatus": {},
             "queryType": "PERSISTENT",
             "queryErrors": errors,
             "recordsSetAside": known.planned.problems.count(),
             "tasksMetadata": [],
             "state": health.state,
+            "owner": known.owner.as_ref().map(|owner| &owner.principal),
+            "pauseReason": reason,
         }))
     })
 }
 
-pub(super) fn query(server: &Server, id: &str, text: &str) -> Result<Json> {
-    Ok(entity("queryDescription", text, &[("queryDescription", running(server, id)?)]))
+pub(super) fn query(server: &Server, id: &str, text: &str, session: &Session) -> Result<Json> {
+    Ok(entity("queryDescription", text, &[("queryDescription", running(server, id, session)?)]))
 }
 
 /// Returns the description of the query that a statement would start.

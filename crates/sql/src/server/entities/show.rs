@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
 
+use super::super::persistent_queries::Health;
 use super::super::session::Session;
 use super::super::{Server, unreachable};
 use super::{entity, schema};
@@ -54,9 +55,9 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
         Show::Topics { all, extended } => topics(server, *all, *extended, text, session).await,
         Show::Queries { extended } => {
             let ids: Vec<String> = server.read(|state| state.engine.queries.keys().cloned().collect());
-            let all = ids
-                .iter()
-                .map(|id| if *extended { super::describe::running(server, id) } else { query(server, id) });
+            let all = ids.iter().map(|id| {
+                if *extended { super::describe::running(server, id, session) } else { query(server, id) }
+            });
             let all: Vec<Json> = all.collect::<Result<_>>()?;
             let (kind, field) =
                 if *extended { ("query_descriptions", "queryDescriptions") } else { ("queries", "queries") };
@@ -67,9 +68,7 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
             let own = properties.0.iter().map(|(name, value)| (name, value, "SERVER"));
             let given = session.properties.iter().map(|(name, value)| (name, value, "SESSION"));
             let one = |(name, value, level): (&String, &String, _)| {
-                let is_secret = crate::settings::property_validation::is_security(name)
-                    || name.contains("password")
-                    || (name.ends_with(".url") && value.contains('@'));
+                let is_secret = crate::settings::property_validation::is_secret(name, value);
                 json!({"name": name, "scope": "KSQL", "value": if is_secret { "[hidden]" } else { value }, "editable": true, "level": level})
             };
             let all: Vec<Json> = own.chain(given).map(one).collect();
@@ -106,7 +105,7 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
 
 /// Returns the summary of a persistent query.
 fn query(server: &Server, id: &str) -> Result<Json> {
-    let state = server.0.queries.health(id).state;
+    let Health { state, reason, .. } = server.0.queries.health(id);
     server.read(|known| {
         let query = known.engine.queries.get(id).ok_or_else(|| Error::statement(format!("{id} is over")))?;
         Ok(json!({
@@ -117,6 +116,8 @@ fn query(server: &Server, id: &str) -> Result<Json> {
             "statusCount": {state: 1},
             "queryType": "PERSISTENT",
             "state": state,
+            "owner": query.owner.as_ref().map(|owner| &owner.principal),
+            "pauseReason": reason,
         }))
     })
 }

@@ -22,6 +22,8 @@ use crate::server::session::Session;
 
 /// The most prepared statements and portals of a connection.
 const NAMES_MAX: usize = 1000;
+/// The most bytes in the named statements of a connection, and in its named portals.
+const NAMED_BYTES_MAX: usize = 8 << 20;
 
 pub(super) struct Connection {
     pub(super) server: Server,
@@ -97,11 +99,22 @@ pub(super) async fn run(
     }
 }
 
-fn insert<T>(all: &mut HashMap<String, T>, name: Option<String>, value: T) -> Result<()> {
-    if all.len() >= NAMES_MAX && name.is_some() {
+fn insert<T>(
+    all: &mut HashMap<String, T>,
+    name: Option<String>,
+    value: T,
+    size: fn(&T) -> usize,
+) -> Result<()> {
+    let held = || all.iter().map(|(name, value)| name.len() + size(value)).sum::<usize>();
+    if name
+        .as_ref()
+        .is_some_and(|name| all.len() >= NAMES_MAX || held() + name.len() + size(&value) > NAMED_BYTES_MAX)
+    {
         return Err(Failure::new(
             "54000",
-            format!("A connection can have {NAMES_MAX} prepared statements and {NAMES_MAX} portals."),
+            format!(
+                "A connection can have {NAMES_MAX} prepared statements and {NAMES_MAX} portals, of {NAMED_BYTES_MAX} bytes per kind."
+            ),
         ));
     }
     all.insert(name.unwrap_or_default(), value);
@@ -159,12 +172,12 @@ impl Connection {
             Frontend::Query(query) => self.simple_query(&query.query).await,
             Frontend::Parse(parse) => {
                 let prepared = self.prepare(parse.query, parse.type_oids).await?;
-                insert(&mut self.statements, parse.name, prepared)?;
+                insert(&mut self.statements, parse.name, prepared, Prepared::size)?;
                 self.outgoing.push(Backend::ParseComplete(ParseComplete::new()))
             }
             Frontend::Bind(bind) => {
                 let portal = self.statement(bind.statement_name.as_deref())?.bind(&bind)?;
-                insert(&mut self.portals, bind.portal_name, portal)?;
+                insert(&mut self.portals, bind.portal_name, portal, Portal::size)?;
                 self.outgoing.push(Backend::BindComplete(BindComplete::new()))
             }
             Frontend::Describe(describe) if describe.target_type == b'S' => {

@@ -31,6 +31,8 @@ pub(super) struct Prepared {
 pub(super) struct Portal {
     sql: String,
     parameters: Vec<Expression>,
+    /// The bytes of its parameters.
+    bound: usize,
     command: Command,
     formats: Vec<i16>,
     described: Option<Vec<u32>>,
@@ -48,6 +50,10 @@ fn type_ids(schema: &Schema) -> Vec<u32> {
 }
 
 impl Prepared {
+    pub(super) fn size(&self) -> usize {
+        self.sql.len() + size_of_val(&self.parameter_types[..])
+    }
+
     pub(super) fn bind(&self, bind: &Bind) -> Result<Portal> {
         if bind.parameters.len() != self.parameter_types.len() {
             let (given, needed) = (bind.parameters.len(), self.parameter_types.len());
@@ -80,6 +86,7 @@ impl Prepared {
             command: command::parse(&self.sql, parameters.clone())?,
             sql: self.sql.clone(),
             parameters,
+            bound: bind.parameters.iter().flatten().map(|value| value.len()).sum(),
             formats,
             described,
             running: None,
@@ -88,11 +95,16 @@ impl Prepared {
 }
 
 impl Portal {
+    pub(super) fn size(&self) -> usize {
+        self.sql.len() + self.bound + size_of_val(&self.parameters[..])
+    }
+
     pub(super) fn simple(sql: &str) -> Result<Self> {
         Ok(Self {
             command: command::parse(sql, Vec::new())?,
             sql: sql.to_owned(),
             parameters: Vec::new(),
+            bound: 0,
             formats: Vec::new(),
             described: None,
             running: None,
@@ -110,7 +122,7 @@ impl Connection {
     /// Permissions and passwords can change while a connection is open.
     async fn authenticate(&mut self) -> Result<()> {
         self.session.caller = self.identity.caller().await?;
-        Ok(())
+        Ok(self.session.identify(&self.identity).await?)
     }
 
     pub(super) fn warn(&mut self, warning: Option<String>) -> Result<()> {
@@ -264,7 +276,7 @@ impl Connection {
                 self.warn(warning).map(|()| if value.is_some() { "SET" } else { "RESET" })?
             }
             Command::Session(statement) => {
-                let warning = self.session.apply(statement)?;
+                let warning = self.server.set_property(statement, &mut self.session)?;
                 self.warn(warning).map(|()| "SET")?
             }
             Command::Begin => {

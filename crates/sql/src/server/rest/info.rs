@@ -6,6 +6,7 @@ use serde_json::json;
 use service::http::{Caller, Operation};
 
 use super::super::Server;
+use super::super::session::Session;
 use super::responses::{Answer, Failure, json};
 
 /// The ksqlDB version reported to clients.
@@ -57,11 +58,11 @@ pub(super) async fn statuses(State(server): State<Server>, caller: Caller) -> An
 /// Statements execute synchronously, so any known command has succeeded.
 pub(super) async fn status(
     State(server): State<Server>,
-    caller: Caller,
+    session: Session,
     Path((_, name, _)): Path<(String, String, String)>,
 ) -> Answer {
     let name = name.trim_matches('`');
-    server.authorize_source(&caller, Operation::Describe, name)?;
+    server.authorize_source(&session, Operation::Describe, name)?;
     match server.read(|state| state.engine.catalog.sources.contains_key(name)) {
         true => Ok(json(&json!({"status": "SUCCESS", "message": "", "queryId": null}))),
         false => Err(Failure::generic(404, "Command not found")),

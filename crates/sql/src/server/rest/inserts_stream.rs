@@ -1,18 +1,25 @@
 //! `/inserts-stream`: the first line names the stream, and each further line is a row. Rows are acknowledged
 //! in order, once the broker has acknowledged them.
 
+use std::sync::Arc;
+
 use axum::body::{Body, Bytes};
 use axum::extract::State;
+use bytes::BytesMut;
 use http_body_util::BodyExt;
+use security::quota::QuotaType;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
 
+use super::super::session::Session;
 use super::super::{Server, unreachable};
 use super::responses::{Answer, Failure, JSON, read, streamed};
+use crate::budget::{Budget, decoded_json_size};
 use crate::catalog::Source;
 use crate::insert_values;
 use crate::syntax::parser::identifier;
+use crate::throttle::{Quotas, record_size};
 
 /// The pending delivery of a row, or its error.
 type Sent = Result<client::Delivery, String>;
@@ -23,7 +30,9 @@ const UNANSWERED_MAX: usize = 1024;
 /// Splits a streamed request body into lines.
 struct Lines {
     body: Body,
-    rest: Vec<u8>,
+    rest: BytesMut,
+    /// This much of `rest` has no line break.
+    searched: usize,
     is_over: bool,
 }
 
@@ -31,21 +40,29 @@ struct Lines {
 const LINE_MAX: usize = 16 * 1024 * 1024;
 
 impl Lines {
-    async fn next(&mut self) -> Option<Bytes> {
+    /// A line that is too long is the last one.
+    async fn next(&mut self) -> Option<Result<Bytes, String>> {
         loop {
-            if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.rest.drain(..=end).collect();
+            if let Some(end) = self.rest[self.searched..].iter().position(|byte| *byte == b'\n') {
+                let line = self.rest.split_to(std::mem::take(&mut self.searched) + end + 1);
                 if line.iter().all(u8::is_ascii_whitespace) {
                     continue;
                 }
-                return Some(line.into());
+                return Some(Ok(line.freeze()));
             }
             if self.is_over || self.rest.len() > LINE_MAX {
                 let last = std::mem::take(&mut self.rest);
-                return (!last.iter().all(u8::is_ascii_whitespace)).then(|| last.into());
+                (self.is_over, self.searched) = (true, 0);
+                if last.len() > LINE_MAX {
+                    return Some(Err(format!(
+                        "A line can have at most {LINE_MAX} bytes. The rest of the request is not read."
+                    )));
+                }
+                return (!last.iter().all(u8::is_ascii_whitespace)).then(|| Ok(last.freeze()));
             }
+            self.searched = self.rest.len();
             match self.body.frame().await {
-                Some(Ok(frame)) => self.rest.extend(frame.into_data().unwrap_or_default()),
+                Some(Ok(frame)) => self.rest.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 _ => self.is_over = true,
             }
         }
@@ -54,7 +71,7 @@ impl Lines {
 
 pub(super) async fn insert(
     State(server): State<Server>,
-    caller: service::http::Caller,
+    session: Session,
     headers: axum::http::HeaderMap,
     body: Body,
 ) -> Answer {
@@ -62,28 +79,51 @@ pub(super) async fn insert(
     struct Target {
         target: String,
     }
-    let mut lines = Lines { body, rest: Vec::new(), is_over: false };
-    let first = lines.next().await.unwrap_or_default();
+    let mut lines = Lines { body, rest: BytesMut::new(), searched: 0, is_over: false };
+    let first =
+        lines.next().await.transpose().map_err(|error| Failure::generic(413, error))?.unwrap_or_default();
     let Target { target } = read(&first)?;
     let name = identifier(&target);
-    server.authorize_source(&caller, service::http::Operation::Write, &name)?;
+    server.authorize_source(&session, service::http::Operation::Write, &name)?;
     let known = server.read(|state| insert_values::target(&state.engine.catalog, &name).cloned());
     let refused = |error| Failure::statement(&error, &target, Vec::new());
     let source = known.map_err(refused)?;
+    let authorized = server.authorize_write(&session.caller, &source.topic);
+    authorized.map_err(|rejection| Failure::rejected(rejection, &target, Vec::new()))?;
+    let tenant = server.0.tenants.of_session(&session).await;
+    let change = format!("INSERT INTO {:?} VALUES; topics {:?}", source.name, source.topic);
+    session.caller.record_change(&change, axum::http::StatusCode::OK);
     super::super::schema_registry::register(&server.0.registry, &source, true).await.map_err(refused)?;
     let is_array = super::queries::accepted(&headers).contains(JSON);
     let (sender, response) = streamed(if is_array { JSON } else { super::queries::DELIMITED });
     let (sent, unanswered) = mpsc::channel(UNANSWERED_MAX);
-    tokio::spawn(send_rows(server, source, lines, sent));
+    tokio::spawn(send_rows(server, source, lines, sent, tenant.quotas));
     tokio::spawn(answer_rows(unanswered, sender, is_array));
     Ok(response)
 }
 
 /// Sends row after row without waiting for any, so that they share batches.
-async fn send_rows(server: Server, target: Source, mut lines: Lines, sent: mpsc::Sender<Sent>) {
+async fn send_rows(
+    server: Server,
+    target: Source,
+    mut lines: Lines,
+    sent: mpsc::Sender<Sent>,
+    quotas: Arc<Quotas>,
+) {
     while let Some(line) = lines.next().await {
         let Ok(place) = sent.reserve().await else { return };
-        place.send(row(&server, &target, &line).await);
+        let sending = async {
+            let record = record(&server, &target, &line?)?;
+            quotas.pace(QuotaType::Produce, record_size(record.key.as_ref(), record.value.as_ref())).await;
+            server.0.producer.send(record).await.map_err(|error| unreachable(error).message)
+        };
+        let mut outcome: Sent = tokio::select! {
+            biased;
+            () = sent.closed() => return,
+            outcome = sending => outcome,
+        };
+        outcome.as_mut().err().into_iter().for_each(crate::processing_errors::shorten);
+        place.send(outcome);
     }
 }
 
@@ -112,7 +152,8 @@ async fn answer_rows(mut sent: mpsc::Receiver<Sent>, sender: mpsc::Sender<Bytes>
     }
 }
 
-async fn row(server: &Server, target: &Source, line: &Bytes) -> Sent {
+fn record(server: &Server, target: &Source, line: &Bytes) -> Result<client::Record, String> {
+    Budget::of(&server.0.properties).admit(decoded_json_size(line))?;
     let fields: serde_json::Map<String, Json> =
         serde_json::from_slice(line).map_err(|error| error.to_string())?;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -125,6 +166,5 @@ async fn row(server: &Server, target: &Source, line: &Bytes) -> Sent {
         }
         insert_values::from_json(source, &fields, now)
     });
-    let record = record.map_err(|error| error.message)?;
-    server.0.producer.send(record).await.map_err(|error| unreachable(error).message)
+    record.map_err(|error| error.message)
 }

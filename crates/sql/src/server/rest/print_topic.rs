@@ -7,6 +7,8 @@ use base64::Engine as _;
 use client::ConsumerRecord;
 use service::http::{Caller, Operation, ResourceType};
 
+use super::super::session::Session;
+use super::super::topic_scan::pace_fetch;
 use super::super::{Server, topics, unreachable};
 use super::responses::{Answer, Failure, streamed};
 use crate::catalog::Source;
@@ -86,7 +88,8 @@ fn line(record: &ConsumerRecord, schemas: &Decoder, source: Option<&Source>) -> 
     format!("rowtime: {time}Z, key: {key}, value: {value}, partition: {}\n", record.partition.0)
 }
 
-pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, caller: &Caller) -> Answer {
+pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, session: &Session) -> Answer {
+    let caller = &session.caller;
     let Statement::Print { topic, from_beginning, interval, limit } = statement else {
         return Err(Failure::generic(400, "expected a PRINT statement"));
     };
@@ -99,7 +102,10 @@ pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, cal
         );
         return Err(refused(Error::statement(format!("Could not find topic '{topic}'.{near}"))));
     }
-    let options = server.0.client.consumer();
+    let tenant = server.0.tenants.of_session(session).await;
+    let slot = tenant.slot().await.map_err(refused)?;
+    let mut options = server.0.client.consumer();
+    options.max_poll_records = tenant.quotas.records_per_poll().unwrap_or(options.max_poll_records);
     let open = async || {
         let mut consumer = options.build().await?;
         let partitions = consumer.partitions_of(topic).await?;
@@ -120,9 +126,13 @@ pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, cal
         catalog.sources.into_values().find(|source| source.topic == *topic),
     );
     tokio::spawn(async move {
-        let mut number = 0_i64;
+        let (mut number, _slot) = (0_i64, slot);
         while left > 0 && !sender.is_closed() {
             let Ok(records) = consumer.poll(Duration::from_millis(500)).await else { return };
+            tokio::select! {
+                () = pace_fetch(&tenant.quotas, &records) => {}
+                () = sender.closed() => return,
+            }
             for record in &records {
                 number += 1;
                 if left == 0 || (number - 1) % every != 0 {

@@ -8,13 +8,12 @@ use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use service::http::Caller;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::super::Server;
 use super::super::results::{Found, Results};
 use super::super::session::Session;
+use super::super::{Server, bounded_queue};
 use super::responses::{Answer, Failure, JSON, json, read, streamed, texts};
 use super::statements::Request;
 use crate::error::Error;
@@ -69,6 +68,14 @@ pub(super) async fn begin(
 /// How often a running query reports skipped records.
 pub(super) const WARN_EVERY: Duration = Duration::from_secs(5);
 
+/// The size from which lines are sent without waiting for the rest of their batch.
+const CHUNK_BYTES: usize = 64 << 10;
+
+async fn send(sender: &mpsc::Sender<Bytes>, chunk: String) {
+    let size = chunk.len();
+    bounded_queue::send(sender, chunk.into(), size).await;
+}
+
 /// Writes the results until they end or the client disconnects. Skipped records are logged, and reported in
 /// the response only if `warns` is set, because ksqlDB's clients cannot parse such lines.
 async fn write(
@@ -86,22 +93,28 @@ async fn write(
             () = tokio::time::sleep_until(warn_at) => false,
             () = sender.closed() => break,
         };
-        let text = |result: Result<Found, Error>| match result {
-            Ok(found) => line(Ok((row(&results.schema, &found), found.is_gone))),
-            Err(error) => line(Err(Failure::statement(&error, "", Vec::new()).body())),
-        };
         has_failed = batch.last().is_some_and(Result::is_err);
         rows += batch.len() as i64;
-        let mut pieces: Vec<String> = batch.drain(..).map(text).collect();
+        let mut chunk = String::new();
+        for result in batch.drain(..) {
+            let text = match result {
+                Ok(found) => line(Ok((row(&results.schema, &found), found.is_gone))),
+                Err(error) => line(Err(Failure::statement(&error, "", Vec::new()).body())),
+            };
+            chunk = if chunk.is_empty() { text } else { chunk + &text };
+            // ksqlDB's clients parse each chunk as one row. A client that asks for warnings reads lines.
+            if !warns || chunk.len() >= CHUNK_BYTES {
+                send(&sender, std::mem::take(&mut chunk)).await;
+            }
+        }
         if is_over || Instant::now() >= warn_at {
             warn_at = Instant::now() + WARN_EVERY;
-            pieces.extend(
+            chunk.extend(
                 results.warning().filter(|_| warns).map(|warning| line(Err(json!({ "warning": warning })))),
             );
         }
-        // ksqlDB's clients parse each chunk as one row. A client that asks for warnings reads lines.
-        for piece in if warns && !pieces.is_empty() { vec![pieces.concat()] } else { pieces } {
-            let _ = sender.send(piece.into()).await;
+        if !chunk.is_empty() {
+            send(&sender, chunk).await;
         }
         if is_over || has_failed {
             break;
@@ -111,13 +124,13 @@ async fn write(
     let _ = sender.send(end((!has_failed && !results.is_lookup).then_some(message)).into()).await;
 }
 
-pub(super) async fn query(State(server): State<Server>, caller: Caller, bytes: Bytes) -> Answer {
+pub(super) async fn query(State(server): State<Server>, session: Session, bytes: Bytes) -> Answer {
     let request: Request = read(&bytes)?;
     let sql = request.ksql.clone();
-    let session = request.session(caller);
+    let session = request.session(session);
     let statement = only(&server, &sql, &session)?;
     if let Statement::Print { .. } = &statement {
-        return super::print_topic::print(&server, &statement, &sql, &session.caller).await;
+        return super::print_topic::print(&server, &statement, &sql, &session).await;
     }
     let results = begin(&server, &statement, &sql, &session).await?;
     Ok(objects(results, JSON).await)
@@ -162,23 +175,18 @@ const OBJECTS: &str = "application/vnd.ksql.v1+json";
 
 pub(super) async fn query_stream(
     State(server): State<Server>,
-    caller: Caller,
+    session: Session,
     uri: Uri,
     headers: HeaderMap,
     bytes: Bytes,
 ) -> Answer {
     let StreamRequest { sql, properties, session_variables } = read(&bytes)?;
-    let session = Session {
-        properties: texts(properties),
-        variables: texts(session_variables),
-        caller,
-        ..Session::default()
-    };
+    let session = Session { properties: texts(properties), variables: texts(session_variables), ..session };
     let statement = only(&server, &sql, &session)?;
     let accepts = accepted(&headers);
     let is_array = accepts.contains(JSON);
     if let (Statement::Print { .. }, false) = (&statement, is_array) {
-        return super::print_topic::print(&server, &statement, &sql, &session.caller).await;
+        return super::print_topic::print(&server, &statement, &sql, &session).await;
     }
     let results = begin(&server, &statement, &sql, &session).await?;
     if accepts.contains(OBJECTS) {

@@ -5,14 +5,18 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes};
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_core::Stream;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
+use service::http::Identity;
 use tokio::sync::mpsc;
 
 use super::super::permissions::Rejection;
+use super::super::session::Session;
 use crate::error::{Error, ErrorKind};
 
 /// An error response.
@@ -82,8 +86,31 @@ pub(super) fn json(value: &Json) -> Response {
     ([(header::CONTENT_TYPE, JSON)], value.to_string()).into_response()
 }
 
+/// The session of a request's user, without properties and variables.
+impl<S: Sync> FromRequestParts<S> for Session {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Response> {
+        let mut session =
+            Self { caller: parts.extensions.get().cloned().unwrap_or_default(), ..Self::default() };
+        if let Some(identity) = parts.extensions.get::<Identity>() {
+            session.identify(identity).await.map_err(|error| {
+                let status = if matches!(error, security::Error::Unavailable(_)) { 503 } else { 401 };
+                Failure::generic(status, error.to_string()).into_response()
+            })?;
+        }
+        Ok(session)
+    }
+}
+
+/// The most memory that the structure of a request takes when it is decoded: a few thousand values.
+const STRUCTURE_BYTES_MAX: usize = 1 << 20;
+
 /// Parses a request body.
 pub(super) fn read<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Failure> {
+    if crate::budget::decoded_json_size(bytes) > bytes.len() + STRUCTURE_BYTES_MAX {
+        return Err(Failure::generic(413, "The request has too many JSON values."));
+    }
     // A null field is an absent one.
     serde_json::from_slice(bytes)
         .and_then(|mut fields: serde_json::Map<String, Json>| {

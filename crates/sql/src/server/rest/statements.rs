@@ -4,7 +4,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use service::http::{Caller, Operation};
+use service::http::Operation;
 
 use super::super::Server;
 use super::super::session::{Refused, Session};
@@ -21,33 +21,32 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn session(self, caller: Caller) -> Session {
+    pub(super) fn session(self, of_user: Session) -> Session {
         Session {
             properties: texts(self.streams_properties),
             variables: texts(self.session_variables),
-            caller,
-            ..Session::default()
+            ..of_user
         }
     }
 }
 
-pub(super) async fn execute(State(server): State<Server>, caller: Caller, bytes: Bytes) -> Answer {
+pub(super) async fn execute(State(server): State<Server>, session: Session, bytes: Bytes) -> Answer {
     let request: Request = read(&bytes)?;
     let sql = request.ksql.clone();
-    match server.execute(&sql, &mut request.session(caller)).await {
+    match server.execute(&sql, &mut request.session(session)).await {
         Ok(answers) => Ok(json(&Json::Array(answers))),
         Err(Refused { error, statement, before }) => Err(Failure::rejected(error, &statement, before)),
     }
 }
 
 /// Terminates all queries, drops all sources, and deletes the topics that match one of the patterns.
-pub(super) async fn terminate(State(server): State<Server>, caller: Caller, bytes: Bytes) -> Answer {
+pub(super) async fn terminate(State(server): State<Server>, mut session: Session, bytes: Bytes) -> Answer {
     #[derive(Debug, Default, Deserialize)]
     #[serde(rename_all = "camelCase", default)]
     struct Terminate {
         delete_topic_list: Vec<String>,
     }
-    caller.cluster(Operation::Alter)?;
+    session.caller.cluster(Operation::Alter)?;
     let Terminate { delete_topic_list } = if bytes.is_empty() { Terminate::default() } else { read(&bytes)? };
     let patterns: Vec<::formats::regex::Regex> = delete_topic_list
         .iter()
@@ -63,13 +62,12 @@ pub(super) async fn terminate(State(server): State<Server>, caller: Caller, byte
         for source in std::mem::take(&mut left) {
             let deletes = patterns.iter().any(|pattern| pattern.is_match(&source.topic))
                 && !source.is_read_only
+                && !server.0.read_only.contains(&source.topic)
                 && server.read(|state| state.engine.sharing_topic(&source).is_empty());
             let word = source.kind.word().to_uppercase();
             let name = crate::syntax::print::quoted(&source.name);
             let sql = format!("DROP {word} {name}{};", if deletes { " DELETE TOPIC" } else { "" });
-            if let Err(error) =
-                server.execute(&sql, &mut Session { caller: caller.clone(), ..Session::default() }).await
-            {
+            if let Err(error) = server.execute(&sql, &mut session).await {
                 refused = Some(error);
                 left.push(source);
             }

@@ -6,7 +6,7 @@ use axum::extract::{Query, State};
 use http_body_util::BodyExt;
 use serde::Deserialize;
 use serde_json::json;
-use service::http::{Caller, Identity};
+use service::http::Identity;
 
 use super::super::Server;
 use super::super::entities::fields;
@@ -24,13 +24,13 @@ pub(super) struct Parameters {
 
 pub(super) async fn query(
     State(server): State<Server>,
-    caller: Caller,
+    session: Session,
     identity: Option<Extension<Identity>>,
     Query(parameters): Query<Parameters>,
     upgrade: WebSocketUpgrade,
 ) -> Answer {
     let request: Request = read(&parameters.request.into())?;
-    let (sql, session) = (request.ksql.clone(), request.session(caller));
+    let (sql, session) = (request.ksql.clone(), request.session(session));
     Ok(upgrade.max_message_size(64 << 10).on_upgrade(async move |mut socket| {
         let revoked = async {
             match identity {
@@ -71,8 +71,7 @@ async fn send(socket: &mut WebSocket, text: String) -> Result<(), Failure> {
 async fn run(server: &Server, sql: &str, session: &Session, socket: &mut WebSocket) -> Result<(), Failure> {
     let statement = only(server, sql, session)?;
     if let Statement::Print { .. } = statement {
-        let mut lines =
-            super::print_topic::print(server, &statement, sql, &session.caller).await?.into_body();
+        let mut lines = super::print_topic::print(server, &statement, sql, session).await?.into_body();
         while let Some(Some(Ok(frame))) = unless_closed(socket, lines.frame()).await {
             let line = frame.into_data().unwrap_or_default();
             send(socket, json!(String::from_utf8_lossy(&line).trim_end()).to_string()).await?;

@@ -202,6 +202,14 @@ impl Parser {
             let (name, value) = self.assignment()?;
             return Ok(Statement::AlterSystem { name, value });
         }
+        if self.words("QUERY") {
+            let id = self.name("the query's id")?;
+            self.expect_words("OWNER TO")?;
+            return Ok(Statement::AlterQuery {
+                id,
+                owner: self.string("a principal in quotes, such as 'User:alice'")?,
+            });
+        }
         let kind = self.kind_of_source()?;
         let name = self.name("a stream or table")?;
         let added = self.list(|parser| {

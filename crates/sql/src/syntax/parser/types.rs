@@ -3,6 +3,7 @@
 use super::Parser;
 use crate::data::types::{Field, SqlType};
 use crate::error::{Error, Result};
+use crate::plan_size::SCALE_MAX;
 use crate::syntax::expression::At;
 use crate::syntax::lexer::Token;
 use crate::syntax::statement::{Constraint, Element};
@@ -50,6 +51,12 @@ impl Parser {
                 if precision < 1 || scale < 0 || scale > precision {
                     let text = format!(
                         "DECIMAL precision must be >= 1 and its scale between 0 and it: DECIMAL({precision},{scale})"
+                    );
+                    return Err(Error::statement(text).at(at));
+                }
+                if scale > SCALE_MAX.into() || precision > i32::MAX.into() {
+                    let text = format!(
+                        "DECIMAL({precision},{scale}) is too large: the scale can be at most {SCALE_MAX}"
                     );
                     return Err(Error::statement(text).at(at));
                 }

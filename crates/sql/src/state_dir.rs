@@ -1,4 +1,4 @@
-//! Maps application ids to directories under `state.dir`.
+//! Maps application ids to directories under `state.dir`, and does every recursive delete of this crate.
 //!
 //! An application id contains a query id, which is a user's text. Invariant: whatever the id, its directory is
 //! a direct child of the state directory, and no other id has the same one.
@@ -11,21 +11,27 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'/').add(b'\\').add(b'%');
 
 /// Returns the name of an application's directory. An id that is a valid topic name is its own name.
-pub(super) fn name(application: &str) -> String {
+pub(crate) fn name(application: &str) -> String {
     utf8_percent_encode(application, ESCAPED).to_string()
 }
 
 /// Deletes the entry `name` of `state_dir` with its contents. Refuses anything but a direct child.
-pub(super) fn remove(state_dir: &Path, name: &str) {
+pub(crate) fn remove(state_dir: &Path, name: &str) {
     if !Path::new(name).components().eq([Component::Normal(name.as_ref())]) {
         return tracing::error!(name, "refusing to delete a path that is not a child of the state directory");
     }
     match std::fs::remove_dir_all(state_dir.join(name)) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            tracing::warn!(name, %error, "cannot delete the state of a terminated query");
+            tracing::warn!(name, %error, "cannot delete obsolete state");
         }
         _ => {}
     }
+}
+
+/// Like [`remove`], for a directory whose name the server has chosen.
+pub(crate) fn remove_own(directory: &Path) {
+    let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    remove(directory.parent().unwrap_or(directory), name);
 }
 
 #[cfg(test)]

@@ -1,0 +1,49 @@
+//! The topics that no statement may write, create or delete, whatever its user's ACLs are.
+
+use formats::regex::Regex;
+
+use crate::error::{Error, Result};
+use crate::settings::Properties;
+use crate::settings::property_validation::{READ_ONLY_TOPICS, topic_patterns};
+
+/// The topics in which Kafka and the services keep their state, by their default names. A final `*` stands for any text.
+const INTERNAL: [&str; 13] = [
+    "__cluster_metadata",
+    "__confluent*",
+    "__consumer_offsets",
+    "__remote_log_metadata",
+    "__share_group_state",
+    "__transaction_state",
+    "_confluent*",
+    "_ottla_*",
+    "_schemas",
+    "connect-configs",
+    "connect-offsets",
+    "connect-status",
+    "connect-statuses",
+];
+
+/// With the patterns that the operator has added.
+#[derive(Clone)]
+pub(super) struct ReadOnlyTopics(Vec<Regex>);
+
+impl ReadOnlyTopics {
+    pub(super) fn new(properties: &Properties) -> Result<Self> {
+        topic_patterns(properties.get(READ_ONLY_TOPICS).unwrap_or_default()).map(Self)
+    }
+
+    pub(super) fn contains(&self, topic: &str) -> bool {
+        let matches =
+            |name: &&str| name.strip_suffix('*').map_or(*name == topic, |start| topic.starts_with(start));
+        INTERNAL.iter().any(matches) || self.0.iter().any(|pattern| pattern.is_match(topic))
+    }
+
+    pub(super) fn check(&self, topic: &str) -> Result<()> {
+        if self.contains(topic) {
+            return Err(Error::statement(format!(
+                "The topic '{topic}' is read-only: it is an internal topic, or matches {READ_ONLY_TOPICS}."
+            )));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,151 @@
+//! What a server keeps for each user: the quotas, and the count of running queries.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use client::Admin;
+use client::admin::QuotaEntity;
+use security::quota::{CLIENT_ID, QuotaType, USER};
+use service::http::Operation;
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+
+use super::session::Session;
+use crate::engine::Owner;
+use crate::error::{Error, Result};
+use crate::settings::limits;
+use crate::throttle::{Quotas, Rates};
+
+/// A changed quota takes effect after this time.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a query waits for another one of its user to end.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
+
+type QuotaTable = BTreeMap<QuotaEntity, BTreeMap<String, f64>>;
+
+#[derive(Default)]
+struct Known {
+    table: QuotaTable,
+    /// Whether the last attempt to read the table failed.
+    has_failed: bool,
+    users: BTreeMap<String, (Arc<Quotas>, Arc<Semaphore>)>,
+}
+
+pub(super) struct Tenants {
+    admin: Admin,
+    concurrency: usize,
+    known: Mutex<Known>,
+    loaded: OnceCell<()>,
+}
+
+/// The share of one request in its user's limits. The default has none.
+#[derive(Clone, Default)]
+pub(super) struct Tenant {
+    pub(super) quotas: Arc<Quotas>,
+    slots: Option<(Arc<Semaphore>, usize)>,
+}
+
+/// Counts a running query until it is dropped.
+pub(super) type QuerySlot = Option<OwnedSemaphorePermit>;
+
+impl Tenant {
+    pub(super) async fn slot(&self) -> Result<QuerySlot> {
+        let Some((slots, limit)) = &self.slots else { return Ok(None) };
+        match tokio::time::timeout(SLOT_TIMEOUT, slots.clone().acquire_owned()).await {
+            Ok(permit) => Ok(permit.ok()),
+            Err(_) => Err(Error::statement(format!(
+                "You are already running {limit} queries on this server ({}). End one of them.",
+                limits::USER_CONCURRENCY.0
+            ))),
+        }
+    }
+}
+
+impl Tenants {
+    pub(super) fn new(admin: Admin, concurrency: u64) -> Self {
+        let concurrency = (concurrency as usize).min(Semaphore::MAX_PERMITS);
+        Self { admin, concurrency, known: Mutex::default(), loaded: OnceCell::new() }
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Quotas apply to every user, as in Kafka. The number of queries is not limited for administrators.
+    pub(super) async fn of_session(&self, session: &Session) -> Tenant {
+        let Some(user) = &session.user else { return Tenant::default() };
+        let tenant = self.of(user).await;
+        Tenant {
+            slots: tenant.slots.filter(|_| !session.caller.allows_on_cluster(Operation::Alter)),
+            ..tenant
+        }
+    }
+
+    pub(super) async fn of(&self, user: &Owner) -> Tenant {
+        self.loaded.get_or_init(|| self.refresh()).await;
+        let Known { table, users, .. } = &mut *self.known();
+        let (quotas, slots) = users.entry(user.name().to_owned()).or_insert_with(|| {
+            let quotas = Quotas::default();
+            quotas.set(&rates(table, user.name()));
+            (Arc::new(quotas), Arc::new(Semaphore::new(self.concurrency)))
+        });
+        Tenant { quotas: quotas.clone(), slots: Some((slots.clone(), self.concurrency)) }
+    }
+
+    /// Follows the cluster's quotas, from the first user on.
+    pub(super) async fn maintain(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(REFRESH_INTERVAL).await;
+            if self.loaded.initialized() {
+                self.refresh().await;
+            }
+        }
+    }
+
+    async fn refresh(&self) {
+        let described = tokio::time::timeout(REQUEST_TIMEOUT, self.admin.describe_client_quotas()).await;
+        let described = described.map_err(|elapsed| elapsed.to_string());
+        let Known { table, has_failed, users } = &mut *self.known();
+        match described.and_then(|described| described.map_err(|error| error.to_string())) {
+            Ok(described) => {
+                (*table, *has_failed) = (described, false);
+                users.iter().for_each(|(name, (quotas, _))| quotas.set(&rates(table, name)));
+            }
+            Err(error) if !std::mem::replace(has_failed, true) => {
+                tracing::warn!(error, "cannot read the quotas, so queries keep those that are known");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// Resolves a user's quotas in Kafka's order. SQL has no client id, so only entries for the default one apply.
+fn rates(table: &QuotaTable, user: &str) -> Rates {
+    let entities = [Some(user.to_owned()), None].into_iter().flat_map(|name| {
+        let user = (USER.to_owned(), name);
+        [QuotaEntity::from([user.clone(), (CLIENT_ID.to_owned(), None)]), QuotaEntity::from([user])]
+    });
+    let entries: Vec<_> = entities.filter_map(|entity| table.get(&entity)).collect();
+    let rate = |kind: QuotaType| Some((kind, *entries.iter().find_map(|entry| entry.get(kind.key()))?));
+    [QuotaType::Produce, QuotaType::Fetch, QuotaType::Mutation].into_iter().filter_map(rate).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_users_own_quota_precedes_the_default_for_each_rate() {
+        let entry = |user: Option<&str>, rates: &[(&str, f64)]| {
+            let entity = QuotaEntity::from([(USER.to_owned(), user.map(str::to_owned))]);
+            (entity, rates.iter().map(|(key, rate)| ((*key).to_owned(), *rate)).collect())
+        };
+        let table = QuotaTable::from([
+            entry(None, &[("producer_byte_rate", 1.0), ("consumer_byte_rate", 2.0)]),
+            entry(Some("alice"), &[("consumer_byte_rate", 3.0)]),
+        ]);
+        assert_eq!(rates(&table, "alice"), [(QuotaType::Produce, 1.0), (QuotaType::Fetch, 3.0)].into());
+        assert_eq!(rates(&table, "bob"), [(QuotaType::Produce, 1.0), (QuotaType::Fetch, 2.0)].into());
+    }
+}

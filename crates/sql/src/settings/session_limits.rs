@@ -1,0 +1,108 @@
+//! What a session may set: the operator's maximum for each property that costs threads or memory, and a denylist.
+
+use super::Properties;
+use super::property_validation::bare;
+use crate::error::{Error, Result};
+
+/// With the name of a property, sets its maximum.
+pub(super) const PREFIX: &str = "ksql.session.max.";
+pub(super) const DENYLIST: &str = "ksql.properties.overrides.denylist";
+
+/// The default maxima. A larger value of the server's own raises them.
+const MAXIMA: [(&str, u64); 10] = [
+    ("batch.size", 4 << 20),
+    ("buffer.memory", 64 << 20),
+    ("buffered.records.per.partition", 10_000),
+    ("fetch.max.bytes", 64 << 20),
+    ("max.partition.fetch.bytes", 16 << 20),
+    ("max.poll.records", 10_000),
+    ("max.request.size", 16 << 20),
+    ("num.standby.replicas", 2),
+    ("num.stream.threads", 4),
+    ("statestore.cache.max.bytes", 128 << 20),
+];
+
+/// The one name of a property that has several spellings.
+fn canonical(name: &str) -> &str {
+    let name = bare(name);
+    match ["main.consumer.", "consumer.", "producer."].iter().find_map(|prefix| name.strip_prefix(prefix)) {
+        Some(name) => name,
+        None if name == "cache.max.bytes.buffering" => "statestore.cache.max.bytes",
+        None => name,
+    }
+}
+
+pub(super) fn has_maximum(name: &str) -> bool {
+    MAXIMA.iter().any(|(known, _)| *known == name)
+}
+
+/// Returns the maximum of a property if `value` is above it.
+pub(crate) fn exceeded_maximum(server: &Properties, name: &str, value: &str) -> Option<u64> {
+    let (name, number) = (canonical(name), |text: &str| text.trim().parse::<u64>().ok());
+    let (_, default) = MAXIMA.iter().find(|(known, _)| *known == name)?;
+    let own =
+        server.0.iter().filter(|(own, _)| canonical(own) == name).filter_map(|(_, value)| number(value));
+    let maximum =
+        own.fold(server.get(&format!("{PREFIX}{name}")).and_then(number).unwrap_or(*default), u64::max);
+    (number(value)? > maximum).then_some(maximum)
+}
+
+/// Checks a property of a session against the properties of the server.
+pub(crate) fn check(server: &Properties, name: &str, value: &str, is_administrator: bool) -> Result<()> {
+    let own = canonical(name);
+    if server.get(DENYLIST).is_some_and(|list| list.split(',').any(|denied| canonical(denied.trim()) == own))
+    {
+        return Err(Error::statement(format!("The property '{name}' is in the server's {DENYLIST}.")));
+    }
+    if let Some(maximum) = exceeded_maximum(server, name, value) {
+        return Err(Error::statement(format!(
+            "The property '{name}' can be at most {maximum}. The server's {PREFIX}{own} raises that."
+        )));
+    }
+    let is_in_memory = |store: &str| store.trim().eq_ignore_ascii_case("in_memory");
+    if own == "default.dsl.store"
+        && is_in_memory(value)
+        && !is_administrator
+        && !server.get(own).is_some_and(is_in_memory)
+    {
+        return Err(Error::statement(
+            "Stores in memory have no size limit, so choosing them needs Alter on the cluster.",
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn server(properties: &[(&str, &str)]) -> Properties {
+        Properties(properties.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
+    }
+
+    #[test]
+    fn every_spelling_of_a_property_has_its_maximum() {
+        for (name, maximum) in MAXIMA {
+            for prefix in ["", "ksql.streams.", "consumer.", "ksql.streams.main.consumer.", "producer."] {
+                let set =
+                    |value: u64| check(&server(&[]), &format!("{prefix}{name}"), &format!("+{value}"), true);
+                assert!(set(maximum).is_ok() && set(maximum + 1).is_err(), "{prefix}{name}");
+            }
+        }
+        assert!(check(&server(&[]), "cache.max.bytes.buffering", "9999999999", true).is_err());
+    }
+
+    #[test]
+    fn the_operator_sets_the_limits() {
+        let maximum = |properties| exceeded_maximum(&server(properties), "num.stream.threads", "300");
+        assert_eq!(maximum(&[("ksql.session.max.num.stream.threads", "1")]), Some(1));
+        assert_eq!(maximum(&[("ksql.session.max.num.stream.threads", "300")]), None);
+        assert_eq!(maximum(&[("ksql.streams.num.stream.threads", "16")]), Some(16));
+        let denying = server(&[(DENYLIST, "a, ksql.streams.linger.ms")]);
+        assert!(check(&denying, "producer.linger.ms", "1", true).is_err());
+        assert!(check(&denying, "acks", "1", true).is_ok());
+        let in_memory =
+            |is_administrator| check(&denying, "default.dsl.store", "IN_MEMORY", is_administrator).is_ok();
+        assert_eq!([in_memory(false), in_memory(true)], [false, true]);
+    }
+}

@@ -1,0 +1,94 @@
+//! One user's request fails at its limit, and the server goes on.
+
+use serde_json::json;
+use testkit::eventually_async;
+
+use crate::secured_node::{PATIENCE, SecuredNode, stream};
+
+const BUDGET: &str = "ksql.query.row.memory.bytes";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_or_request_that_expands_is_refused() {
+    let Some(node) = SecuredNode::start("").await else { return };
+    // 100 MB: above the budget, but harmless if the budget should fail.
+    let wide =
+        |length: &str| format!("LEN(REPLACE(LPAD('x', {length}, 'x'), 'x', LPAD('y', {length}, 'y')))");
+    let response = node.sql("guest", &format!("SELECT {};", wide("10000"))).await.1;
+    assert!(response.contains(BUDGET) && !response.contains("\"row\""), "{response}");
+
+    let select = format!("SELECT k, {} AS n FROM s", wide("CAST(v AS INT)"));
+    node.execute(
+        "bob",
+        &format!("{} CREATE STREAM o WITH (kafka_topic='bob.o') AS {select};", stream("s", "bob.s")),
+    )
+    .await;
+    node.execute("bob", "INSERT INTO s VALUES ('k', '10000'); INSERT INTO s VALUES ('k', '3');").await;
+    node.expect_rows("SELECT n FROM o;", &[json!([9])]).await;
+    let query = node.explain_until("CSAS_O_1", |query| query["state"] == "RUNNING").await;
+    assert!(query["recordsSetAside"] == 1 && query["queryErrors"].to_string().contains(BUDGET), "{query}");
+    assert_eq!(node.rows(&format!("{select} EMIT CHANGES LIMIT 1;")).await, [json!(["k", 9])]);
+
+    let ones = format!("[{}1]", "1,".repeat(900_000));
+    let body = format!(r#"{{"ksql": "SHOW STREAMS;", "sql": "SELECT 1;", "other": {ones}}}"#);
+    for path in ["/ksql", "/query", "/query-stream", "/close-query", "/inserts-stream"] {
+        assert_eq!(node.post("guest", path, body.clone()).await.0, 413, "{path}");
+    }
+    let rows = format!("{{\"target\": \"s\"}}\n{{\"V\": {ones}}}\n{{\"V\": \"1\"}}\n");
+    let response = node.post("bob", "/inserts-stream", rows).await.1;
+    assert!(response.contains(BUDGET) && response.contains(r#"{"status":"ok","seq":1}"#), "{response:.300}");
+    let variables = format!("DEFINE a = '{}'; {}", "x".repeat(1000), "SHOW VARIABLES; ".repeat(10));
+    node.execute("guest", &variables).await;
+    let variables = format!("DEFINE a = '{}'; {}", "x".repeat(1 << 20), "SHOW VARIABLES; ".repeat(20));
+    let response = node.sql("guest", &variables).await;
+    assert!(response.0 == 400 && response.1.contains("another request"), "{}", response.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_operator_limits_threads_and_queries_for_each_user() {
+    let limits = "ksql.user.max.persistent.queries=2\nksql.user.max.concurrent.queries=2\n\
+                  ksql.session.max.num.standby.replicas=0";
+    let Some(node) = SecuredNode::start(limits).await else { return };
+    node.execute("bob", &(stream("s", "bob.s") + &stream("u", "bob.u") + "INSERT INTO s VALUES ('k', 'v');"))
+        .await;
+    let copy = "INSERT INTO u SELECT * FROM s;";
+    for (name, value) in [
+        ("num.stream.threads", "300"),
+        ("ksql.streams.num.standby.replicas", "1"),
+        ("producer.buffer.memory", "9999999999"),
+    ] {
+        node.expect_refusal("bob", &format!("SET '{name}'='{value}';"), 400, "can be at most").await;
+        for (path, sql) in [("/ksql", copy), ("/query", "SELECT COUNT(*) FROM s EMIT CHANGES LIMIT 1;")] {
+            let body = json!({"ksql": sql, "streamsProperties": {name: value}});
+            assert_eq!(node.post("bob", path, body.to_string()).await.0, 400, "{body}");
+        }
+    }
+    for name in
+        [BUDGET, "ksql.streams.ksql.session.max.num.stream.threads", "ksql.user.max.persistent.queries"]
+    {
+        node.expect_refusal("bob", &format!("SET '{name}'='99999999';"), 400, "when the server starts").await;
+    }
+
+    node.execute("bob", &copy.repeat(2)).await;
+    node.expect_refusal("bob", copy, 400, "ksql.user.max.persistent.queries").await;
+    node.execute("admin", &copy.repeat(3)).await;
+    node.execute("bob", &format!("TERMINATE INSERTQUERY_1; {copy}")).await;
+
+    let open = async |sql: &str| node.request("bob", "/query", json!({"ksql": sql}).to_string()).await;
+    let (push, _print) = (open("SELECT * FROM s EMIT CHANGES;").await, open("PRINT 'bob.s';").await);
+    let scan = "SELECT COUNT(*) FROM s;";
+    let refuse = |sql| node.expect_refusal("bob", sql, 400, "ksql.user.max.concurrent.queries");
+    tokio::join!(
+        refuse(scan),
+        refuse("SELECT COUNT(*) FROM s EMIT CHANGES LIMIT 1;"),
+        refuse("PRINT 'bob.s' LIMIT 0;")
+    );
+    assert_eq!(node.sql("guest", "SELECT 1;").await.0, 200);
+    drop(push);
+    eventually_async(
+        "the slot is free",
+        PATIENCE,
+        async || node.sql("bob", scan).await,
+        |response| response.0 == 200,
+    )
+    .await;
+}
