@@ -5,9 +5,12 @@
 
 mod config_and_mode;
 mod delete;
+mod guid;
+mod ids;
 mod json_types;
 mod references;
 mod register;
+mod resolved_avro;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -15,9 +18,8 @@ use std::sync::{Arc, OnceLock};
 use crate::compatibility::Level;
 use crate::error::{Error, Result, no_schema, no_subject, no_version};
 use crate::subject_context::split;
-use crate::topic_records::{
-    Change, ConfigValue, Contract, DeleteValue, Key, LAST_ID, Mode, ModeValue, SchemaValue,
-};
+use crate::topic_records::{Change, ConfigValue, Contract, DeleteValue, Key, Mode, ModeValue, SchemaValue};
+pub(crate) use guid::guid;
 pub(crate) use register::Request;
 use schema::{Definition, Schema};
 
@@ -49,6 +51,7 @@ impl Registered {
 pub(crate) struct Stored {
     pub(crate) definition: Arc<Definition>,
     pub(crate) contract: Contract,
+    pub(crate) guid: String,
     /// Its normal form, computed on first use.
     normal: OnceLock<Option<String>>,
 }
@@ -62,7 +65,7 @@ pub struct Registry {
     schemas: BTreeMap<(i32, String), Stored>,
     configs: BTreeMap<Option<String>, ConfigValue>,
     modes: BTreeMap<Option<String>, Mode>,
-    last_id: i32,
+    ids: ids::Ids,
 }
 
 /// `latest`, `-1` or a number.
@@ -109,10 +112,11 @@ impl Registry {
                 let stored = Stored {
                     definition: definition.clone(),
                     contract: contract.clone(),
+                    guid: guid(&definition, &contract),
                     normal: OnceLock::new(),
                 };
                 self.schemas.insert((id, split(&subject).0.to_owned()), stored);
-                self.last_id = self.last_id.max(id);
+                self.ids.highest = self.ids.highest.max(id);
                 let registered =
                     Registered { subject: subject.clone(), version, id, definition, deleted, contract };
                 self.subjects.entry(subject).or_default().insert(version, registered);
@@ -138,9 +142,7 @@ impl Registry {
                 }
                 self.subjects.retain(|_, versions| !versions.is_empty());
             }
-            (Key::Noop { subject: Some(subject), .. }, Some(value)) if subject == LAST_ID => {
-                self.last_id = self.last_id.max(serde_json::from_str(value)?)
-            }
+            (Key::Noop { subject: Some(subject), .. }, Some(value)) => self.ids.apply(&subject, value)?,
             (Key::DeleteSubject { .. } | Key::Noop { .. } | Key::Context {}, _) => {}
         }
         Ok(())
@@ -185,7 +187,7 @@ impl Registry {
 
     /// The highest schema id so far.
     pub fn last_id(&self) -> i32 {
-        self.last_id
+        self.ids.highest
     }
 
     /// The newest version of a subject.
@@ -210,6 +212,12 @@ impl Registry {
         found.map(|((_, context), stored)| (context.as_str(), stored)).ok_or_else(no_schema)
     }
 
+    /// The id, context and schema of each schema with this GUID.
+    pub(crate) fn with_guid(&self, guid: &str) -> impl Iterator<Item = (i32, &str, &Stored)> {
+        let found = self.schemas.iter().filter(move |(_, stored)| stored.guid.eq_ignore_ascii_case(guid));
+        found.map(|((id, context), stored)| (*id, context.as_str(), stored))
+    }
+
     /// Parses a definition with its references.
     ///
     /// # Errors
@@ -220,7 +228,7 @@ impl Registry {
 
     pub(crate) fn parse_in(&self, context: &str, definition: &Definition) -> Result<Schema> {
         let mut named = Vec::new();
-        self.named(context, definition, 0, &mut named)?;
+        self.named(context, definition, 0, &mut named, &|_| Ok(()))?;
         Schema::parse(definition.kind, &definition.schema, &named)
     }
 

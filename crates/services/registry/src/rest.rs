@@ -1,6 +1,7 @@
 //! The routes of Confluent's REST API. Responses follow its public documentation.
 
 mod config_and_mode;
+mod metadata;
 mod permissions;
 mod request;
 mod responses;
@@ -8,10 +9,13 @@ mod schemas_by_id;
 mod subjects;
 
 use axum::Router;
-use axum::routing::{get, post};
-use service::http::{Caller, Denied, Operation};
+use axum::routing::{get, post, put};
+use service::http::{Caller, Denied, Operation, budget_json_body};
 
 use crate::schemas_topic::SchemaRegistry;
+
+/// Twice the largest schema, whose text may have indentation.
+const REQUEST_MAX: usize = 2 << 20;
 
 /// All routes.
 pub fn router(registry: SchemaRegistry) -> Router {
@@ -21,9 +25,13 @@ pub fn router(registry: SchemaRegistry) -> Router {
     let routes = Router::new()
         .route("/", get(responses::nothing))
         .route("/metrics", get(metrics))
+        .route("/v1/metadata/id", get(metadata::id))
+        .route("/v1/metadata/version", get(metadata::version))
         .route("/contexts", get(schemas_by_id::contexts))
         .route("/schemas", get(schemas_by_id::schemas))
         .route("/schemas/types", get(schemas_by_id::types))
+        .route("/schemas/next-id", put(config_and_mode::put_next_id))
+        .route("/schemas/guids/{guid}", get(schemas_by_id::by_guid))
         .route("/schemas/ids/{id}", get(schemas_by_id::by_id))
         .route("/schemas/ids/{id}/schema", get(schemas_by_id::text_by_id))
         .route("/schemas/ids/{id}/subjects", get(schemas_by_id::subjects_of))
@@ -46,6 +54,7 @@ pub fn router(registry: SchemaRegistry) -> Router {
         .route("/mode/{subject}", mode)
         .fallback(responses::no_such_route)
         .method_not_allowed_fallback(responses::no_such_method)
+        .layer(axum::middleware::from_fn_with_state(REQUEST_MAX, budget_json_body))
         .with_state(registry);
     // The outer router lets the path be rewritten before it is matched.
     Router::new().fallback_service(routes).layer(axum::middleware::map_request(request::rewrite))

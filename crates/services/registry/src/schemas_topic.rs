@@ -10,6 +10,12 @@ use crate::registry::Registry;
 use crate::topic_records::{Change, Key};
 use crate::{Entry, Journal, JournalOptions, Shared};
 
+/// A producer's limit of 1 MiB, less the overhead of a batch.
+const RECORD_MAX: usize = (1 << 20) - 128;
+const SCHEMA_TOO_LARGE: u32 = 42209;
+/// Kafka's error code.
+const MESSAGE_TOO_LARGE: i16 = 10;
+
 /// The configuration of the registry's storage.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -39,8 +45,16 @@ impl SchemaRegistry {
     /// Replays the topic, and follows it on the current Tokio runtime.
     ///
     /// # Errors
-    /// The cluster is unreachable.
+    /// The cluster is unreachable, or the topic of an earlier registry has been deleted.
     pub async fn open(options: impl Into<Secured<Options>>) -> Result<Self> {
+        let options: Secured<Options> = options.into();
+        let topic = &options.topic;
+        if Journal::was_deleted(&options.security.attach(options.client.clone()), topic).await? {
+            return Err(Error::backend(format!(
+                "the topic {topic} was deleted. Without it, new schemas would get the ids that existing records refer to. \
+                 Restore it, or start without schemas: ottla topic create {topic} --partitions 1 --config cleanup.policy=compact"
+            )));
+        }
         let state = Shared::<Registry>::default();
         let told = state.clone();
         let replay = move |offset: i64, key: &Bytes, value: Option<&Bytes>| {
@@ -53,7 +67,7 @@ impl SchemaRegistry {
             }
         };
         let mark = (r#"{"keytype":"NOOP","magic":0}"#.into(), "{}".into());
-        let options = options.into().map(|Options { client, topic, replication_factor }| JournalOptions {
+        let options = options.map(|Options { client, topic, replication_factor }| JournalOptions {
             client,
             topic,
             replication_factor,
@@ -92,10 +106,15 @@ impl SchemaRegistry {
     /// Writes the changes that `decide` returns, and returns its result.
     pub(crate) async fn write<T>(&self, decide: impl Fn(&Registry) -> Result<(T, Vec<Change>)>) -> Result<T> {
         let decide = || {
-            let (answer, changes) = self.read(&decide)?;
-            Ok::<_, Error>((answer, changes.into_iter().map(entry).collect()))
+            let (answer, changes) = self.read(&decide).map_err(WriteError)?;
+            Ok((answer, changes.into_iter().map(entry).collect::<Result<_>>().map_err(WriteError)?))
         };
-        self.journal.write(decide).await
+        self.journal.write(decide).await.map_err(|WriteError(error)| error)
+    }
+
+    /// The id of the Kafka cluster.
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        self.journal.cluster_id()
     }
 
     /// Registers a schema and returns its id.
@@ -122,6 +141,29 @@ impl SchemaRegistry {
     }
 }
 
-fn entry(Change { key, value }: Change) -> Entry {
-    (serde_json::to_vec(&key).expect("keys are JSON").into(), value.map(Bytes::from))
+fn entry(Change { key, value }: Change) -> Result<Entry> {
+    let key = serde_json::to_vec(&key).expect("keys are JSON");
+    let size = key.len() + value.as_ref().map_or(0, String::len);
+    if size > RECORD_MAX {
+        let message = format!(
+            "The schema or config is too large: its record has {size} bytes, and the limit is {RECORD_MAX}."
+        );
+        return Err(Error::new(SCHEMA_TOO_LARGE, message));
+    }
+    Ok((key.into(), value.map(Bytes::from)))
+}
+
+/// Tells a record that the topic refuses from a failure of the cluster, which is worth a retry.
+struct WriteError(Error);
+
+impl From<client::Error> for WriteError {
+    fn from(error: client::Error) -> Self {
+        Self(match error.code() {
+            Some(code) if code.0 == MESSAGE_TOO_LARGE => Error::new(
+                SCHEMA_TOO_LARGE,
+                "The schema or config is larger than max.message.bytes of the topic of schemas.",
+            ),
+            _ => error.into(),
+        })
+    }
 }

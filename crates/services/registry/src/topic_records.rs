@@ -46,6 +46,10 @@ pub(crate) struct SchemaValue {
 
 /// Keeps ids from being reused once permanently deleted schemas are compacted away. Other registries skip `NOOP` records.
 pub(crate) const LAST_ID: &str = "__ottla_last_id";
+/// The `NOOP` record with the id at which allocation continues after the highest possible one was used.
+pub(crate) const NEXT_ID: &str = "__ottla_next_id";
+/// Followed by an id, the `NOOP` record that keeps the id of a permanently deleted version.
+pub(crate) const RETIRED_ID: &str = "__ottla_retired_id_";
 
 /// The config of a subject, a context or the registry: `compatibilityLevel`, `normalize`, `alias` and so on.
 pub(crate) type ConfigValue = Map<String, Json>;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use client::Producer;
@@ -17,7 +17,9 @@ use crate::consumer_instances::{IDLE_MAX, Instances};
 use crate::error::{Error, Result};
 
 /// A password is checked with Kafka again after this time, so a changed or deleted one stops working.
-const LOGIN_VALIDITY: Duration = Duration::from_secs(60);
+const LOGIN_VALIDITY: Duration = Duration::from_secs(5);
+/// A user is forgotten this long after the last check, by when its consumer instances have been closed.
+const KNOWN_MAX: Duration = IDLE_MAX.saturating_add(Duration::from_secs(120));
 
 pub(crate) struct User {
     pub(crate) session: Session,
@@ -57,7 +59,7 @@ impl Users {
                     .map(|(user, _)| user.clone())
                     .chain(users.everyone.clone())
                     .collect();
-                users.known().retain(|_, (_, checked)| checked.elapsed() < IDLE_MAX + 2 * LOGIN_VALIDITY);
+                users.known().retain(|_, (_, checked)| checked.elapsed() < KNOWN_MAX);
                 drop(users);
                 for user in all {
                     user.instances.close_idle().await;
@@ -70,6 +72,17 @@ impl Users {
 
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Completes when the credentials of a running request are refused. While they cannot be checked, the request continues.
+    pub(crate) async fn revoked(&self, headers: &HeaderMap) -> Error {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            match self.authenticate(headers).await {
+                Err(error) if error.status() == StatusCode::UNAUTHORIZED => return error,
+                _ => {}
+            }
+        }
     }
 
     pub(crate) async fn authenticate(&self, headers: &HeaderMap) -> Result<Arc<User>> {

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use axum::extract::{FromRequestParts, Path, RawQuery};
+use axum::extract::{FromRequestParts, Path, RawQuery, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
@@ -23,7 +23,7 @@ use crate::error::{
     Error, ILLEGAL_STATE, INSTANCE_EXISTS, INSTANCE_NOT_FOUND, INVALID_CONSUMER_CONFIG, KAFKA_ERROR, Result,
     WRONG_FORMAT,
 };
-use crate::{BaseUrl, Caller, no_content, parse, reply};
+use crate::{BaseUrl, Caller, Parameters, no_content, parse, reply};
 
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(300);
 const INSTANCES_MAX: usize = 1000;
@@ -159,7 +159,7 @@ pub(crate) async fn create(
     Caller(user): Caller,
     BaseUrl(base): BaseUrl,
     Path(group): Path<String>,
-    body: Bytes,
+    Parameters(body): Parameters,
 ) -> Result<Response> {
     let invalid = |message: String| {
         Error::new(INVALID_CONSUMER_CONFIG, format!("Invalid consumer configuration: {message}"))
@@ -225,7 +225,7 @@ pub(crate) async fn delete(mut locked: Locked) -> Result<Response> {
     no_content()
 }
 
-pub(crate) async fn subscribe(mut locked: Locked, body: Bytes) -> Result<Response> {
+pub(crate) async fn subscribe(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
     let (Subscription { topics, topic_pattern }, instance) = (parse(&body)?, locked.instance());
     instance.commit_automatically().await?;
     match (&topics, topic_pattern) {
@@ -255,7 +255,7 @@ pub(crate) async fn unsubscribe(mut locked: Locked) -> Result<Response> {
     no_content()
 }
 
-pub(crate) async fn assign(mut locked: Locked, body: Bytes) -> Result<Response> {
+pub(crate) async fn assign(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
     let (partitions, instance) = (partitions(&body)?, locked.instance());
     instance.commit_automatically().await?;
     instance.consumer.assign(partitions).map_err(illegal_state)?;
@@ -273,7 +273,7 @@ pub(crate) async fn assignments(mut locked: Locked) -> Response {
 }
 
 /// The offsets in a request are those of the last records that were processed, so one more is committed.
-pub(crate) async fn commit(mut locked: Locked, body: Bytes) -> Result<Response> {
+pub(crate) async fn commit(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
     let consumer = &locked.instance().consumer;
     let next = |position: &Position| {
         let mut next = OffsetAndMetadata::new(Offset(position.offset()?.saturating_add(1)));
@@ -289,7 +289,7 @@ pub(crate) async fn commit(mut locked: Locked, body: Bytes) -> Result<Response> 
     Ok(reply("[]"))
 }
 
-pub(crate) async fn committed(mut locked: Locked, body: Bytes) -> Result<Response> {
+pub(crate) async fn committed(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
     let partitions = partitions(&body)?;
     let committed = locked.instance().consumer.committed(&partitions).await?;
     let offsets = partitions.iter().filter_map(|one| {
@@ -299,7 +299,7 @@ pub(crate) async fn committed(mut locked: Locked, body: Bytes) -> Result<Respons
     Ok(reply(json!({"offsets": offsets.collect::<Json>()})))
 }
 
-pub(crate) async fn seek(mut locked: Locked, body: Bytes) -> Result<Response> {
+pub(crate) async fn seek(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
     for position in parse::<Offsets>(&body)?.offsets.unwrap_or_default() {
         locked
             .instance()
@@ -310,21 +310,30 @@ pub(crate) async fn seek(mut locked: Locked, body: Bytes) -> Result<Response> {
     no_content()
 }
 
-pub(crate) async fn seek_to_beginning(mut locked: Locked, body: Bytes) -> Result<Response> {
+pub(crate) async fn seek_to_beginning(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
     locked.instance().consumer.seek_to_beginning(&partitions(&body)?).map_err(illegal_state)?;
     no_content()
 }
 
-pub(crate) async fn seek_to_end(mut locked: Locked, body: Bytes) -> Result<Response> {
+pub(crate) async fn seek_to_end(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
     locked.instance().consumer.seek_to_end(&partitions(&body)?).map_err(illegal_state)?;
     no_content()
 }
 
 pub(crate) async fn records(
-    mut locked: Locked,
+    State(users): State<Arc<Users>>,
+    locked: Locked,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response> {
+    // A poll can wait for minutes.
+    tokio::select! {
+        response = poll(locked, query, &headers) => response,
+        error = users.revoked(&headers) => Err(error),
+    }
+}
+
+async fn poll(mut locked: Locked, query: Option<String>, headers: &HeaderMap) -> Result<Response> {
     let parameter = |name: &str| {
         let value = query
             .iter()

@@ -20,6 +20,9 @@ pub(crate) enum Format {
     Registered(Kind),
 }
 
+/// No registry stores a larger schema.
+const SCHEMA_MAX: usize = 2 << 20;
+
 const NAMES: [(&str, Format); 6] = [
     ("binary", Format::Binary),
     ("json", Format::Json),
@@ -55,9 +58,12 @@ impl Format {
                 .map_err(|_| Error::new(422, format!("Data in the format {} must be a string.", self.name())))
         };
         match (self, schema) {
-            (_, Some(schema)) => formats::text::encode(schema, data.get()).map_err(|error| {
-                Error::new(CONVERSION_FAILED, format!("Conversion of JSON failed: {error}"))
-            }),
+            (_, Some(schema)) => {
+                service::http::check_json_values(data.get().as_bytes())?;
+                formats::text::encode(schema, data.get()).map_err(|error| {
+                    Error::new(CONVERSION_FAILED, format!("Conversion of JSON failed: {error}"))
+                })
+            }
             (Self::Binary, _) => Ok(BASE64
                 .decode(string()?)
                 .map_err(|error| Error::new(422, format!("Invalid base64: {error}")))?
@@ -101,6 +107,12 @@ pub(crate) fn resolve(
 ) -> Result<Arc<RegisteredSchema>> {
     let choice = match (id, text) {
         (Some(id), _) => SchemaChoice::Id(id),
+        (None, Some(text)) if text.len() > SCHEMA_MAX => {
+            return Err(Error::new(
+                INVALID_SCHEMA,
+                format!("The schema is larger than {} MiB.", SCHEMA_MAX >> 20),
+            ));
+        }
         (None, Some(text)) => SchemaChoice::Register(
             serde_json::from_value::<Definition>(
                 json!({"schemaType": kind.unwrap_or(Kind::Avro), "schema": text}),

@@ -4,6 +4,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use operations::ErrorKind;
 use serde_json::{Value as Json, json};
+use service::http::BodyError;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -21,7 +22,7 @@ pub(crate) const INVALID_SCHEMA: u32 = 42205;
 pub(crate) const KAFKA_ERROR: u32 = 50002;
 pub(crate) const KAFKA_RETRIABLE_ERROR: u32 = 50003;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Error {
     pub(crate) code: u32,
     pub(crate) message: String,
@@ -58,6 +59,18 @@ impl From<operations::Error> for Error {
 impl From<client::Error> for Error {
     fn from(error: client::Error) -> Self {
         operations::Error::from(error).into()
+    }
+}
+
+impl From<serde_json::Error> for Error {
+    fn from(error: serde_json::Error) -> Self {
+        Self::new(if error.is_data() { 422 } else { 400 }, error)
+    }
+}
+
+impl From<BodyError> for Error {
+    fn from(error: BodyError) -> Self {
+        Self::new(error.status().as_u16().into(), error)
     }
 }
 

@@ -9,24 +9,29 @@ mod error;
 mod metadata;
 mod produce_v2;
 mod produce_v3;
+mod record_list;
 
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, FromRequestParts};
+use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use base::config::Properties;
 use operations::Target;
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
+use service::http::{RequestBody, ignore_trailing_slash};
 
 use crate::authentication::{User, Users};
 use crate::error::{Error, Result};
 
 const V2_JSON: &str = "application/vnd.kafka.v2+json";
+/// The limit of a request with records.
 const REQUEST_MAX: usize = 64 << 20;
+/// The limit of any other request.
+const PARAMETERS_MAX: usize = 16 << 20;
 
 /// The configuration of a proxy.
 #[derive(Clone)]
@@ -62,7 +67,7 @@ pub fn router(options: Options) -> Router {
         .route("/positions", post(consumer_instances::seek))
         .route("/positions/beginning", post(consumer_instances::seek_to_beginning))
         .route("/positions/end", post(consumer_instances::seek_to_end));
-    Router::new()
+    let routes = Router::new()
         .route("/", get(async |_: Caller| reply("{}")))
         .route("/brokers", get(metadata::brokers))
         .route("/topics", get(metadata::topics))
@@ -80,8 +85,8 @@ pub fn router(options: Options) -> Router {
         .route("/v3/clusters/{cluster}/topics/{topic}/records", post(produce_v3::records))
         .route("/v3/clusters/{cluster}/topics/{topic}/records:batch", post(produce_v3::batch))
         .fallback(async || Error::new(404, "HTTP 404 Not Found"))
-        .layer(DefaultBodyLimit::max(REQUEST_MAX))
-        .with_state(Users::start(options))
+        .with_state(Users::start(options));
+    ignore_trailing_slash(routes)
 }
 
 /// The authenticated user of a request.
@@ -92,6 +97,17 @@ impl FromRequestParts<Arc<Users>> for Caller {
 
     async fn from_request_parts(parts: &mut Parts, users: &Arc<Users>) -> Result<Self> {
         users.authenticate(&parts.headers).await.map(Self)
+    }
+}
+
+/// The body of a request without records.
+struct Parameters(RequestBody);
+
+impl FromRequest<Arc<Users>> for Parameters {
+    type Rejection = Error;
+
+    async fn from_request(request: Request, _: &Arc<Users>) -> Result<Self> {
+        Ok(Self(RequestBody::read_json(request.into_body(), PARAMETERS_MAX).await?))
     }
 }
 
@@ -121,8 +137,7 @@ fn no_content() -> Result<Response> {
 }
 
 /// Parses a body. An empty one is an empty object.
-fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T> {
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii();
-    serde_json::from_slice(if body.is_empty() { b"{}" } else { body })
-        .map_err(|error| Error::new(if error.is_data() { 422 } else { 400 }, error.to_string()))
+    serde_json::from_slice(if body.is_empty() { b"{}" } else { body }).map_err(Into::into)
 }

@@ -1,60 +1,66 @@
 //! Produce requests of version 2. A request that cannot be converted as a whole writes nothing.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use axum::body::Body;
 use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use client::{Delivery, Record};
 use operations::{ErrorKind, snapshot};
 use serde::Deserialize;
+use serde_json::json;
 use serde_json::value::RawValue;
-use serde_json::{Value as Json, json};
+use service::http::{RequestBody, Reservation};
 
 use crate::authentication::User;
 use crate::embedded_formats::{Format, resolve};
 use crate::error::{Error, KEY_SCHEMA_MISSING, Result, VALUE_SCHEMA_MISSING};
 use crate::metadata::no_partition;
-use crate::{Caller, parse, reply};
+use crate::record_list::{self, RecordList};
+use crate::{Caller, REQUEST_MAX, V2_JSON, parse};
 
 /// How long a topic that the broker creates automatically may take to appear.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+const RECORDS_MAX: usize = 5_000_000;
+/// The memory of a record and its outcome, apart from its key and value.
+const RECORD_BYTES: usize = 28;
+/// The most records whose acknowledgement is not awaited.
+const IN_FLIGHT_MAX: usize = 20_000;
+/// A response with more offsets than this is streamed in parts of this size.
+const OFFSETS_PER_CHUNK: usize = 1000;
+/// Further different errors of a request are reported as the last of these.
+const ERRORS_MAX: usize = 1000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Request {
-    records: Vec<Entry>,
+struct Request<'a> {
+    #[serde(borrow)]
+    records: &'a RawValue,
     key_schema: Option<String>,
     key_schema_id: Option<i32>,
     value_schema: Option<String>,
     value_schema_id: Option<i32>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Entry {
-    key: Option<Box<RawValue>>,
-    value: Option<Box<RawValue>>,
-    partition: Option<i32>,
-}
-
 pub(crate) async fn to_topic(
     Caller(user): Caller,
     Path(topic): Path<String>,
     headers: HeaderMap,
-    body: Bytes,
+    body: Body,
 ) -> Result<Response> {
-    produce(&user, &topic, None, &headers, &body).await
+    produce(&user, &topic, None, &headers, body).await
 }
 
 pub(crate) async fn to_partition(
     Caller(user): Caller,
     Path((topic, partition)): Path<(String, i32)>,
     headers: HeaderMap,
-    body: Bytes,
+    body: Body,
 ) -> Result<Response> {
-    produce(&user, &topic, Some(partition), &headers, &body).await
+    produce(&user, &topic, Some(partition), &headers, body).await
 }
 
 async fn produce(
@@ -62,24 +68,27 @@ async fn produce(
     topic: &str,
     partition: Option<i32>,
     headers: &HeaderMap,
-    body: &[u8],
+    body: Body,
 ) -> Result<Response> {
+    let body = RequestBody::read(body, REQUEST_MAX).await?;
     let media_type =
         headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let format = Format::of_media_type(media_type).or(media_type.starts_with(crate::V2_JSON).then_some(Format::Binary)).ok_or_else(|| {
+    let format = Format::of_media_type(media_type).or(media_type.starts_with(V2_JSON).then_some(Format::Binary)).ok_or_else(|| {
         Error::new(415, "Set Content-Type to application/vnd.kafka.FORMAT.v2+json, where FORMAT is json, binary, avro, protobuf or jsonschema.")
     })?;
-    let request: Request = parse(body)?;
-    if request.records.is_empty() {
+    let request: Request<'_> = parse(&body)?;
+    let (mut count, mut has_keys, mut has_values) = (0, false, false);
+    let mut highest = partition.map(|index| index as u32);
+    record_list::for_each(request.records, |entry| {
+        count += 1;
+        (has_keys, has_values) = (has_keys || entry.key.is_some(), has_values || entry.value.is_some());
+        highest = highest.max(entry.partition.map(|index| index as u32));
+        let too_many = || Error::new(413, format!("The request has more than {RECORDS_MAX} records."));
+        (count <= RECORDS_MAX).then_some(()).ok_or_else(too_many)
+    })?;
+    if count == 0 {
         return Err(Error::new(422, "records must not be empty"));
     }
-    let highest = request
-        .records
-        .iter()
-        .filter_map(|entry| entry.partition)
-        .chain(partition)
-        .map(|index| index as u32)
-        .max();
     check_topic(user, topic, highest).await?;
     let schema =
         |part: &str, is_used: bool, id: Option<i32>, text: &Option<String>, missing: u32| match format {
@@ -92,56 +101,114 @@ async fn produce(
             )),
             _ => Ok(None),
         };
-    let key_schema = schema(
-        "key",
-        request.records.iter().any(|entry| entry.key.is_some()),
-        request.key_schema_id,
-        &request.key_schema,
-        KEY_SCHEMA_MISSING,
-    )?;
-    let value_schema = schema(
-        "value",
-        request.records.iter().any(|entry| entry.value.is_some()),
-        request.value_schema_id,
-        &request.value_schema,
-        VALUE_SCHEMA_MISSING,
-    )?;
-    let convert = |entry: &Entry| {
-        let key = entry.key.as_ref().map(|key| format.encode(key_schema.as_deref(), key)).transpose()?;
-        let value =
-            entry.value.as_ref().map(|value| format.encode(value_schema.as_deref(), value)).transpose()?;
-        Ok(Record {
-            key,
-            value,
-            partition: partition.or(entry.partition).map(Into::into),
-            ..Record::new(topic)
-        })
-    };
-    let mut deliveries = Vec::new();
-    for record in request.records.iter().map(convert).collect::<Result<Vec<_>>>()? {
-        deliveries.push(send(user, record).await);
-    }
-    let (mut offsets, mut status) = (Vec::<Json>::new(), StatusCode::OK);
-    for delivery in deliveries {
-        offsets.push(match async { Ok::<_, Error>(delivery?.await?) }.await {
-            Ok(at) => json!({"partition": at.partition.partition.0, "offset": at.offset.0, "error_code": null, "error": null}),
-            Err(error) => {
-                status = if error.status().is_client_error() { error.status() } else { status };
-                json!({"partition": null, "offset": null, "error_code": error.code, "error": error.message})
+    let key_schema = schema("key", has_keys, request.key_schema_id, &request.key_schema, KEY_SCHEMA_MISSING)?;
+    let value_schema =
+        schema("value", has_values, request.value_schema_id, &request.value_schema, VALUE_SCHEMA_MISSING)?;
+    // The producer has a copy of the records in flight.
+    let mut reservation = Reservation::for_decoding(2 * body.len() + count * RECORD_BYTES).await?;
+    let mut records = RecordList::new(count, 2 * REQUEST_MAX);
+    record_list::for_each(request.records, |entry| {
+        let key = entry.key.map(|key| format.encode(key_schema.as_deref(), key)).transpose()?;
+        let value = entry.value.map(|value| format.encode(value_schema.as_deref(), value)).transpose()?;
+        records.push([key, value], partition.or(entry.partition))
+    })?;
+    drop(request);
+    drop(body);
+    let outcomes = Outcomes::of(user, records.into_records(topic)).await;
+    reservation.shrink_to(count * size_of::<Outcome>());
+    let [key_id, value_id] = [key_schema, value_schema].map(|schema| json!(schema.map(|schema| schema.id)));
+    Ok(outcomes.respond(format!(r#"],"key_schema_id":{key_id},"value_schema_id":{value_id}}}"#), reservation))
+}
+
+enum Outcome {
+    Written {
+        partition: i32,
+        offset: i64,
+    },
+    /// With the index of its error.
+    Failed(usize),
+}
+
+/// What became of each record of a request.
+struct Outcomes {
+    each: Vec<Outcome>,
+    errors: Vec<Error>,
+    status: StatusCode,
+}
+
+impl Outcomes {
+    async fn of(user: &User, records: impl ExactSizeIterator<Item = Record>) -> Self {
+        let mut outcomes =
+            Self { each: Vec::with_capacity(records.len()), errors: Vec::new(), status: StatusCode::OK };
+        let mut in_flight = VecDeque::new();
+        for record in records {
+            if in_flight.len() == IN_FLIGHT_MAX {
+                outcomes.add(in_flight.pop_front().expect("it is not empty")).await;
             }
-        });
+            in_flight.push_back(send(user, record).await);
+        }
+        for sent in in_flight {
+            outcomes.add(sent).await;
+        }
+        outcomes
     }
-    let [key_id, value_id] = [key_schema, value_schema].map(|schema| schema.map(|schema| schema.id));
-    Ok((status, reply(json!({"offsets": offsets, "key_schema_id": key_id, "value_schema_id": value_id})))
-        .into_response())
+
+    async fn add(&mut self, sent: Result<Delivery>) {
+        let outcome = match async { Ok::<_, Error>(sent?.await?) }.await {
+            Ok(at) => Outcome::Written { partition: at.partition.partition.0, offset: at.offset.0 },
+            Err(error) => {
+                self.status = if error.status().is_client_error() { error.status() } else { self.status };
+                Outcome::Failed(self.errors.iter().rposition(|known| *known == error).unwrap_or_else(|| {
+                    self.errors.extend((self.errors.len() < ERRORS_MAX).then_some(error));
+                    self.errors.len() - 1
+                }))
+            }
+        };
+        self.each.push(outcome);
+    }
+
+    /// The entries of `offsets` from this index on, as far as one chunk goes.
+    fn chunk(&self, first: usize) -> String {
+        let entry = |outcome: &Outcome| match outcome {
+            Outcome::Written { partition, offset } => {
+                format!(r#"{{"partition":{partition},"offset":{offset},"error_code":null,"error":null}}"#)
+            }
+            Outcome::Failed(index) => {
+                let Error { code, message } = &self.errors[*index];
+                json!({"partition": null, "offset": null, "error_code": code, "error": message}).to_string()
+            }
+        };
+        let entries: Vec<_> = self.each[first..].iter().take(OFFSETS_PER_CHUNK).map(entry).collect();
+        format!("{}{}", if first == 0 { r#"{"offsets":["# } else { "," }, entries.join(","))
+    }
+
+    /// `end` closes the list of offsets and the response.
+    fn respond(self, end: String, reservation: Reservation) -> Response {
+        let (status, headers) = (self.status, [(header::CONTENT_TYPE, V2_JSON)]);
+        if self.each.len() <= OFFSETS_PER_CHUNK {
+            return (status, headers, self.chunk(0) + &end).into_response();
+        }
+        let body = service::streamed::body(async move |out| {
+            for first in (0..self.each.len()).step_by(OFFSETS_PER_CHUNK) {
+                // A client that stops reading must not keep the reservation.
+                if tokio::time::timeout(READ_TIMEOUT, out.write(self.chunk(first))).await.is_err() {
+                    drop((self, reservation));
+                    return out.fail("the client does not read the response".to_owned()).await;
+                }
+            }
+            out.write(end).await;
+        });
+        (status, headers, body).into_response()
+    }
 }
 
 pub(crate) async fn send(user: &User, record: Record) -> Result<Delivery> {
     Ok(user.producer().await?.send(record).await?)
 }
 
-/// Checks that a topic has this partition. As for any producer, the broker may create the topic.
+/// Checks that a topic may be written and has this partition. As for any producer, the broker may create the topic.
 pub(crate) async fn check_topic(user: &User, topic: &str, partition: Option<u32>) -> Result<()> {
+    service::topic_log::check_not_internal(topic).map_err(|error| Error::new(40301, error))?;
     let cluster = user.producer().await?.cluster();
     let has_partition = |count: usize| partition.is_none_or(|index| (index as usize) < count);
     if cluster

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::Path;
-use axum::http::{StatusCode, header};
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -12,15 +12,21 @@ use bytes::Bytes;
 use client::{Delivery, Record, RecordHeader};
 use http_body_util::BodyExt;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
+use service::http::{RequestBody, Reservation};
+use service::streamed::BodyWriter;
 
-use crate::authentication::User;
+use crate::authentication::{User, Users};
 use crate::embedded_formats::{Format, resolve};
 use crate::error::{Error, Result};
 use crate::produce_v2::{check_topic, send};
 use crate::{BaseUrl, Caller, REQUEST_MAX, parse};
 
+const ENTRIES_MAX: usize = 10_000;
+/// The records in this much of a stream are in flight together.
+const CHUNK_MAX: usize = 128 << 10;
 const JSON: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/json")];
 
 #[derive(Deserialize)]
@@ -55,8 +61,8 @@ struct Data {
 }
 
 #[derive(Deserialize)]
-struct Batch {
-    entries: Vec<Request>,
+struct Batch<T> {
+    entries: Vec<T>,
 }
 
 async fn cluster_id(user: &User, expected: Option<&str>) -> Result<String> {
@@ -86,54 +92,72 @@ pub(crate) async fn cluster(
 
 /// Takes a stream of JSON objects, and responds to each in order. An object that is not JSON ends the stream.
 pub(crate) async fn records(
+    State(users): State<Arc<Users>>,
     Caller(user): Caller,
     Path((cluster, topic)): Path<(String, String)>,
-    mut body: Body,
+    headers: HeaderMap,
+    body: Body,
 ) -> Result<Response> {
     cluster_id(&user, Some(&cluster)).await?;
     let body = service::streamed::body(async move |out| {
-        let (mut splitter, mut is_empty) = (Splitter::default(), true);
-        loop {
-            let frame = body.frame().await.and_then(Result::ok);
-            let mut sent = Vec::new();
-            let (objects, error) =
-                splitter.push(frame.as_ref().and_then(|frame| frame.data_ref()).map_or(&[], |data| data));
-            for object in objects {
-                sent.push(
-                    async {
-                        start(
-                            &user,
-                            &cluster,
-                            &topic,
-                            parse(&object).map_err(|error| Error::new(400, error.message))?,
-                        )
-                        .await
-                    }
-                    .await,
-                );
-            }
-            is_empty &= sent.is_empty();
-            let is_cut_off = frame.is_none() && (is_empty || !splitter.object.is_empty());
-            let error = error.or(is_cut_off.then_some("The request is empty or ends inside an object."));
-            sent.extend(error.map(|message| Err(Error::new(400, message))));
-            for one in sent {
-                out.write(format!("{}\r\n", finish(one).await.unwrap_or_else(|error| error.to_json()))).await;
-            }
-            if frame.is_none() || error.is_some() {
-                return;
-            }
+        let error = tokio::select! {
+            ended = produce_stream(&user, (&cluster, &topic), body, &out) => ended.err(),
+            error = users.revoked(&headers) => Some(error),
+        };
+        if let Some(error) = error {
+            out.write(format!("{}\r\n", error.to_json())).await;
         }
     });
     Ok((JSON, body).into_response())
 }
 
+/// Returns why the stream cannot continue.
+async fn produce_stream(
+    user: &Arc<User>,
+    (cluster, topic): (&str, &str),
+    mut body: Body,
+    out: &BodyWriter,
+) -> Result<()> {
+    let (mut splitter, mut buffered, mut is_empty) = (Splitter::default(), Reservation::default(), true);
+    while let Some(Ok(frame)) = body.frame().await {
+        let data = frame.into_data().unwrap_or_default();
+        for chunk in data.chunks(CHUNK_MAX) {
+            buffered.resize(splitter.object.len() + chunk.len())?;
+            let (objects, error) = splitter.push(chunk);
+            let mut sent = Vec::new();
+            for object in objects {
+                let send = async {
+                    let _decoded = Reservation::for_json(&object).await?;
+                    let request = parse(&object).map_err(|error| Error::new(400, error.message))?;
+                    start(user, cluster, topic, request).await
+                };
+                sent.push(send.await);
+            }
+            buffered.shrink_to(splitter.object.len());
+            is_empty &= sent.is_empty();
+            for one in sent {
+                out.write(format!("{}\r\n", finish(one).await.unwrap_or_else(|error| error.to_json()))).await;
+            }
+            error.map_or(Ok(()), |message| Err(Error::new(400, message)))?;
+        }
+    }
+    if is_empty || !splitter.object.is_empty() {
+        return Err(Error::new(400, "The request is empty or ends inside an object."));
+    }
+    Ok(())
+}
+
 pub(crate) async fn batch(
     Caller(user): Caller,
     Path((cluster, topic)): Path<(String, String)>,
-    body: Bytes,
+    body: Body,
 ) -> Result<Response> {
+    let body = RequestBody::read_json(body, REQUEST_MAX).await?;
     cluster_id(&user, Some(&cluster)).await?;
-    let Batch { entries } = parse(&body).map_err(|error| Error::new(400, error.message))?;
+    if parse::<Batch<IgnoredAny>>(&body).is_ok_and(|batch| batch.entries.len() > ENTRIES_MAX) {
+        return Err(Error::new(413, format!("The batch has more than {ENTRIES_MAX} entries.")));
+    }
+    let Batch::<Request> { entries } = parse(&body).map_err(|error| Error::new(400, error.message))?;
     let ids: Vec<_> = entries.iter().filter_map(|entry| entry.id.clone()).collect();
     if ids.is_empty() || ids.iter().collect::<std::collections::BTreeSet<_>>().len() != entries.len() {
         return Err(Error::new(400, "A batch needs entries, each with an id of its own."));

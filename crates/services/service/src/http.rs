@@ -7,8 +7,10 @@ mod identity;
 mod kafka_users;
 mod listener;
 mod listener_security;
+mod request_body;
 mod revocation;
 mod server;
+mod trailing_slash;
 
 pub use authentication::{Credentials, Pending, Users};
 pub use authorization::{Caller, Denied, Permissions};
@@ -19,9 +21,12 @@ pub use net::http::{
     client, client_for, client_with, describe, encode_segment, proxied_client_for, read_body, system_roots,
 };
 pub use net::transport::{LoginBudget, Transport};
+pub use request_body::{BodyError, RequestBody, Reservation, budget_json_body, check_json_values};
 pub use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url, header};
+pub use revocation::abort_when;
 pub use security::Settings;
 pub use security::acl::{Operation, ResourceType};
 pub use server::{bind, serve};
+pub use trailing_slash::ignore_trailing_slash;
 
 pub(crate) use server::error;

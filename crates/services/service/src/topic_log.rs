@@ -1,5 +1,6 @@
 //! State that is stored in a topic: [`Reader`] replays it, and [`Journal`] adds a fenced writer.
 
+mod internal_topics;
 mod journal;
 
 use std::collections::HashMap;
@@ -10,6 +11,7 @@ use client::{Consumer, ConsumerOptions, Error, IsolationLevel, Secured, TopicPar
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
+pub use internal_topics::{InternalTopic, check_not_internal};
 pub use journal::{Entry, Journal, JournalOptions, Replay, Shared};
 
 /// The next offset of each partition.

@@ -13,14 +13,15 @@ use operations::{
     schemas, topics,
 };
 use serde_json::{Value as Json, json};
+use service::http::{BodyError, RequestBody, Reservation, abort_when};
+use service::topic_log::check_not_internal;
 
 use crate::logins::{self, User};
 use crate::params::Params;
+use crate::upload::{self, UPLOAD_MAX};
 use crate::{Console, paging, streamed_responses};
 
 const PARAMS_MAX: usize = 32 << 20;
-/// The console may share its process with a broker, and a file's records are held in memory.
-const UPLOAD_MAX: usize = 128 << 20;
 
 pub(crate) async fn handle(console: &Console, operation: &str, request: Request) -> Response {
     let headers = request.headers().clone();
@@ -64,12 +65,22 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
     let url =
         service::http::Url::parse(&format!("http://console/?{}", request.uri.query().unwrap_or_default()))
             .map_err(|error| Error::invalid(error.to_string()))?;
-    let params = match url.query_pairs().find(|(name, _)| name == "params") {
-        Some((_, text)) => serde_json::from_str(&text),
-        None => serde_json::from_slice(
-            &read_body(std::mem::take(&mut body), if user.is_some() { PARAMS_MAX } else { 1 << 20 }).await?,
-        ),
+    let (in_query, in_body);
+    let text: &[u8] = match url.query_pairs().find(|(name, _)| name == "params") {
+        Some((_, text)) => {
+            in_query = text.into_owned();
+            in_query.as_bytes()
+        }
+        None => {
+            let limit = if user.is_some() { PARAMS_MAX } else { 1 << 20 };
+            in_body = RequestBody::read(std::mem::take(&mut body), limit).await.map_err(body_error)?;
+            &in_body
+        }
     };
+    // An upload reserves the memory for its file later, and must not hold a reservation while it waits for that.
+    let _decoded = Some(Reservation::for_json(text).await.map_err(body_error)?)
+        .filter(|_| operation != "records.import");
+    let params = serde_json::from_slice(text);
     let params =
         Params(params.map_err(|error| Error::invalid(format!("The parameters are not JSON: {error}")))?);
     let user = match (operation, user) {
@@ -88,7 +99,7 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
         (_, None) => return Ok(reply(json!({"needs_login": true}))),
         (_, Some(user)) => user,
     };
-    match operation {
+    let response = match operation {
         _ if is_download && !options.export => Err(Error::new(ErrorKind::Denied, "Exports are turned off.")),
         "records.export" => streamed_responses::export(&user.session, &params).await,
         "records.raw" => streamed_responses::raw(&user.session, &params).await,
@@ -104,13 +115,22 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
                 result.map(reply)
             }
         },
-    }
+    };
+    Ok(abort_when(response?, console.logins.clone().ended(user)))
 }
 
-async fn read_body(body: Body, limit: usize) -> Result<bytes::Bytes> {
-    axum::body::to_bytes(body, limit).await.map_err(|_| {
-        Error::invalid(format!("The request is incomplete, or larger than {} MiB.", limit >> 20))
-    })
+pub(crate) fn body_error(error: BodyError) -> Error {
+    Error::new(
+        if error == BodyError::Busy { ErrorKind::Unavailable } else { ErrorKind::Invalid },
+        error.to_string(),
+    )
+}
+
+/// Returns the name of a topic that the console may change.
+fn ordinary(topic: &str) -> Result<&str> {
+    check_not_internal(topic)
+        .map(|()| topic)
+        .map_err(|error| Error::new(ErrorKind::Denied, error.to_string()))
 }
 
 fn session(console: &Console, user: &User, can_log_out: bool) -> Json {
@@ -205,14 +225,21 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
             )
             .await?
         }
-        "topics.configure" => topics::configure(session, name()?, params.map("configs")).await?.into(),
-        "topics.set_partitions" => {
-            topics::set_partitions(session, name()?, params.number("count")?.unwrap_or(0)).await?.into()
+        "topics.configure" => {
+            topics::configure(session, ordinary(name()?)?, params.map("configs")).await?.into()
         }
-        "topics.delete" => topics::delete(session, name()?).await?.into(),
+        "topics.set_partitions" => {
+            topics::set_partitions(session, ordinary(name()?)?, params.number("count")?.unwrap_or(0))
+                .await?
+                .into()
+        }
+        "topics.delete" => topics::delete(session, ordinary(name()?)?).await?.into(),
         "records.produce" => produce(session, params).await?,
-        "records.import" => import(session, params, &read_body(body, UPLOAD_MAX).await?).await?,
-        "records.replay" => records::replay(session, params.query()?, params.optional("target")).await?,
+        "records.import" => import(session, params, body).await?,
+        "records.replay" => {
+            records::replay(session, params.query()?, params.optional("target").map(ordinary).transpose()?)
+                .await?
+        }
         "groups.reset" => groups::reset(session, name()?, params.list("plan")).await?.into(),
         "groups.delete" => groups::delete(session, name()?).await?.into(),
         "transactions.abort" => cluster::abort_transaction(session, name()?).await?.into(),
@@ -247,7 +274,7 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
 }
 
 async fn produce(session: &Session, params: &Params) -> Result<Json> {
-    let (topic, formats) = (params.text("topic")?, params.formats()?);
+    let (topic, formats) = (ordinary(params.text("topic")?)?, params.formats()?);
     let encode = |field: &'static str, format| {
         let encoded = params.0[field]
             .as_str()
@@ -277,14 +304,15 @@ async fn produce(session: &Session, params: &Params) -> Result<Json> {
         .into())
 }
 
-async fn import(session: &Session, params: &Params, file: &[u8]) -> Result<Json> {
+async fn import(session: &Session, params: &Params, body: Body) -> Result<Json> {
+    let (file, _decoded) = upload::read(body).await?;
     let mut options = files::Options::default();
     options.name = params.text("file")?.to_owned();
     options.file_type = params.parsed("file_type")?;
     options.sheet = params.optional("sheet").map(str::to_owned);
     options.encoding = params.optional("encoding").map(str::to_owned);
     options.key_field = params.optional("key_field").map(str::to_owned);
-    let (records, notes) = files::records(session, params.text("topic")?, file, &options).await?;
+    let (records, notes) = files::records(session, ordinary(params.text("topic")?)?, &file, &options).await?;
     let mut writer = Writer::new(session).await?;
     for record in records {
         writer.send(record).await?;

@@ -11,6 +11,7 @@ mod logins;
 mod paging;
 mod params;
 mod streamed_responses;
+mod upload;
 
 use std::sync::Arc;
 

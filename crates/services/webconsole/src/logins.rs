@@ -18,6 +18,8 @@ const IDLE_MAX: Duration = Duration::from_secs(3600);
 const AGE_MAX: Duration = Duration::from_secs(12 * 3600);
 /// A further login of the same user ends the oldest.
 const LOGINS_PER_USER_MAX: usize = 5;
+/// How often the login of a streamed response is checked.
+const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct User {
     /// `None` if the console has no logins.
@@ -80,9 +82,22 @@ impl Logins {
             .map(|(token, login)| (token.clone(), login.user.session.target().clone()))
             .collect();
         for (token, target) in targets {
-            if Session::new(target).admin().await.is_err_and(|error| error.kind == ErrorKind::Unauthenticated)
-            {
+            if is_revoked(target).await {
                 self.by_token().remove(&token);
+            }
+        }
+    }
+
+    /// Completes once the login of this user has ended: by logging out, by its age, or with its password or token.
+    pub(crate) async fn ended(self: Arc<Self>, user: Arc<User>) {
+        if self.everyone.is_some() {
+            return std::future::pending().await;
+        }
+        let is_own = |login: &Login| Arc::ptr_eq(&login.user, &user);
+        while self.by_token().values().any(is_own) {
+            tokio::time::sleep(STREAM_CHECK_INTERVAL).await;
+            if is_revoked(user.session.target().clone()).await {
+                self.by_token().retain(|_, login| !is_own(login));
             }
         }
     }
@@ -163,6 +178,11 @@ impl Logins {
             self.by_token().remove(token);
         }
     }
+}
+
+/// Whether Kafka refuses a new connection with these credentials.
+async fn is_revoked(target: Target) -> bool {
+    Session::new(target).admin().await.is_err_and(|error| error.kind == ErrorKind::Unauthenticated)
 }
 
 fn token(headers: &HeaderMap) -> Option<&str> {

@@ -43,10 +43,13 @@ pub(crate) struct Command {
     /// text, json, registry, integer, hex or base64; auto is the topic's schema if it has one, or else text
     #[arg(long, value_name = "FORMAT", default_value = "auto")]
     value_format: Format,
+    #[command(flatten)]
+    internal: crate::topic::Internal,
 }
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let topic = command.topic.as_str();
+    command.internal.check(topic)?;
     let key = command
         .key
         .as_ref()

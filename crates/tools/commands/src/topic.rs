@@ -1,11 +1,29 @@
 //! `ottla topic`.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use operations::records::{self, Query};
-use operations::{Result, Session, topics};
+use operations::{Error, Result, Session, topics};
 use serde_json::{Value as Json, json};
 
 use crate::output::{Output, fields, table};
+
+#[derive(Args)]
+pub(crate) struct Internal {
+    /// Allow a topic in which Kafka or a service keeps its state, such as _schemas
+    #[arg(long)]
+    internal: bool,
+}
+
+impl Internal {
+    pub(crate) fn check(&self, topic: &str) -> Result<()> {
+        match service::topic_log::check_not_internal(topic) {
+            Err(error) if !self.internal => {
+                Err(Error::invalid(format!("{error} To change it anyway, add --internal.")))
+            }
+            _ => Ok(()),
+        }
+    }
+}
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -41,9 +59,16 @@ pub(crate) enum Command {
         /// A config to reset to its default
         #[arg(long, value_name = "NAME")]
         reset: Vec<String>,
+        #[command(flatten)]
+        internal: Internal,
     },
     /// Increase the number of partitions. Keys then go to other partitions
-    Partitions { name: String, count: i32 },
+    Partitions {
+        name: String,
+        count: i32,
+        #[command(flatten)]
+        internal: Internal,
+    },
     /// Send a topic's records again, with their bytes and headers unchanged
     Replay {
         name: String,
@@ -53,12 +78,16 @@ pub(crate) enum Command {
         /// A SQL condition that records must meet
         #[arg(short, long = "where", value_name = "CONDITION", hide = !crate::HAS_SERVICES)]
         r#where: Option<String>,
+        #[command(flatten)]
+        internal: Internal,
     },
     /// Delete topics with all their records
     #[command(alias = "rm")]
     Delete {
         #[arg(required = true)]
         names: Vec<String>,
+        #[command(flatten)]
+        internal: Internal,
     },
 }
 
@@ -109,10 +138,11 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             }
             output.done(created, &format!("Created {}.", names.join(", ")))
         }
-        Command::Config { name, changes, reset } if changes.is_empty() && reset.is_empty() => {
+        Command::Config { name, changes, reset, .. } if changes.is_empty() && reset.is_empty() => {
             output.rows(topics::configs(session, &name).await?, "name value source")
         }
-        Command::Config { name, changes, reset } => {
+        Command::Config { name, changes, reset, internal } => {
+            internal.check(&name)?;
             let changes = changes
                 .into_iter()
                 .map(|(name, value)| (name, Some(value)))
@@ -120,12 +150,14 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             topics::configure(session, &name, changes.collect()).await?;
             output.done(json!({"name": name}), &format!("Configured {name}."))
         }
-        Command::Partitions { name, count } => {
+        Command::Partitions { name, count, internal } => {
+            internal.check(&name)?;
             topics::set_partitions(session, &name, count).await?;
             output
                 .done(json!({"name": name, "partitions": count}), &format!("{name} has {count} partitions."))
         }
-        Command::Replay { name, to, r#where } => {
+        Command::Replay { name, to, r#where, internal } => {
+            to.iter().try_for_each(|target| internal.check(target))?;
             output.confirm(&format!("Send the records of {name} again?"))?;
             let mut query = Query::default();
             (query.topic, query.filter) = (name, r#where);
@@ -134,8 +166,9 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             let message = format!("Records sent again: {}.", result["records"]);
             output.done(result, &message)
         }
-        Command::Delete { names } => {
+        Command::Delete { names, internal } => {
             for name in &names {
+                internal.check(name)?;
                 operations::snapshot::layout_of(session.admin().await?, name).await?;
             }
             output.confirm(&format!("Delete {} with all records?", names.join(", ")))?;

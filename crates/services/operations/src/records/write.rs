@@ -136,6 +136,10 @@ fn copy(record: ConsumerRecord, target: Option<&str>) -> Result<Record> {
     let (topic, partition) = target.map(|topic| (topic.to_owned(), None)).or_else(|| ORIGINS.into_iter().find_map(origin)).ok_or_else(|| {
         Error::invalid(format!("The record at partition {}, offset {} has no header that names its original topic. Name a target topic.", record.partition, record.offset))
     })?;
+    // Any producer can write such a header.
+    if target.is_none() {
+        service::topic_log::check_not_internal(&topic).map_err(|error| Error::invalid(error.to_string()))?;
+    }
     Ok(Record {
         headers: record.headers.iter().collect(),
         partition: partition.map(Into::into),

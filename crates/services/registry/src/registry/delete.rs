@@ -2,13 +2,9 @@
 
 use super::{Registered, Registry, Version};
 use crate::error::{Error, Result};
-use crate::topic_records::{Change, DeleteValue, Key, LAST_ID, SchemaValue};
+use crate::topic_records::{Change, DeleteValue, Key, SchemaValue};
 
 impl Registry {
-    fn keep_last_id(&self) -> Change {
-        Change::new(Key::Noop { subject: Some(LAST_ID.to_owned()), magic: 0 }, &self.last_id)
-    }
-
     fn check_deletable(&self, one: &Registered) -> Result<()> {
         self.check_writable(Some(&one.subject))?;
         let users = self.referenced_by(&one.subject, one.version);
@@ -53,7 +49,9 @@ impl Registry {
                     one.version
                 ),
             )),
-            (true, true) => Ok((one.version, vec![self.keep_last_id(), Change::delete(key)])),
+            (true, true) => {
+                Ok((one.version, [self.retire_ids([one.id]), vec![Change::delete(key)]].concat()))
+            }
             (false, _) => {
                 Ok((one.version, vec![Change::new(key, &SchemaValue { deleted: true, ..one.value() })]))
             }
@@ -78,8 +76,8 @@ impl Registry {
             ));
         }
         let key = |version: &i32| Key::Schema { subject: subject.to_owned(), version: *version, magic: 1 };
-        let changes =
-            numbers.iter().map(|version| Change::delete(key(version))).chain([self.keep_last_id()]).collect();
+        let mut changes = self.retire_ids(all.iter().map(|one| one.id));
+        changes.extend(numbers.iter().map(|version| Change::delete(key(version))));
         Ok((numbers, changes))
     }
 }

@@ -2,33 +2,51 @@
 
 use std::collections::BTreeMap;
 
-use schema::Definition;
+use schema::{Definition, Kind};
 
-use super::{Registered, Registry, Version};
+use super::{Registered, Registry, Version, resolved_avro};
 use crate::error::{Error, Result};
 use crate::subject_context::{qualified, split};
 
 impl Registry {
-    /// Collects the texts that a definition references, dependencies first.
+    /// Collects the texts that a definition references, dependencies first. `check` may refuse the subject of each.
     pub(super) fn named(
         &self,
         context: &str,
         definition: &Definition,
         depth: usize,
         named: &mut Vec<(String, String)>,
+        check: &dyn Fn(&str) -> Result<()>,
     ) -> Result<()> {
         if depth > 32 {
             return Err(Error::invalid_schema("its references are cyclic or more than 32 levels deep"));
         }
         for reference in &definition.references {
             let found = self.referenced(context, reference)?;
+            check(&found.subject)?;
             let entry = (reference.name.clone(), found.definition.schema.clone());
             if !named.contains(&entry) {
-                self.named(split(&found.subject).0, &found.definition, depth + 1, named)?;
+                self.named(split(&found.subject).0, &found.definition, depth + 1, named, check)?;
                 named.push(entry);
             }
         }
         Ok(())
+    }
+
+    /// Returns an Avro definition with its references inlined, and any other unchanged.
+    pub(crate) fn resolved(
+        &self,
+        context: &str,
+        definition: &Definition,
+        check: &dyn Fn(&str) -> Result<()>,
+    ) -> Result<Definition> {
+        if definition.kind != Kind::Avro || definition.references.is_empty() {
+            return Ok(definition.clone());
+        }
+        let mut named = Vec::new();
+        self.named(context, definition, 0, &mut named, check)?;
+        let schema = resolved_avro::resolve(&definition.schema, named.iter().map(|(_, text)| text.as_str()))?;
+        Ok(Definition { schema, ..Definition::default() })
     }
 
     pub(super) fn referenced(&self, context: &str, reference: &crate::Reference) -> Result<&Registered> {

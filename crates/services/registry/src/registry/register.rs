@@ -19,7 +19,7 @@ pub(crate) struct Request {
     definition: Definition,
     #[serde(flatten)]
     contract: Contract,
-    id: Option<i32>,
+    pub(crate) id: Option<i32>,
     version: Option<i32>,
     #[serde(skip)]
     pub(crate) normalize: bool,
@@ -198,7 +198,7 @@ impl Registry {
                 .find(|((_, context), stored)| context == new.context && is_same(stored))
                 .map(|((id, _), _)| *id)
         };
-        let id = id.or_else(same).unwrap_or(self.last_id.saturating_add(1));
+        let (id, reservation) = id.or_else(same).map_or_else(|| self.allocate_id(), |id| Ok((id, None)))?;
         let definition = match self.schemas.get(&(id, new.context.to_owned())) {
             Some(stored) if is_same(stored) => (*stored.definition).clone(),
             Some(_) => {
@@ -224,7 +224,7 @@ impl Registry {
         let value =
             SchemaValue { subject: subject.to_owned(), version, id, definition, contract, deleted: false };
         let change = Change::new(Key::Schema { subject: subject.to_owned(), version, magic: 1 }, &value);
-        Ok((value, vec![change]))
+        Ok((value, reservation.into_iter().chain([change]).collect()))
     }
 }
 

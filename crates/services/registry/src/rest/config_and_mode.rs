@@ -102,6 +102,9 @@ pub(super) async fn put_mode(call: Call, bytes: Bytes) -> Result<Answer> {
     let mode = body(&bytes)?.get("mode").and_then(constant).ok_or_else(|| {
         Error::new(42204, "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT")
     })?;
+    if mode == Mode::Import {
+        call.check_ids()?;
+    }
     call.registry
         .write(|registry| {
             let (subject, value) = (call.scope(), ModeValue { mode });
@@ -125,5 +128,16 @@ pub(super) async fn delete_mode(call: Call) -> Result<Answer> {
             let mode = registry.own_mode(subject.as_deref()).unwrap_or_default();
             Ok((answer(ModeValue { mode })?, vec![Change::delete(Key::Mode { subject, magic: 0 })]))
         })
+        .await
+}
+
+/// Continues at a free id after an import has taken the highest one.
+pub(super) async fn put_next_id(call: Call, bytes: Bytes) -> Result<Answer> {
+    call.check_ids()?;
+    let id = body(&bytes)?.get("id").and_then(Value::as_i64).and_then(|id| i32::try_from(id).ok());
+    let id = id.filter(|id| (1..i32::MAX).contains(id));
+    let id = id.ok_or_else(|| Error::new(422, format!("id must be a number from 1 to {}", i32::MAX - 1)))?;
+    call.registry
+        .write(|registry| Ok((answer(json!({"id": id}))?, vec![registry.continue_ids_at(id)?])))
         .await
 }

@@ -43,6 +43,11 @@ impl Call {
         }
     }
 
+    /// All subjects share the ids, so choosing one needs a permission on the cluster.
+    pub(super) fn check_ids(&self) -> Result<()> {
+        Ok(self.caller.cluster(Operation::AlterConfigs)?)
+    }
+
     /// A schema can be read through any visible subject that has or had it.
     pub(super) fn check_id(&self, registry: &Registry, id: i32, context: &str) -> Result<()> {
         let is_visible = || {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use axum::body::Bytes;
 use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::request::Parts;
+use schema::Definition;
 use serde_json::{Map, Value as Json};
 use service::http::{Caller, Operation};
 
@@ -13,10 +14,11 @@ use crate::registry::{Registered, Registry, Request, Version};
 use crate::schemas_topic::SchemaRegistry;
 use crate::subject_context::qualified;
 
-const PARAMETERS: [&str; 15] = [
+const PARAMETERS: [&str; 16] = [
     "defaultToGlobal",
     "deleted",
     "deletedOnly",
+    "fetchMaxId",
     "force",
     "format",
     "key",
@@ -92,8 +94,23 @@ impl Call {
         self.flag("deleted") || self.flag("deletedOnly")
     }
 
-    pub(super) fn serialized(&self) -> bool {
-        self.values("format").any(|format| format == "serialized")
+    /// A definition in the requested `format`.
+    pub(super) fn formatted(
+        &self,
+        registry: &Registry,
+        context: &str,
+        definition: &Definition,
+    ) -> Result<Definition> {
+        let is = |wanted| self.values("format").any(|format| format == wanted);
+        let definition = registry.formatted(context, definition, is("serialized"));
+        if !is("resolved") {
+            return Ok(definition);
+        }
+        registry.resolved(context, &definition, &|subject| self.check(Operation::Describe, subject))
+    }
+
+    pub(super) fn guid(&self) -> &str {
+        self.path.get("guid").map_or("", String::as_str)
     }
 
     /// A subject or prefix from the path or query, in the context of the path.

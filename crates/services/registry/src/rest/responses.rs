@@ -4,8 +4,9 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::request::Call;
 use crate::error::{Error, Result};
-use crate::registry::Registry;
+use crate::registry::{Registry, guid};
 use crate::topic_records::SchemaValue;
 
 /// A value as JSON.
@@ -22,14 +23,16 @@ pub(super) fn answer(value: impl Serialize) -> Result<Answer> {
 }
 
 /// A version of a subject.
-pub(super) fn registered(registry: &Registry, mut one: SchemaValue, serialized: bool) -> Value {
+pub(super) fn registered(call: &Call, registry: &Registry, mut one: SchemaValue) -> Result<Value> {
+    let guid = guid(&one.definition, &one.contract);
     one.definition =
-        registry.formatted(crate::subject_context::split(&one.subject).0, &one.definition, serialized);
+        call.formatted(registry, crate::subject_context::split(&one.subject).0, &one.definition)?;
     let mut shown = json!(one);
     if let Some(fields) = shown.as_object_mut().filter(|_| !one.deleted) {
         fields.shift_remove("deleted");
     }
-    shown
+    shown["guid"] = guid.into();
+    Ok(shown)
 }
 
 pub(super) async fn nothing() -> Answer {

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use service::http::Operation;
 
 use super::request::Call;
 use super::responses::{Answer, answer, registered};
-use crate::error::Result;
-use crate::registry::Registry;
+use crate::error::{Error, Result, no_schema};
+use crate::registry::{Registry, Stored};
 use crate::subject_context::{has_prefix, split};
 
 pub(super) async fn contexts(call: Call) -> Result<Answer> {
@@ -35,16 +36,44 @@ pub(super) async fn schemas(call: Call) -> Result<Answer> {
                 && call.sees(&one.subject)
                 && (!call.flag("latestOnly") || registry.latest(&one.subject) == Some(one))
         });
-        answer(call.page(found.iter().map(|one| registered(registry, one.value(), call.serialized()))))
+        let shown = call.page(found).into_iter().map(|one| registered(&call, registry, one.value()));
+        answer(shown.collect::<Result<Vec<_>>>()?)
     })
 }
 
 fn schema(call: &Call, registry: &Registry) -> Result<Value> {
     let (context, stored) = registry.stored(call.id()?, &call.in_context("subject"))?;
     call.check_id(registry, call.id()?, context)?;
-    let parts =
-        [json!(stored.contract), json!(registry.formatted(context, &stored.definition, call.serialized()))];
-    Ok(parts.iter().filter_map(Value::as_object).flat_map(Clone::clone).collect())
+    shown(call, registry, context, stored)
+}
+
+fn shown(call: &Call, registry: &Registry, context: &str, stored: &Stored) -> Result<Value> {
+    let parts = [json!(stored.contract), json!(call.formatted(registry, context, &stored.definition)?)];
+    let mut shown: Value = parts.iter().filter_map(Value::as_object).flat_map(Clone::clone).collect();
+    shown["guid"] = stored.guid.as_str().into();
+    if call.flag("fetchMaxId") {
+        shown["maxId"] = registry.last_id().into();
+    }
+    Ok(shown)
+}
+
+pub(super) async fn by_guid(call: Call) -> Result<Answer> {
+    let found = call.registry.read_soon(|registry| {
+        let mut found = registry.with_guid(call.guid());
+        let visible = found.find(|(id, context, _)| call.check_id(registry, *id, context).is_ok());
+        let (_, context, stored) = visible.ok_or_else(no_schema)?;
+        shown(&call, registry, context, stored)
+    });
+    match found.await {
+        // A GUID is a hash, so its existence would confirm a guess about another user's schema.
+        Err(error) if error.status() == 404 && !call.caller.allows_on_cluster(Operation::Alter) => {
+            Err(Error::new(
+                40301,
+                "Not authorized: this needs DESCRIBE on the topic of a subject that has a schema with this GUID.",
+            ))
+        }
+        found => answer(found?),
+    }
 }
 
 pub(super) async fn by_id(call: Call) -> Result<Answer> {

@@ -7,7 +7,7 @@ use service::http::Operation::{Delete, Describe, Write};
 use super::request::Call;
 use super::responses::{Answer, answer, registered};
 use crate::error::{Result, no_schema, no_subject};
-use crate::registry::Version;
+use crate::registry::{Version, guid};
 use crate::subject_context::has_prefix;
 use crate::topic_records::Contract;
 
@@ -45,11 +45,14 @@ pub(super) async fn register(call: Call, bytes: Bytes) -> Result<Answer> {
     call.registry
         .write(|registry| {
             let (value, changes) = registry.register(&call.subject(registry, Write)?, &request)?;
+            if request.id.is_some_and(|id| id > 0) && !changes.is_empty() {
+                call.check_ids()?;
+            }
             // A serializer must learn of rules that it did not send.
             let response = if value.contract == Contract::default() {
-                json!({"id": value.id})
+                json!({"id": value.id, "guid": guid(&value.definition, &value.contract)})
             } else {
-                registered(registry, value, call.serialized())
+                registered(&call, registry, value)?
             };
             Ok((answer(response)?, changes))
         })
@@ -61,7 +64,7 @@ pub(super) async fn find(call: Call, bytes: Bytes) -> Result<Answer> {
     call.registry
         .read_soon(|registry| {
             let found = registry.find(&call.subject(registry, Describe)?, &request, call.with_deleted())?;
-            answer(registered(registry, found.value(), call.serialized()))
+            answer(registered(&call, registry, found.value())?)
         })
         .await
 }
@@ -79,7 +82,7 @@ pub(super) async fn with_metadata(call: Call) -> Result<Answer> {
                 .versions(&call.subject(registry, Describe)?, call.with_deleted())
                 .into_iter()
                 .rfind(|one| matches(&one.contract));
-            answer(registered(registry, found.ok_or_else(no_schema)?.value(), call.serialized()))
+            answer(registered(&call, registry, found.ok_or_else(no_schema)?.value())?)
         })
         .await
 }
@@ -87,11 +90,7 @@ pub(super) async fn with_metadata(call: Call) -> Result<Answer> {
 async fn named_version(call: &Call) -> Result<Value> {
     call.registry
         .read_soon(|registry| {
-            Ok(registered(
-                registry,
-                call.registered(registry, call.with_deleted())?.value(),
-                call.serialized(),
-            ))
+            registered(call, registry, call.registered(registry, call.with_deleted())?.value())
         })
         .await
 }

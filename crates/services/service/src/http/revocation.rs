@@ -18,10 +18,14 @@ struct Watched {
 
 /// While logins cannot be checked, the response continues.
 pub(super) fn watch(response: Response, caller: Caller, identity: Identity) -> Response {
+    abort_when(response, async move { identity.revoked(&caller).await })
+}
+
+/// Aborts a streamed response once `revoked` completes. A complete response is left as it is.
+pub fn abort_when(response: Response, revoked: impl Future<Output = ()> + Send + 'static) -> Response {
     if response.body().size_hint().exact().is_some() {
         return response;
     }
-    let revoked = async move { identity.revoked(&caller).await };
     response.map(|body| {
         Body::from_stream(Watched { data: body.into_data_stream(), revoked: Some(Box::pin(revoked)) })
     })

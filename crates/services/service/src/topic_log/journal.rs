@@ -6,10 +6,11 @@
 //!
 //! Invariant: a write that was decided on stale state is never committed.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::error_code::ErrorCode;
+use base::ids::TopicId;
 use bytes::Bytes;
 use client::admin::NewTopic;
 use client::{
@@ -47,6 +48,8 @@ pub struct Journal {
     writer: Mutex<Option<TransactionalProducer>>,
     reader: Reader,
     admin: Admin,
+    /// The topic that was replayed. A new topic with its name does not have that state.
+    topic_id: OnceLock<TopicId>,
 }
 
 const ALREADY_EXISTS: i16 = 36;
@@ -82,9 +85,44 @@ impl Journal {
             }
         }
         let reader = Reader::start(client.consumer(), &options.topic, replay).await?;
-        let journal = Self { options, client, writer: Mutex::new(None), reader, admin };
+        let journal =
+            Self { options, client, writer: Mutex::new(None), reader, admin, topic_id: OnceLock::new() };
         journal.write(|| Ok::<_, Error>(((), vec![journal.mark()]))).await?;
+        journal.check_topic().await?;
         Ok(journal)
+    }
+
+    /// Whether a journal has written to this topic, although the topic does not exist. The evidence is its transactional id,
+    /// which the cluster keeps for `transactional.id.expiration.ms`.
+    ///
+    /// # Errors
+    /// The cluster is unreachable.
+    pub async fn was_deleted(client: &Secured, topic: &str) -> Result<bool, Error> {
+        let admin = client.clone().admin().await?;
+        // The second look is for a journal that another process has opened in the meantime.
+        Ok(topic_id(&admin, topic).await?.is_none()
+            && admin.describe_transaction(&transactional_id(topic)).await.is_ok()
+            && topic_id(&admin, topic).await?.is_none())
+    }
+
+    /// The id of the cluster that has the topic.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.admin.cluster().metadata().cluster_id.clone()
+    }
+
+    /// Fails if the topic has been deleted since it was replayed.
+    async fn check_topic(&self) -> Result<(), Error> {
+        let topic = &self.options.topic;
+        let change = match topic_id(&self.admin, topic).await? {
+            Some(id) if *self.topic_id.get_or_init(|| id) == id => return Ok(()),
+            // A new topic may not have reached every broker.
+            None if self.topic_id.get().is_none() => return Ok(()),
+            Some(_) => "deleted and created again",
+            None => "deleted",
+        };
+        Err(Error::Invalid(format!(
+            "the topic {topic} was {change}: restore it, and then restart this service"
+        )))
     }
 
     fn mark(&self) -> Entry {
@@ -106,6 +144,7 @@ impl Journal {
         let mut last = Error::Closed;
         for _ in 0..ATTEMPTS_MAX {
             if !is_newest && writer.is_none() {
+                self.check_topic().await?;
                 *writer = Some(self.producer().await?);
                 match self.append(&mut writer, vec![self.mark()]).await {
                     Ok(()) => is_newest = true,
@@ -113,17 +152,24 @@ impl Journal {
                 }
                 continue;
             }
-            let entries = match decide() {
+            let decided = match decide() {
                 Ok((answer, entries)) if entries.is_empty() => return Ok(answer),
-                Ok((answer, entries)) => match self.append(&mut writer, entries).await {
+                Err(error) if is_newest => return Err(error),
+                decided => decided.ok(),
+            };
+            self.check_topic().await?;
+            let entries = match decided {
+                Some((answer, entries)) => match self.append(&mut writer, entries).await {
                     Ok(()) => return Ok(answer),
+                    Err(error) if error.code() == Some(ErrorCode::MESSAGE_TOO_LARGE) => {
+                        return Err(error.into());
+                    }
                     Err(error) => {
                         (last, is_newest) = (error, false);
                         continue;
                     }
                 },
-                Err(error) if is_newest => return Err(error),
-                Err(_) => vec![self.mark()],
+                None => vec![self.mark()],
             };
             match self.append(&mut writer, entries).await {
                 Ok(()) => is_newest = true,
@@ -136,7 +182,7 @@ impl Journal {
     async fn producer(&self) -> Result<TransactionalProducer, Error> {
         let mut options = self.client.producer();
         options.linger = Duration::ZERO;
-        let id = format!("ottla-journal-{}", self.options.topic);
+        let id = transactional_id(&self.options.topic);
         options.transactional(&id).await.map_err(|error| match plain(error) {
             Error::Refused { code: code @ ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, .. } => {
                 Error::Refused {
@@ -180,6 +226,7 @@ impl Journal {
     /// # Errors
     /// If the cluster is unavailable.
     pub async fn catch_up(&self) -> Result<(), Error> {
+        self.check_topic().await?;
         let partition = TopicPartition::new(self.options.topic.as_str(), 0);
         for (_, end) in self.admin.list_offsets(&[(partition, client::OffsetSpec::Latest)]).await? {
             self.reached(end?.offset.0).await?;
@@ -192,6 +239,18 @@ impl Journal {
         let mut read = self.reader.positions.clone();
         read.mark_unchanged();
         let _ = tokio::time::timeout(most, read.changed()).await;
+    }
+}
+
+fn transactional_id(topic: &str) -> String {
+    format!("ottla-journal-{topic}")
+}
+
+/// Returns `None` if the topic does not exist.
+async fn topic_id(admin: &Admin, topic: &str) -> Result<Option<TopicId>, Error> {
+    match admin.describe_topics(&[topic.into()]).await?.remove(0) {
+        Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(None),
+        described => described.map(|topic| Some(topic.id)),
     }
 }
 

@@ -1,0 +1,118 @@
+//! Allocates schema ids. Invariant: an id that a schema has had is never allocated again.
+//!
+//! A new id is one above the highest so far. An import can take the highest possible id. Then an operator names a free id, and
+//! allocation continues from there, skipping the ids that are in use or retired.
+
+use std::collections::BTreeSet;
+
+use super::Registry;
+use crate::error::{Error, Result};
+use crate::topic_records::{Change, Key, LAST_ID, NEXT_ID, RETIRED_ID};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Ids {
+    pub(super) highest: i32,
+    /// Where allocation continues once `highest` is the maximum.
+    next: Option<i32>,
+    /// The ids of permanently deleted versions.
+    retired: BTreeSet<i32>,
+}
+
+impl Ids {
+    /// Applies a `NOOP` record with this subject.
+    pub(super) fn apply(&mut self, subject: &str, value: &str) -> serde_json::Result<()> {
+        match subject {
+            LAST_ID => self.highest = self.highest.max(serde_json::from_str(value)?),
+            NEXT_ID => self.next = Some(serde_json::from_str(value)?),
+            _ if subject.starts_with(RETIRED_ID) => _ = self.retired.insert(serde_json::from_str(value)?),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+fn record(subject: impl Into<String>, id: i32) -> Change {
+    Change::new(Key::Noop { subject: Some(subject.into()), magic: 0 }, &id)
+}
+
+impl Registry {
+    /// Returns an unused id, and the record that reserves it if the schema's own does not.
+    pub(super) fn allocate_id(&self) -> Result<(i32, Option<Change>)> {
+        if let Some(id) = self.ids.highest.checked_add(1) {
+            return Ok((id, None));
+        }
+        let is_free = |id: &i32| !self.ids.retired.contains(id) && self.stored(*id, "").is_err();
+        let id = (self.ids.next.unwrap_or(i32::MAX)..i32::MAX).find(is_free).ok_or_else(|| {
+            Error::new(
+                42205,
+                format!(
+                    "No schema id is left, because the id {} has been used. An operator can continue at a free id with \
+                     PUT /schemas/next-id.",
+                    i32::MAX
+                ),
+            )
+        })?;
+        Ok((id, Some(record(NEXT_ID, id + 1))))
+    }
+
+    /// Returns the record with which allocation continues at `id`.
+    pub(crate) fn continue_ids_at(&self, id: i32) -> Result<Change> {
+        self.check_writable(None)?;
+        match self.allocate_id() {
+            Ok((next, _)) => {
+                Err(Error::new(42205, format!("Schema ids are not exhausted: the next is {next}.")))
+            }
+            Err(_) => Ok(record(NEXT_ID, id)),
+        }
+    }
+
+    /// Returns the records that keep these ids from being allocated after their schemas are compacted away.
+    pub(super) fn retire_ids(&self, ids: impl IntoIterator<Item = i32>) -> Vec<Change> {
+        let retired = ids.into_iter().map(|id| record(format!("{RETIRED_ID}{id}"), id));
+        retired.chain([record(LAST_ID, self.ids.highest)]).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use schema::Definition;
+
+    use super::*;
+
+    fn fixed(size: usize) -> Definition {
+        Definition {
+            schema: format!(r#"{{"type":"fixed","name":"F","size":{size}}}"#),
+            ..Definition::default()
+        }
+    }
+
+    fn apply(registry: &mut Registry, changes: Vec<Change>) {
+        changes.into_iter().for_each(|Change { key, value }| registry.apply(key, value.as_deref()).unwrap());
+    }
+
+    fn purge(registry: &mut Registry, subject: &str) {
+        for permanent in [false, true] {
+            let changes = registry.delete_subject(subject, permanent).unwrap().1;
+            apply(registry, changes);
+        }
+    }
+
+    #[test]
+    fn exhausted_ids_are_not_reused_and_continue_where_the_operator_says() {
+        let mut registry = Registry::default();
+        assert_eq!([1, 2].map(|size| registry.add(&format!("s{size}"), &fixed(size), None)), [Ok(1), Ok(2)]);
+        assert!(registry.continue_ids_at(1).is_err());
+        purge(&mut registry, "s2");
+        registry.add("imported", &fixed(3), Some(i32::MAX)).unwrap();
+        purge(&mut registry, "imported");
+        assert!(registry.add("a", &fixed(4), None).unwrap_err().message.contains("PUT /schemas/next-id"));
+        assert_eq!(registry.add("same", &fixed(1), None), Ok(1));
+
+        let change = registry.continue_ids_at(1).unwrap();
+        apply(&mut registry, vec![change]);
+        assert_eq!(registry.add("a", &fixed(4), None), Ok(3));
+        purge(&mut registry, "a");
+        registry.add("imported", &fixed(5), Some(4)).unwrap();
+        assert_eq!(registry.add("a", &fixed(6), None), Ok(5));
+    }
+}

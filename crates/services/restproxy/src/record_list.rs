@@ -1,0 +1,90 @@
+//! The records of a produce request of version 2, in memory near the size of their text.
+
+use std::fmt;
+
+use bytes::Bytes;
+use client::Record;
+use serde::Deserialize;
+use serde::de::{Deserializer, Error as _, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+
+use crate::error::{Error, Result};
+
+/// A record as it is in the request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Entry<'a> {
+    #[serde(borrow)]
+    pub(crate) key: Option<&'a RawValue>,
+    #[serde(borrow)]
+    pub(crate) value: Option<&'a RawValue>,
+    pub(crate) partition: Option<i32>,
+}
+
+/// Visits the entries of a JSON array without collecting them.
+pub(crate) fn for_each<'a>(array: &'a RawValue, visit: impl FnMut(Entry<'a>) -> Result<()>) -> Result<()> {
+    struct Each<F>(F, Option<Error>);
+
+    impl<'a, F: FnMut(Entry<'a>) -> Result<()>> Visitor<'a> for &mut Each<F> {
+        type Value = ();
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an array of records")
+        }
+
+        fn visit_seq<A: SeqAccess<'a>>(self, mut entries: A) -> Result<(), A::Error> {
+            while let Some(entry) = entries.next_element()? {
+                if let Err(error) = (self.0)(entry) {
+                    self.1 = Some(error);
+                    return Err(A::Error::custom("refused"));
+                }
+            }
+            Ok(())
+        }
+    }
+
+    let mut each = Each(visit, None);
+    array.deserialize_seq(&mut each).map_err(|error| each.1.unwrap_or_else(|| error.into()))
+}
+
+/// Converted records, with all keys and values in one buffer.
+pub(crate) struct RecordList {
+    data: Vec<u8>,
+    /// The lengths of the key and the value, and the partition.
+    fields: Vec<[i32; 3]>,
+    data_max: usize,
+}
+
+/// Stands for a null key or value, and for any partition.
+const NONE: i32 = -1;
+
+impl RecordList {
+    pub(crate) fn new(count: usize, data_max: usize) -> Self {
+        assert!(i32::try_from(data_max).is_ok());
+        Self { data: Vec::new(), fields: Vec::with_capacity(count), data_max }
+    }
+
+    /// The partition is not negative.
+    pub(crate) fn push(&mut self, parts: [Option<Bytes>; 2], partition: Option<i32>) -> Result<()> {
+        // A schema's defaults can make a record much larger than its text.
+        if self.data.len() + parts.iter().flatten().map(Bytes::len).sum::<usize>() > self.data_max {
+            return Err(Error::new(
+                413,
+                format!("The converted records are larger than {} MiB.", self.data_max >> 20),
+            ));
+        }
+        parts.iter().flatten().for_each(|part| self.data.extend_from_slice(part));
+        let [key, value] = parts.map(|part| part.map_or(NONE, |part| part.len() as i32));
+        self.fields.push([key, value, partition.unwrap_or(NONE)]);
+        Ok(())
+    }
+
+    pub(crate) fn into_records(self, topic: &str) -> impl ExactSizeIterator<Item = Record> + use<> {
+        let (mut data, empty) = (Bytes::from(self.data), Record::new(topic));
+        self.fields.into_iter().map(move |[key, value, partition]| {
+            let [key, value] =
+                [key, value].map(|length| (length != NONE).then(|| data.split_to(length as usize)));
+            Record { key, value, partition: (partition != NONE).then(|| partition.into()), ..empty.clone() }
+        })
+    }
+}
