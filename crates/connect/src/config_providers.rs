@@ -10,6 +10,7 @@ use net::system::SYSTEM;
 
 use crate::config::Properties;
 use crate::error::{Error, Result};
+use crate::path_policy::Restricted;
 
 /// A worker's config providers, by name.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +39,11 @@ impl Providers {
     /// # Errors
     /// A missing secret. The message contains its name, never a value.
     pub fn resolve(&self, properties: &Properties) -> Result<Properties> {
+        self.declared.resolve(properties, &Restricted).map_err(config_error)
+    }
+
+    /// Resolves the worker's own settings, to which the limits for connectors do not apply.
+    pub(crate) fn resolve_trusted(&self, properties: &Properties) -> Result<Properties> {
         self.declared.resolve(properties, SYSTEM).map_err(config_error)
     }
 
@@ -88,7 +94,7 @@ impl Providers {
     }
 
     fn text(&self, value: &str) -> Result<String> {
-        self.declared.expand(value, SYSTEM).map_err(config_error)
+        self.declared.expand(value, &Restricted).map_err(config_error)
     }
 }
 

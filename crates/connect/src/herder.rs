@@ -11,6 +11,8 @@
 mod offsets;
 mod reconciler;
 mod rest_operations;
+#[cfg(test)]
+mod tests;
 mod validate;
 mod zombie_fencing;
 
@@ -137,6 +139,7 @@ pub type Forwarded = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 impl Herder {
     /// Starts the herder and its runner. `forward` sends internal requests to a remote leader.
     pub fn start(parts: Parts, forward: Forward) -> (Self, Running) {
+        crate::path_policy::configure(parts.worker.values());
         let (orders, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
             worker: Arc::new(parts.worker),

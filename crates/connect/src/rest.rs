@@ -16,7 +16,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::middleware;
 use axum::routing::{delete, get, patch, post, put};
-use service::http::Access;
+use service::http::{Access, budget_json_body, ignore_trailing_slash};
 use tokio::net::TcpListener;
 
 use crate::herder::Herder;
@@ -26,6 +26,9 @@ pub(crate) use forward::{address_of, forward_by};
 pub use loggers::Levels;
 pub use security::access_settings;
 pub(crate) use security::{is_access_setting, is_signed};
+
+/// A configuration must fit into a record of the config topic.
+const REQUEST_MAX: usize = 2 << 20;
 
 /// The shared state of the REST handlers.
 #[derive(Clone)]
@@ -95,17 +98,8 @@ pub fn router(service: Service) -> Router {
         .merge(writes)
         .fallback(responses::no_such_route)
         .method_not_allowed_fallback(responses::no_such_method)
+        .layer(middleware::from_fn_with_state(REQUEST_MAX, budget_json_body))
         .layer(middleware::from_fn(security::authorize))
         .with_state(service);
-    // The outer router lets the path be rewritten before it is matched.
-    Router::new().fallback_service(routes).layer(middleware::map_request(trim_slash))
-}
-
-/// `/connectors/` is `/connectors`, as in Apache Kafka.
-async fn trim_slash(mut request: axum::extract::Request) -> axum::extract::Request {
-    let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-    if let Ok(uri) = format!("/{}{query}", request.uri().path().trim_matches('/')).parse() {
-        *request.uri_mut() = uri;
-    }
-    request
+    ignore_trailing_slash(routes)
 }

@@ -72,6 +72,11 @@ const CONNECTOR_GUARDS: &[(&str, &[&str])] = &[
     ("key.ignore.id.strategy", &["topic.partition.offset"]),
     ("behavior.on.version.conflict", &["ignore", "warn"]),
     ("data.stream.enabled", &["false"]),
+    ("auth.type", &["none"]),
+    ("api.key*", &[]),
+    ("aws.access*key*", &[]),
+    ("aws.secret*key*", &[]),
+    ("aws.session*token", &[]),
     // Iceberg
     ("iceberg.tables.upsert-mode-enabled", &["false"]),
     ("iceberg.tables.cdc-field", &[]),

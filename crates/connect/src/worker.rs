@@ -26,8 +26,9 @@ pub use metrics::TaskMetrics;
 pub use offset_store::{OffsetStore, SourceOffset};
 
 pub(crate) use client_configs::{
-    admin as admin_options, consumer as consumer_options, group_of, producer as producer_options,
+    admin as admin_options, consumer as consumer_options, group_of, ignored_logins,
+    producer as producer_options,
 };
-pub(crate) use connector::{RunningConnector, start_connector};
+pub(crate) use connector::{ConnectorEvent, RunningConnector, start_connector};
 pub(crate) use task::{Fence, Listener, RunningTask, TaskSetup, Wanted, converter, deadline, start_task};
 pub(crate) use topic_creation::make as make_topic;

@@ -11,6 +11,7 @@ use super::Herder;
 use super::rest_operations::Refusal;
 use crate::connector::OffsetChanges;
 use crate::error::Error;
+use crate::path_policy::check_key_files;
 use crate::plugin::Plugin;
 use crate::record::OffsetMap;
 use crate::store::Target;
@@ -109,6 +110,7 @@ impl Herder {
 
     async fn apply(&self, name: &str, plugin: &Plugin, changes: OffsetChanges, done: &str) -> Result<Json> {
         let config = self.shared.providers.resolve(&self.config(name)?)?;
+        check_key_files(&config)?;
         let known = (plugin.connector)().alter_offsets(&config, &changes).await?;
         match changes {
             OffsetChanges::Source(pairs) => {
@@ -153,6 +155,7 @@ impl Herder {
     /// Returns an admin client for a sink, and the id of its consumer group.
     async fn group(&self, name: &str) -> Result<(Admin, String)> {
         let config = self.shared.providers.resolve(&self.config(name)?)?;
+        check_key_files(&config)?;
         let admin = admin_options(self.worker(), &config)?.admin().await.map_err(Error::from)?;
         let group = config.get("consumer.override.group.id").cloned().unwrap_or_else(|| group_of(name));
         Ok((admin, group))

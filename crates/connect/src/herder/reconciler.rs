@@ -17,14 +17,14 @@ use crate::plugin::{Plugin, find_plugin};
 use crate::status::{State, Status, TaskId};
 use crate::store::{RestartRequest, Snapshot, Target};
 use crate::worker::{
-    Listener, RunningConnector, RunningTask, TaskSetup, Wanted, start_connector, start_task,
+    ConnectorEvent, Listener, RunningConnector, RunningTask, TaskSetup, Wanted, start_connector, start_task,
 };
 
 /// An event or request that does not come through the config store.
 pub(super) enum Order {
-    /// A connector has started (`None`) or generated task configs. The number identifies its instance, so
-    /// that events of earlier instances are ignored.
-    Tasks(String, u64, Option<Vec<Properties>>),
+    /// An event of a connector. The number identifies its instance, so that events of earlier instances are
+    /// ignored.
+    Connector(String, u64, ConnectorEvent),
     /// A connector ended.
     ConnectorEnded(String, u64, Result<()>),
     /// A task ended.
@@ -295,7 +295,7 @@ impl Runner {
             }
         };
         let (orders, own) = (herder.orders.clone(), name.clone());
-        let tell = move |tasks| drop(orders.send(Order::Tasks(own.clone(), number, tasks)));
+        let tell = move |event| drop(orders.send(Order::Connector(own.clone(), number, event)));
         let (running, ended) = start_connector(&name, plugin, resolved, herder.offsets.clone(), tell);
         let (orders, own) = (herder.orders.clone(), name.clone());
         let ended = tokio::spawn(async move {
@@ -366,12 +366,18 @@ impl Runner {
 
     async fn carry_out(&mut self, order: Order) {
         match order {
-            Order::Tasks(name, number, tasks) => {
-                if self.connectors.get(&name).is_some_and(|entry| entry.number == number) {
-                    match tasks {
-                        Some(tasks) => self.split(name, number, tasks).await,
-                        None => self.say_connector(&name, State::Running, None),
-                    }
+            Order::Connector(name, number, event) => {
+                let Some(entry) = self.connectors.get(&name).filter(|entry| entry.number == number) else {
+                    return;
+                };
+                let is_running = !entry.is_down();
+                let error = match event {
+                    ConnectorEvent::Started => return self.say_connector(&name, State::Running, None),
+                    ConnectorEvent::TaskConfigs(tasks) => self.split(name.clone(), number, tasks).await.err(),
+                    ConnectorEvent::Retrying(error) => Some(error),
+                };
+                if is_running {
+                    self.say_retrying(&name, error);
                 }
             }
             Order::ConnectorEnded(name, number, result) => {
@@ -423,16 +429,16 @@ impl Runner {
     }
 
     /// Has the leader write a connector's task configs, if they differ from the stored ones.
-    async fn split(&self, name: String, number: u64, tasks: Vec<Properties>) {
+    async fn split(&self, name: String, number: u64, tasks: Vec<Properties>) -> Result<()> {
         let herder = &self.herder.shared;
         let now = herder.configs.now();
-        let Some(config) = now.connectors.get(&name) else { return };
-        let Ok(plugin) = plugin_of(herder.plugins, config) else { return };
+        let Some(config) = now.connectors.get(&name) else { return Ok(()) };
+        let Ok(plugin) = plugin_of(herder.plugins, config) else { return Ok(()) };
         let asked = tasks.clone();
         let tasks: Vec<_> =
             tasks.into_iter().map(|task| complete(task, config, &plugin, &self.herder)).collect();
         if now.applied.get(&name) == Some(config) && now.tasks_of(&name) == tasks {
-            return;
+            return Ok(());
         }
         let leader = herder.assignment.borrow().leader.clone();
         let written = match leader {
@@ -441,13 +447,27 @@ impl Runner {
             }
             Some(leader) => (self.forward)(leader, name.clone(), Asked::Tasks(tasks)).await,
         };
-        if let Err(error) = written {
-            tracing::warn!(connector = name, %error, "cannot write the task configs; retrying");
+        if written.is_err() {
             let orders = herder.orders.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(WRITE_AGAIN).await;
-                let _ = orders.send(Order::Tasks(name, number, Some(asked)));
+                let _ = orders.send(Order::Connector(name, number, ConnectorEvent::TaskConfigs(asked)));
             });
+        }
+        written.map_err(|error| error.within("cannot write the task configs"))
+    }
+
+    /// Shows in the status of a running connector why its tasks are missing or outdated, or removes that trace.
+    fn say_retrying(&mut self, name: &str, error: Option<Error>) {
+        let herder = &self.herder.shared;
+        let trace = error.map(|error| {
+            let redact = herder.providers.redactor(&self.connectors[name].made_of.0);
+            redact(&format!("{}: {error}; retrying\n", error.class()))
+        });
+        let shown = self.said.connectors.get(name).cloned().or_else(|| herder.statuses.connector(name));
+        if shown.and_then(|status| status.trace) != trace {
+            trace.iter().for_each(|trace| tracing::warn!(connector = name, "{}", trace.trim_end()));
+            self.say_connector(name, State::Running, trace);
         }
     }
 

@@ -16,7 +16,7 @@ use crate::converter::ConverterPlugin;
 use crate::plugin::{Plugin, find_plugin};
 use crate::preview::{PreviewOptions, preview_on};
 use crate::transform::check_chain;
-use crate::{external, unused_settings};
+use crate::{external, path_policy, unused_settings};
 
 impl Herder {
     /// Returns the connector plugin that a configuration names.
@@ -36,6 +36,11 @@ impl Herder {
         let mut validation = judge_with(self.plugins(), &self.shared.providers, converters, given).await?;
         if self.plugin_of(given)?.is_source() {
             self.check_exactly_once(&mut validation);
+        }
+        if let Ok(resolved) = self.shared.providers.resolve(given) {
+            for (name, error) in crate::worker::ignored_logins(self.worker(), &resolved) {
+                refuse(&mut validation, &name, error.to_string());
+            }
         }
         Ok(validation)
     }
@@ -122,22 +127,60 @@ async fn judge_with(
     let resolved = providers.resolve(given).unwrap_or_else(|_| given.clone());
     let mut validation = check_tables(&plugin, converters, &resolved);
     for (name, message) in unused_settings::refused(&validation) {
-        // Typed as a password, because nothing is known about its value.
-        const REFUSED: ConfigKey =
-            ConfigKey::new("unsupported", Type::Password, Importance::High, "Not supported.").null();
-        validation.check_as(name.clone(), &REFUSED, None, -1);
-        validation.error(&name, message);
+        refuse(&mut validation, &name, message);
     }
-    (plugin.connector)().validate(&mut validation).await;
+    check_name(&mut validation);
+    let mut is_denied = false;
+    for (name, value) in &resolved {
+        if let Err(error) = path_policy::check_key_files(&[(name.clone(), value.clone())].into()) {
+            refuse(&mut validation, name, error.to_string());
+            is_denied = true;
+        }
+    }
+    // A connector may connect in order to validate.
+    if !is_denied {
+        (plugin.connector)().validate(&mut validation).await;
+    }
     hide_secrets(&mut validation, providers, given);
     Ok(validation)
+}
+
+/// Adds an error to a key, which need not be defined.
+fn refuse(validation: &mut Validation, name: &str, message: String) {
+    // Typed as a password, because nothing is known about its value.
+    const REFUSED: ConfigKey =
+        ConfigKey::new("unsupported", Type::Password, Importance::High, "Not supported.").null();
+    if validation.configs.iter().all(|info| info.name != name) {
+        validation.check_as(name.to_owned(), &REFUSED, None, -1);
+    }
+    validation.error(name, message);
+}
+
+/// The name appears in logs, thread names and group ids. Stored connectors are not checked, so they keep running.
+fn check_name(validation: &mut Validation) {
+    let name = validation.properties().get("name").cloned().unwrap_or_default();
+    let codes: Vec<_> = name
+        .chars()
+        .filter(|letter| letter.is_control())
+        .map(|letter| u32::from(letter).to_string())
+        .collect();
+    if !codes.is_empty() {
+        let message = format!(
+            "Invalid value {} for configuration name: String may not contain control sequences but had the following ASCII \
+             chars: {}",
+            name.escape_debug(),
+            codes.join(", ")
+        );
+        validation.error("name", message);
+    }
 }
 
 /// Returns the warnings about a configuration that starts, possibly without ever having been validated.
 ///
 /// # Errors
-/// A key that must not be ignored.
+/// A key that must not be ignored, or a key file that connectors may not use.
 pub(crate) fn check_unused(plugin: &Plugin, properties: &Properties) -> crate::Result<Vec<String>> {
+    path_policy::check_key_files(properties)?;
     let validation = check_tables(plugin, |_| String::new(), properties);
     match unused_settings::refused(&validation).pop() {
         Some((_, message)) => Err(crate::Error::config(message)),

@@ -144,10 +144,14 @@ pub(crate) fn forward_by(
                 pass_on(&leader, method, &path, body, Sender { access, signature, authorization: None })
                     .await;
             let answer = answer.map_err(|refusal| Error::retriable(refusal.message))?;
-            let taken = answer.status().is_success();
-            taken
-                .then_some(())
-                .ok_or_else(|| Error::retriable(format!("the leader responds {}", answer.status())))
+            let status = answer.status();
+            if status.is_success() {
+                return Ok(());
+            }
+            let body = axum::body::to_bytes(answer.into_body(), BODY_MAX).await.unwrap_or_default();
+            let body: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+            let message = body["message"].as_str().unwrap_or_default();
+            Err(Error::retriable(format!("the leader responds {status}: {message}")))
         })
     })
 }

@@ -30,7 +30,8 @@ pub fn access_settings(worker: &Properties) -> Result<Settings> {
     if own.keys().any(|name| name.starts_with(HTTPS)) {
         own.retain(|name, _| !name.starts_with("ssl."));
     }
-    let mut settings = Settings::new(crate::Providers::parse(worker)?.resolve(&own)?).overridden_by(HTTPS);
+    let mut settings =
+        Settings::new(crate::Providers::parse(worker)?.resolve_trusted(&own)?).overridden_by(HTTPS);
     match settings.list(EXTENSIONS)[..] {
         [] => {}
         [BASIC_AUTH] => {

@@ -25,13 +25,72 @@ impl Client {
     }
 }
 
+type Settings = Vec<(String, String)>;
+
+/// The settings that say who logs in with SASL.
+const SASL_LOGIN: &[&str] = &[
+    "sasl.jaas.config",
+    "sasl.username",
+    "sasl.password",
+    "sasl.kerberos.keytab",
+    "sasl.kerberos.principal",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.secret",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    security::sasl::oauth::TOKEN,
+];
+/// The settings that give a client certificate.
+const TLS_LOGIN: &[&str] = &[
+    "ssl.keystore.location",
+    "ssl.keystore.key",
+    "ssl.keystore.certificate.chain",
+    "ssl.certificate.location",
+    "ssl.key.location",
+];
+
+fn below(properties: &Properties, prefix: &str) -> Settings {
+    let all = properties.iter();
+    all.filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone()))).collect()
+}
+
+/// Returns the first setting of this kind of login that has a value.
+fn login_in<'a>(settings: &'a Settings, login: &[&str]) -> Option<&'a str> {
+    let found =
+        settings.iter().find(|(name, value)| login.contains(&name.as_str()) && !value.trim().is_empty());
+    found.map(|(name, _)| name.as_str())
+}
+
+/// Returns the override with a login that the client's protocol does not use. The client would have the worker's permissions.
+fn ignored_login(worker: &WorkerConfig, connector: &Properties, client: Client) -> Option<(String, Error)> {
+    let (prefix, originals) = (format!("{}override.", client.name()), worker.originals());
+    let protocol = connector
+        .get(&format!("{prefix}security.protocol"))
+        .or_else(|| originals.get(&format!("{}security.protocol", client.name())))
+        .or_else(|| originals.get("security.protocol"))
+        .map_or("PLAINTEXT", |protocol| protocol.trim());
+    let protocol = Properties::from([(String::new(), protocol.to_owned())]);
+    let protocol =
+        crate::Providers::parse(originals).ok()?.resolve_trusted(&protocol).ok()?[""].to_uppercase();
+    let overrides = below(connector, &prefix);
+    let sasl = login_in(&overrides, SASL_LOGIN).filter(|_| !protocol.starts_with("SASL_"));
+    let name = sasl.or_else(|| login_in(&overrides, TLS_LOGIN).filter(|_| !protocol.ends_with("SSL")))?;
+    let message = format!(
+        "{prefix}{name} would be ignored, because the client's protocol is {protocol}: set {prefix}security.protocol and \
+         {prefix}bootstrap.servers to a listener with this kind of login"
+    );
+    Some((format!("{prefix}{name}"), Error::config(message)))
+}
+
+/// Returns the keys of a connector whose login would be ignored, each with its error.
+pub(crate) fn ignored_logins(worker: &WorkerConfig, connector: &Properties) -> Vec<(String, Error)> {
+    let clients = [Client::Producer, Client::Consumer, Client::Admin];
+    clients.into_iter().filter_map(|client| ignored_login(worker, connector, client)).collect()
+}
+
 /// Returns a client's settings in order of increasing precedence.
-fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Result<Vec<(String, String)>> {
+fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Result<Settings> {
     let originals = worker.originals();
-    let below = |properties: &Properties, prefix: &str| -> Vec<(String, String)> {
-        let all = properties.iter();
-        all.filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone()))).collect()
-    };
     let overrides = below(connector, &format!("{}override.", client.name()));
     let policy = worker.values().string("connector.client.config.override.policy");
     let principal = ["sasl.", "security.protocol"];
@@ -52,15 +111,25 @@ fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Re
         Security::check_untrusted(name, value)
             .map_err(|error| Error::config(format!("{}override.{error}", client.name())))?;
     }
+    if let Some((_, error)) = ignored_login(worker, connector, client) {
+        return Err(error);
+    }
     // Unprefixed settings apply to all clients, except those of the worker's own group membership.
     let own = ["group.id", "client.id", "session.timeout.ms", "heartbeat.interval.ms"];
     let shared = originals.iter().filter(|(name, _)| !own.contains(&name.as_str()));
-    let shared = shared.map(|(name, value)| (name.clone(), value.clone()));
-    Ok(shared.chain(below(originals, client.name())).chain(overrides).collect())
+    let mut all: Settings = shared.map(|(name, value)| (name.clone(), value.clone())).collect();
+    for layer in [below(originals, client.name()), overrides] {
+        // A login replaces the inherited one as a whole, which could otherwise win under another setting's name.
+        for login in [SASL_LOGIN, TLS_LOGIN].into_iter().filter(|login| login_in(&layer, login).is_some()) {
+            all.retain(|(name, _)| !login.contains(&name.as_str()));
+        }
+        all.extend(layer);
+    }
+    Ok(all)
 }
 
 fn apply(
-    settings: Vec<(String, String)>,
+    settings: Settings,
     mut set: impl FnMut(&str, &str) -> std::result::Result<bool, client::Error>,
 ) -> Result<()> {
     for (name, value) in settings {
@@ -113,4 +182,35 @@ pub(crate) fn admin(worker: &WorkerConfig, connector: &Properties) -> Result<Sec
 /// The consumer group of a sink, unless `consumer.override.group.id` names another.
 pub(crate) fn group_of(connector: &str) -> String {
     format!("connect-{connector}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn security(worker: &[(&str, &str)], connector: &[(&str, &str)]) -> Result<Vec<String>> {
+        let properties = |pairs: &[(&str, &str)]| -> Properties {
+            pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        };
+        let converters = [("key.converter", "JsonConverter"), ("value.converter", "JsonConverter")];
+        let worker = WorkerConfig::parse(&properties(&[worker, &converters].concat()))?;
+        let options = consumer(&worker, &properties(connector), "sink", "id")?;
+        Ok(options.security.properties().iter().map(|(name, value)| format!("{name}={value}")).collect())
+    }
+
+    #[test]
+    fn a_login_of_a_connector_is_used_or_refused() {
+        let (user, key) =
+            (("consumer.override.sasl.username", "alice"), ("consumer.override.ssl.key.location", "a"));
+        for (protocol, login) in [("SSL", user), ("PLAINTEXT", user), ("sasl_plaintext", key)] {
+            let error = security(&[("security.protocol", protocol)], &[login]).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("{} would be ignored", login.0)), "{error}");
+        }
+        let node =
+            [("security.protocol", "SSL"), ("sasl.jaas.config", "node"), ("ssl.keystore.location", "node")];
+        assert_eq!(
+            security(&node, &[user, key, ("consumer.override.security.protocol", "SASL_SSL")]).unwrap(),
+            ["sasl.username=alice", "security.protocol=SASL_SSL", "ssl.key.location=a"]
+        );
+    }
 }

@@ -129,6 +129,20 @@ const KEYS: &[ConfigKey] = &[
     )
     .default(""),
     ConfigKey::new(
+        "connector.allowed.paths",
+        Type::List,
+        Medium,
+        "The only files and directories that connectors and their config providers may use; by default all.",
+    )
+    .default(""),
+    ConfigKey::new(
+        "connector.denied.paths",
+        Type::List,
+        Medium,
+        "Files and directories that connectors and their config providers may not use.",
+    )
+    .default(""),
+    ConfigKey::new(
         "connector.client.config.override.policy",
         Type::String,
         Medium,

@@ -19,14 +19,21 @@ pub(crate) struct RunningConnector {
     _end: watch::Sender<()>,
 }
 
-/// Starts a connector. The secrets in `properties` are already resolved. `tell` receives `None` once it runs,
-/// and then each set of task configs. The future completes when it has stopped.
+/// What a running connector reports.
+pub(crate) enum ConnectorEvent {
+    Started,
+    TaskConfigs(Vec<Properties>),
+    /// It cannot generate task configs, and will try again.
+    Retrying(Error),
+}
+
+/// Starts a connector. The secrets in `properties` are already resolved. The future completes when it has stopped.
 pub(crate) fn start_connector(
     name: &str,
     plugin: Plugin,
     properties: Properties,
     offsets: Arc<dyn OffsetStore>,
-    tell: impl Fn(Option<Vec<Properties>>) + Send + 'static,
+    tell: impl Fn(ConnectorEvent) + Send + 'static,
 ) -> (RunningConnector, impl Future<Output = Result<()>> + Send + 'static) {
     let (end, mut ended) = watch::channel(());
     let connector = name.to_owned();
@@ -40,7 +47,7 @@ pub(crate) fn start_connector(
         let context = ConnectorContext::new(offsets.read(&connector).await?);
         let mut running = (plugin.connector)();
         heart.call("start", running.start(context.clone(), &config)).await?;
-        tell(None);
+        tell(ConnectorEvent::Started);
         let mut result = Ok(());
         let mut tries = 0;
         'split: loop {
@@ -52,11 +59,11 @@ pub(crate) fn start_connector(
             let wait = match asked.and_then(|tasks| checked(tasks, tasks_max, &config)) {
                 Ok(tasks) => {
                     tries = 0;
-                    tell(Some(tasks));
+                    tell(ConnectorEvent::TaskConfigs(tasks));
                     None
                 }
                 Err(error) if error.is_retriable() => {
-                    tracing::warn!(connector, %error, "the connector cannot generate task configs; retrying");
+                    tell(ConnectorEvent::Retrying(error.within("cannot generate the task configs")));
                     tries += 1;
                     Some(std::time::Duration::from_millis(500 << tries.min(6)))
                 }

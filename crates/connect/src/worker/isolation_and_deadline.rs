@@ -82,8 +82,9 @@ impl Isolated {
         let heart = Arc::new(Heart::default());
         let (done, result) = oneshot::channel();
         let own = heart.clone();
-        // Linux limits thread names to 15 bytes.
-        let thread = std::thread::Builder::new().name(name.chars().take(15).collect());
+        // Linux limits thread names to 15 bytes, and a NUL in one is a panic.
+        let thread = std::thread::Builder::new()
+            .name(name.chars().filter(|letter| !letter.is_control()).take(15).collect());
         let started = thread.spawn(move || {
             HEART.with(|heart| *heart.borrow_mut() = Some(own.clone()));
             let helpers = own.clone();

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use client::{Admin, Record, RecordHeader};
 use tokio::time::Instant;
@@ -17,6 +18,9 @@ use crate::connector::{SourceTask, SourceTaskContext};
 use crate::error::{Error, Result};
 use crate::record::{ConnectRecord, SourceRecord};
 use crate::status::State;
+
+/// How long a new topic or partition may take to appear in the metadata.
+const METADATA_DELAY_MAX: Duration = Duration::from_secs(5);
 
 struct Source {
     task: Task,
@@ -103,7 +107,7 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
 }
 
 impl Source {
-    fn commit_interval(&self) -> std::time::Duration {
+    fn commit_interval(&self) -> Duration {
         let own = self.task.config.millis("transaction.boundary.interval.ms");
         if self.outlet.is_transactional() && !own.is_zero() {
             return own;
@@ -294,8 +298,61 @@ impl Source {
         if !self.used.contains(&converted.topic) {
             self.used.insert(converted.topic.clone());
             task.setup.listener.topic(&task.setup.id, &converted.topic);
+            Box::pin(self.await_topic(&converted.topic)).await?;
+        }
+        if let Some(index) = converted.partition.and_then(|index| usize::try_from(index.0).ok())
+            && self.partition_count(&converted.topic).is_some_and(|count| index >= count)
+        {
+            Box::pin(self.await_partition(&converted.topic, index)).await?;
         }
         Ok(Some(converted))
+    }
+
+    fn partition_count(&self, topic: &str) -> Option<usize> {
+        let metadata = self.outlet.cluster().metadata();
+        metadata.topics.get(topic).filter(|topic| topic.error.is_none()).map(|topic| topic.partitions.len())
+    }
+
+    /// Waits for a topic as the producer would, but shows that in the status. The producer reports an invalid or denied one.
+    async fn await_topic(&mut self, topic: &str) -> Result<()> {
+        let (deadline, mut is_shown) = (Instant::now() + self.producer.max_block, false);
+        loop {
+            let until = deadline.min(Instant::now() + METADATA_DELAY_MAX);
+            match self.outlet.cluster().topic(topic, true, until).await.map_err(Error::from) {
+                Err(error) if error.is_retriable() => {
+                    if until == deadline || self.task.wanted() == Wanted::End {
+                        return Err(error);
+                    }
+                    if !std::mem::replace(&mut is_shown, true) {
+                        let trace = format!("the task is waiting for the topic {topic}: {error}");
+                        self.task.say(State::Running, Some(trace));
+                    }
+                }
+                _ => break,
+            }
+        }
+        if is_shown {
+            self.task.state(State::Running);
+        }
+        Ok(())
+    }
+
+    /// Fails unless a partition appears soon, because the producer would wait for it indefinitely. The record is not skipped:
+    /// the task restarts, and continues once the partition exists.
+    async fn await_partition(&mut self, topic: &str, index: usize) -> Result<()> {
+        let deadline = Instant::now() + METADATA_DELAY_MAX;
+        loop {
+            self.outlet.cluster().refresh().await?;
+            let Some(count) = self.partition_count(topic).filter(|count| index >= *count) else {
+                return Ok(());
+            };
+            if Instant::now() >= deadline {
+                return Err(Error::fatal(format!(
+                    "a record names partition {index} of the topic {topic}, whose partition count is {count}"
+                )));
+            }
+            tokio::time::sleep(METADATA_DELAY_MAX / 20).await;
+        }
     }
 
     /// Commits the offsets whose records are all acknowledged. A failure is logged, and the next commit

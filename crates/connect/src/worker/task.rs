@@ -140,6 +140,7 @@ impl Task {
         // The task's configuration overrides the connector's.
         let mut properties = setup.connector.clone();
         properties.extend(setup.task.clone());
+        crate::path_policy::check_key_files(&properties)?;
         let config = Config::parse(&tables, &properties)?;
         Ok(Self {
             key: converter(&setup.worker, &config, "key")?,

@@ -1,10 +1,11 @@
 //! A Connect worker as a service.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::config::Properties;
 use client::Secured;
+use connect::path_policy;
 use connect::standalone::Surroundings;
 use service::http::Access;
 use service::supervisor::{Service, Step};
@@ -58,6 +59,9 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
         // In a configured cluster, connectors read files and the environment only if the operator says so.
         properties.entry("config.providers".to_owned()).or_default();
     }
+    if context.users.is_some() || !context.https.is_empty() {
+        path_policy::deny(files_of_node(context));
+    }
     let properties: Properties = context.client.clone().into_iter().chain(properties).collect();
     Ok(Box::new(Connect {
         client: super::take_client(context, &mut properties.clone(), "")?,
@@ -66,6 +70,35 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
         access,
         is_transient: context.transient_connectors,
     }))
+}
+
+/// The keys, configuration and data of a secured node.
+fn files_of_node(context: &Context) -> Vec<PathBuf> {
+    // A service may be a child of the process that was given the configuration file.
+    let parent = std::fs::read_to_string(format!("/proc/{}/cmdline", std::os::unix::process::parent_id()));
+    let parent = parent.iter().flat_map(|line| line.split('\0')).map(PathBuf::from);
+    let mut files: Vec<_> =
+        std::env::args_os().map(PathBuf::from).chain(parent).filter(|path| path.is_file()).collect();
+    let configs: Vec<_> =
+        files.iter().filter_map(|file| connect::files::read_properties(file).ok()).collect();
+    for settings in configs.iter().chain([&context.client, &context.https]) {
+        files.extend(
+            path_policy::key_files(settings).iter().filter_map(|key| key.parent().map(Path::to_owned)),
+        );
+        let is_file =
+            |name: &str| name.ends_with("ssl.truststore.location") || name == "ottla.audit.log.file";
+        files.extend(
+            settings
+                .iter()
+                .filter(|(name, file)| is_file(name) && !file.is_empty())
+                .map(|(_, file)| file.into()),
+        );
+    }
+    let cluster = context.data.parent().filter(|directory| cli::cluster::admin_file(directory).is_some());
+    files.extend(cluster.filter(|_| context.data.ends_with("services")).map(Path::to_owned));
+    files.extend([context.data.clone(), format!("{}-sql", context.data.display()).into()]);
+    files.extend(std::env::current_exe());
+    files
 }
 
 impl Service for Connect {

@@ -26,6 +26,7 @@ mod quorum;
 mod refusals;
 mod scaling;
 mod security;
+mod service_tenants;
 mod services;
 mod tiering;
 mod tools;

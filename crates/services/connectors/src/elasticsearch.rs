@@ -3,6 +3,7 @@
 //! Invariant: a record counts as written only when the server has accepted it and all records before it. A repeated request changes nothing,
 //! because every document has an id.
 
+mod authentication;
 mod document;
 mod http_client;
 mod sink;

@@ -13,6 +13,8 @@ mod jdbc;
 mod mirror;
 mod mqtt;
 mod mysql_cdc;
+#[cfg(test)]
+mod path_policy_tests;
 mod postgres_cdc;
 mod prometheus;
 #[cfg(test)]

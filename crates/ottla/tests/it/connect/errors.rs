@@ -1,7 +1,8 @@
 //! Records that a connector cannot process: the task fails and names the record, or the record is skipped and
 //! goes to the dead letter queue.
 
-use client::{Producer, Record};
+use client::admin::NewTopic;
+use client::{Admin, ClientOptions, Producer, Record};
 use serde_json::{Value, json};
 
 use super::databases::put;
@@ -103,4 +104,40 @@ fn a_task_that_lacks_room_ends_alone_and_says_why() {
         }
     }
     assert_eq!(wait_for_lines(&folder.path().join("out"), 500).len(), 500);
+}
+
+#[tokio::test]
+async fn a_source_shows_that_its_topic_or_partition_is_missing() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(&folder.path().join("data"), free_port(), &["auto.create.topics.enable=false"]);
+    let admin = Admin::connect(ClientOptions::new(&node.address)).await.unwrap();
+    let create = async |name, partitions| {
+        admin
+            .create_topics(&[NewTopic::new(name).partitions(partitions)], false)
+            .await
+            .unwrap()
+            .remove(0)
+            .unwrap()
+    };
+    create("wide", 2).await;
+    let producer = Producer::builder(&node.address).build().await.unwrap();
+    producer.send(Record::new("wide").partition(1).value("x")).await.unwrap().await.unwrap();
+    let offsets = folder.path().join("offsets").display().to_string();
+    let more = [("offset.storage.file.filename", offsets.as_str())];
+    let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);
+    let config = json!({
+        "connector.class": "MirrorSourceConnector", "source.cluster.alias": "a", "topics": "wide", "replication.factor": "-1",
+        "source.cluster.bootstrap.servers": node.address, "target.cluster.bootstrap.servers": node.address,
+        "transforms": "r", "transforms.r.type": "org.apache.kafka.connect.transforms.RegexRouter",
+        "transforms.r.regex": ".+", "transforms.r.replacement": "narrow", "errors.tolerance": "all",
+        "task.restart.delay.ms": "600000", "task.restart.delay.max.ms": "600000",
+    });
+    put(&worker, "c", &config);
+    let until = |state: &str, trace: &str| {
+        let wanted = |body: &str| body.contains(state) && body.contains(trace);
+        worker.ask_until("GET", "/connectors/c/tasks/0/status", "", wanted)
+    };
+    until("RUNNING", "waiting for the topic narrow");
+    create("narrow", 1).await;
+    until("FAILED", "partition 1 of the topic narrow, whose partition count is 1");
 }

@@ -32,6 +32,7 @@ pub(crate) struct Input {
 
 impl Input {
     pub(crate) fn open(path: &Path) -> Result<Self> {
+        connect::path_policy::check(path)?;
         Self::of(File::open(path).map_err(read_failed)?, path)
     }
 

@@ -6,12 +6,14 @@ use std::future::poll_fn;
 use std::io::{Seek, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Type, Validation};
-use connect::{Error, Properties, Result, async_trait};
+use connect::{Error, Properties, Result, async_trait, path_policy};
 use object_store::aws::AmazonS3Builder;
 use object_store::path::Path as Key;
-use object_store::{GetOptions, ObjectMeta, ObjectStore, PutOptions, TagSet};
+use object_store::{GetOptions, ObjectMeta, ObjectStore, PutOptions, RetryConfig, TagSet};
+use service::object_stores::{AccessKey, S3Options};
 
 use super::config_keys::key;
 
@@ -38,6 +40,12 @@ pub(crate) const KEYS: &[ConfigKey] = &[
     )
     .default("true"),
 ];
+
+/// S3's limit for an object's name, in bytes.
+pub(crate) const NAME_MAX: usize = 1024;
+
+/// How long a request is repeated before its error reaches the task, which shows it in its status and tries again.
+const RETRY_TIME: Duration = Duration::from_secs(20);
 
 /// Server-side encryption. The empty algorithm leaves it to the bucket.
 #[derive(Clone, Copy, Default)]
@@ -70,15 +78,13 @@ pub(crate) trait WriteOnlyStore: Send + Sync {
 
 impl Store {
     pub(crate) fn s3(builder: AmazonS3Builder) -> Result<Self> {
-        let store = builder.build();
-        Ok(Self::Objects(Box::new(
-            store.map_err(|error| Error::config(format!("the store cannot be used: {error}")))?,
-        )))
+        let retry = RetryConfig { retry_timeout: RETRY_TIME, ..RetryConfig::default() };
+        Ok(Self::Objects(Box::new(builder.with_retry(retry).build().map_err(unusable)?)))
     }
 
     pub(crate) async fn get(&self, name: &str) -> Result<Vec<u8>> {
         match self {
-            Self::Folder(folder) => std::fs::read(folder.join(name))
+            Self::Folder(folder) => std::fs::read(allowed(folder, name)?)
                 .map_err(|error| Error::fatal(format!("cannot read {name}: {error}"))),
             Self::WriteOnly(_) => Err(Error::fatal("files in this store cannot be read")),
             Self::Objects(store) => {
@@ -93,9 +99,11 @@ impl Store {
     pub(crate) async fn list(&self, directory: &str) -> Result<Vec<Listed>> {
         let mut all = Vec::new();
         match self {
-            Self::Folder(root) => list_files(root, directory, &mut all).map_err(|error| {
-                Error::fatal(format!("cannot list {}: {error}", root.join(directory).display()))
-            })?,
+            Self::Folder(root) => {
+                let path = allowed(root, directory)?;
+                list_files(root, directory, &mut all)
+                    .map_err(|error| Error::fatal(format!("cannot list {}: {error}", path.display())))?
+            }
             Self::WriteOnly(_) => return Err(Error::fatal("files in this store cannot be listed")),
             Self::Objects(store) => {
                 let prefix =
@@ -117,7 +125,7 @@ impl Store {
     pub(crate) async fn download(&self, Listed { name, version }: &Listed) -> Result<Option<File>> {
         let local = |error: std::io::Error| Error::fatal(format!("cannot read {name}: {error}"));
         match self {
-            Self::Folder(root) => match File::open(root.join(name)) {
+            Self::Folder(root) => match File::open(allowed(root, name)?) {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
                 file => {
                     let file = file.map_err(local)?;
@@ -150,15 +158,19 @@ impl Store {
     /// Only S3 keeps the tags.
     pub(crate) async fn put_tagged(&self, name: &str, bytes: Vec<u8>, tags: TagSet) -> Result<()> {
         match self {
-            Self::Folder(folder) => write(&folder.join(name), &bytes).map_err(|error| {
-                let text = format!("cannot store {name}: {error}");
-                match error.kind() {
-                    std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
-                        Error::retriable(text)
-                    }
-                    _ => Error::fatal(text),
-                }
-            }),
+            Self::Folder(folder) => {
+                write(&allowed(folder, name)?, &allowed(folder, &format!("{name}.part"))?, &bytes).map_err(
+                    |error| {
+                        let text = format!("cannot store {name}: {error}");
+                        match error.kind() {
+                            std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
+                                Error::retriable(text)
+                            }
+                            _ => Error::fatal(text),
+                        }
+                    },
+                )
+            }
             Self::WriteOnly(store) => {
                 store.put(name, bytes).await.map_err(|error| error.within(format!("cannot store {name}")))
             }
@@ -169,6 +181,12 @@ impl Store {
             }
         }
     }
+}
+
+/// Returns the path of an object in a directory, if connectors may use it.
+fn allowed(folder: &Path, name: &str) -> Result<PathBuf> {
+    let path = folder.join(name);
+    path_policy::check(&path).map(|()| path)
 }
 
 /// Stores differ in whether they quote an ETag in listings.
@@ -211,15 +229,13 @@ pub(crate) fn check_bucket(validation: &mut Validation) {
 }
 
 /// Writes a file atomically and durably, so that a partial file is never visible, even after a power failure.
-fn write(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
+fn write(file: &Path, part: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let folder = file.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder)?;
-    let mut part = file.as_os_str().to_owned();
-    part.push(".part");
-    let mut open = File::create(&part)?;
+    let mut open = File::create(part)?;
     open.write_all(bytes)?;
     open.sync_all()?;
-    std::fs::rename(&part, file)?;
+    std::fs::rename(part, file)?;
     File::open(folder)?.sync_all()
 }
 
@@ -239,30 +255,18 @@ pub(crate) fn open(config: &Config, Encryption { algorithm, key }: Encryption<'_
     if bucket.is_empty() {
         return Err(Error::config("s3.bucket.name is not set"));
     }
-    let builder = match config.string("s3.proxy.url") {
-        "" => service::objects::s3(),
-        proxy => {
-            let login = (config.string("s3.proxy.user"), config.string("s3.proxy.password"));
-            service::objects::s3_with(crate::common::http::client(
-                crate::common::tls::with_stores(Properties::new())?,
-                proxy,
-                login,
-            )?)
-        }
-    };
-    let mut builder = builder
-        .with_bucket_name(bucket)
-        .with_region(config.string("s3.region"))
-        .with_virtual_hosted_style_request(!config.boolean("s3.path.style.access.enabled"));
-    if !address.is_empty() {
-        builder = builder
-            .with_endpoint(address.trim_end_matches('/'))
-            .with_allow_http(address.starts_with("http://"));
+    let mut options = S3Options::new(bucket);
+    options.endpoint = Some(address.to_owned()).filter(|address| !address.is_empty());
+    options.is_virtual_hosted = !config.boolean("s3.path.style.access.enabled");
+    options.access_key =
+        AccessKey::parse(config.string("aws.access.key.id"), config.string("aws.secret.access.key"), "")
+            .map_err(unusable)?;
+    if let Some(proxy) = config.optional("s3.proxy.url").filter(|proxy| !proxy.is_empty()) {
+        let login = (config.string("s3.proxy.user"), config.string("s3.proxy.password"));
+        options.client =
+            Some(super::http::client(super::tls::with_stores(Properties::new())?, proxy, login)?);
     }
-    let (who, secret) = (config.string("aws.access.key.id"), config.string("aws.secret.access.key"));
-    if !who.is_empty() {
-        builder = builder.with_access_key_id(who).with_secret_access_key(secret);
-    }
+    let mut builder = options.builder().map_err(unusable)?.with_region(config.string("s3.region"));
     if !key.is_empty() {
         if algorithm != "aws:kms" {
             return Err(Error::config("s3.sse.kms.key.id needs s3.ssea.name=aws:kms"));
@@ -273,6 +277,10 @@ pub(crate) fn open(config: &Config, Encryption { algorithm, key }: Encryption<'_
             .with_config("aws_server_side_encryption".parse().expect("object_store has this key"), algorithm);
     }
     Store::s3(builder)
+}
+
+pub(crate) fn unusable(error: impl std::fmt::Display) -> Error {
+    Error::config(format!("the store cannot be used: {error}"))
 }
 
 /// Classifies a store error. Denied access and a missing bucket are not retriable.

@@ -62,7 +62,14 @@ pub(crate) type Requests = Arc<Mutex<Vec<(String, Bytes)>>>;
 
 /// Serves HTTP on a free port. `respond` returns the status and the body, which is also the location of a redirect.
 pub(crate) async fn http_server(
-    respond: impl FnMut(&str, &[u8]) -> (u16, String) + Send + 'static,
+    mut respond: impl FnMut(&str, &[u8]) -> (u16, String) + Send + 'static,
+) -> (String, Requests) {
+    http_server_with_headers(move |line, _, body| respond(line, body)).await
+}
+
+/// Like [`http_server`], for a test that looks at the headers of requests.
+pub(crate) async fn http_server_with_headers(
+    respond: impl FnMut(&str, &hyper::HeaderMap, &[u8]) -> (u16, String) + Send + 'static,
 ) -> (String, Requests) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Requests::default());
@@ -71,14 +78,17 @@ pub(crate) async fn http_server(
         let shared = shared.clone();
         async move {
             let line = format!("{} {}", request.method(), request.uri());
-            let body = request.into_body().collect().await?.to_bytes();
-            let (status, text) = shared.0.lock().unwrap()(&line, &body);
+            let (parts, body) = request.into_parts();
+            let body = body.collect().await?.to_bytes();
+            let (status, text) = shared.0.lock().unwrap()(&line, &parts.headers, &body);
             shared.1.lock().unwrap().push((line, body));
             let location = if status / 100 == 3 { &*text } else { "" };
             Ok::<_, hyper::Error>(
                 hyper::Response::builder()
                     .status(status)
                     .header("location", location)
+                    .header("etag", "\"1\"")
+                    .header("last-modified", "Tue, 15 Nov 1994 12:45:26 GMT")
                     .body(Full::new(Bytes::from(text)))
                     .unwrap(),
             )

@@ -39,6 +39,7 @@ pub(crate) fn with_stores(settings: Properties) -> Result<ClientConfig> {
     if settings.is_empty() {
         return client(&Trust::Signed(None));
     }
+    connect::path_policy::check_key_files(&settings)?;
     security::tls::client_config(&security::Settings::new(settings), net::system::SYSTEM)
         .map_err(|error| Error::config(error.to_string()))
 }
@@ -84,6 +85,7 @@ pub(crate) fn postgres(mode: &str, parameters: &BTreeMap<String, String>) -> Res
         (None, None) => return Ok(builder.with_no_client_auth()),
         _ => return Err(Error::config("sslcert and sslkey must be set together")),
     };
+    connect::path_policy::check(&key)?;
     let invalid = |error: &dyn std::fmt::Display| {
         Error::config(format!(
             "cannot use the certificate {chain} with the unencrypted PEM or DER key {key}: {error}"

@@ -120,7 +120,9 @@ fn shape(setting: &str, value: &str) -> Result<(Shape, Option<String>)> {
             let key = sample["key"].as_str().map(str::to_owned);
             return Ok((Shape::read(&sample["schema"]).map_err(|error| wrong(&error))?, key));
         }
-        "schema.filename" => read_text(Path::new(value)).map_err(|error| wrong(&error))?,
+        "schema.filename" => connect::path_policy::check(value)
+            .and_then(|()| read_text(Path::new(value)))
+            .map_err(|error| wrong(&error))?,
         _ => value.to_owned(),
     };
     let schema = serde_json::from_str(&without_comments(&schema))

@@ -3,9 +3,14 @@
 use std::io::Write;
 use std::time::Duration;
 
+use bytes::Bytes;
 use connect::{Config, Error, Result};
+use object_store::client::HttpRequest;
 use serde_json::Value as Json;
+use service::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use service::http::{Client, Method, StatusCode, Url};
+
+use super::authentication::Login;
 
 const RESPONSE_MAX: usize = 256 << 20;
 
@@ -13,7 +18,7 @@ pub(super) struct Server {
     client: Client,
     /// The first is in use.
     urls: Vec<Url>,
-    login: Option<(String, String)>,
+    login: Login,
     compresses: bool,
     timeout: Duration,
 }
@@ -80,12 +85,22 @@ impl Server {
                 login,
             )?,
             urls: urls(config)?,
-            login: config
-                .optional("connection.username")
-                .map(|user| (user.to_owned(), config.string("connection.password").to_owned())),
+            login: Login::of(config)?,
             compresses: config.boolean("connection.compression"),
             timeout: config.millis("flush.timeout.ms"),
         })
+    }
+
+    fn encode(&self, body: String) -> Result<(HeaderMap, Bytes)> {
+        let media_type = if body.ends_with('\n') { "application/x-ndjson" } else { "application/json" };
+        let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(media_type))]);
+        if !self.compresses {
+            return Ok((headers, body.into()));
+        }
+        headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        let compressed = encoder.write_all(body.as_bytes()).and_then(|()| encoder.finish());
+        Ok((headers, compressed.map_err(|error| Error::fatal(error.to_string()))?.into()))
     }
 
     pub(super) async fn send(
@@ -95,27 +110,19 @@ impl Server {
         body: Option<String>,
     ) -> Result<Response> {
         let origin = self.urls[0].origin().ascii_serialization();
-        let mut request = self
-            .client
-            .request(method, format!("{}{path}", self.urls[0].as_str().trim_end_matches('/')))
-            .timeout(self.timeout);
-        if let Some((user, password)) = &self.login {
-            request = request.basic_auth(user, Some(password));
+        let url = format!("{}{path}", self.urls[0].as_str().trim_end_matches('/'));
+        let (mut headers, bytes) = body.map(|body| self.encode(body)).transpose()?.unwrap_or_default();
+        if !matches!(self.login, Login::None) {
+            let mut signed = HttpRequest::new(bytes.clone().into());
+            let uri = Url::parse(&url).ok().and_then(|url| url.as_str().parse().ok());
+            *signed.uri_mut() = uri.ok_or_else(|| Error::fatal(format!("{path} is not a valid path")))?;
+            (*signed.method_mut(), *signed.headers_mut()) = (method.clone(), headers);
+            self.login.authorize(&mut signed)?;
+            headers = signed.into_parts().0.headers;
         }
-        if let Some(body) = body {
-            request = request.header(
-                "content-type",
-                if body.ends_with('\n') { "application/x-ndjson" } else { "application/json" },
-            );
-            request = if self.compresses {
-                let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-                let compressed = encoder.write_all(body.as_bytes()).and_then(|()| encoder.finish());
-                request
-                    .header("content-encoding", "gzip")
-                    .body(compressed.map_err(|error| Error::fatal(error.to_string()))?)
-            } else {
-                request.body(body)
-            };
+        let mut request = self.client.request(method, url).timeout(self.timeout).headers(headers);
+        if !bytes.is_empty() {
+            request = request.body(bytes);
         }
         let received = crate::common::http::fetch(request, RESPONSE_MAX).await;
         if !received.as_ref().is_ok_and(|(status, _)| !status.is_server_error()) {

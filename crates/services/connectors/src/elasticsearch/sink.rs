@@ -13,6 +13,7 @@ use connect::{
 use serde_json::{Value as Json, json};
 use service::http::{Method, StatusCode, encode_segment};
 
+use super::authentication::Login;
 use super::http_client::Server;
 use super::{document, http_client};
 use crate::common::config_keys::key;
@@ -21,6 +22,13 @@ const KEYS: &[ConfigKey] = &[
     key("connection.url", Type::List, "The URLs of the cluster's nodes. The next one is used when a request fails."),
     key("connection.username", Type::String, "User name for basic authentication.").null(),
     key("connection.password", Type::Password, "Password for basic authentication.").null(),
+    key("auth.type", Type::String, "The kind of login. If unset, the credentials decide.").null().validator(Validator::OneOfAnyCase(&["NONE", "BASIC", "API_KEY", "AWS"])),
+    key("api.key.value", Type::Password, "An API key, encoded or as id:key.").null(),
+    key("aws.access_key_id", Type::String, "The access key id with which requests to Amazon OpenSearch are signed (SigV4).").null(),
+    key("aws.secret_access_key", Type::Password, "The secret access key.").null(),
+    key("aws.session_token", Type::Password, "The session token of a temporary access key.").null(),
+    key("aws.region", Type::String, "The region of the domain or collection.").null(),
+    key("aws.service.name", Type::String, "es for a domain, or aoss for a serverless collection.").default("es").validator(Validator::OneOf(&["es", "aoss"])),
     key("elastic.security.protocol", Type::String, "With SSL, every URL must begin with https.").default("PLAINTEXT").validator(Validator::OneOfAnyCase(&["PLAINTEXT", "SSL"])),
     key("elastic.https.ssl.*", Type::Password, "Kafka's ssl.* settings, such as elastic.https.ssl.truststore.location.").null(),
     key("key.ignore", Type::Boolean, "Whether a document's id is topic+partition+offset instead of the record's key.").default("false"),
@@ -85,6 +93,9 @@ impl Connector for ElasticsearchSink {
         let Ok(config) = Config::parse(&[KEYS], validation.properties()) else { return };
         if let Err(error) = http_client::urls(&config) {
             validation.error("connection.url", error.to_string());
+        }
+        if let Err(error) = Login::of(&config) {
+            validation.error("auth.type", error.to_string());
         }
         if data_stream(&config).is_some() == config.string("data.stream.dataset").is_empty() {
             validation.error(

@@ -72,6 +72,7 @@ fn failed(what: &str, name: &str, error: &std::io::Error) -> Error {
 
 /// Opens a file for appending after its last complete line.
 fn open(name: &str) -> Result<File> {
+    connect::path_policy::check(name)?;
     if let Some(folder) = Path::new(name).parent() {
         std::fs::create_dir_all(folder).map_err(|error| failed("create the directory of", name, &error))?;
     }

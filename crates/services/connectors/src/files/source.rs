@@ -131,6 +131,7 @@ impl SourceTask for FileSourceTask {
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
         let path = std::path::Path::new(config.string("file"));
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        connect::path_policy::check(path)?;
         let pattern = name.split('*').map(regex::escape).collect::<Vec<_>>().join(".*");
         let pattern =
             Regex::new(&format!("^{pattern}$")).map_err(|error| Error::config(error.to_string()))?;

@@ -48,6 +48,7 @@ struct FileStreamSinkTask {
 impl SinkTask for FileStreamSinkTask {
     async fn start(&mut self, _context: SinkTaskContext, config: &Config) -> Result<()> {
         let Some(name) = config.optional("file") else { return Ok(()) };
+        connect::path_policy::check(name)?;
         let opened = OpenOptions::new().create(true).append(true).open(name).await;
         let file =
             opened.map_err(|error| Error::fatal(format!("cannot open {name} for writing: {error}")))?;

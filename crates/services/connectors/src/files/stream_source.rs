@@ -156,6 +156,7 @@ impl FileStreamSourceTask {
     /// Opens the file at the current position. Returns `None` if it does not exist yet.
     async fn open(&self) -> Result<Option<Box<dyn AsyncRead + Unpin + Send + Sync>>> {
         let name = self.file.as_deref().unwrap_or_default();
+        connect::path_policy::check(name)?;
         let mut file = match File::open(name).await {
             Ok(file) => file,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),

@@ -8,7 +8,10 @@ async fn an_hdfs_file_is_renamed_only_after_its_upload_succeeded() {
     let mut uploads = vec![201, 403];
     let (data_node, uploaded) = http_server(move |_, _| (uploads.pop().unwrap(), String::new())).await;
     let location = format!(r#"{{"Location": "{data_node}/webhdfs/v1/x"}}"#);
-    let (name_node, requests) = http_server(move |_, _| (200, location.clone())).await;
+    let respond = move |line: &str, _: &[u8]| {
+        (200, if line.contains("op=RENAME") { String::new() } else { location.clone() })
+    };
+    let (name_node, requests) = http_server(respond).await;
     let url = name_node.replace("http", "webhdfs") + "/lake";
     let settings = [
         ("hdfs.url", url.as_str()),
@@ -26,4 +29,30 @@ async fn an_hdfs_file_is_renamed_only_after_its_upload_succeeded() {
     );
     let rename = "PUT /webhdfs/v1/lake/topics/t/partition%3D0/.t%2B0%2B0000000000.json.part?op=RENAME&destination=%2Flake%2Ftopics%2Ft%2Fpartition%3D0%2Ft%2B0%2B0000000000.json";
     assert_eq!(requests.lock().unwrap()[2].0, format!("{rename}&renameoptions=OVERWRITE&user.name=a%26b"));
+}
+
+#[tokio::test]
+async fn an_offset_is_committed_only_after_the_rename_has_happened() {
+    let (yes, no) = (r#"{"boolean":true}"#, r#"{"boolean":false}"#);
+    let cases: [(&[&str], _, _); 3] = [
+        (&[no, yes], 1, "CREATE RENAME GETFILESTATUS DELETE RENAME"),
+        (&[no, no], 0, "CREATE RENAME GETFILESTATUS DELETE RENAME"),
+        (&["<html>Log in</html>"], 0, "CREATE RENAME"),
+    ];
+    for (renames, offset, expected) in cases {
+        let (data_node, _) = http_server(|_, _| (201, String::new())).await;
+        let mut renames: Vec<_> = renames.iter().rev().map(|text| (*text).to_owned()).collect();
+        let (url, requests) = http_server(move |line, _| match line.contains("op=RENAME") {
+            true => (200, renames.pop().unwrap()),
+            false => (200, format!(r#"{{"Location": "{data_node}/webhdfs/v1/x"}}"#)),
+        })
+        .await;
+        let settings = [("hdfs.url", &*url), ("flush.size", "1"), ("format.class", "JsonFormat")];
+        let mut task = sink(&super::SINK, &settings).await.unwrap();
+        assert_eq!((task.put(&[record(0)]).await.is_ok(), safe(&mut *task, 1).await), (offset == 1, offset));
+        let requests = requests.lock().unwrap();
+        let operations: Vec<_> =
+            requests.iter().filter_map(|(line, _)| line.split(['=', '&']).nth(1)).collect();
+        assert_eq!(operations.join(" "), expected);
+    }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use connect::{Config, Error, Result, async_trait};
 use serde_json::Value as Json;
-use service::http::{self, Client, RequestBuilder, Url};
+use service::http::{self, Client, Method, RequestBuilder, Url};
 
 use crate::common::object_storage::WriteOnlyStore;
 
@@ -41,12 +41,15 @@ fn default_user() -> Option<String> {
 
 async fn send(request: RequestBuilder) -> Result<Json> {
     let (status, body) = crate::common::http::fetch(request.timeout(TIMEOUT), 1 << 20).await?;
+    let is_empty = body.trim_ascii().is_empty();
     let body: Json = serde_json::from_slice(&body).unwrap_or_default();
     let [class, message] =
         ["exception", "message"].map(|name| body["RemoteException"][name].as_str().unwrap_or_default());
     let message = format!("HDFS responds {status}: {class}: {}", message.lines().next().unwrap_or_default());
     match (status.as_u16(), class) {
-        (200..300, _) => Ok(body),
+        (200..300, _) if is_empty || body.is_object() => Ok(body),
+        // Such as the login page of a gateway.
+        (200..300, _) => Err(Error::retriable(format!("HDFS responds {status}, but not with JSON"))),
         (401, _)
         | (
             _,
@@ -70,7 +73,7 @@ impl WebHdfs {
         })
     }
 
-    fn request(&self, path: &str, parameters: &[(&str, &str)]) -> RequestBuilder {
+    fn request(&self, method: Method, path: &str, parameters: &[(&str, &str)]) -> RequestBuilder {
         let mut url = self.root.clone();
         url.set_path(&format!(
             "{API}{}",
@@ -79,7 +82,15 @@ impl WebHdfs {
         url.query_pairs_mut()
             .extend_pairs(parameters)
             .extend_pairs(self.user.as_ref().map(|user| ("user.name", user)));
-        self.client.put(url)
+        self.client.request(method, url)
+    }
+
+    /// Returns whether the file was renamed. A NameNode responds without a body. HttpFS ignores `renameoptions`, and responds
+    /// with `false` if the destination exists.
+    async fn rename(&self, from: &str, to: &str) -> Result<bool> {
+        let parameters = [("op", "RENAME"), ("destination", to), ("renameoptions", "OVERWRITE")];
+        let response = send(self.request(Method::PUT, from, &parameters)).await?;
+        Ok(response.is_null() || response["boolean"] == true)
     }
 }
 
@@ -90,9 +101,12 @@ impl WriteOnlyStore for WebHdfs {
         let (folder, file) = path.rsplit_once('/').unwrap_or_default();
         let hidden = format!("{folder}/.{file}.part");
         // The NameNode names the DataNode that takes the bytes.
-        let created =
-            send(self.request(&hidden, &[("op", "CREATE"), ("overwrite", "true"), ("noredirect", "true")]))
-                .await?;
+        let created = send(self.request(
+            Method::PUT,
+            &hidden,
+            &[("op", "CREATE"), ("overwrite", "true"), ("noredirect", "true")],
+        ))
+        .await?;
         let location = created["Location"]
             .as_str()
             .and_then(|url| Url::parse(url).ok())
@@ -101,13 +115,15 @@ impl WriteOnlyStore for WebHdfs {
             .ok_or_else(|| Error::fatal("the response names no DataNode; Hadoop 2.9 or later is needed"))?;
         send(self.client.put(location).header("content-type", "application/octet-stream").body(bytes))
             .await?;
-        send(
-            self.request(
-                &hidden,
-                &[("op", "RENAME"), ("destination", &path), ("renameoptions", "OVERWRITE")],
-            ),
-        )
-        .await
-        .map(drop)
+        if self.rename(&hidden, &path).await? {
+            return Ok(());
+        }
+        // The old file is deleted only while its replacement exists.
+        send(self.request(Method::GET, &hidden, &[("op", "GETFILESTATUS")])).await?;
+        send(self.request(Method::DELETE, &path, &[("op", "DELETE"), ("recursive", "false")])).await?;
+        let is_renamed = self.rename(&hidden, &path).await?;
+        is_renamed
+            .then_some(())
+            .ok_or_else(|| Error::retriable(format!("HDFS refuses to rename {hidden} to {path}")))
     }
 }

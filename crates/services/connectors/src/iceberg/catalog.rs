@@ -7,9 +7,10 @@ use std::time::Duration;
 use connect::{Config, Error, Properties, Result};
 use serde_json::{Value as Json, json};
 use service::http::{self, Client, Method, RequestBuilder, StatusCode, encode_segment};
+use service::object_stores::{AccessKey, S3Options};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::common::object_storage::Store;
+use crate::common::object_storage::{Store, unusable};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_MAX: usize = 256 << 20;
@@ -239,24 +240,20 @@ impl Catalog {
             ))
         })?;
         let setting = |name: &str| table.config.get(name).or_else(|| self.settings.get(name));
-        let mut builder = service::objects::s3().with_bucket_name(bucket);
-        builder = match self.settings.get("s3.endpoint").or(setting("s3.endpoint")) {
-            Some(endpoint) => builder
-                .with_endpoint(endpoint.trim_end_matches('/'))
-                .with_allow_http(endpoint.starts_with("http://")),
-            None => builder.with_virtual_hosted_style_request(
-                setting("s3.path-style-access").is_some_and(|value| value.eq_ignore_ascii_case("false")),
-            ),
-        };
-        let names = [
-            ("s3.region", "aws_region"),
-            ("client.region", "aws_region"),
-            ("s3.access-key-id", "aws_access_key_id"),
-            ("s3.secret-access-key", "aws_secret_access_key"),
-            ("s3.session-token", "aws_session_token"),
-        ];
-        for (value, key) in names.iter().filter_map(|(own, key)| Some((setting(own)?, key))) {
-            builder = builder.with_config(key.parse().expect("object_store has this key"), value);
+        let mut options = S3Options::new(bucket);
+        options.endpoint = self.settings.get("s3.endpoint").or(setting("s3.endpoint")).cloned();
+        options.is_virtual_hosted =
+            (self.settings.get("s3.path-style-access").or(setting("s3.path-style-access")))
+                .is_some_and(|value| value.eq_ignore_ascii_case("false"));
+        // The parts of a key must not come from both the table and the connector.
+        let source =
+            if table.config.contains_key("s3.access-key-id") { &table.config } else { &self.settings };
+        let [id, secret, token] = ["s3.access-key-id", "s3.secret-access-key", "s3.session-token"]
+            .map(|name| source.get(name).map_or("", String::as_str));
+        options.access_key = AccessKey::parse(id, secret, token).map_err(unusable)?;
+        let mut builder = options.builder().map_err(unusable)?;
+        if let Some(region) = setting("client.region").or(setting("s3.region")) {
+            builder = builder.with_region(region);
         }
         Ok((Store::s3(builder)?, name))
     }

@@ -5,7 +5,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use connect::{Error, Result, Schema, Value, async_trait};
+use connect::{Error, Result, Schema, Value, async_trait, path_policy};
+use rusqlite::limits::Limit;
 use rusqlite::types::{Value as Sql, ValueRef};
 use rusqlite::{Connection, ErrorCode, params_from_iter};
 
@@ -29,7 +30,20 @@ const BUSY: Duration = Duration::from_secs(10);
 /// Opens the database file, and creates it if it does not exist.
 pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
     let what = format!("open {}", address.database);
+    let is_restricted = path_policy::is_restricted();
+    match address.database.as_str() {
+        "" | ":memory:" => {}
+        // SQLite would decode it as a URI, and open another path than the one that is checked.
+        uri if is_restricted && uri.starts_with("file:") => {
+            return Err(Error::config(format!("cannot {what}: connectors may not use a URI as the path")));
+        }
+        path => path_policy::check(path)?,
+    }
     let connection = Connection::open(&address.database).map_err(|error| failed(&what, &error))?;
+    if is_restricted {
+        // A query could name another file in ATTACH or VACUUM INTO.
+        connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0).map_err(|error| failed(&what, &error))?;
+    }
     connection.busy_timeout(BUSY).map_err(|error| failed(&what, &error))?;
     Ok(Sqlite { connection: Arc::new(Mutex::new(connection)), zone })
 }

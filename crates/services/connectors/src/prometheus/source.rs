@@ -102,29 +102,51 @@ struct Sample {
     timestamp: Option<i64>,
 }
 
-/// Parses `name{label="value",…} value [timestamp]`.
+/// Splits a quoted string off the start of a text.
+fn quoted(text: &str) -> Option<(String, &str)> {
+    let (mut value, mut letters) = (String::new(), text.strip_prefix('"')?.chars());
+    loop {
+        match letters.next()? {
+            '"' => return Some((value, letters.as_str().trim_start())),
+            '\\' => value.push(letters.next().map(|escaped| if escaped == 'n' { '\n' } else { escaped })?),
+            letter => value.push(letter),
+        }
+    }
+}
+
+fn is_plain(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || letter == '_' || letter == ':'
+}
+
+/// A name as it is in a series: quoted unless it is plain, so that different series have different keys.
+fn written(name: &str) -> String {
+    if name.chars().all(is_plain) { name.to_owned() } else { format!("{name:?}") }
+}
+
+/// Parses `name{label="value",…} value [timestamp]`, or `{"name","label"="value",…} …` with quoted names.
 fn parse(line: &str, is_open_metrics: bool) -> Option<Sample> {
-    let (name, rest) = line.split_at(
-        line.find(|one: char| !one.is_ascii_alphanumeric() && one != '_' && one != ':')
-            .filter(|end| *end > 0)?,
-    );
-    let (mut labels, mut rest) = (Vec::new(), rest.trim_start());
+    let (name, rest) = line.split_at(line.find(|letter| !is_plain(letter))?);
+    let (mut name, mut labels, mut rest) = (name.to_owned(), Vec::new(), rest.trim_start());
     if let Some(inner) = rest.strip_prefix('{') {
         rest = inner.trim_start();
         while !rest.starts_with('}') {
-            let (label, quoted) = rest.split_once('=')?;
-            let (mut value, mut letters) = (String::new(), quoted.trim_start().strip_prefix('"')?.chars());
-            loop {
-                match letters.next()? {
-                    '"' => break,
-                    '\\' => {
-                        value.push(letters.next().map(|escaped| if escaped == 'n' { '\n' } else { escaped })?)
-                    }
-                    letter => value.push(letter),
+            let (label, after) = quoted(rest).or_else(|| {
+                let (label, after) = rest.split_at(rest.find('=')?);
+                Some((label.trim().to_owned(), after))
+            })?;
+            rest = match after.strip_prefix('=') {
+                Some(after) => {
+                    let (value, after) = quoted(after.trim_start())?;
+                    labels.push((label, value));
+                    after
                 }
+                None if name.is_empty() => {
+                    name = label;
+                    after
+                }
+                None => return None,
             }
-            labels.push((label.trim().to_owned(), value));
-            rest = letters.as_str().trim_start_matches([',', ' ']);
+            .trim_start_matches([',', ' ']);
         }
         rest = &rest[1..];
     }
@@ -141,7 +163,7 @@ fn parse(line: &str, is_open_metrics: bool) -> Option<Sample> {
         Some(time) => Some(millis(time)?),
         None => None,
     };
-    words.next().is_none().then(|| Sample { name: name.to_owned(), labels, value, timestamp })
+    (words.next().is_none() && !name.is_empty()).then_some(Sample { name, labels, value, timestamp })
 }
 
 /// The index of an endpoint, the time of its scrape, and the samples.
@@ -242,10 +264,11 @@ impl SourceTask for ScrapeTask {
             labels.push(("instance".to_owned(), instance.clone()));
             labels.sort_unstable();
             let series = format!(
-                "{name}{{{}}}",
+                "{}{{{}}}",
+                written(&name),
                 labels
                     .iter()
-                    .map(|(label, value)| format!("{label}={value:?}"))
+                    .map(|(label, value)| format!("{}={value:?}", written(label)))
                     .collect::<Vec<_>>()
                     .join(",")
             );
@@ -293,6 +316,31 @@ mod tests {
         };
         assert_eq!(records[..3].iter().map(sample).collect::<Vec<_>>(), ["a 1.0", "up 1.0", "up 0.0"]);
         assert!(requests.lock().unwrap()[1].0 == "GET /metrics/" && foreign.lock().unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn names_may_be_quoted() {
+        let page =
+            "{\"my.metric\",a=\"b\"} 2\nok_total{\"a.b\"=\"c\"} 1\n{ \"x=\\\"}\" = \"y\", \"größe\" } 3\n";
+        let (url, _) = http_server(move |_, _| (200, page.to_owned())).await;
+        let settings = [("urls", &*url), ("scrape.timeout.ms", "120000")];
+        let mut task = source(&PLUGIN, &SourceTaskContext::default(), &settings).await.unwrap();
+        let show = |one: &SourceRecord| {
+            let [name, labels] = ["name", "labels"].map(|name| one.record.value.value.field(name).unwrap());
+            format!("{name} {labels}").replace(&url[7..], "here")
+        };
+        assert_eq!(
+            polled(&mut *task, 1).await.unwrap().iter().map(show).collect::<Vec<_>>(),
+            [
+                "my.metric {a=b, instance=here}",
+                "ok_total {a.b=c, instance=here}",
+                "größe {instance=here, x=\"}=y}",
+                "up {instance=here}"
+            ]
+        );
+        for line in ["{a=\"b\"} 1", "a{\"b\"} 1", "{\"a\",\"b\"} 1", "{\"a} 1", "{} 1"] {
+            assert_eq!(parse(line, false), None, "{line}");
+        }
     }
 
     #[tokio::test]

@@ -91,6 +91,7 @@ fn acceptor(config: &Config) -> Result<Option<TlsAcceptor>> {
         ("ssl.key.password", "syslog.ssl.key.password"),
     ];
     let settings = tls::renamed(config, &files);
+    connect::path_policy::check_key_files(&settings)?;
     let has_both = files[..2].iter().all(|(name, _)| settings.contains_key(*name));
     match config.string("syslog.listener").eq_ignore_ascii_case("tcpssl") {
         false if settings.is_empty() => Ok(None),

@@ -33,9 +33,10 @@ export function connector({ name }) {
     destructive("Delete", `the connector ${name}`, "Its tasks stop. Its topics and offsets stay.", () => control("delete"), "/connectors"),
   ];
   const tasks = [numeric("Task", "id"), { title: "State", key: "state", show: state }, { title: "Worker", key: "worker_id" }, { title: "Error", key: "trace", show: (trace) => trace?.replace(/^org\.apache\.kafka\.[\w.]+Exception: /, "") ?? "–" }];
-  const isSecret = (key) => /password|secret|token|jaas|credentials|user\.info/i.test(key);
+  const isSecret = (key) => /password|secret|token|jaas|credentials|user\.info|api\.key|keystore\.key|headers$/i.test(key);
+  const withoutPassword = (url) => url.replace(/(:\/\/[^/:@\s]*:)[^/\s]*@/g, "$1••••••@").replace(/([?&;]\w*(?:password|secret|token)\w*=)[^&;]*/gi, "$1••••••");
   const draw = (found) => {
-    const settings = Object.entries(found.config).map(([key, value]) => ({ key, value: isSecret(key) ? "••••••" : value }));
+    const settings = Object.entries(found.config).map(([key, value]) => ({ key, value: isSecret(key) ? "••••••" : withoutPassword(value) }));
     const topics = found.topics.length ? h("div.row", {}, found.topics.map((topic) => link("topic", topic))) : h("p.muted", {}, "It has not used a topic yet.");
     return [
       stats({ State: state(found.state), Type: found.type ?? "–", "Running tasks": `${found.running_tasks} of ${found.tasks}` }),

@@ -7,6 +7,7 @@ use connect::config::Config;
 use connect::transform::DateFormat;
 use connect::{Error, Result, SinkRecord, Value};
 
+use crate::common::object_storage::NAME_MAX;
 use crate::common::sql_datetime::{self, Zone};
 
 enum Folders {
@@ -91,11 +92,9 @@ impl Layout {
     pub(super) fn folder(&self, record: &SinkRecord) -> Result<(String, i64)> {
         let value = &record.record.value.value;
         let own = record.record.timestamp;
-        if record.record.topic.split('/').any(|part| matches!(part, "" | "." | "..")) {
-            return Err(Error::data(format!(
-                "the topic {:?} cannot be part of an object name",
-                record.record.topic
-            )));
+        let topic = &record.record.topic;
+        if topic.split('/').any(|part| matches!(part, "" | "." | "..")) || topic.contains(char::is_control) {
+            return Err(Error::data(format!("the topic {topic:?} cannot be part of an object name")));
         }
         let time = match &self.clock {
             Clock::Field(name) => field(value, name)
@@ -130,6 +129,11 @@ impl Layout {
                 names.iter().map(part).collect::<Result<Vec<_>>>()?.join(&self.folder)
             }
         };
+        if topic.len() + folder.len() > NAME_MAX {
+            return Err(Error::data(format!(
+                "the record's object name would have more than {NAME_MAX} bytes"
+            )));
+        }
         Ok((folder, time))
     }
 

@@ -113,3 +113,31 @@ async fn mapped_topics_go_to_their_external_resources_and_others_are_errors() {
         assert!(error.contains("has no entry for other"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn each_kind_of_login_is_sent_or_refused() {
+    let (url, _) = crate::common::testing::http_server_with_headers(|_, headers, _| {
+        (200, headers.get("authorization").map_or("", |value| value.to_str().unwrap()).to_owned())
+    })
+    .await;
+    let sent = async |login: &[(&str, &str)]| {
+        let config = Config::parse(&[KEYS], &properties(&[&[("connection.url", &*url)], login].concat()))?;
+        let response = Server::of(&config)?.send(Method::POST, "/_bulk", Some("{}\n".to_owned())).await?;
+        Ok::<_, Error>(response.body.as_str().unwrap().to_owned())
+    };
+    let (user, kind, key) =
+        (("connection.username", "a"), ("auth.type", "API_KEY"), ("api.key.value", "a:b"));
+    let aws = [("aws.access_key_id", "id"), ("aws.secret_access_key", "secret"), ("aws.region", "eu-west-1")];
+    assert_eq!(sent(&[user, ("connection.password", "b")]).await.unwrap(), "Basic YTpi");
+    assert_eq!(sent(&[kind, key]).await.unwrap(), "ApiKey YTpi");
+    assert_eq!(sent(&[("api.key.value", "YTpi")]).await.unwrap(), "ApiKey YTpi");
+    let signature = sent(&aws).await.unwrap();
+    assert!(signature.starts_with("AWS4-HMAC-SHA256 Credential=id/"), "{signature}");
+    assert!(
+        signature.contains("/eu-west-1/es/aws4_request, SignedHeaders=content-type;host;"),
+        "{signature}"
+    );
+    for login in [&[kind][..], &[kind, user], &[user, key], &aws[..1], &aws[..2], &aws[2..]] {
+        assert!(sent(login).await.is_err(), "{login:?}");
+    }
+}

@@ -130,6 +130,7 @@ impl Tail {
     /// Returns false if the path no longer leads to this file.
     fn open(&mut self) -> Result<bool> {
         if self.file.is_none() {
+            connect::path_policy::check(&self.path)?;
             self.file = match File::open(&self.path) {
                 Ok(file) => {
                     file.metadata().is_ok_and(|metadata| number(&metadata) == self.number).then_some(file)

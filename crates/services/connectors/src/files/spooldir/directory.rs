@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connect::data::Headers;
-use connect::{Config, Error, OffsetMap, Result, Schema, SchemaAndValue, Value};
+use connect::{Config, Error, OffsetMap, Result, Schema, SchemaAndValue, Value, path_policy};
 use formats::regex::Regex;
 
 use crate::common::sql_datetime;
@@ -128,16 +128,17 @@ impl Directory {
     /// Creates the directories that files are moved to.
     pub(super) fn prepare(&self) -> Result<()> {
         let finished = self.policy.starts_with("MOVE").then_some(&self.finished);
-        finished
-            .into_iter()
-            .chain([&self.errors])
-            .try_for_each(|path| fs::create_dir_all(path).map_err(failed("create", path)))
+        finished.into_iter().chain([&self.errors]).try_for_each(|path| {
+            path_policy::check(path)?;
+            fs::create_dir_all(path).map_err(failed("create", path))
+        })
     }
 
     /// Returns the new files that have not changed since the last scan, so that one that is being written is left alone.
     pub(super) fn scan(&mut self) -> Result<VecDeque<SpoolFile>> {
         let (mut folders, mut seen, mut files) = (vec![self.input.clone()], HashMap::new(), Vec::new());
         while let Some(folder) = folders.pop() {
+            path_policy::check(&folder)?;
             let entries = match fs::read_dir(&folder) {
                 Err(error) if error.kind() == ErrorKind::NotFound && folder != self.input => continue,
                 entries => entries.map_err(failed("list", &folder))?,
@@ -165,6 +166,7 @@ impl Directory {
                 let before = self.seen.get(&name).filter(|(known, _)| *known == version(&metadata));
                 let is_ready = metadata.is_file() && before.is_some() && age >= self.minimum_age;
                 if is_ready && before.is_some_and(|(_, was_returned)| !was_returned) {
+                    path_policy::check(&path)?;
                     files.push(SpoolFile::new(path, name.clone(), version(&metadata)));
                 }
                 seen.insert(name, (version(&metadata), is_ready));
@@ -227,6 +229,7 @@ impl Directory {
             }
             target = first.with_added_extension(number.to_string());
         }
+        path_policy::check(&target)?;
         let moved = fs::create_dir_all(target.parent().unwrap_or(folder)).and_then(|()| {
             match fs::rename(&file.path, &target) {
                 Err(error) if error.kind() == ErrorKind::CrossesDevices => {

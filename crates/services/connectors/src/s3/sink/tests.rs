@@ -296,3 +296,26 @@ async fn avro_files_have_one_schema_and_a_bad_record_fails_alone() {
     // Two records in three bytes: 1 and 64.
     assert!(blocks.ends_with(&[marker, &[4, 6, 2, 0x80, 1]].concat()));
 }
+
+#[tokio::test]
+async fn an_upload_names_its_bucket_and_has_a_checksum() {
+    let (proxy, requests) = crate::common::testing::http_server_with_headers(|_, headers, _| {
+        (if headers.contains_key("x-amz-checksum-sha256") { 200 } else { 400 }, String::new())
+    })
+    .await;
+    for path_style in ["false", "true"] {
+        let settings = [
+            ("store.url", "http://localhost:19000"),
+            ("s3.proxy.url", &*proxy),
+            ("s3.bucket.name", "lake"),
+            ("s3.path.style.access.enabled", path_style),
+            ("aws.access.key.id", "id"),
+            ("aws.secret.access.key", "secret"),
+            ("flush.size", "1"),
+        ];
+        task(&settings).await.put(&[record(0)]).await.unwrap();
+    }
+    let requests = requests.lock().unwrap();
+    let starts: Vec<_> = requests.iter().filter_map(|(line, _)| line.split("/topics/t/").next()).collect();
+    assert_eq!(starts, ["PUT http://lake.localhost:19000", "PUT http://localhost:19000/lake"]);
+}

@@ -175,3 +175,42 @@ async fn bytes_are_restored_exactly_or_not_at_all() {
         }
     }
 }
+
+#[tokio::test]
+async fn keys_that_cannot_be_addressed_do_not_keep_others_from_being_read() {
+    let keys = [
+        "in/a&amp;b.json",
+        "in/day=1//b.json",
+        "in/../c.json",
+        "in/&#13;.json",
+        "in/&#0;.json",
+        "in/z.json",
+        "in/z.json/",
+    ];
+    let entry = |key| {
+        format!(
+            "<Contents><Key>{key}</Key><Size>1</Size><ETag>1</ETag><LastModified>2024-01-01T00:00:00Z</LastModified></Contents>"
+        )
+    };
+    let listing = format!("<ListBucketResult>{}</ListBucketResult>", keys.map(entry).concat());
+    let respond = move |line: &str, _: &[u8]| {
+        (200, if line.contains("list-type") { listing.clone() } else { "1".to_owned() })
+    };
+    let (url, requests) = crate::common::testing::http_server(respond).await;
+    let settings = [
+        ("store.url", &*url),
+        ("s3.bucket.name", "lake"),
+        ("aws.access.key.id", "id"),
+        ("aws.secret.access.key", "secret"),
+        ("topics.dir", "in"),
+        ("format.class", "JsonFormat"),
+        ("mode", "GENERIC"),
+        ("topic.regex.list", "t:.*"),
+    ];
+    let mut task = source(&PLUGIN, &SourceTaskContext::default(), &settings).await.unwrap();
+    polled(&mut *task, 2).await.unwrap();
+    assert!(task.poll().await.unwrap().is_empty() && task.poll().await.unwrap().is_empty());
+    let requests = requests.lock().unwrap();
+    let read: Vec<_> = requests[1..].iter().map(|(line, _)| line.as_str()).collect();
+    assert_eq!(read, ["GET /lake/in/a%26b.json", "GET /lake/in/z.json"]);
+}

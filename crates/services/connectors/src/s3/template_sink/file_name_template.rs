@@ -3,10 +3,8 @@
 use connect::transform::DateFormat;
 use connect::{Config, Error, Result, SinkRecord};
 
+use crate::common::object_storage::NAME_MAX;
 use crate::common::sql_datetime::{self, Zone};
-
-/// S3's limit.
-const NAME_MAX: usize = 1024;
 
 enum Piece {
     Text(String),
