@@ -9,6 +9,7 @@
 //! runner reconciles the running connectors and tasks with the whole desired state.
 
 mod offsets;
+mod ownership;
 mod reconciler;
 mod rest_operations;
 #[cfg(test)]
@@ -21,12 +22,14 @@ pub(crate) use validate::check_unused;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use service::http::Access;
 use tokio::sync::{mpsc, watch};
 
 use crate::config::Properties;
 use crate::config_providers::Providers;
 use crate::connector::Progress;
 use crate::error::Result;
+use crate::owners::Owners;
 use crate::plugin::Plugin;
 use crate::status::TaskId;
 use crate::store::{Change, Configs, Offsets, Snapshot, Statuses};
@@ -105,6 +108,7 @@ struct Shared {
     worker: Arc<WorkerConfig>,
     plugins: &'static [Plugin],
     providers: Providers,
+    owners: Owners,
     worker_id: String,
     configs: Configs,
     statuses: Statuses,
@@ -139,10 +143,17 @@ pub type Forwarded = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 impl Herder {
     /// Starts the herder and its runner. `forward` sends internal requests to a remote leader.
     pub fn start(parts: Parts, forward: Forward) -> (Self, Running) {
+        Self::start_with(parts, forward, Access::default())
+    }
+
+    /// Like [`Self::start`]. The users and ACLs of `access` apply to the owners of connectors.
+    pub(crate) fn start_with(parts: Parts, forward: Forward, access: Access) -> (Self, Running) {
         crate::path_policy::configure(parts.worker.values());
         let (orders, queue) = mpsc::unbounded_channel();
+        let worker = Arc::new(parts.worker);
         let shared = Arc::new(Shared {
-            worker: Arc::new(parts.worker),
+            owners: Owners::new(access, worker.clone()),
+            worker,
             plugins: parts.plugins,
             providers: parts.providers,
             worker_id: parts.worker_id,
@@ -158,7 +169,13 @@ impl Herder {
         });
         let herder = Self { shared };
         let (end, ended) = watch::channel(false);
-        let task = tokio::spawn(reconciler::run(herder.clone(), forward, queue, ended));
+        let own = herder.clone();
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                () = reconciler::run(own.clone(), forward, queue, ended) => {}
+                () = own.shared.owners.maintain() => {}
+            }
+        });
         (herder, Running { end, task })
     }
 

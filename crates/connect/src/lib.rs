@@ -27,6 +27,7 @@ mod error;
 pub mod external;
 pub mod files;
 pub mod herder;
+mod owners;
 pub mod path_policy;
 mod plugin;
 pub mod preview;

@@ -7,6 +7,7 @@ mod forward;
 mod loggers;
 mod metrics;
 mod plugins;
+mod requester;
 mod responses;
 mod security;
 
@@ -63,6 +64,7 @@ pub fn router(service: Service) -> Router {
         .route("/connectors", post(connectors::create))
         .route("/connectors/{name}", delete(connectors::delete))
         .route("/connectors/{name}/config", put(connectors::put_config).patch(connectors::patch_config))
+        .route("/connectors/{name}/owner", put(connectors::put_owner))
         .route("/connectors/{name}/restart", post(connectors::restart))
         .route("/connectors/{name}/tasks", post(connectors::put_tasks))
         .route("/connectors/{name}/fence", put(connectors::fence))
@@ -80,6 +82,7 @@ pub fn router(service: Service) -> Router {
         .route("/connectors", get(connectors::list))
         .route("/connectors/{name}", get(connectors::info))
         .route("/connectors/{name}/config", get(connectors::config))
+        .route("/connectors/{name}/owner", get(connectors::owner))
         .route("/connectors/{name}/status", get(connectors::status))
         .route("/connectors/{name}/tasks", get(connectors::tasks))
         .route("/connectors/{name}/tasks/{task}/status", get(connectors::task_status))

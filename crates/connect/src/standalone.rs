@@ -127,7 +127,7 @@ pub(crate) fn run(
     let (address, scheme) = (listener.local_addr().expect("it listens"), access.scheme());
     let keys = parts.configs.watch();
     let key = move || keys.borrow().session_key.as_ref().map(|key| key.key.clone());
-    let (herder, running) = Herder::start(parts, forward_by(access.clone(), key));
+    let (herder, running) = Herder::start_with(parts, forward_by(access.clone(), key), access.clone());
     let service = Service { herder: herder.clone(), cluster_id, levels };
     let rest = tokio::spawn(service::http::serve(
         listener,

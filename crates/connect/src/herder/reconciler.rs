@@ -1,5 +1,6 @@
 //! The reconciliation loop: starts and stops this worker's connectors and tasks, and writes their statuses.
 
+mod permits;
 mod restart_backoff;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use crate::store::{RestartRequest, Snapshot, Target};
 use crate::worker::{
     ConnectorEvent, Listener, RunningConnector, RunningTask, TaskSetup, Wanted, start_connector, start_task,
 };
+use permits::{Clearance, Permits};
 
 /// An event or request that does not come through the config store.
 pub(super) enum Order {
@@ -57,11 +59,17 @@ enum Phase<T> {
 /// The backoff after the leader failed to write a connector's task configs.
 const WRITE_AGAIN: Duration = Duration::from_millis(500);
 
+type ConnectorSpec = (Properties, Target, Clearance);
+/// The configurations of the connector and of the task.
+type TaskSpec = (Properties, Properties, Clearance);
+
 struct Runner {
     herder: Herder,
     forward: Forward,
-    connectors: BTreeMap<String, Entry<RunningConnector, (Properties, Target)>>,
-    tasks: BTreeMap<TaskId, Entry<Arc<RunningTask>, (Properties, Properties)>>,
+    connectors: BTreeMap<String, Entry<RunningConnector, ConnectorSpec>>,
+    tasks: BTreeMap<TaskId, Entry<Arc<RunningTask>, TaskSpec>>,
+    connector_permits: Permits,
+    task_permits: Permits,
     /// The last restart request that was applied, by connector.
     restarts: BTreeMap<String, u64>,
     count: u64,
@@ -92,6 +100,8 @@ pub(super) async fn run(
         forward,
         connectors: BTreeMap::new(),
         tasks: BTreeMap::new(),
+        connector_permits: Permits::default(),
+        task_permits: Permits::default(),
         restarts,
         count: 0,
         said: Said::default(),
@@ -111,6 +121,7 @@ pub(super) async fn run(
             }
             Ok(()) = configs.changed() => {}
             Ok(()) = assignment.changed() => {}
+            () = runner.herder.owners().refreshed() => {}
             () = tokio::time::sleep_until(again) => {}
             () = async { drop(ended.wait_for(|ended| *ended).await) } => break,
         }
@@ -141,20 +152,9 @@ impl Share {
 impl Runner {
     /// Stops what is unassigned or has a changed configuration, and starts what is missing.
     async fn reconcile(&mut self, now: &Snapshot, mine: &Assignment) {
-        let connectors = now.connectors.iter().filter(|(name, _)| mine.share.has_connector(name));
-        let connectors: BTreeMap<_, _> =
-            connectors.map(|(name, config)| (name.clone(), (config.clone(), now.target(name)))).collect();
-        let mut tasks = BTreeMap::new();
-        for name in now.connectors.keys().filter(|name| now.target(name) != Target::Stopped) {
-            let applied = now.applied.get(name).cloned().unwrap_or_default();
-            for (number, task) in now.tasks_of(name).iter().enumerate() {
-                let id = TaskId::new(name.clone(), number);
-                if mine.share.has_task(&id) {
-                    tasks.insert(id, (applied.clone(), task.clone()));
-                }
-            }
-        }
-        self.restart(now, &connectors).await;
+        self.restart(now, mine).await;
+        let (connectors, tasks) =
+            (self.assigned_connectors(now, mine).await, self.assigned_tasks(now, mine).await);
         let gone = self.tasks.iter().filter(|(id, entry)| tasks.get(id) != Some(&entry.made_of));
         let gone = gone.map(|(id, _)| id.clone()).collect();
         self.end_tasks(gone).await;
@@ -176,8 +176,41 @@ impl Runner {
         self.tell().await;
     }
 
+    async fn assigned_connectors(
+        &mut self,
+        now: &Snapshot,
+        mine: &Assignment,
+    ) -> BTreeMap<String, ConnectorSpec> {
+        let configs: BTreeMap<_, _> =
+            now.connectors.iter().filter(|(name, _)| mine.share.has_connector(name)).collect();
+        let mut clearances = self.connector_permits.update(&self.herder, configs.clone(), &now.owners).await;
+        let spec = |(name, config): (&String, &Properties)| {
+            (name.clone(), (config.clone(), now.target(name), clearances.remove(name).unwrap_or_default()))
+        };
+        configs.into_iter().map(spec).collect()
+    }
+
+    async fn assigned_tasks(&mut self, now: &Snapshot, mine: &Assignment) -> BTreeMap<TaskId, TaskSpec> {
+        let (none, mut tasks, mut configs) = (Properties::new(), BTreeMap::new(), BTreeMap::new());
+        for name in now.connectors.keys().filter(|name| now.target(name) != Target::Stopped) {
+            let applied = now.applied.get(name).unwrap_or(&none);
+            for (number, task) in now.tasks_of(name).iter().enumerate() {
+                let id = TaskId::new(name.clone(), number);
+                if mine.share.has_task(&id) {
+                    tasks.insert(id, (applied.clone(), task.clone(), Clearance::default()));
+                    configs.insert(name, applied);
+                }
+            }
+        }
+        let clearances = self.task_permits.update(&self.herder, configs, &now.applied_owners).await;
+        for (id, (.., clearance)) in &mut tasks {
+            *clearance = clearances.get(&id.connector).cloned().unwrap_or_default();
+        }
+        tasks
+    }
+
     /// Applies the restart requests in the config store.
-    async fn restart(&mut self, now: &Snapshot, connectors: &BTreeMap<String, (Properties, Target)>) {
+    async fn restart(&mut self, now: &Snapshot, mine: &Assignment) {
         for (name, request) in &now.restarts {
             let done = self.restarts.insert(name.clone(), request.number).unwrap_or(0);
             if done >= request.number {
@@ -185,14 +218,18 @@ impl Runner {
             }
             let RestartRequest { include_tasks, only_failed, .. } = *request;
             let due = |down: bool| down || !only_failed;
-            if connectors.contains_key(name)
+            if mine.share.has_connector(name)
                 && self.connectors.get(name).is_some_and(|entry| due(entry.is_down()))
             {
                 self.end_connectors(vec![name.clone()]).await;
             }
-            let mine = self.tasks.iter().filter(|(id, entry)| id.connector == *name && due(entry.is_down()));
-            let mine: Vec<_> = mine.map(|(id, _)| id.clone()).filter(|_| include_tasks).collect();
-            self.end_tasks(mine).await;
+            if include_tasks {
+                let tasks =
+                    self.tasks.iter().filter(|(id, entry)| id.connector == *name && due(entry.is_down()));
+                let tasks = tasks.map(|(id, _)| id.clone()).collect();
+                self.end_tasks(tasks).await;
+                self.task_permits.forget_if_denied(name);
+            }
         }
         self.restarts.retain(|name, _| now.restarts.contains_key(name));
     }
@@ -267,7 +304,7 @@ impl Runner {
         starts.min().unwrap_or_else(|| Instant::now() + Duration::from_secs(3600))
     }
 
-    fn start_connector(&mut self, name: String, made_of: (Properties, Target)) {
+    fn start_connector(&mut self, name: String, made_of: ConnectorSpec) {
         let (failures, since) = match self.connectors.get(&name) {
             Some(entry) if !entry.is_due() => return,
             Some(entry) => (entry.failures, entry.since),
@@ -275,12 +312,12 @@ impl Runner {
         };
         self.count += 1;
         let number = self.count;
-        let (config, target) = made_of.clone();
+        let (config, target, Clearance { denial, .. }) = made_of.clone();
         let down = |phase| Entry { made_of: made_of.clone(), number, phase, failures, since };
-        if target != Target::Started {
-            let state = if target == Target::Paused { State::Paused } else { State::Stopped };
+        if target != Target::Started || denial.is_some() {
+            let state = if target == Target::Stopped { State::Stopped } else { State::Paused };
             self.connectors.insert(name.clone(), down(Phase::Down(None)));
-            self.say_connector(&name, state, None);
+            self.say_connector(&name, state, denial.filter(|_| state == State::Paused));
             return;
         }
         let herder = &self.herder.shared;
@@ -309,7 +346,7 @@ impl Runner {
         }
     }
 
-    fn start_task(&mut self, id: TaskId, made_of: (Properties, Properties), wanted: Wanted, generation: i32) {
+    fn start_task(&mut self, id: TaskId, made_of: TaskSpec, wanted: Wanted, generation: i32) {
         let failures = match self.tasks.get(&id) {
             Some(Entry { phase: Phase::Up(task, _), .. }) => return task.want(wanted),
             Some(entry) if !entry.is_due() => return,
@@ -318,11 +355,17 @@ impl Runner {
         };
         self.count += 1;
         let number = self.count;
+        let since = Instant::now();
+        if let Some(denial) = made_of.2.denial.clone() {
+            tracing::warn!(task = %id, "the task is {}", denial.trim_end());
+            self.say_task(&id, State::Paused, Some(denial));
+            self.tasks.insert(id, Entry { made_of, number, phase: Phase::Down(None), failures, since });
+            return;
+        }
         let herder = &self.herder.shared;
         let prepared = plugin_of(herder.plugins, &made_of.0).and_then(|plugin| {
             Ok((plugin, herder.providers.resolve(&made_of.0)?, herder.providers.resolve(&made_of.1)?))
         });
-        let since = Instant::now();
         let (plugin, connector, task) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
@@ -332,7 +375,8 @@ impl Runner {
                 return;
             }
         };
-        let fence = self.herder.fence_of(&self.forward, &id, &made_of).filter(|_| plugin.is_source());
+        let configs = (made_of.0.clone(), made_of.1.clone());
+        let fence = self.herder.fence_of(&self.forward, &id, &configs).filter(|_| plugin.is_source());
         let listener = Voice { herder: self.herder.clone(), number, plugin, generation };
         let setup = TaskSetup {
             id: id.clone(),
@@ -342,6 +386,7 @@ impl Runner {
             task,
             offsets: herder.offsets.clone(),
             fence,
+            permit: self.task_permits.of(&id.connector),
             listener: Arc::new(listener),
         };
         let (running, ended) = start_task(setup, wanted);
@@ -395,7 +440,11 @@ impl Runner {
                 let Some(entry) = self.tasks.get_mut(&id).filter(|entry| entry.number == number) else {
                     return;
                 };
-                if let Some(trace) = entry.failed(result, &entry.made_of.0.clone()) {
+                if self.task_permits.of(&id.connector).denial().is_some() {
+                    // It has not failed: the next pass shows it as paused.
+                    self.tasks.remove(&id);
+                    self.observed(|observed| drop(observed.remove(&id)));
+                } else if let Some(trace) = entry.failed(result, &entry.made_of.0.clone()) {
                     let trace = self.herder.shared.providers.redactor(&entry.made_of.0)(&trace);
                     tracing::error!(task = %id, "the task failed: {trace}");
                     self.observed(|observed| drop(observed.remove(&id)));

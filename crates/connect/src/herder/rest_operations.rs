@@ -10,6 +10,7 @@ use super::reconciler::Order;
 use super::{Herder, Share};
 use crate::config::Properties;
 use crate::error::{Error, ErrorKind};
+use crate::owners::Owner;
 use crate::status::{State, Status, TaskId};
 use crate::store::{Change, RestartRequest, Snapshot, Target};
 use crate::worker::OffsetStore;
@@ -121,19 +122,27 @@ impl Herder {
         Ok(with_id(id.task, state_json(&status)))
     }
 
-    /// Creates a connector.
+    /// Creates a connector without an owner.
     ///
     /// # Errors
     /// 400 for an invalid configuration; 409 if the name is in use.
     pub async fn create(&self, name: &str, config: Properties, initial: Option<Target>) -> Result<Json> {
-        let config = self.checked(name, config).await?;
+        self.create_as(None, name, config, initial).await
+    }
+
+    pub(crate) async fn create_as(
+        &self,
+        owner: Option<&Owner>,
+        name: &str,
+        config: Properties,
+        initial: Option<Target>,
+    ) -> Result<Json> {
+        let config = self.checked(owner, name, config).await?;
         let _turn = self.shared.writing.lock().await;
         if self.now().connectors.contains_key(name) {
             return Err(Refusal::new(409, format!("Connector {name} already exists")));
         }
-        let target = initial.map(|target| Change::Target(name.to_owned(), target));
-        let connector = Change::Connector(name.to_owned(), config);
-        self.shared.configs.write(target.into_iter().chain([connector])).await?;
+        self.shared.configs.write_connector(name, &config, owner, initial).await?;
         self.info(name)
     }
 
@@ -142,10 +151,21 @@ impl Herder {
     /// # Errors
     /// 400 for an invalid configuration.
     pub async fn put_config(&self, name: &str, config: Properties) -> Result<(bool, Json)> {
-        let config = self.checked(name, config).await?;
+        self.put_config_as(None, name, config).await
+    }
+
+    /// Without an `owner`, an existing connector keeps its own.
+    pub(crate) async fn put_config_as(
+        &self,
+        owner: Option<&Owner>,
+        name: &str,
+        config: Properties,
+    ) -> Result<(bool, Json)> {
+        let config = self.checked(owner, name, config).await?;
         let _turn = self.shared.writing.lock().await;
-        let new = !self.now().connectors.contains_key(name);
-        self.shared.configs.write([Change::Connector(name.to_owned(), config)]).await?;
+        let now = self.now();
+        let new = !now.connectors.contains_key(name);
+        self.shared.configs.write_connector(name, &config, owner.or(now.owners.get(name)), None).await?;
         Ok((new, self.info(name)?))
     }
 
@@ -154,6 +174,15 @@ impl Herder {
     /// # Errors
     /// 404 for an unknown connector; 400 if the resulting configuration is invalid.
     pub async fn patch_config(&self, name: &str, patch: BTreeMap<String, Option<String>>) -> Result<Json> {
+        self.patch_config_as(None, name, patch).await
+    }
+
+    pub(crate) async fn patch_config_as(
+        &self,
+        owner: Option<&Owner>,
+        name: &str,
+        patch: BTreeMap<String, Option<String>>,
+    ) -> Result<Json> {
         let mut config = self.config(name)?;
         for (key, value) in patch {
             match value {
@@ -161,11 +190,11 @@ impl Herder {
                 None => config.remove(&key),
             };
         }
-        self.put_config(name, config).await.map(|(_, info)| info)
+        self.put_config_as(owner, name, config).await.map(|(_, info)| info)
     }
 
-    /// Validates a configuration, and returns it with `name` set.
-    async fn checked(&self, name: &str, mut config: Properties) -> Result<Properties> {
+    /// Validates a configuration and its owner's permissions, and returns it with `name` set.
+    async fn checked(&self, owner: Option<&Owner>, name: &str, mut config: Properties) -> Result<Properties> {
         if config.get("name").is_some_and(|own| own != name) {
             let own = &config["name"];
             let text = format!(
@@ -177,6 +206,9 @@ impl Herder {
         let validation = self.validate(&config).await?;
         let count: usize = validation.configs.iter().map(|info| info.errors.len()).sum();
         if count == 0 {
+            if let Some(owner) = owner.filter(|_| self.owners().are_checked()) {
+                self.check_needs(&self.owners().permissions(owner).await?, &config)?;
+            }
             return Ok(config);
         }
         let errors = validation.configs.iter().flat_map(|info| &info.errors);

@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
+use super::requester::{self, Author, Viewer};
 use super::responses::{Answer, body};
 use super::{Service, forward};
 use crate::config::Properties;
@@ -19,7 +20,7 @@ use crate::store::Target;
 type Name = Path<String>;
 type Context = State<Service>;
 
-pub(super) async fn list(State(service): Context, RawQuery(query): RawQuery) -> Answer {
+pub(super) async fn list(State(service): Context, viewer: Viewer, RawQuery(query): RawQuery) -> Answer {
     let query = query.unwrap_or_default();
     let wanted: Vec<_> = query.split('&').filter_map(|pair| pair.strip_prefix("expand=")).collect();
     let names = service.herder.names();
@@ -33,7 +34,10 @@ pub(super) async fn list(State(service): Context, RawQuery(query): RawQuery) -> 
         for what in &wanted {
             let part = match *what {
                 "info" => service.herder.info(&name),
-                "status" => service.herder.status_of(&name),
+                "status" => {
+                    service.herder.status_of(&name).map(|status| viewer.view(&service.herder, &name, status))
+                }
+                "owner" => service.herder.owner(&name).map(|mut found| found["owner"].take()),
                 _ => continue,
             };
             if let Ok(part) = part {
@@ -60,7 +64,7 @@ fn given(json: &Value) -> Answer<Properties> {
     Ok(properties(json)?.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
 }
 
-pub(super) async fn create(State(service): Context, bytes: Bytes) -> Answer<Response> {
+pub(super) async fn create(State(service): Context, author: Author, bytes: Bytes) -> Answer<Response> {
     let body = body(&bytes)?;
     let name = body["name"].as_str().unwrap_or_default().trim();
     if name.is_empty() {
@@ -75,7 +79,8 @@ pub(super) async fn create(State(service): Context, bytes: Bytes) -> Answer<Resp
             return Err(Refusal::new(500, format!("{state} is not one of RUNNING, PAUSED and STOPPED")));
         }
     };
-    let info = service.herder.create(name, given(&body["config"])?, initial).await?;
+    let owner = author.owner(&service.herder).await?;
+    let info = service.herder.create_as(owner.as_ref(), name, given(&body["config"])?, initial).await?;
     Ok(created(name, info))
 }
 
@@ -95,8 +100,31 @@ pub(super) async fn config(State(service): Context, Path(name): Name) -> Answer 
     Ok(Json(json!(service.herder.config(&name)?)))
 }
 
-pub(super) async fn status(State(service): Context, Path(name): Name) -> Answer {
-    service.herder.status_of(&name).map(Json)
+pub(super) async fn owner(State(service): Context, Path(name): Name) -> Answer {
+    service.herder.owner(&name).map(Json)
+}
+
+/// Takes `{"owner": "User:alice"}`. The `address` for ACLs that name a host is by default the request's.
+pub(super) async fn put_owner(
+    State(service): Context,
+    Path(name): Name,
+    author: Author,
+    bytes: Bytes,
+) -> Answer {
+    let (body, herder) = (body(&bytes)?, &service.herder);
+    let principal = requester::principal(body["owner"].as_str().unwrap_or_default())?;
+    let Some((_, own)) = author.0 else {
+        return Err(Refusal::new(
+            400,
+            "This worker has no logins or ACLs, so its connectors have no owners.",
+        ));
+    };
+    let address = body["address"].as_str().map_or(Ok(own), requester::address)?;
+    herder.set_owner(&name, &herder.owners().identify(&principal, address).await?).await.map(Json)
+}
+
+pub(super) async fn status(State(service): Context, Path(name): Name, viewer: Viewer) -> Answer {
+    Ok(Json(viewer.view(&service.herder, &name, service.herder.status_of(&name)?)))
 }
 
 pub(super) async fn tasks(State(service): Context, Path(name): Name) -> Answer {
@@ -106,8 +134,9 @@ pub(super) async fn tasks(State(service): Context, Path(name): Name) -> Answer {
 pub(super) async fn task_status(
     State(service): Context,
     Path((name, task)): Path<(String, usize)>,
+    viewer: Viewer,
 ) -> Answer {
-    service.herder.task_status(&TaskId::new(name, task)).map(Json)
+    Ok(Json(viewer.view(&service.herder, &name, service.herder.task_status(&TaskId::new(&name, task))?)))
 }
 
 pub(super) async fn topics(State(service): Context, Path(name): Name) -> Answer {
@@ -119,13 +148,25 @@ pub(super) async fn reset_topics(State(service): Context, Path(name): Name) -> A
     Ok(StatusCode::ACCEPTED)
 }
 
-pub(super) async fn put_config(State(service): Context, Path(name): Name, bytes: Bytes) -> Answer<Response> {
-    let (new, info) = service.herder.put_config(&name, given(&body(&bytes)?)?).await?;
+pub(super) async fn put_config(
+    State(service): Context,
+    Path(name): Name,
+    author: Author,
+    bytes: Bytes,
+) -> Answer<Response> {
+    let owner = author.owner(&service.herder).await?;
+    let (new, info) = service.herder.put_config_as(owner.as_ref(), &name, given(&body(&bytes)?)?).await?;
     Ok(if new { created(&name, info) } else { Json(info).into_response() })
 }
 
-pub(super) async fn patch_config(State(service): Context, Path(name): Name, bytes: Bytes) -> Answer {
-    service.herder.patch_config(&name, properties(&body(&bytes)?)?).await.map(Json)
+pub(super) async fn patch_config(
+    State(service): Context,
+    Path(name): Name,
+    author: Author,
+    bytes: Bytes,
+) -> Answer {
+    let owner = author.owner(&service.herder).await?;
+    service.herder.patch_config_as(owner.as_ref(), &name, properties(&body(&bytes)?)?).await.map(Json)
 }
 
 pub(super) async fn delete(State(service): Context, Path(name): Name) -> Answer<StatusCode> {
@@ -152,10 +193,13 @@ pub(super) async fn restart(
     State(service): Context,
     Path(name): Name,
     Query(query): Query<BTreeMap<String, String>>,
+    viewer: Viewer,
 ) -> Answer<Response> {
     let is = |key: &str| query.get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     Ok(match service.herder.restart(&name, is("includeTasks"), is("onlyFailed")).await? {
-        Some(status) => (StatusCode::ACCEPTED, Json(status)).into_response(),
+        Some(status) => {
+            (StatusCode::ACCEPTED, Json(viewer.view(&service.herder, &name, status))).into_response()
+        }
         None => StatusCode::NO_CONTENT.into_response(),
     })
 }

@@ -20,6 +20,7 @@ pub(super) use service::http::encode_segment as escape;
 use service::http::{Access, Caller, Operation, describe, read_body};
 
 use super::Service;
+use super::requester::Author;
 use super::responses::Answer;
 use crate::error::Error;
 use crate::herder::{Asked, Forward, Herder, Refusal};
@@ -49,7 +50,11 @@ pub(super) async fn to_leader(State(service): State<Service>, request: Request, 
         return Refusal::new(409, text).into_response();
     }
     let (parts, body) = request.into_parts();
-    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
+    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+    let path = match Author::of(&parts).await {
+        Ok(author) => author.add_to(path),
+        Err(refusal) => return refusal.into_response(),
+    };
     let passed_on = match axum::body::to_bytes(body, BODY_MAX).await {
         Ok(bytes) => pass_on(&leader, parts.method.as_str(), &path, bytes, Sender::of(&parts)).await,
         Err(error) => Err(Refusal::new(413, error.to_string())),

@@ -94,9 +94,14 @@ pub(super) async fn validate(
 pub(super) async fn preview(
     State(service): State<Service>,
     Path(name): Path<String>,
+    caller: service::http::Caller,
     bytes: Bytes,
 ) -> Answer {
-    let records = service.herder.preview(&config_of(&service, &name, &bytes)?).await?;
+    let config = config_of(&service, &name, &bytes)?;
+    if caller.is_restricted() {
+        service.herder.check_needs(&caller, &config)?;
+    }
+    let records = service.herder.preview(&config).await?;
     Ok(Json(records.iter().map(Value::to_string).collect()))
 }
 

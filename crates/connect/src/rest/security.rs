@@ -1,6 +1,6 @@
 //! TLS, logins and permissions of the REST API.
 //!
-//! A connector runs with the worker's Kafka login and can read the worker's files, so changing one needs Alter on the cluster.
+//! A connector can use the worker's network and many of its files, so changing one needs Alter on the cluster.
 
 use axum::extract::Request;
 use axum::http::Method;
@@ -58,14 +58,15 @@ pub(crate) fn is_signed(method: &Method, path: &str) -> bool {
 pub(super) async fn authorize(caller: Caller, request: Request, next: Next) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     let segments: Vec<_> = path.trim_matches('/').split('/').collect();
+    let is_harmless = |parameter| ["expand=status", "expand=owner"].contains(&parameter);
     let needed = match segments[..] {
         _ if is_signed(method, path) => None,
         _ if !method.is_safe() => Some(Operation::Alter),
         [""] | ["health"] => None,
-        ["connectors"] if request.uri().query().is_none_or(|query| query == "expand=status") => {
+        ["connectors"] if request.uri().query().is_none_or(|query| query.split('&').all(is_harmless)) => {
             Some(Operation::Describe)
         }
-        ["connectors", _, "status" | "topics"]
+        ["connectors", _, "status" | "topics" | "owner"]
         | ["connectors", _, "tasks", _, "status"]
         | ["metrics"]
         | ["connector-plugins", ..] => Some(Operation::Describe),

@@ -1,7 +1,7 @@
 //! The config store: connector configs, task configs and target states.
 //!
 //! ```text
-//! connector-N        {"properties": {…}}                          null: deleted
+//! connector-N        {"properties": {…}, "owner": {…}}            null: deleted
 //! task-N-i           {"properties": {…}}                          takes effect at the next commit
 //! commit-N           {"tasks": n}                                 tasks 0 to n-1 are complete
 //! target-state-N     {"state": "PAUSED", "state.v2": "STOPPED"}
@@ -9,6 +9,8 @@
 //! restart-connector-N {"include-tasks": true, "only-failed": false}
 //! session-key        {"key": "…", "algorithm": "HmacSHA256", "creation-timestamp": 0}
 //! ```
+//! `owner` is optional. Apache Kafka's workers ignore it.
+//!
 //! Invariant: a connector's task configs in a [`Snapshot`] come from one commit. An incomplete set leaves the
 //! previous one in place.
 
@@ -24,6 +26,7 @@ use tokio::sync::watch;
 use super::{Log, Replay};
 use crate::config::Properties;
 use crate::error::Result;
+use crate::owners::Owner;
 
 /// The target state of a connector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,6 +78,10 @@ pub struct Snapshot {
     pub unfenced: BTreeSet<String>,
     /// The latest session key.
     pub session_key: Option<SessionKey>,
+    /// The owners of the connectors that have one.
+    pub(crate) owners: BTreeMap<String, Owner>,
+    /// The owners of the `applied` configs. Outdated tasks do not get the permissions of the user who replaced them.
+    pub(crate) applied_owners: BTreeMap<String, Owner>,
     /// Task configs that await their commit record.
     uncommitted: BTreeMap<String, BTreeMap<usize, Properties>>,
     /// How many entries were replayed.
@@ -101,6 +108,12 @@ impl Snapshot {
             .map_or(&[], Vec::as_slice)
     }
 
+    fn apply_owner(&mut self, connector: &str) {
+        self.applied_owners.remove(connector);
+        self.applied_owners
+            .extend(self.owners.get(connector).map(|owner| (connector.to_owned(), owner.clone())));
+    }
+
     /// Applies an entry. Unknown entries are assumed to come from a later version, and are skipped.
     fn replay(&mut self, key: &str, value: Option<&Json>) {
         self.offset += 1;
@@ -112,6 +125,18 @@ impl Snapshot {
                 .collect()
         });
         if let Some(name) = key.strip_prefix("connector-") {
+            self.owners.remove(name);
+            // An owner that cannot be read must not become none, which has the worker's permissions.
+            let unknown =
+                Owner { principal: "unknown".to_owned(), address: [0; 4].into(), has_scram_password: false };
+            let owner = value.and_then(|value| value.get("owner"));
+            let owner = owner.map(|owner| serde_json::from_value(owner.clone()).unwrap_or(unknown));
+            self.owners.extend(owner.map(|owner| (name.to_owned(), owner)));
+            if properties.is_none()
+                || self.applied.get(name).is_none_or(|applied| Some(applied) == properties.as_ref())
+            {
+                self.apply_owner(name);
+            }
             match properties {
                 Some(properties) => drop(self.connectors.insert(name.to_owned(), properties)),
                 None => {
@@ -131,6 +156,7 @@ impl Snapshot {
             let tasks = self.uncommitted.remove(name).unwrap_or_default();
             if tasks.keys().copied().eq(0..count) {
                 self.unfenced.insert(name.to_owned());
+                self.apply_owner(name);
                 self.tasks.insert(name.to_owned(), tasks.into_values().collect());
                 self.applied.extend(
                     self.connectors.get_key_value(name).map(|(name, config)| (name.clone(), config.clone())),
@@ -203,12 +229,18 @@ pub enum Change {
     SessionKey(SessionKey),
 }
 
+fn connector_entry(name: &str, properties: &Properties, owner: Option<&Owner>) -> (String, Option<Json>) {
+    let mut value = json!({"properties": properties});
+    if let Some(owner) = owner {
+        value["owner"] = json!(owner);
+    }
+    (format!("connector-{name}"), Some(value))
+}
+
 impl Change {
     fn entries(self) -> Vec<(String, Option<Json>)> {
         match self {
-            Self::Connector(name, properties) => {
-                vec![(format!("connector-{name}"), Some(json!({"properties": properties})))]
-            }
+            Self::Connector(name, properties) => vec![connector_entry(&name, &properties, None)],
             Self::Deleted(name) => {
                 vec![(format!("connector-{name}"), None), (format!("target-state-{name}"), None)]
             }
@@ -286,11 +318,26 @@ impl Configs {
     /// # Errors
     /// Those of the log.
     pub async fn write(&self, changes: impl IntoIterator<Item = Change>) -> Result<()> {
-        let entries = changes.into_iter().flat_map(Change::entries);
+        self.append(changes.into_iter().flat_map(Change::entries).collect()).await
+    }
+
+    /// Creates or updates a connector with its owner, after setting its target state if one is given.
+    pub(crate) async fn write_connector(
+        &self,
+        name: &str,
+        properties: &Properties,
+        owner: Option<&Owner>,
+        target: Option<Target>,
+    ) -> Result<()> {
+        let target = target.into_iter().flat_map(|target| Change::Target(name.to_owned(), target).entries());
+        self.append(target.chain([connector_entry(name, properties, owner)]).collect()).await
+    }
+
+    async fn append(&self, entries: Vec<(String, Option<Json>)>) -> Result<()> {
         let bytes = |(key, value): (String, Option<Json>)| {
             (Bytes::from(key), value.map(|value| value.to_string().into()))
         };
-        self.log.append(entries.map(bytes).collect()).await
+        self.log.append(entries.into_iter().map(bytes).collect()).await
     }
 
     /// Waits until the writes of other workers have been replayed.
@@ -341,6 +388,25 @@ mod tests {
         ];
         assert_eq!(seen, expect);
         assert_eq!(state.session_key.unwrap().key.len(), 32);
+    }
+
+    #[test]
+    fn outdated_tasks_keep_their_owner_until_they_are_replaced() {
+        let mut state = Snapshot::default();
+        let mut replay = |key: &str, value: Json| {
+            state.replay(key, Some(&value).filter(|value| !value.is_null()));
+            [&state.owners, &state.applied_owners]
+                .map(|all| all.get("c").map_or("none", |one| &one.principal).to_owned())
+        };
+        let config = |topics, owner| json!({"properties": {"topics": topics}, "owner": {"principal": owner, "address": "::1"}});
+        let commit = json!({"tasks": 0});
+        assert_eq!(replay("connector-c", json!({"properties": {"topics": "a"}})), ["none", "none"]);
+        assert_eq!(replay("commit-c", commit.clone()), ["none", "none"]);
+        assert_eq!(replay("connector-c", config("a", "User:alice")), ["User:alice", "User:alice"]);
+        assert_eq!(replay("connector-c", config("b", "User:admin")), ["User:admin", "User:alice"]);
+        assert_eq!(replay("commit-c", commit), ["User:admin", "User:admin"]);
+        assert_eq!(replay("connector-c", json!({"properties": {}, "owner": 1})), ["unknown", "User:admin"]);
+        assert_eq!(replay("connector-c", Json::Null), ["none", "none"]);
     }
 
     #[tokio::test]

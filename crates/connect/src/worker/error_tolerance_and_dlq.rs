@@ -6,8 +6,8 @@ use client::{Admin, Producer, Record, TopicPartition};
 use tokio::time::Instant;
 
 use super::client_configs;
-use super::config::WorkerConfig;
 use super::metrics::TaskMetrics;
+use super::task::TaskSetup;
 use crate::config::Config;
 use crate::data::SchemaAndValue;
 use crate::error::{Error, Result};
@@ -63,15 +63,15 @@ const FIRST_DELAY: Duration = Duration::from_millis(300);
 impl Errors {
     /// Reads the policy from a connector's configuration, and creates the dead letter topic if it does not
     /// exist.
-    pub(super) async fn new(worker: &WorkerConfig, task: &TaskId, config: &Config) -> Result<Self> {
+    pub(super) async fn new(setup: &TaskSetup, config: &Config) -> Result<Self> {
         let topic = config.string("errors.deadletterqueue.topic.name").to_owned();
         let timeout = config.int("errors.retry.timeout");
         let dead_letters = match topic.is_empty() {
             true => None,
-            false => Some(DeadLetters::new(worker, task, config, topic).await?),
+            false => Some(DeadLetters::new(setup, config, topic).await?),
         };
         Ok(Self {
-            task: task.clone(),
+            task: setup.id.clone(),
             // `None` retries forever.
             retry_timeout: u64::try_from(timeout).ok().map(Duration::from_millis),
             delay_max: config.millis("errors.retry.delay.max.ms"),
@@ -170,13 +170,15 @@ impl Errors {
 }
 
 impl DeadLetters {
-    async fn new(worker: &WorkerConfig, task: &TaskId, config: &Config, topic: String) -> Result<Self> {
+    async fn new(setup: &TaskSetup, config: &Config, topic: String) -> Result<Self> {
+        let TaskSetup { worker, id: task, permit, .. } = setup;
         let options =
             client_configs::producer(worker, config.originals(), &format!("connector-dlq-producer-{task}"))?;
         let producer = options.build().await.map_err(Error::from)?;
         let admin = Admin::of(producer.cluster().clone());
         let factor =
             i16::try_from(config.int("errors.deadletterqueue.topic.replication.factor")).unwrap_or(-1);
+        permit.check_creation(&admin, &topic).await?;
         super::topic_creation::make(&admin, &topic, 1, factor, &[]).await?;
         Ok(Self { topic, headers: config.boolean("errors.deadletterqueue.context.headers.enable"), producer })
     }

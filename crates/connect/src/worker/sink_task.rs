@@ -12,6 +12,8 @@ use base::ids::Offset;
 use client::{
     Admin, Consumer, ConsumerRecord, OffsetAndMetadata, RebalanceListener, Record, Told, TopicPartition,
 };
+use security::quota::QuotaType;
+use service::http::Operation;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
@@ -133,6 +135,7 @@ async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Durati
     // After a failed `put`: the time of the retry, the time of the first failure, and the number of retries.
     let mut retry: Option<(Instant, Instant, u32)> = None;
     let mut held = false;
+    let permit = core.lock().await.task.setup.permit.clone();
     loop {
         let now = core.lock().await.task.wanted();
         let state = if now == Wanted::Pause { State::Paused } else { State::Running };
@@ -144,7 +147,8 @@ async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Durati
             shown = Some(state);
         }
         // Polling with paused partitions keeps the task in its group.
-        let hold = now == Wanted::Pause || retry.is_some();
+        let throttled_until = permit.throttle_time(QuotaType::Fetch).map(|time| Instant::now() + time);
+        let hold = now == Wanted::Pause || retry.is_some() || throttled_until.is_some();
         if hold {
             consumer.pause(&consumer.assignment())?;
         } else if held {
@@ -153,8 +157,11 @@ async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Durati
             consumer.resume(&all.collect::<Vec<_>>())?;
         }
         held = hold;
-        let until =
-            [Some(commit_at), retry.map(|(at, ..)| at)].into_iter().flatten().min().unwrap_or(commit_at);
+        let until = [Some(commit_at), retry.map(|(at, ..)| at), throttled_until]
+            .into_iter()
+            .flatten()
+            .min()
+            .unwrap_or(commit_at);
         let wait = until.saturating_duration_since(Instant::now()).min(TURN);
         let records = tokio::select! {
             records = consumer.poll(wait) => records?,
@@ -201,6 +208,7 @@ impl Core {
     /// Adds records to the batch.
     async fn convert(&mut self, records: Vec<ConsumerRecord>) -> Result<()> {
         TaskMetrics::add(&self.task.metrics.records_read, records.len());
+        self.task.setup.permit.charge(QuotaType::Fetch, || records.iter().map(size).sum());
         self.batch.reserve(records.len());
         let mut last: Option<(TopicPartition, i64)> = None;
         for record in records {
@@ -211,6 +219,7 @@ impl Core {
                 last => self.read.extend(last.replace((origin.clone(), record.offset.0 + 1))),
             }
             if !self.used.contains(&record.topic) {
+                self.task.setup.permit.require_topic(Operation::Read, &record.topic)?;
                 self.used.insert(record.topic.clone());
                 self.task.setup.listener.topic(&self.task.setup.id, &record.topic);
             }
@@ -419,6 +428,13 @@ impl Core {
         }
         committed.and(self.task.heart.call("close", self.sink.close(partitions)).await)
     }
+}
+
+/// The bytes of a record that count against a quota.
+fn size(record: &ConsumerRecord) -> usize {
+    let headers =
+        record.headers.iter().map(|header| header.key.len() + header.value.map_or(0, |value| value.len()));
+    record.key.iter().chain(&record.value).map(|bytes| bytes.len()).chain(headers).sum()
 }
 
 /// Copies a consumed record for the dead letter queue.

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use client::{Admin, Record, RecordHeader};
+use security::quota::QuotaType;
+use service::http::Operation;
 use tokio::time::Instant;
 
 use super::error_tolerance_and_dlq::{Stage, is_record_error};
@@ -21,6 +23,8 @@ use crate::status::State;
 
 /// How long a new topic or partition may take to appear in the metadata.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(5);
+/// How often a throttled task looks at its target state and its quota.
+const THROTTLE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Source {
     task: Task,
@@ -28,6 +32,8 @@ struct Source {
     outlet: Outlet,
     topics: Option<TopicCreation>,
     used: std::collections::HashSet<Arc<str>>,
+    /// The bytes that were sent since the owner's quota was last charged.
+    uncharged: usize,
     submitted: Submitted,
     lost: Arc<Lost>,
     commit_at: Instant,
@@ -75,6 +81,7 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
         outlet,
         topics,
         used: std::collections::HashSet::new(),
+        uncharged: 0,
         submitted: Submitted::default(),
         lost: Arc::default(),
         commit_at: Instant::now(),
@@ -150,7 +157,13 @@ impl Source {
                     }
                     let _ = self.task.wanted.wait_for(|wanted| *wanted != Wanted::Pause).await;
                 }
-                Wanted::Run => self.turn().await?,
+                Wanted::Run => match self.task.setup.permit.throttle_time(QuotaType::Produce) {
+                    None => self.turn().await?,
+                    Some(time) => {
+                        tokio::time::sleep(time.min(THROTTLE_CHECK_INTERVAL)).await;
+                        self.settle().await?;
+                    }
+                },
             }
         }
     }
@@ -200,6 +213,12 @@ impl Source {
             self.submitted.advance(reports.offsets);
             (self.is_between_offsets, self.commit_at) = (false, Instant::now());
         }
+        self.task.setup.permit.charge(QuotaType::Produce, || std::mem::take(&mut self.uncharged));
+        self.settle().await
+    }
+
+    /// Handles failed sends, and commits if that is due.
+    async fn settle(&mut self) -> Result<()> {
         self.lost.check()?;
         self.skip_rejected().await?;
         if self.is_commit_due() {
@@ -281,6 +300,13 @@ impl Source {
                 return Ok(None);
             }
         };
+        // A converter may register a schema for the topic.
+        let is_new_topic = !self.used.contains(&changed.topic);
+        if is_new_topic {
+            task.setup.permit.require_topic(Operation::Write, &changed.topic)?;
+            let admin = Admin::of(self.outlet.cluster().clone());
+            Box::pin(task.setup.permit.check_creation(&admin, &changed.topic)).await?;
+        }
         let converted = match convert(task, &changed) {
             Ok(converted) => converted,
             Err((stage, error)) => {
@@ -289,13 +315,14 @@ impl Source {
                 return Ok(None);
             }
         };
-        if let Err(error) = client::producer::checked_size(&converted, self.producer.max_request_size) {
-            return self.skip(converted, error.into()).await.map(|()| None);
+        match client::producer::checked_size(&converted, self.producer.max_request_size) {
+            Ok(size) => self.uncharged = self.uncharged.saturating_add(size),
+            Err(error) => return self.skip(converted, error.into()).await.map(|()| None),
         }
         if let Some(topics) = &mut self.topics {
             topics.before(&Admin::of(self.outlet.cluster().clone()), &converted.topic).await?;
         }
-        if !self.used.contains(&converted.topic) {
+        if is_new_topic {
             self.used.insert(converted.topic.clone());
             task.setup.listener.topic(&task.setup.id, &converted.topic);
             Box::pin(self.await_topic(&converted.topic)).await?;

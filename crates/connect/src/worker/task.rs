@@ -16,6 +16,7 @@ use crate::connector::{Progress, SourceTaskContext};
 use crate::connector_config;
 use crate::converter::{self, Converter};
 use crate::error::{Error, Result};
+use crate::owners::{Permit, needs};
 use crate::plugin::{Plugin, Tasks};
 use crate::status::{State, TaskId};
 use crate::transform::Chain;
@@ -59,6 +60,7 @@ pub(crate) struct TaskSetup {
     pub(crate) offsets: Arc<dyn OffsetStore>,
     /// Set for exactly-once sources.
     pub(crate) fence: Option<Arc<dyn Fence>>,
+    pub(crate) permit: Arc<Permit>,
     pub(crate) listener: Arc<dyn Listener>,
 }
 
@@ -141,13 +143,14 @@ impl Task {
         let mut properties = setup.connector.clone();
         properties.extend(setup.task.clone());
         crate::path_policy::check_key_files(&properties)?;
+        setup.permit.require(needs(&properties, setup.plugin.is_source()))?;
         let config = Config::parse(&tables, &properties)?;
         Ok(Self {
             key: converter(&setup.worker, &config, "key")?,
             value: converter(&setup.worker, &config, "value")?,
             header: converter(&setup.worker, &config, "header")?,
             chain: Chain::parse(&setup.connector)?,
-            errors: Arc::new(Errors::new(&setup.worker, &setup.id, &config).await?),
+            errors: Arc::new(Errors::new(&setup, &config).await?),
             config,
             setup,
             wanted,

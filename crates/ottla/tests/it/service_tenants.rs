@@ -1,6 +1,7 @@
 //! What a user of Connect, the schema registry, the console and the REST proxy cannot do to a secured node or to other users.
 
 mod awkward_names;
+mod connector_owners;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;

@@ -7,29 +7,31 @@ use crate::Service::Connect;
 use crate::session::{items, segment};
 use crate::{Error, ErrorKind, Result, Session};
 
-/// Lists the connectors. One with a failed task has the state `FAILED`.
+/// Lists the connectors. One with a failed task has the state `FAILED`, and one with a task that its owner may not run `PAUSED`.
 ///
 /// # Errors
 /// An unavailable worker.
 pub async fn list(session: &Session) -> Result<Vec<Json>> {
-    let all = session.get(Connect, "/connectors?expand=status&expand=info").await?;
+    let all = session.get(Connect, "/connectors?expand=status&expand=info&expand=owner").await?;
     let mut rows: Vec<_> = all
         .as_object()
         .into_iter()
         .flatten()
-        .map(|(name, one)| summary(name, &one["status"], &one["info"]["config"]))
+        .map(|(name, one)| summary(name, &one["status"], &one["info"]["config"], &one["owner"]))
         .collect();
     rows.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
     Ok(rows)
 }
 
-fn summary(name: &str, status: &Json, config: &Json) -> Json {
+fn summary(name: &str, status: &Json, config: &Json, owner: &Json) -> Json {
     let tasks = items(&status["tasks"]);
-    let failed = [&status["connector"]].into_iter().chain(tasks).find(|one| one["state"] == "FAILED");
+    let is_down =
+        |one: &&Json| one["state"] == "FAILED" || (one["state"] == "PAUSED" && one["trace"].is_string());
+    let failed = [&status["connector"]].into_iter().chain(tasks).find(is_down);
     json!({
         "name": name, "type": status["type"], "class": config["connector.class"], "state": failed.unwrap_or(&status["connector"])["state"],
         "tasks": tasks.len(), "running_tasks": tasks.iter().filter(|task| task["state"] == "RUNNING").count(),
-        "error": failed.and_then(|one| one["trace"].as_str()).map(without_class),
+        "error": failed.and_then(|one| one["trace"].as_str()).map(without_class), "owner": owner,
     })
 }
 
@@ -54,7 +56,9 @@ pub async fn describe(session: &Session, name: &str) -> Result<Json> {
         Err(error) if error.kind == ErrorKind::NotFound => json!({"connector": {"state": "UNASSIGNED"}}),
         status => status?,
     };
-    let mut found = summary(name, &status, &config);
+    // Apache Kafka's workers have no owners.
+    let owner = session.get(Connect, &format!("{path}/owner")).await.unwrap_or_default();
+    let mut found = summary(name, &status, &config, &owner["owner"]);
     (found["config"], found["task_details"], found["topics"]) =
         (config, items(&status["tasks"]).into(), topics(session, name).await.unwrap_or_default().into());
     Ok(found)
@@ -127,6 +131,15 @@ pub async fn save(session: &Session, name: &str, config: &Json, replace: bool) -
         .call(Connect, Method::POST, "/connectors", Some(&json!({"name": name, "config": config})))
         .await
         .map(drop)
+}
+
+/// Makes a user, such as `User:alice`, the owner of a connector. Only Ottla's workers can do this.
+///
+/// # Errors
+/// An unknown connector, an invalid principal, or an unavailable worker.
+pub async fn set_owner(session: &Session, name: &str, owner: &str) -> Result<()> {
+    let path = format!("/connectors/{}/owner", segment(name)?);
+    session.call(Connect, Method::PUT, &path, Some(&json!({"owner": owner}))).await.map(drop)
 }
 
 /// Applies `pause`, `resume`, `stop`, `restart` or `delete` to a connector. A restart includes its tasks.

@@ -34,6 +34,12 @@ pub(crate) enum Command {
     Resume { name: String },
     /// Restart a connector and its tasks
     Restart { name: String },
+    /// Give a connector to the user whose ACLs and quotas then apply to it
+    SetOwner {
+        name: String,
+        /// A user name, or a principal such as User:alice
+        user: String,
+    },
     /// Delete a connector
     #[command(alias = "rm")]
     Delete { name: String },
@@ -54,7 +60,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     };
     match command {
         Command::List => {
-            output.rows(connectors::list(session).await?, "name type state running_tasks tasks class")
+            output.rows(connectors::list(session).await?, "name type state running_tasks tasks class owner")
         }
         Command::Describe { name } => output.print(connectors::describe(session, &name).await?, |found| {
             let error = found["error"]
@@ -63,7 +69,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                 .unwrap_or_default();
             format!(
                 "{}\n{}{error}",
-                fields(found, "name type class state topics"),
+                fields(found, "name type class state owner topics"),
                 table(&found["task_details"], "id state worker_id")
             )
         }),
@@ -101,6 +107,11 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::Pause { name } => control(&name, "pause", "Paused").await,
         Command::Resume { name } => control(&name, "resume", "Resumed").await,
         Command::Restart { name } => control(&name, "restart", "Restarted").await,
+        Command::SetOwner { name, user } => {
+            let owner = format!("User:{}", user.strip_prefix("User:").unwrap_or(&user));
+            connectors::set_owner(session, &name, &owner).await?;
+            output.done(json!({"name": name, "owner": owner}), &format!("{owner} owns {name}."))
+        }
         Command::Delete { name } => {
             output.confirm(&format!("Delete the connector {name}?"))?;
             control(&name, "delete", "Deleted").await

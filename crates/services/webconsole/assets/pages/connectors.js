@@ -15,6 +15,7 @@ export function connectors() {
     { title: "State", key: "state", show: state },
     { title: "Type", key: "type" },
     { title: "Class", key: "class", show: shortClass },
+    { title: "Owner", key: "owner" },
     numeric("Running tasks", "running_tasks", (running, row) => `${running} of ${row.tasks}`),
     { title: "Error", key: "error" },
   ];
@@ -39,7 +40,7 @@ export function connector({ name }) {
     const settings = Object.entries(found.config).map(([key, value]) => ({ key, value: isSecret(key) ? "••••••" : withoutPassword(value) }));
     const topics = found.topics.length ? h("div.row", {}, found.topics.map((topic) => link("topic", topic))) : h("p.muted", {}, "It has not used a topic yet.");
     return [
-      stats({ State: state(found.state), Type: found.type ?? "–", "Running tasks": `${found.running_tasks} of ${found.tasks}` }),
+      stats({ State: state(found.state), Type: found.type ?? "–", Owner: found.owner ?? "–", "Running tasks": `${found.running_tasks} of ${found.tasks}` }),
       found.error && card("Error", notice("bad", found.error.split("\n")[0]), found.error.includes("\n") && code(found.error)),
       card("Tasks", table({ name: "Tasks", columns: tasks, rows: found.task_details })),
       card("Topics", topics),

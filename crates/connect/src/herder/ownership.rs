@@ -1,0 +1,74 @@
+//! The REST operations on a connector's owner, and what a user may configure and see.
+
+use serde_json::{Value as Json, json};
+use service::http::{Caller, Operation, ResourceType};
+
+use super::{Herder, Refusal};
+use crate::config::Properties;
+use crate::owners::{Owner, Owners, needs};
+
+type Result<T> = std::result::Result<T, Refusal>;
+
+const HIDDEN: &str =
+    "The message is hidden, because it can quote records and settings that you may not read.";
+
+impl Herder {
+    pub(crate) fn owners(&self) -> &Owners {
+        &self.shared.owners
+    }
+
+    /// Returns a connector's `{owner}`, which is null if it has none.
+    pub(crate) fn owner(&self, name: &str) -> Result<Json> {
+        self.config(name)?;
+        Ok(json!({"owner": self.configs_now().owners.get(name).map(|owner| &owner.principal)}))
+    }
+
+    /// Gives a connector to another user. It is paused if that user lacks a permission.
+    pub(crate) async fn set_owner(&self, name: &str, owner: &Owner) -> Result<Json> {
+        let _turn = self.shared.writing.lock().await;
+        self.shared.configs.write_connector(name, &self.config(name)?, Some(owner), None).await?;
+        self.owner(name)
+    }
+
+    /// Checks that a user has the permissions that a configuration is known to need.
+    pub(crate) fn check_needs(&self, caller: &Caller, config: &Properties) -> Result<()> {
+        let providers = &self.shared.providers;
+        let needs = needs(&providers.resolve(config)?, self.plugin_of(config)?.is_source());
+        let checked =
+            needs.iter().try_for_each(|(operation, kind, name)| caller.check(*operation, *kind, name));
+        checked.map_err(|denied| Refusal::new(403, providers.redactor(config)(&denied.to_string())))
+    }
+
+    /// Whether a user may read a connector's settings and its input. Only those who may preview a source can read its input.
+    fn may_see_errors(&self, caller: &Caller, name: &str) -> bool {
+        let (now, may_alter) = (self.configs_now(), caller.allows_on_cluster(Operation::Alter));
+        let may_read = |topic: &str| caller.allows(Operation::Read, ResourceType::Topic, topic.trim());
+        let mut configs = now.connectors.get(name).into_iter().chain(now.applied.get(name));
+        (may_alter || caller.allows_on_cluster(Operation::DescribeConfigs))
+            && configs.all(|config| match config.get("topics").filter(|topics| !topics.trim().is_empty()) {
+                _ if !self.plugin_of(config).is_ok_and(|plugin| !plugin.is_source()) => may_alter,
+                Some(topics) => topics.split(',').all(may_read),
+                None => may_alter && self.shared.statuses.topics(name).iter().all(|topic| may_read(topic)),
+            })
+    }
+
+    /// Replaces the messages in the status of a connector or task, unless `caller` may see them. `None` is an unknown user.
+    pub(crate) fn hide_errors(&self, caller: Option<&Caller>, name: &str, mut status: Json) -> Json {
+        if !caller.is_some_and(|caller| !caller.is_restricted() || self.may_see_errors(caller, name)) {
+            hide(&mut status);
+        }
+        status
+    }
+}
+
+/// The exception class stays, as does the reason for a pause, which has only names.
+fn hide(status: &mut Json) {
+    if let Some(trace) = status["trace"].as_str().filter(|_| status["state"] != "PAUSED") {
+        let is_class =
+            |class: &&str| class.starts_with("org.apache.kafka.") && !class.contains(char::is_whitespace);
+        let class = trace.split(": ").next().filter(is_class).map(|class| format!("{class}: "));
+        status["trace"] = format!("{}{HIDDEN}\n", class.unwrap_or_default()).into();
+    }
+    status.get_mut("connector").into_iter().for_each(hide);
+    status.get_mut("tasks").and_then(Json::as_array_mut).into_iter().flatten().for_each(hide);
+}
