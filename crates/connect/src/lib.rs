@@ -27,6 +27,8 @@ mod error;
 pub mod external;
 pub mod files;
 pub mod herder;
+mod owners;
+pub mod path_policy;
 mod plugin;
 pub mod preview;
 mod record;

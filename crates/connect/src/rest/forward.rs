@@ -20,6 +20,7 @@ pub(super) use service::http::encode_segment as escape;
 use service::http::{Access, Caller, Operation, describe, read_body};
 
 use super::Service;
+use super::requester::Author;
 use super::responses::Answer;
 use crate::error::Error;
 use crate::herder::{Asked, Forward, Herder, Refusal};
@@ -49,7 +50,11 @@ pub(super) async fn to_leader(State(service): State<Service>, request: Request, 
         return Refusal::new(409, text).into_response();
     }
     let (parts, body) = request.into_parts();
-    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
+    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+    let path = match Author::of(&parts).await {
+        Ok(author) => author.add_to(path),
+        Err(refusal) => return refusal.into_response(),
+    };
     let passed_on = match axum::body::to_bytes(body, BODY_MAX).await {
         Ok(bytes) => pass_on(&leader, parts.method.as_str(), &path, bytes, Sender::of(&parts)).await,
         Err(error) => Err(Refusal::new(413, error.to_string())),
@@ -144,10 +149,14 @@ pub(crate) fn forward_by(
                 pass_on(&leader, method, &path, body, Sender { access, signature, authorization: None })
                     .await;
             let answer = answer.map_err(|refusal| Error::retriable(refusal.message))?;
-            let taken = answer.status().is_success();
-            taken
-                .then_some(())
-                .ok_or_else(|| Error::retriable(format!("the leader responds {}", answer.status())))
+            let status = answer.status();
+            if status.is_success() {
+                return Ok(());
+            }
+            let body = axum::body::to_bytes(answer.into_body(), BODY_MAX).await.unwrap_or_default();
+            let body: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+            let message = body["message"].as_str().unwrap_or_default();
+            Err(Error::retriable(format!("the leader responds {status}: {message}")))
         })
     })
 }

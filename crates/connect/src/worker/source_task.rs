@@ -3,8 +3,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use client::{Admin, Record, RecordHeader};
+use security::quota::QuotaType;
+use service::http::Operation;
 use tokio::time::Instant;
 
 use super::error_tolerance_and_dlq::{Stage, is_record_error};
@@ -18,12 +21,19 @@ use crate::error::{Error, Result};
 use crate::record::{ConnectRecord, SourceRecord};
 use crate::status::State;
 
+/// How long a new topic or partition may take to appear in the metadata.
+const METADATA_DELAY_MAX: Duration = Duration::from_secs(5);
+/// How often a throttled task looks at its target state and its quota.
+const THROTTLE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 struct Source {
     task: Task,
     source: Box<dyn SourceTask>,
     outlet: Outlet,
     topics: Option<TopicCreation>,
     used: std::collections::HashSet<Arc<str>>,
+    /// The bytes that were sent since the owner's quota was last charged.
+    uncharged: usize,
     submitted: Submitted,
     lost: Arc<Lost>,
     commit_at: Instant,
@@ -71,6 +81,7 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
         outlet,
         topics,
         used: std::collections::HashSet::new(),
+        uncharged: 0,
         submitted: Submitted::default(),
         lost: Arc::default(),
         commit_at: Instant::now(),
@@ -103,7 +114,7 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
 }
 
 impl Source {
-    fn commit_interval(&self) -> std::time::Duration {
+    fn commit_interval(&self) -> Duration {
         let own = self.task.config.millis("transaction.boundary.interval.ms");
         if self.outlet.is_transactional() && !own.is_zero() {
             return own;
@@ -146,7 +157,13 @@ impl Source {
                     }
                     let _ = self.task.wanted.wait_for(|wanted| *wanted != Wanted::Pause).await;
                 }
-                Wanted::Run => self.turn().await?,
+                Wanted::Run => match self.task.setup.permit.throttle_time(QuotaType::Produce) {
+                    None => self.turn().await?,
+                    Some(time) => {
+                        tokio::time::sleep(time.min(THROTTLE_CHECK_INTERVAL)).await;
+                        self.settle().await?;
+                    }
+                },
             }
         }
     }
@@ -196,6 +213,12 @@ impl Source {
             self.submitted.advance(reports.offsets);
             (self.is_between_offsets, self.commit_at) = (false, Instant::now());
         }
+        self.task.setup.permit.charge(QuotaType::Produce, || std::mem::take(&mut self.uncharged));
+        self.settle().await
+    }
+
+    /// Handles failed sends, and commits if that is due.
+    async fn settle(&mut self) -> Result<()> {
         self.lost.check()?;
         self.skip_rejected().await?;
         if self.is_commit_due() {
@@ -277,6 +300,13 @@ impl Source {
                 return Ok(None);
             }
         };
+        // A converter may register a schema for the topic.
+        let is_new_topic = !self.used.contains(&changed.topic);
+        if is_new_topic {
+            task.setup.permit.require_topic(Operation::Write, &changed.topic)?;
+            let admin = Admin::of(self.outlet.cluster().clone());
+            Box::pin(task.setup.permit.check_creation(&admin, &changed.topic)).await?;
+        }
         let converted = match convert(task, &changed) {
             Ok(converted) => converted,
             Err((stage, error)) => {
@@ -285,17 +315,71 @@ impl Source {
                 return Ok(None);
             }
         };
-        if let Err(error) = client::producer::checked_size(&converted, self.producer.max_request_size) {
-            return self.skip(converted, error.into()).await.map(|()| None);
+        match client::producer::checked_size(&converted, self.producer.max_request_size) {
+            Ok(size) => self.uncharged = self.uncharged.saturating_add(size),
+            Err(error) => return self.skip(converted, error.into()).await.map(|()| None),
         }
         if let Some(topics) = &mut self.topics {
             topics.before(&Admin::of(self.outlet.cluster().clone()), &converted.topic).await?;
         }
-        if !self.used.contains(&converted.topic) {
+        if is_new_topic {
             self.used.insert(converted.topic.clone());
             task.setup.listener.topic(&task.setup.id, &converted.topic);
+            Box::pin(self.await_topic(&converted.topic)).await?;
+        }
+        if let Some(index) = converted.partition.and_then(|index| usize::try_from(index.0).ok())
+            && self.partition_count(&converted.topic).is_some_and(|count| index >= count)
+        {
+            Box::pin(self.await_partition(&converted.topic, index)).await?;
         }
         Ok(Some(converted))
+    }
+
+    fn partition_count(&self, topic: &str) -> Option<usize> {
+        let metadata = self.outlet.cluster().metadata();
+        metadata.topics.get(topic).filter(|topic| topic.error.is_none()).map(|topic| topic.partitions.len())
+    }
+
+    /// Waits for a topic as the producer would, but shows that in the status. The producer reports an invalid or denied one.
+    async fn await_topic(&mut self, topic: &str) -> Result<()> {
+        let (deadline, mut is_shown) = (Instant::now() + self.producer.max_block, false);
+        loop {
+            let until = deadline.min(Instant::now() + METADATA_DELAY_MAX);
+            match self.outlet.cluster().topic(topic, true, until).await.map_err(Error::from) {
+                Err(error) if error.is_retriable() => {
+                    if until == deadline || self.task.wanted() == Wanted::End {
+                        return Err(error);
+                    }
+                    if !std::mem::replace(&mut is_shown, true) {
+                        let trace = format!("the task is waiting for the topic {topic}: {error}");
+                        self.task.say(State::Running, Some(trace));
+                    }
+                }
+                _ => break,
+            }
+        }
+        if is_shown {
+            self.task.state(State::Running);
+        }
+        Ok(())
+    }
+
+    /// Fails unless a partition appears soon, because the producer would wait for it indefinitely. The record is not skipped:
+    /// the task restarts, and continues once the partition exists.
+    async fn await_partition(&mut self, topic: &str, index: usize) -> Result<()> {
+        let deadline = Instant::now() + METADATA_DELAY_MAX;
+        loop {
+            self.outlet.cluster().refresh().await?;
+            let Some(count) = self.partition_count(topic).filter(|count| index >= *count) else {
+                return Ok(());
+            };
+            if Instant::now() >= deadline {
+                return Err(Error::fatal(format!(
+                    "a record names partition {index} of the topic {topic}, whose partition count is {count}"
+                )));
+            }
+            tokio::time::sleep(METADATA_DELAY_MAX / 20).await;
+        }
     }
 
     /// Commits the offsets whose records are all acknowledged. A failure is logged, and the next commit
