@@ -122,3 +122,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: ottla}
             exp_annotations: {summary: "A persistent SQL query has failed."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_service_restarts_total{job="ottla",instance="a",service="sql",reason="memory"}', values: 0+0x9 1+0x9 2+1x20}
+    alert_rule_test:
+      - {alertname: OttlaServiceRestarting, eval_time: 15m}
+      - alertname: OttlaServiceRestarting
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla, instance: a, service: sql}
+            exp_annotations: {summary: "A service restarts repeatedly; its node's /readyz says why."}

@@ -52,6 +52,10 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "A TLS certificate expires within 14 days."}
+      - alert: OttlaServiceRestarting
+        expr: sum by (job, instance, service) (increase(ottla_service_restarts_total[10m])) > 2
+        labels: {severity: warning}
+        annotations: {summary: "A service restarts repeatedly; its node's /readyz says why."}
       - alert: OttlaConnectorTaskFailed
         expr: max by (job, connector) (connect_task_status{status="FAILED"}) > 0
         for: 2m

@@ -58,6 +58,7 @@ def test_deb(home, disposable_system):
     run("dpkg", "--install", artifact("*.deb"))
     path = "/usr/lib/systemd/system/ottla.service"
     assert run("sh", "-c", f"systemd-analyze verify {path} 2>&1") == ""
+    run("systemd-analyze", "security", "--offline=true", "--threshold=20", path)
     unit = configparser.ConfigParser()
     unit.read(path)
     service = unit["Service"]

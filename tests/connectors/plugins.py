@@ -116,7 +116,7 @@ def main(home):
             node.kill()
             node.wait()
         else:
-            for pid in run("pgrep", "-P", str(node.pid)).split():
+            for pid in run("pgrep", "-P", run("pgrep", "-P", str(node.pid), "-x", "ottla-connect").strip()).split():
                 os.kill(int(pid), signal.SIGKILL)
         change(round_ + 1)
         if victim == "worker":

@@ -26,11 +26,17 @@ def plugins():
     put("rust", {"connector.class": "NumbersSource", "topic": "rust", "count": COUNT})
     put("out", {"connector.class": "LinesSink", "topics": "python", "file": str(file)})
 
+    def children(pid):
+        with suppress(OSError):
+            for task in os.listdir(f"/proc/{pid}/task"):
+                with suppress(OSError), open(f"/proc/{pid}/task/{task}/children") as listed:
+                    yield from listed.read().split()
+
     def kill_plugins(number):
-        for task in os.listdir(f"/proc/{node.process.pid}/task") * (number % 2):
-            with suppress(OSError), open(f"/proc/{node.process.pid}/task/{task}/children") as children:
-                for child in children.read().split():
-                    os.kill(int(child), signal.SIGKILL)
+        for service in list(children(node.process.pid)) * (number % 2):
+            for plugin in children(service):
+                with suppress(ProcessLookupError):
+                    os.kill(int(plugin), signal.SIGKILL)
 
     def copied():
         numbers = set()

@@ -59,8 +59,9 @@ def main(home):
     until("the console", lambda: listens(9021))
 
     def cpu():
-        fields = Path(f"/proc/{node.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / 100
+        services = subprocess.run(["pgrep", "-P", str(node.pid)], capture_output=True, text=True, check=False).stdout.split()
+        processes = [Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in (node.pid, *services)]
+        return sum(int(fields[11]) + int(fields[12]) for fields in processes) / 100
 
     def search():
         last = call("records.scan", topic="orders", filter="amount > 990 AND city = 'Kiel'", count=True)

@@ -56,6 +56,8 @@ pub const USAGE: &str = concat!(
                "  ottla --version | --help",
 );
 
+/// The flag with which a node starts the process of a service.
+pub const CHILD_SERVICE: &str = "--service";
 const PRINT_CONFIG: &str = "--print-config";
 
 /// The top-level commands, other than the names of tools.
@@ -87,6 +89,8 @@ pub enum Command {
     Daemon(ServerArguments),
     /// Run a node of a local cluster or a demo from this file, until standard input ends.
     ChildNode(String),
+    /// Run this service for the parent process, which passes its settings on standard input.
+    ChildService(String),
     /// Print a node's configuration.
     PrintConfig(ServerArguments),
     /// Stop running nodes.
@@ -189,6 +193,7 @@ impl Command {
                 server(&rest, Launcher::Server).map(Self::PrintConfig)
             }
             "server" => server(rest, Launcher::Server).map(Self::Server),
+            CHILD_SERVICE if rest.len() == 1 => Ok(Self::ChildService(rest[0].clone())),
             "--override" => server(&arguments[1..], Launcher::Plain).map(Self::Server),
             "cluster"
                 if rest.iter().any(|word| commands::CLUSTER_COMMANDS.contains(&word.as_str()))

@@ -15,12 +15,14 @@
 
 #![expect(unreachable_pub, reason = "in a binary, pub marks what a module offers to the other modules")]
 
+mod allocator;
 mod arguments;
 #[cfg(feature = "services")]
 mod connect;
 #[cfg(feature = "services")]
 mod demo;
 mod environment;
+mod memory_limit;
 mod node;
 mod server_scripts;
 mod services;
@@ -70,6 +72,7 @@ fn run(command: Command) -> ExitCode {
             std::thread::spawn(end_with_parent);
             node::run(&ServerArguments { file: Some(file), ..ServerArguments::default() })
         }
+        Command::ChildService(name) => exit_code(services::run_child(&name)),
         Command::Cluster(arguments) => {
             ExitCode::from(cli::cluster::run_with(&arguments, &services::beside_cluster))
         }

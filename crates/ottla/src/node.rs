@@ -27,6 +27,7 @@ mod security;
 mod shards;
 mod share_groups;
 mod startup_shutdown;
+mod systemd;
 mod thread_wakers;
 mod tiered_storage;
 mod write_back;
@@ -41,6 +42,7 @@ use crate::arguments::ServerArguments;
 use crate::environment::{self, Deployment};
 use crate::services::{Plan, Services, take_prefixed};
 pub use startup_shutdown::Node;
+pub use systemd::NOTIFY_SOCKET;
 
 /// The settings with which a node starts.
 pub struct Settings {

@@ -1,4 +1,5 @@
-//! The schema registry, Connect, SQL, the REST proxy and the console beside a node or a cluster, each under its own supervisor.
+//! The schema registry, Connect, SQL, the REST proxy and the console beside a node or a cluster, each in a supervised
+//! child process.
 //!
 //! Invariant: services use the broker as any client does, and stop before it.
 //!
@@ -9,6 +10,9 @@
 mod balancer;
 #[cfg(feature = "services")]
 mod connect;
+mod memory;
+pub mod monitor;
+mod process;
 #[cfg(feature = "services")]
 mod registry;
 #[cfg(feature = "services")]
@@ -20,7 +24,7 @@ pub mod standalone;
 #[cfg(feature = "services")]
 pub mod web;
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -28,8 +32,13 @@ use base::config::Properties;
 use base::ids::NodeId;
 use client::{ClientOptions, Secured};
 use operations::balance::Balancer;
-use service::http::{Access, Settings, Users};
+use serde::{Deserialize, Serialize};
+use service::http::{Access, Settings, Url, Users};
 use service::supervisor::{Service, Supervisor};
+
+use monitor::Monitor;
+use process::{ChildProcess, Limits};
+pub use process::{UserHost, run_child};
 
 /// A service that can be named in `ottla.services`.
 pub struct Kind {
@@ -42,6 +51,8 @@ pub struct Kind {
     access: fn(&Properties) -> Result<Settings, String>,
     /// Whether it logs in to Kafka with the credentials of its users, so that the node need not check them.
     acts_as_user: bool,
+    /// Its part of the services' memory, relative to the others. It may use more while they use less.
+    memory_weight: u64,
     build: Build,
 }
 
@@ -59,6 +70,7 @@ const KINDS: [&Kind; 0] = [];
 pub struct Plan {
     services: Vec<(&'static Kind, Properties)>,
     balancer: Option<Balancer>,
+    limits: Limits,
     /// Whether Connect forgets its connectors when it stops, unless it already has stored ones.
     pub transient_connectors: bool,
 }
@@ -87,6 +99,7 @@ impl Plan {
         let balancer = Balancer::configure(take_prefixed(properties, "ottla.balancer."));
         let mut plan = Self {
             balancer: balancer.map_err(|error| format!("ottla.balancer: {error}"))?,
+            limits: Limits::parse(take_prefixed(properties, Limits::PREFIX))?,
             ..Self::default()
         };
         for kind in KINDS {
@@ -134,34 +147,47 @@ fn confluent_access(properties: &Properties) -> Result<Settings, String> {
 }
 
 /// A service's addresses.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Bound {
-    kind: &'static Kind,
-    scheme: &'static str,
+    name: String,
+    title: String,
+    scheme: String,
     address: SocketAddr,
+    /// The host by which an HTTPS listener is reached, because its certificate may lack `address`.
+    host: Option<String>,
     /// The URL for other services, with their password, if `address` needs TLS or a login.
     private: Option<String>,
 }
 
-/// The node or cluster beside which services run.
-#[derive(Clone)]
+/// The node or cluster beside which services run. The process of a service gets a copy.
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Context {
     /// The Kafka client settings that every service starts from.
     pub client: Properties,
     /// The Kafka client settings for a user, without any credentials.
     pub user_client: Properties,
     /// The users of a secured cluster. Their logins and ACLs apply to every service.
+    #[serde(skip)]
     pub users: Option<Arc<dyn Users>>,
+    /// The same users, if they are those of the node in this process.
+    #[serde(skip)]
+    pub user_host: Option<Arc<dyn UserHost>>,
     /// The default `ssl.*` settings of HTTPS listeners.
     pub https: Properties,
+    /// The advertised host that the certificate of `https` names.
+    pub https_host: Option<String>,
     /// The broker in this process.
+    #[serde(skip)]
     pub broker: Option<NodeId>,
+    /// The processes of the services.
+    #[serde(skip)]
+    pub monitor: Arc<Monitor>,
     /// Connect's files are in this directory, and SQL's state beside it.
     data: PathBuf,
-    /// Whether this process runs the only services of its cluster.
+    /// Whether these are the only services of its cluster.
     is_only: bool,
     transient_connectors: bool,
-    /// Whether anything in this process sends requests to the services.
+    /// Whether other services or this process send requests to the services.
     has_companions: bool,
     bound: Vec<Bound>,
 }
@@ -174,8 +200,11 @@ impl Context {
             user_client: [("bootstrap.servers".to_owned(), bootstrap_servers.to_owned())].into(),
             data: data.split(',').next().unwrap_or(data).trim_end_matches('/').into(),
             users: None,
+            user_host: None,
             https: Properties::new(),
+            https_host: None,
             broker: None,
+            monitor: Arc::default(),
             is_only,
             transient_connectors: false,
             has_companions: true,
@@ -183,23 +212,24 @@ impl Context {
         }
     }
 
-    /// The URL at which this process reaches a service. It may contain a password.
+    fn bound(&self, name: &str) -> Option<&Bound> {
+        self.bound.iter().find(|bound| bound.name == name)
+    }
+
+    /// The URL at which this process and the other services reach a service. It may contain a password.
     pub fn url(&self, name: &str) -> Option<String> {
-        self.bound
-            .iter()
-            .find(|bound| bound.kind.name == name)?
-            .private
-            .clone()
-            .or_else(|| self.public_url(name))
+        self.bound(name)?.private.clone().or_else(|| self.public_url(name))
     }
 
     /// The URL at which users of this machine reach a service.
     pub fn public_url(&self, name: &str) -> Option<String> {
-        let Bound { scheme, address, .. } = self.bound.iter().find(|bound| bound.kind.name == name)?;
-        Some(if address.ip().is_unspecified() {
-            format!("{scheme}://127.0.0.1:{}", address.port())
-        } else {
-            format!("{scheme}://{address}")
+        let Bound { scheme, address, host, .. } = self.bound(name)?;
+        let port = address.port();
+        Some(match host {
+            Some(host) if host.contains(':') => format!("{scheme}://[{host}]:{port}"),
+            Some(host) => format!("{scheme}://{host}:{port}"),
+            None if address.ip().is_unspecified() => format!("{scheme}://127.0.0.1:{port}"),
+            None => format!("{scheme}://{address}"),
         })
     }
 
@@ -212,31 +242,47 @@ impl Context {
         Access::load(&settings, self.users.clone(), client)
     }
 
+    /// Returns the rules of a service's listeners, before any is bound.
+    fn rules(&self, kind: &Kind, properties: &Properties) -> Result<Access, String> {
+        let mut properties = properties.clone();
+        let is_default = properties.remove("listeners").is_none();
+        let client = take_client(self, &mut properties.clone(), kind.client_prefix)?;
+        let rules = Self { users: self.users.clone().filter(|_| !kind.acts_as_user), ..self.clone() };
+        let access = rules.access((kind.access)(&properties)?, &client).map_err(|error| error.to_string())?;
+        Ok(access.local_names_only(is_default))
+    }
+
+    /// Builds a service whose listeners are bound.
+    fn build(
+        &self,
+        kind: &Kind,
+        mut properties: Properties,
+        access: Access,
+    ) -> Result<Box<dyn Service>, String> {
+        let is_for_clients = |name: &str| {
+            kind.client_prefix.is_empty() && name.starts_with("ssl.") && !name.starts_with("ssl.client.auth")
+        };
+        properties
+            .retain(|name, _| name != "listeners" && (!Access::is_setting(name) || is_for_clients(name)));
+        (kind.build)(self, properties, access)
+    }
+
     /// Binds a service's ports and builds it. A default port that is taken is replaced by a free one.
     fn prepare(
         &mut self,
         kind: &'static Kind,
-        mut properties: Properties,
+        properties: Properties,
     ) -> Result<(TcpListener, Box<dyn Service>), String> {
         let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", kind.title);
-        let configured = properties.remove("listeners");
-        let client =
-            take_client(self, &mut properties.clone(), kind.client_prefix).map_err(|error| failed(&error))?;
-        let rules = Self { users: self.users.clone().filter(|_| !kind.acts_as_user), ..self.clone() };
-        let access = rules.access((kind.access)(&properties).map_err(|error| failed(&error))?, &client);
-        let mut access = access.map_err(|error| failed(&error))?.local_names_only(configured.is_none());
-        let is_for_clients = |name: &str| {
-            kind.client_prefix.is_empty() && name.starts_with("ssl.") && !name.starts_with("ssl.client.auth")
+        let configured = properties.get("listeners").map(String::as_str);
+        let mut access = self.rules(kind, &properties).map_err(|error| failed(&error))?;
+        let listener = match access.listen(configured.unwrap_or(&format!("127.0.0.1:{}", kind.port))) {
+            Err(error @ security::Error::Unavailable(_)) if configured.is_none() => {
+                tracing::warn!("{} uses another port: {error}", kind.title);
+                access.listen("127.0.0.1:0")
+            }
+            bound => bound,
         };
-        properties.retain(|name, _| !Access::is_setting(name) || is_for_clients(name));
-        let listener =
-            match access.listen(configured.as_deref().unwrap_or(&format!("127.0.0.1:{}", kind.port))) {
-                Err(error @ security::Error::Unavailable(_)) if configured.is_none() => {
-                    tracing::warn!("{} uses another port: {error}", kind.title);
-                    access.listen("127.0.0.1:0")
-                }
-                bound => bound,
-            };
         let listener = listener.map_err(|error| failed(&error))?;
         let private = if self.has_companions && !kind.acts_as_user {
             access.listen_privately().map_err(|error| failed(&error))?
@@ -244,9 +290,26 @@ impl Context {
             None
         };
         let address = listener.local_addr().map_err(|error| failed(&error))?;
-        self.bound.push(Bound { kind, scheme: access.scheme(), address, private });
-        Ok((listener, (kind.build)(self, properties, access).map_err(|error| failed(&error))?))
+        let has_own_key =
+            properties.keys().any(|name| name.contains("ssl.keystore.") && !name.starts_with("kafkastore."));
+        let host = configured.filter(|_| access.scheme() == "https").and_then(|listeners| {
+            https_host(listeners, address.ip(), self.https_host.as_deref().filter(|_| !has_own_key))
+        });
+        let [name, title, scheme] = [kind.name, kind.title, access.scheme()].map(str::to_owned);
+        self.bound.push(Bound { name, title, scheme, address, host, private });
+        Ok((listener, self.build(kind, properties, access).map_err(|error| failed(&error))?))
     }
+}
+
+/// Returns the host name in the first of `listeners`, or else the node's advertised host if that leads to `bound`.
+fn https_host(listeners: &str, bound: IpAddr, advertised: Option<&str>) -> Option<String> {
+    let first = listeners.split(',').map(str::trim).find(|url| !url.is_empty())?;
+    let leads_here = |host: &&str| {
+        bound.is_unspecified()
+            || (*host, 0).to_socket_addrs().is_ok_and(|mut all| all.any(|one| one.ip() == bound))
+    };
+    let named = Url::parse(first).ok().and_then(|url| url.domain().map(str::to_owned));
+    named.or_else(|| advertised.filter(leads_here).map(str::to_owned))
 }
 
 /// Running services. Dropping them stops them.
@@ -282,6 +345,13 @@ impl Services {
             context: Context { transient_connectors: plan.transient_connectors, ..context },
             supervisors: Vec::new(),
         };
+        if plan.services.is_empty() {
+            plan.limits.warn_of_no_effect();
+            return Ok(services);
+        }
+        let directory_lock =
+            services.context.broker.and_then(|_| process::lock_directory(&services.context.data));
+        services.context.monitor.set_memory_limit(plan.limits.memory());
         for (kind, properties) in plan.services {
             if kind.acts_as_user && !can_identify_users(&services.context, &properties) {
                 tracing::warn!(
@@ -290,9 +360,11 @@ impl Services {
                 );
                 continue;
             }
-            let (listener, service) = services.context.prepare(kind, properties)?;
+            let (listener, service) = services.context.prepare(kind, properties.clone())?;
+            let child =
+                ChildProcess::new(kind, &services.context, properties, plan.limits, directory_lock.clone());
             services.supervisors.push(
-                Supervisor::spawn(kind.name, listener, service)
+                Supervisor::with_runner(kind.name, listener, service, Box::new(child))
                     .map_err(|error| format!("{}: {error}", kind.title))?,
             );
         }
@@ -302,14 +374,15 @@ impl Services {
     /// Prints a line with the address of each.
     pub fn print_addresses(&self) {
         use std::io::Write;
-        for Bound { kind, scheme, address, .. } in &self.context.bound {
-            let _ = writeln!(std::io::stdout(), "{:<16} {scheme}://{address}", kind.title);
+        for Bound { title, scheme, address, .. } in &self.context.bound {
+            let _ = writeln!(std::io::stdout(), "{title:<16} {scheme}://{address}");
         }
     }
 }
 
 impl Drop for Services {
     fn drop(&mut self) {
+        self.context.monitor.begin_stop();
         while self.supervisors.pop().is_some() {}
     }
 }
@@ -325,15 +398,18 @@ pub fn beside_cluster(servers: &str, directory: &std::path::Path) -> Result<Box<
     if let Some(file) = cli::cluster::admin_file(directory) {
         context.client = crate::node::read(file.as_ref())?.into_iter().chain(context.client).collect();
         context.user_client = without_credentials(context.client.clone());
-        let users = service::http::KafkaUsers::new(
-            &take_client(&context, &mut Properties::new(), "")?,
-            &Settings::default(),
-        );
-        context.users = Some(Arc::new(users.map_err(|error| error.to_string())?));
+        context.users = Some(kafka_users(&context)?);
     }
     let services = Services::start(Plan::take(&mut Properties::new(), true)?, context)?;
     services.print_addresses();
     Ok(Box::new(services))
+}
+
+/// Returns the users of a cluster that runs in other processes.
+fn kafka_users(context: &Context) -> Result<Arc<dyn Users>, String> {
+    let client = take_client(context, &mut Properties::new(), "")?;
+    let users = service::http::KafkaUsers::new(&client, &Settings::default());
+    Ok(Arc::new(users.map_err(|error| error.to_string())?))
 }
 
 /// Keeps the client settings that say where a cluster is and how to trust it.

@@ -25,7 +25,9 @@ persistence:
   # Defaults to the cluster's default class.
   storageClass: ""
 
-resources: {}
+# With a memory limit, the services of a node (`ottla.services`) get a part of it, and the broker keeps the rest.
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

@@ -18,6 +18,7 @@ use service::http::{Access, Caller, Denied, Operation};
 use tokio::net::TcpListener;
 
 use super::cleaner::CleanerMetrics;
+use super::metrics::Format;
 
 /// The node state that the endpoints report.
 #[derive(Clone)]
@@ -36,6 +37,8 @@ pub struct Observed {
     pub clock: SystemClock,
     /// Its certificates.
     pub security: Arc<super::security::NodeSecurity>,
+    /// The processes of its services.
+    pub services: Arc<crate::services::monitor::Monitor>,
     /// The options of `/metrics`, and its client for other brokers.
     pub exporter: Arc<super::metrics::Exporter>,
 }
@@ -53,7 +56,9 @@ pub async fn serve(listener: TcpListener, observed: Observed, access: Access) ->
     service::http::serve(
         listener,
         router,
-        access.open_to_all(|method, path| method.is_safe() && ["/healthz", "/readyz"].contains(&path)),
+        access
+            .with_small_limits()
+            .open_to_all(|method, path| method.is_safe() && ["/healthz", "/readyz"].contains(&path)),
     )
     .await
 }
@@ -83,6 +88,7 @@ async fn readiness(State(observed): State<Observed>, caller: Caller) -> (StatusC
     let errors = problems.into_iter().map(|problem| format!("error: {problem}\n"));
     let warnings =
         health::replica_problems(broker).into_iter().chain(health::cluster_problems(&broker.image()));
+    let warnings = warnings.chain(observed.services.problems());
     let lines: String = errors.chain(warnings.map(|warning| format!("warning: {warning}\n"))).collect();
     (status, format!("{verdict}{lines}"))
 }
@@ -93,12 +99,11 @@ async fn metrics(
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Denied> {
     caller.cluster(Operation::Describe)?;
-    // The text is valid in both formats, but only OpenMetrics gives the counters their type.
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let format = if accepted.contains("openmetrics") {
-        service::metrics::CONTENT_TYPE
+    let (format, media_type) = if accepted.contains("openmetrics") {
+        (Format::OpenMetrics, service::metrics::CONTENT_TYPE)
     } else {
-        "text/plain; charset=utf-8"
+        (Format::Prometheus, "text/plain; charset=utf-8")
     };
-    Ok(([(header::CONTENT_TYPE, format)], super::metrics::scrape(observed).await))
+    Ok(([(header::CONTENT_TYPE, media_type)], super::metrics::scrape(observed, format).await))
 }

@@ -1,14 +1,17 @@
 //! Structured logging to standard error. `OTTLA_LOG` sets the filter (default `info`). The broker's logger
 //! levels replace that filter once one of them is set at run time.
+//!
+//! Invariant: an event is one line, whatever text its fields contain.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::IsTerminal;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
-use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
@@ -20,6 +23,8 @@ const FORMAT: &str = "OTTLA_LOG_FORMAT";
 type Reload = Box<dyn Fn(EnvFilter) + Send + Sync>;
 
 static RELOAD: OnceLock<Reload> = OnceLock::new();
+/// The filter that has replaced the initial one.
+static FILTER: Mutex<Option<String>> = Mutex::new(None);
 
 /// Installs the tracing subscriber, once per process.
 pub fn start() {
@@ -30,7 +35,7 @@ pub fn start() {
     let lines = if format == "json" {
         lines.event_format(JsonLine).boxed()
     } else {
-        lines.with_ansi(std::io::stderr().is_terminal()).boxed()
+        lines.fmt_fields(EscapedFields).with_ansi(std::io::stderr().is_terminal()).boxed()
     };
     // A second node in the same process uses the subscriber of the first.
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
@@ -39,6 +44,26 @@ pub fn start() {
     }
     if !["", "text", "json"].contains(&&*format) {
         tracing::warn!("{FORMAT}={format} has no effect; use text or json");
+    }
+}
+
+/// The default format of fields, with line breaks and other control characters escaped.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, writer: Writer<'writer>, fields: R) -> fmt::Result {
+        DefaultFields::new().format_fields(Writer::new(&mut Escaping(writer)), fields)
+    }
+}
+
+struct Escaping<W>(W);
+
+impl<W: fmt::Write> fmt::Write for Escaping<W> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        text.chars().try_for_each(|c| match c.is_control() || ['\u{2028}', '\u{2029}'].contains(&c) {
+            true => write!(self.0, "{}", c.escape_default()),
+            false => self.0.write_char(c),
+        })
     }
 }
 
@@ -70,9 +95,25 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'stat
 
 /// Applies the logger levels; `root` is the default for loggers without a level.
 pub fn follow(levels: &BTreeMap<&'static str, &'static str>) {
+    set_filter(directives(levels));
+}
+
+/// Replaces the filter, which has the syntax of `OTTLA_LOG`.
+pub fn set_filter(filter: String) {
     if let Some(reload) = RELOAD.get() {
-        reload(EnvFilter::new(directives(levels)));
+        reload(EnvFilter::new(&filter));
+        *FILTER.lock().unwrap_or_else(PoisonError::into_inner) = Some(filter);
     }
+}
+
+/// The argument of the last [`set_filter`].
+pub fn filter() -> Option<String> {
+    FILTER.lock().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
+/// Whether this process logs.
+pub fn is_started() -> bool {
+    RELOAD.get().is_some()
 }
 
 fn directives(levels: &BTreeMap<&'static str, &'static str>) -> String {

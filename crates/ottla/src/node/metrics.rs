@@ -7,6 +7,7 @@ mod exporter_names;
 mod groups;
 mod node;
 mod page;
+mod services;
 mod share_groups;
 mod tiered_storage;
 mod topics;
@@ -16,6 +17,7 @@ use client::{ClientOptions, Secured};
 
 use super::http::Observed;
 use exporter_names::Naming;
+pub use page::Format;
 use page::Page;
 
 /// The options of the page, and what it keeps between scrapes.
@@ -42,18 +44,19 @@ impl Exporter {
     }
 }
 
-/// Returns the page in Prometheus' text format.
-pub async fn scrape(observed: Observed) -> String {
+/// Returns the text of the page.
+pub async fn scrape(observed: Observed, format: Format) -> String {
     let coordinated = groups::Coordinated::collect(&observed).await;
     let render = move || {
         let mut page = Page::default();
         node::add(&mut page, &observed);
+        services::add(&mut page, &observed.services);
         topics::add(&mut page, &observed.broker);
         tiered_storage::add(&mut page, &observed.broker, observed.clock.now());
         coordinated.add(&mut page, observed.clock.now().wall);
         clients::add(&mut page, &observed.broker.telemetry().pushed(observed.clock.mono()));
         observed.exporter.namings.iter().for_each(|naming| naming.add(&mut page, &observed.broker));
-        page.into_text()
+        page.into_text(format)
     };
     // The task fails only when the runtime shuts down.
     tokio::task::spawn_blocking(render).await.unwrap_or_default()

@@ -38,6 +38,7 @@ use super::scrubber::ScrubberThread;
 use super::security::NodeSecurity;
 use super::shards::ShardThreads;
 use super::share_groups::ShareThreads;
+use super::systemd;
 use super::tiered_storage::RemoteThreads;
 use crate::services::Context;
 
@@ -46,6 +47,10 @@ const HTTP: &str = "127.0.0.1:9644";
 /// The memory pool for large requests, shared by all connections, if `queued.max.request.bytes` sets no
 /// limit.
 const REQUEST_MEMORY: usize = 64 << 20;
+/// The lists of a request may take this part of the node's memory, but at least the minimum. Handling a request can take 25
+/// times as much.
+const DECODED_REQUEST_DIVISOR: u64 = 256;
+const DECODED_REQUEST_MIN: u64 = 4 << 20;
 /// The timeout of a controlled shutdown.
 const HAND_OVER: Duration = Duration::from_secs(30);
 
@@ -54,7 +59,7 @@ pub struct Node {
     runtime: Runtime,
     address: String,
     data: String,
-    /// What services in this process use.
+    /// What its services use.
     for_services: Context,
     ready: Arc<AtomicBool>,
     metadata: MetadataThread,
@@ -119,7 +124,12 @@ impl Node {
         let address = clients.first().map_or_else(String::new, address_of);
         let mut for_services = Context::new(&address, &config.log_dirs.join(","), settings.by_itself);
         for_services.broker = (!clients.is_empty()).then_some(config.node_id);
-        (for_services.users, for_services.https) = (security.http_users(&broker), security.https_settings());
+        (for_services.user_host, for_services.https) =
+            (security.http_users(&broker), security.https_settings());
+        for_services.users = for_services.user_host.clone().map(|users| users as _);
+        for_services.https_host = security.listeners_with_https_certificate().into_iter().find_map(|name| {
+            Some(clients.iter().find(|bound| bound.context.name == name)?.endpoint(&config.host_name).0)
+        });
         if let Some(internal) =
             clients.iter().find(|bound| bound.context.name == config.inter_broker_listener)
             && (for_services.users.is_some() || security.current().is_secured)
@@ -181,7 +191,7 @@ impl Node {
         &self.address
     }
 
-    /// Returns the context for services in this process.
+    /// Returns the context for its services.
     pub fn context(&self) -> Context {
         self.for_services.clone()
     }
@@ -193,10 +203,16 @@ impl Node {
 
     /// Serves until SIGTERM or SIGINT, then stops cleanly.
     pub fn run_until_told(self, services: crate::services::Services) {
-        let told = self.runtime.block_on(told());
+        let told = self.runtime.block_on(async {
+            let told = told()?;
+            systemd::notify("READY=1");
+            told.await;
+            io::Result::Ok(())
+        });
         if let Err(error) = told {
             tracing::error!(%error, "cannot install signal handlers; stopping");
         }
+        systemd::notify("STOPPING=1");
         drop(services);
         self.stop();
     }
@@ -234,11 +250,12 @@ impl Node {
 
 /// Waits until the node has joined the cluster; for a broker, until it is registered and unfenced.
 async fn until_served(served: oneshot::Receiver<()>) -> Result<(), String> {
+    let told = told().map_err(|error| format!("cannot install signal handlers: {error}"))?;
     tokio::select! {
         served = served => {
             served.map_err(|_| "the node stopped before it joined the cluster".to_owned())
         }
-        _ = told() => Err("stopped before this node joined the cluster".to_owned()),
+        () = told => Err("stopped before this node joined the cluster".to_owned()),
     }
 }
 
@@ -266,6 +283,10 @@ impl Serving {
         }));
         broker.loggers().on_change(Box::new(logging::follow));
         broker.ask_about_log_dirs(Box::new(log_dirs::facts));
+        if let Some(total) = crate::memory_limit::total() {
+            broker
+                .limit_decoded_requests((total / DECODED_REQUEST_DIVISOR).max(DECODED_REQUEST_MIN) as usize);
+        }
         let budget = usize::try_from(config.queued_max_request_bytes).ok().filter(|budget| *budget > 0);
         let limits = Limits {
             request_max_bytes: usize::try_from(config.socket_request_max_bytes).unwrap_or(usize::MAX),
@@ -301,6 +322,7 @@ impl Serving {
             cleaner,
             clock: self.service.clock,
             security: self.service.security.clone(),
+            services: context.monitor.clone(),
             exporter: Arc::new(super::metrics::Exporter::new(
                 settings.remove("metrics.compatibility").as_deref(),
                 &context.client,
@@ -392,13 +414,15 @@ fn registered(config: &NodeConfig, bound: &[Bound]) -> Vec<RegisteredListener> {
     bound.iter().filter(|bound| !bound.context.is_controller).map(listener).collect()
 }
 
-async fn told() -> io::Result<()> {
+/// Installs the signal handlers, and returns a future that completes at SIGTERM or SIGINT.
+fn told() -> io::Result<impl Future<Output = ()>> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    Ok(())
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
 }

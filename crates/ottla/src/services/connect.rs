@@ -19,6 +19,7 @@ pub const KIND: Kind = Kind {
     client_prefix: "",
     access,
     acts_as_user: false,
+    memory_weight: 3,
     build,
 };
 
@@ -52,6 +53,9 @@ struct Connect {
 fn build(context: &Context, mut properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
     if let Some(url) = context.url("registry") {
         properties.entry("schema.registry.url".to_owned()).or_insert(url);
+    }
+    if let Some(host) = context.bound(KIND.name).and_then(|bound| bound.host.clone()) {
+        properties.entry("rest.advertised.host.name".to_owned()).or_insert(host);
     }
     if !context.is_only {
         properties.entry("group.id".to_owned()).or_insert_with(|| "ottla-connect".to_owned());

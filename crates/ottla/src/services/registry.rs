@@ -14,6 +14,7 @@ pub const KIND: Kind = Kind {
     client_prefix: "kafkastore.",
     access: super::confluent_access,
     acts_as_user: false,
+    memory_weight: 1,
     build,
 };
 

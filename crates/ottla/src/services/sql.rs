@@ -14,6 +14,7 @@ pub const KIND: Kind = Kind {
     client_prefix: "",
     access: super::confluent_access,
     acts_as_user: false,
+    memory_weight: 4,
     build,
 };
 
@@ -30,7 +31,9 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
     options.properties.extend(client.security.properties().clone());
     // A log directory may not contain other directories.
     options.state_dir = format!("{}-sql", context.data.display()).into();
+    let has_host = context.bound(KIND.name).is_some_and(|bound| bound.host.is_some());
     let defaults = [
+        ("ksql.advertised.listener", context.public_url(KIND.name).filter(|_| has_host)),
         ("ksql.streams.auto.offset.reset", Some("earliest".to_owned())),
         ("ksql.streams.processing.guarantee", context.is_only.then(|| "exactly_once_v2".to_owned())),
         // After a crash, queries wait this long for their previous group members to expire.

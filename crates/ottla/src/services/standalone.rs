@@ -124,8 +124,8 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), String> {
             .bound
             .iter()
             .rev()
-            .map(|super::Bound { kind, scheme, address, .. }| {
-                format!("{} on {scheme}://{address}, ", kind.title.replace("Schema", "schema"))
+            .map(|super::Bound { title, scheme, address, .. }| {
+                format!("{} on {scheme}://{address}, ", title.replace("Schema", "schema"))
             })
             .collect();
         println!("{addresses}cluster {cluster}");

@@ -19,6 +19,7 @@ pub const CONSOLE: Kind = Kind {
     client_prefix: "client.",
     access: super::confluent_access,
     acts_as_user: true,
+    memory_weight: 1,
     build: console,
 };
 pub const PROXY: Kind = Kind { name: "proxy", title: "REST proxy", port: 8082, build: proxy, ..CONSOLE };

@@ -3,6 +3,7 @@
 mod failover;
 mod integrity;
 mod messages;
+mod process;
 mod requests;
 mod resources;
 pub mod rig;

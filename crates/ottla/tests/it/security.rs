@@ -2,6 +2,7 @@
 
 mod authorization;
 mod http;
+mod https;
 mod logins;
 mod quotas;
 

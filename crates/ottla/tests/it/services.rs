@@ -1,8 +1,10 @@
-//! The broker, the schema registry, Connect and SQL in one process.
+//! A node with the schema registry, Connect and SQL.
 
 mod formats;
+mod overload;
 mod pipeline;
 mod plugins;
+mod processes;
 mod recovery;
 mod releases;
 mod web;

@@ -12,7 +12,7 @@ mod fetch_sessions;
 mod partitions;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use base::config::remote::METADATA_TOPIC;
 use base::config::{BrokerConfig, Layers};
@@ -90,6 +90,7 @@ pub struct Broker {
     metrics: Metrics,
     telemetry: Telemetry,
     pub(crate) refused_batches: RefusedBatches,
+    pub(crate) decoded_request_max: OnceLock<usize>,
 }
 
 impl Broker {
@@ -128,7 +129,13 @@ impl Broker {
             metrics: Metrics::default(),
             telemetry: Telemetry::default(),
             refused_batches: RefusedBatches::default(),
+            decoded_request_max: OnceLock::new(),
         }
+    }
+
+    /// Limits the bytes that the lists of one request take when decoded. A second call changes nothing.
+    pub fn limit_decoded_requests(&self, bytes: usize) {
+        let _ = self.decoded_request_max.set(bytes);
     }
 
     /// Enables share groups.

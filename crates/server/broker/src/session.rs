@@ -235,6 +235,9 @@ impl Session for BrokerSession {
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
         let mut body = Reader::new(frame.bytes.clone());
+        if let Some(limit) = self.broker.decoded_request_max.get() {
+            body.spend(body.allowance().saturating_sub(*limit));
+        }
         if self.gathered.login.as_ref().is_some_and(|login| login.is_raw()) {
             let header = RequestHeader {
                 api_key: ApiKey::SASL_AUTHENTICATE,

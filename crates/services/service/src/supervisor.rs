@@ -1,12 +1,13 @@
-//! Runs a service on a runtime of its own: starts it on first use, and restarts it after a failure.
+//! Starts a service on first use, and restarts it after a failure. A [`Runner`] decides where it runs.
 //!
 //! Invariant: the port stays bound throughout, so a client waits for a start instead of being refused. Each run has a new
-//! runtime, so none of its tasks outlives it.
+//! runtime or process, so none of its tasks outlives it.
 
 use std::io;
 use std::net::TcpListener;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -17,8 +18,9 @@ use tokio::time::timeout;
 use crate::{http, panics};
 
 /// SQL statements and schemas are trees that may be deep. Unused stack costs no memory.
-const STACK_BYTES: usize = 64 << 20;
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+pub const STACK_BYTES: usize = 64 << 20;
+/// How long [`run`] waits for a service to stop.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
@@ -37,6 +39,34 @@ pub trait Service: Send {
     fn start(&self, listener: tokio::net::TcpListener) -> Step<'_, Result<Step<'static, ()>, String>>;
 }
 
+/// Runs a service once.
+pub trait Runner: Send {
+    /// Blocks until the service has failed, or until `stop` is true and the service has stopped.
+    ///
+    /// # Errors
+    /// Why it failed.
+    fn run(
+        &mut self,
+        service: &dyn Service,
+        listener: &TcpListener,
+        stop: watch::Receiver<bool>,
+    ) -> io::Result<()>;
+}
+
+/// Runs a service in this process, on threads of this name.
+struct Threads(&'static str);
+
+impl Runner for Threads {
+    fn run(
+        &mut self,
+        service: &dyn Service,
+        listener: &TcpListener,
+        mut stop: watch::Receiver<bool>,
+    ) -> io::Result<()> {
+        run(self.0, service, listener, async { drop(stop.wait_for(|stop| *stop).await) })
+    }
+}
+
 /// A supervised service. Dropping it stops the service and waits for that.
 #[derive(Debug)]
 pub struct Supervisor {
@@ -45,17 +75,30 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// Supervises a service on a listener from [`http::bind`].
+    /// Supervises a service that runs in this process, on a listener from [`http::bind`].
     ///
     /// # Errors
     /// If no thread can be created.
     pub fn spawn(name: &'static str, listener: TcpListener, service: Box<dyn Service>) -> io::Result<Self> {
+        Self::with_runner(name, listener, service, Box::new(Threads(name)))
+    }
+
+    /// Like [`Self::spawn`], for a service that `runner` runs. All runs are on one thread, which outlives them.
+    ///
+    /// # Errors
+    /// If no thread can be created.
+    pub fn with_runner(
+        name: &'static str,
+        listener: TcpListener,
+        service: Box<dyn Service>,
+        runner: Box<dyn Runner>,
+    ) -> io::Result<Self> {
         let (stop, stopped) = watch::channel(false);
         let supervised = Supervised { name, listener, service, stopped };
         let thread = std::thread::Builder::new()
             .name(name.to_owned())
             .stack_size(STACK_BYTES)
-            .spawn(move || supervised.supervise())?;
+            .spawn(move || supervised.supervise(runner))?;
         Ok(Self { stop, thread: Some(thread) })
     }
 }
@@ -67,6 +110,53 @@ impl Drop for Supervisor {
     }
 }
 
+/// Runs a service on a new runtime until `stop` completes. The calling thread needs a stack of [`STACK_BYTES`].
+///
+/// # Errors
+/// It cannot start, or one of its background tasks has panicked.
+pub fn run(
+    name: &'static str,
+    service: &dyn Service,
+    listener: &TcpListener,
+    stop: impl Future<Output = ()>,
+) -> io::Result<()> {
+    panics::unwind_on_this_thread();
+    let panicked = Arc::new(Notify::new());
+    let reported = panicked.clone();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_name(name)
+        .thread_stack_size(STACK_BYTES)
+        .on_thread_start(move || panics::report_to(&reported))
+        .enable_all()
+        .build()?;
+    let result = runtime.block_on(panics::catch(async {
+        let mut close = None;
+        let run = async {
+            close = Some(service.start(register(listener)?).await.map_err(io::Error::other)?);
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            biased;
+            () = stop => Ok(()),
+            () = panicked.notified() => Err(io::Error::other("a background task panicked")),
+            result = run => result,
+        };
+        if let Some(close) = close
+            && timeout(STOP_TIMEOUT, close).await.is_err()
+        {
+            tracing::warn!(service = name, "the service did not stop in time");
+        }
+        result
+    }));
+    runtime.shutdown_timeout(Duration::from_secs(2));
+    result.unwrap_or_else(|| Err(io::Error::other("it panicked while starting or stopping")))
+}
+
+fn register(listener: &TcpListener) -> io::Result<tokio::net::TcpListener> {
+    tokio::net::TcpListener::from_std(listener.try_clone()?)
+}
+
 struct Supervised {
     name: &'static str,
     listener: TcpListener,
@@ -75,78 +165,61 @@ struct Supervised {
 }
 
 impl Supervised {
-    fn supervise(self) {
+    fn supervise(self, mut runner: Box<dyn Runner>) {
         panics::unwind_on_this_thread();
-        let (mut is_first, mut backoff) = (true, BACKOFF_MIN);
+        if let Err(error) = self.unless_stopped(self.wait_for_use()) {
+            tracing::warn!(service = self.name, %error, "cannot wait for the first use of the service");
+        }
+        let mut backoff = BACKOFF_MIN;
         while !*self.stopped.borrow() {
             let started = Instant::now();
-            let Err(error) = self.run_on_new_runtime(std::mem::take(&mut is_first)) else { return };
+            let Err(error) = runner.run(&*self.service, &self.listener, self.stopped.clone()) else { return };
             backoff =
                 if started.elapsed() > 2 * BACKOFF_MAX { BACKOFF_MIN } else { BACKOFF_MAX.min(2 * backoff) };
             tracing::error!(service = self.name, %error, ?backoff, "the service failed and will restart");
-            if self.refuse_requests(format!("{} is restarting: {error}", self.name), backoff).is_err() {
+            let reason = format!("{} is restarting: {error}", self.name);
+            if self.unless_stopped(self.refuse_requests(reason, backoff)).is_err() {
                 std::thread::sleep(backoff);
             }
         }
     }
 
-    fn run_on_new_runtime(&self, is_first: bool) -> io::Result<()> {
-        let panicked = Arc::new(Notify::new());
-        let reported = panicked.clone();
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(2)
-            .thread_name(self.name)
-            .thread_stack_size(STACK_BYTES)
-            .on_thread_start(move || panics::report_to(&reported))
-            .enable_all()
-            .build()?;
-        let result = runtime.block_on(panics::catch(async {
-            let mut close = None;
-            let mut stopped = self.stopped.clone();
-            let run = async {
-                if is_first && !self.service.access().has_more_listeners() {
-                    self.wait_for_use().await?;
-                }
-                close = Some(self.service.start(self.listener()?).await.map_err(io::Error::other)?);
-                std::future::pending().await
-            };
-            let result = tokio::select! {
-                result = run => result,
-                () = panicked.notified() => Err(io::Error::other("a background task panicked")),
+    /// Runs a step on this thread. The tasks that it spawns end with it.
+    fn unless_stopped(&self, step: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let mut stopped = self.stopped.clone();
+        let result = runtime.block_on(async {
+            tokio::select! {
+                result = panics::catch(step) => result.unwrap_or_else(|| Err(io::Error::other("it panicked"))),
                 _ = stopped.wait_for(|stop| *stop) => Ok(()),
-            };
-            if let Some(close) = close
-                && timeout(STOP_TIMEOUT, close).await.is_err()
-            {
-                tracing::warn!(service = self.name, "the service did not stop in time");
             }
-            result
-        }));
-        runtime.shutdown_timeout(Duration::from_secs(2));
-        result.unwrap_or_else(|| Err(io::Error::other("it panicked while starting or stopping")))
-    }
-
-    fn listener(&self) -> io::Result<tokio::net::TcpListener> {
-        tokio::net::TcpListener::from_std(self.listener.try_clone()?)
+        });
+        runtime.shutdown_background();
+        result
     }
 
     async fn wait_for_use(&self) -> io::Result<()> {
         #[expect(deprecated, reason = "the listener owns its descriptor and is never replaced")]
-        let listener = AsyncFd::new(self.listener.try_clone()?)?;
+        let watch = |socket: &TcpListener| AsyncFd::new(socket.try_clone()?);
+        let sockets = std::iter::once(&self.listener).chain(self.service.access().other_sockets());
+        let sockets = sockets.map(watch).collect::<io::Result<Vec<_>>>()?;
+        let connected = std::future::poll_fn(|context| {
+            let is_ready = sockets.iter().any(|socket| socket.poll_read_ready(context).is_ready());
+            if is_ready { Poll::Ready(()) } else { Poll::Pending }
+        });
         tokio::select! {
             true = self.service.has_work() => Ok(()),
-            ready = listener.readable() => ready.map(drop),
+            () = connected => Ok(()),
         }
     }
 
-    fn refuse_requests(&self, reason: String, duration: Duration) -> io::Result<()> {
+    async fn refuse_requests(&self, reason: String, duration: Duration) -> io::Result<()> {
+        // A connection that is kept alive would be cut when the service starts, perhaps during a request.
         let router = axum::Router::new().fallback(move || {
-            std::future::ready(http::error(http::StatusCode::SERVICE_UNAVAILABLE, &reason))
+            let response = http::error(http::StatusCode::SERVICE_UNAVAILABLE, &reason);
+            std::future::ready(([(http::header::CONNECTION, "close")], response))
         });
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            tokio::spawn(http::serve(self.listener()?, router, self.service.access().clone()));
-            let _ = timeout(duration, self.stopped.clone().wait_for(|stop| *stop)).await;
-            Ok(())
-        })
+        let access = self.service.access().clone().with_small_limits();
+        timeout(duration, http::serve(register(&self.listener)?, router, access)).await.unwrap_or(Ok(()))
     }
 }

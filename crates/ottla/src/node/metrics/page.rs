@@ -10,6 +10,15 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
+/// The text formats. They differ in the name that describes a counter.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// `# TYPE` has the name without `_total`.
+    OpenMetrics,
+    /// `# TYPE` has the name of the samples.
+    Prometheus,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Page {
     pub(super) families: Vec<Family>,
@@ -76,12 +85,30 @@ impl Page {
         family
     }
 
-    pub(super) fn into_text(self) -> String {
+    pub(super) fn into_text(self, format: Format) -> String {
         let (mut registry, mut text) = (Registry::default(), String::new());
         registry.register_collector(Box::new(self));
         text::encode(&mut text, &registry).expect("writing to a string cannot fail");
-        text
+        if format == Format::Prometheus { with_total_in_descriptors(&text) } else { text }
     }
+}
+
+/// The encoder writes only OpenMetrics, in which `# HELP` directly precedes `# TYPE`.
+fn with_total_in_descriptors(text: &str) -> String {
+    let (mut result, mut lines) =
+        (String::with_capacity(text.len() + 4096), text.split_inclusive('\n').peekable());
+    while let Some(line) = lines.next() {
+        let counter =
+            lines.peek().copied().and_then(|next| next.strip_prefix("# TYPE ")?.strip_suffix(" counter\n"));
+        match counter.and_then(|name| Some((name, line.strip_prefix("# HELP ")?.strip_prefix(name)?))) {
+            Some((name, help)) => {
+                result.extend(["# HELP ", name, "_total", help, "# TYPE ", name, "_total counter\n"]);
+                lines.next();
+            }
+            None => result.push_str(line),
+        }
+    }
+    result
 }
 
 impl Collector for Page {

@@ -7,13 +7,14 @@ use base::config::{NodeConfig, Properties, SecurityProtocol};
 use broker::access::Rights;
 use broker::broker::Broker;
 use net::system::SYSTEM;
-use security::acl::{Operation, ResourceType};
+use security::acl::{AclIndex, Operation, Policy, ResourceType};
 use security::sasl::{ClientCredentials, Login, Mechanism};
 use security::{Error, Principal, Result};
 use serde_json::json;
 use service::http::{Caller, Credentials, Pending, Permissions, Users};
 
 use super::{NodeSecurity, relevant};
+use crate::services::UserHost;
 
 /// The listener of audit events.
 const HTTP: &str = "HTTP";
@@ -49,7 +50,7 @@ impl NodeSecurity {
     }
 
     /// Returns `None` if the node has neither logins nor ACLs.
-    pub fn http_users(self: &Arc<Self>, broker: &Arc<Broker>) -> Option<Arc<dyn Users>> {
+    pub fn http_users(self: &Arc<Self>, broker: &Arc<Broker>) -> Option<Arc<dyn UserHost>> {
         let listeners = self.user_listeners();
         let requires_login =
             listeners.iter().any(|one| one.security_protocol.has_sasl() || self.checks_certificates(one));
@@ -71,6 +72,21 @@ impl NodeSecurity {
         settings
             .set("ssl.client.auth", if self.checks_certificates(listener) { "requested" } else { "none" });
         settings.properties().clone()
+    }
+
+    /// The listeners that have the certificate of [`Self::https_settings`], the inter-broker listener first.
+    pub fn listeners_with_https_certificate(&self) -> Vec<&str> {
+        let key_store = |listener: &base::config::Listener| {
+            let mut settings = relevant(&self.config.layers).for_listener(&listener.name);
+            settings.retain(|name| name.starts_with("ssl.keystore."));
+            settings
+        };
+        let mut listeners = self.user_listeners();
+        listeners.retain(|one| one.security_protocol.has_tls());
+        let first = listeners.first().map(|one| key_store(one));
+        listeners.retain(|one| Some(key_store(one)) == first);
+        listeners.sort_by_key(|one| one.name != self.config.inter_broker_listener);
+        listeners.into_iter().map(|one| one.name.as_str()).collect()
     }
 }
 
@@ -164,8 +180,31 @@ impl Permissions for NodePermissions {
     }
 
     fn record_change(&self, request: &str, status: u16) {
-        if self.broker.access().is_auditing() {
-            self.broker.access().audit(&self.caller, "change", json!({"api": request, "status": status}));
-        }
+        audit_change(&self.broker, &self.caller, request, status);
+    }
+}
+
+impl UserHost for NodeUsers {
+    fn policy(&self) -> Option<&Policy> {
+        self.broker.access().policy()
+    }
+
+    fn acls(&self) -> AclIndex {
+        self.broker.image().acl_index().clone()
+    }
+
+    fn is_auditing(&self) -> bool {
+        self.broker.access().is_auditing()
+    }
+
+    fn record_change(&self, principal: Principal, address: IpAddr, request: &str, status: u16) {
+        let caller = self.broker.access().caller(principal, address, HTTP, false);
+        audit_change(&self.broker, &caller, request, status);
+    }
+}
+
+fn audit_change(broker: &Broker, caller: &broker::access::Caller, request: &str, status: u16) {
+    if broker.access().is_auditing() {
+        broker.access().audit(caller, "change", json!({"api": request, "status": status}));
     }
 }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use axum::http::Method;
 use client::Secured;
 use security::{Error, Result, Settings};
+use serde::{Deserialize, Serialize};
 
 use super::authentication::Authenticator;
 use super::cors_and_host_check::Origins;
-use super::listener::Tls;
+use super::listener::{Files, Tls};
 use super::{Client, KafkaUsers, Users, bind};
 
 /// The rules of a service's listeners. The default is plain HTTP without a login, and refuses all cross-origin requests.
@@ -24,9 +25,20 @@ pub struct Access {
     pub(super) tls: Option<Arc<Tls>>,
     /// The other listeners.
     pub(super) more: Vec<(Arc<TcpListener>, Option<Arc<Tls>>)>,
-    /// The listener for other services of this process, and their password.
+    /// The listener for other services of this node, and their password.
     pub(super) private: Option<(Arc<TcpListener>, String)>,
+    pub(super) has_small_limits: bool,
     tls_settings: Settings,
+}
+
+/// What another process needs, besides the sockets, to serve the listeners of an [`Access`].
+#[derive(Serialize, Deserialize)]
+struct Handover {
+    /// Whether each public listener is HTTPS.
+    is_https: Vec<bool>,
+    /// The stores in use. Those on disk may have failed the renewal checks.
+    stores: Option<Files>,
+    private_password: Option<String>,
 }
 
 impl Access {
@@ -96,6 +108,12 @@ impl Access {
         Self { is_open: Some(is_open), ..self }
     }
 
+    /// Serves only a few clients at a time. For the ports of a broker's process, whose memory and descriptors Kafka clients need.
+    #[must_use]
+    pub fn with_small_limits(self) -> Self {
+        Self { has_small_limits: true, ..self }
+    }
+
     /// Binds comma-separated `http://` and `https://` addresses, and returns the first. [`serve`](super::serve) serves all.
     ///
     /// # Errors
@@ -135,7 +153,7 @@ impl Access {
         Ok(first)
     }
 
-    /// If the service needs TLS or a login, adds a loopback listener for other services of this process, and returns its URL
+    /// If the service needs TLS or a login, adds a loopback listener for other services of this node, and returns its URL
     /// with their password.
     ///
     /// # Errors
@@ -165,8 +183,39 @@ impl Access {
         if self.tls.is_some() { super::client_for(&self.tls_settings) } else { Ok(super::client()) }
     }
 
-    pub(crate) fn has_more_listeners(&self) -> bool {
-        !self.more.is_empty() || self.private.is_some()
+    /// The sockets other than the one that [`Self::listen`] returned.
+    pub fn other_sockets(&self) -> impl Iterator<Item = &TcpListener> {
+        let private = self.private.iter().map(|(socket, _)| &**socket);
+        self.more.iter().map(|(socket, _)| &**socket).chain(private)
+    }
+
+    /// Returns the argument of [`Self::take_over`]. It contains secrets.
+    pub fn hand_over(&self) -> serde_json::Value {
+        let all = || std::iter::once(&self.tls).chain(self.more.iter().map(|(_, tls)| tls));
+        serde_json::json!(Handover {
+            is_https: all().map(Option::is_some).collect(),
+            stores: all().flatten().next().map(|tls| tls.files_in_use()),
+            private_password: self.private.as_ref().map(|(_, password)| password.clone()),
+        })
+    }
+
+    /// In place of [`Self::listen`], uses the listeners of another process. `sockets` are its [`Self::other_sockets`].
+    ///
+    /// # Errors
+    /// The sockets or the settings are not those of that process.
+    pub fn take_over(&mut self, handover: serde_json::Value, sockets: Vec<TcpListener>) -> Result<()> {
+        let Handover { is_https, stores, private_password } =
+            serde_json::from_value(handover).map_err(|error| Error::Config(error.to_string()))?;
+        if is_https.len() + usize::from(private_password.is_some()) != sockets.len() + 1 {
+            return Err(Error::Config("the number of inherited sockets is wrong".to_owned()));
+        }
+        let tls = stores.map(|files| Tls::from_files(self.tls_settings.clone(), files)).transpose()?;
+        let (tls, mut sockets) = (tls.map(Arc::new), sockets.into_iter().map(Arc::new));
+        let mut each = is_https.into_iter().map(|is_https| tls.clone().filter(|_| is_https));
+        self.tls = each.next().flatten();
+        self.more = each.zip(&mut sockets).map(|(tls, socket)| (socket, tls)).collect();
+        self.private = sockets.next().zip(private_password);
+        Ok(())
     }
 }
 

@@ -1,12 +1,15 @@
 //! The HTTP server.
 
+mod connection;
+mod connection_limit;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
 use axum::Router;
 use axum::body::HttpBody;
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{Extension, Request, State};
 use axum::http::{StatusCode, Version, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
@@ -14,9 +17,11 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::identity::{Identity, Sender};
-use super::listener::{Acceptor, Peer};
+use super::listener::Peer;
 use super::{Access, revocation};
 use crate::panics;
+use connection::Port;
+use connection_limit::Limits;
 
 const SMALL_BODY_MAX: usize = 16 << 10;
 const SMALL_BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
@@ -48,6 +53,8 @@ pub fn bind(url: &str) -> io::Result<std::net::TcpListener> {
 
 /// Serves HTTP/1 and HTTP/2 on all listeners of `access` until the future is dropped. A handler that panics responds with status 500.
 ///
+/// Each listener has a connection limit, and closes connections that send no request or stay idle.
+///
 /// Handlers can extract the request's [`Caller`](super::Caller), its [`Identity`] as an `Extension`, and the [`Access`] as an `Extension<Arc<Access>>`.
 ///
 /// # Errors
@@ -62,23 +69,21 @@ pub async fn serve(listener: TcpListener, router: Router, access: Access) -> io:
     if let Some((socket, password)) = &access.private {
         sockets.push((reopen(socket)?, None, Some(password.as_str().into())));
     }
+    let limits = if access.has_small_limits { Limits::small() } else { Limits::of_service(sockets.len()) };
     let mut servers = JoinSet::new();
     for (socket, tls, password) in sockets {
         let guarded = Router::new()
             .fallback_service(router.clone())
             .layer(from_fn_with_state((access.clone(), password), guard));
-        servers.spawn(
-            axum::serve(Acceptor::new(socket, tls), guarded.into_make_service_with_connect_info::<Peer>())
-                .into_future(),
-        );
+        servers.spawn(Port::new(guarded, tls, limits).accept_all(socket));
     }
-    servers.join_next().await.expect("there is a listener")?
+    Ok(servers.join_next().await.expect("there is a listener")?)
 }
 
 /// The state has the password of a private listener.
 async fn guard(
     State((access, password)): State<(Arc<Access>, Option<Arc<str>>)>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    Extension(peer): Extension<Peer>,
     request: Request,
     next: Next,
 ) -> Response {

@@ -1,0 +1,107 @@
+//! The system's allocator, which ends the process of a service at an allocation that would exceed its memory limit.
+//!
+//! The supervisor samples a service's memory, so it notices one huge allocation only after part of it is in use. Small
+//! allocations are left to it, and cost one comparison here. A node's own process has no limit.
+
+#![expect(unsafe_code, reason = "an allocator has no safe form")]
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The exit code of a process whose allocation was refused.
+pub const EXIT_OVER_LIMIT: i32 = 86;
+const LARGE: usize = 8 << 20;
+
+static LIMIT: AtomicU64 = AtomicU64::new(u64::MAX);
+
+#[global_allocator]
+static ALLOCATOR: Limited = Limited;
+
+struct Limited;
+
+/// Sets the memory limit of this process.
+pub fn set_limit(bytes: u64) {
+    LIMIT.store(bytes, Ordering::Relaxed);
+}
+
+/// Returns the resident anonymous memory of a process, given its id or `self`. It needs Linux's `/proc`.
+pub fn memory_of(process: impl std::fmt::Display) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{process}/statm")).ok()?;
+    let mut pages = text.split(' ').skip(1).map(|field| field.parse::<u64>().ok());
+    let (resident, shared) = (pages.next()??, pages.next()??);
+    Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
+}
+
+#[inline]
+fn check(growth: usize) {
+    if growth >= LARGE {
+        check_large(growth as u64);
+    }
+}
+
+/// Its own allocations are small, so it does not recurse.
+#[cold]
+#[inline(never)]
+fn check_large(growth: u64) {
+    let limit = LIMIT.load(Ordering::Relaxed);
+    if limit != u64::MAX && memory_of("self").unwrap_or(0).saturating_add(growth) > limit {
+        // SAFETY: `_exit` has no preconditions. Unlike `exit`, it runs no handler that could wait for a lock of the caller.
+        unsafe { libc::_exit(EXIT_OVER_LIMIT) }
+    }
+}
+
+// SAFETY: each method passes its arguments unchanged to `System`, and `check` does not unwind.
+unsafe impl GlobalAlloc for Limited {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        check(layout.size());
+        unsafe { System.alloc(layout) }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        check(layout.size());
+        unsafe { System.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        check(size.saturating_sub(layout.size()));
+        unsafe { System.realloc(pointer, layout, size) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        unsafe { System.dealloc(pointer, layout) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hint::black_box;
+
+    use super::*;
+
+    /// The large buffers are never written, so sampling the process would not find them.
+    #[test]
+    fn one_allocation_past_the_limit_ends_the_process() {
+        const CASE: &str = "ALLOCATOR_TEST_CASE";
+        if let Ok(case) = std::env::var(CASE) {
+            set_limit(256 << 20);
+            match case.as_str() {
+                "below" => drop(black_box(vec![0_u8; 64 << 20])),
+                "zeroed" => drop(black_box(vec![0_u8; 512 << 20])),
+                "new" => drop(black_box(Vec::<u8>::with_capacity(512 << 20))),
+                _ => black_box(vec![0_u8]).reserve(512 << 20),
+            }
+            return;
+        }
+        for (case, code) in
+            [("below", 0), ("zeroed", EXIT_OVER_LIMIT), ("new", EXIT_OVER_LIMIT), ("grown", EXIT_OVER_LIMIT)]
+        {
+            let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+            let output = child.arg("one_allocation_past_the_limit").env(CASE, case).output().unwrap();
+            assert_eq!(output.status.code(), Some(code), "{case}");
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! `ottla --service NAME`: the process of a service. Its main thread reads the parent's messages.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use service::supervisor::{self, STACK_BYTES, Service};
+use tokio::runtime::Handle;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
+
+use super::messages::{Current, Launch, Order, REPORT_MAX, Report, encode, receive_descriptors};
+use super::users::{ParentUsers, UserSource};
+use crate::node::logging;
+use crate::services::{KINDS, Kind, kafka_users};
+
+const FAILURE_MAX: usize = 8 << 10;
+
+/// The connection to the parent, and what its messages change.
+pub struct Parent {
+    socket: Mutex<UnixStream>,
+    runtime: OnceLock<Handle>,
+    stop: Notify,
+}
+
+impl Parent {
+    /// Returns whether the report was sent.
+    pub fn send(&self, report: &Report) -> bool {
+        let line = encode(report);
+        line.len() <= REPORT_MAX
+            && self.socket.lock().unwrap_or_else(PoisonError::into_inner).write_all(&line).is_ok()
+    }
+
+    fn exit(&self, outcome: Result<(), String>) -> ! {
+        let Err(mut message) = outcome else { std::process::exit(0) };
+        message.truncate(message.floor_char_boundary(FAILURE_MAX));
+        self.send(&Report::Failed(message));
+        std::process::exit(1)
+    }
+
+    /// Completes at the parent's order or at SIGTERM. Ctrl-C reaches the whole process group, and is the parent's to handle.
+    async fn told_to_stop(&self) {
+        let _ = self.runtime.set(Handle::current());
+        let (_ignored, mut terminate) =
+            (signal(SignalKind::interrupt()), signal(SignalKind::terminate()).ok());
+        tokio::select! {
+            () = self.stop.notified() => {}
+            Some(()) = async { terminate.as_mut()?.recv().await } => {}
+        }
+    }
+}
+
+/// Runs a service until its parent stops it or exits.
+///
+/// # Errors
+/// The parent is not a node.
+pub fn run_child(name: &str) -> Result<(), String> {
+    let kind =
+        KINDS.into_iter().find(|kind| kind.name == name).ok_or_else(|| format!("{name} is not a service"))?;
+    serve(kind).map_err(|error| format!("the service {name} has no connection to a node: {error}"))
+}
+
+fn serve(kind: &'static Kind) -> io::Result<()> {
+    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let mut descriptors = receive_descriptors(&socket)?.into_iter();
+    replace_stdin(descriptors.next().ok_or(io::ErrorKind::UnexpectedEof)?)?;
+    #[cfg(target_os = "linux")]
+    let warning = tie_to_parent(kind.name).err();
+    #[cfg(not(target_os = "linux"))]
+    let warning = None::<io::Error>;
+    let mut lines = BufReader::new(socket.try_clone()?).lines();
+    let launch: Launch = serde_json::from_str(&lines.next().ok_or(io::ErrorKind::UnexpectedEof)??)?;
+    let parent =
+        Arc::new(Parent { socket: Mutex::new(socket), runtime: OnceLock::new(), stop: Notify::new() });
+    if launch.has_lock {
+        // It must stay open until the process has exited.
+        std::mem::forget(descriptors.next());
+    }
+    if launch.logs {
+        logging::start();
+    }
+    let mut log_filter = None;
+    apply(&launch.current, &mut log_filter);
+    warning.iter().for_each(|error| tracing::warn!(service = kind.name, %error, "cannot set oom_score_adj"));
+    let users = ParentUsers::new(&launch.users, parent.clone());
+    let (own, own_users, sockets) =
+        (parent.clone(), users.clone(), descriptors.map(TcpListener::from).collect());
+    std::thread::Builder::new().name(kind.name.to_owned()).stack_size(STACK_BYTES).spawn(move || {
+        // The parent has built the service too, and logged the warnings about its settings.
+        let silent = tracing::subscriber::NoSubscriber::new();
+        let built = tracing::subscriber::with_default(silent, || build(kind, launch, own_users, sockets));
+        tracing::callsite::rebuild_interest_cache();
+        own.exit(built.and_then(|(listener, service)| {
+            supervisor::run(kind.name, &*service, &listener, own.told_to_stop())
+                .map_err(|error| error.to_string())
+        }))
+    })?;
+    for line in lines.map_while(Result::ok) {
+        match serde_json::from_str(&line)? {
+            Order::Ping(current) => {
+                apply(&current, &mut log_filter);
+                if let Some(runtime) = parent.runtime.get() {
+                    let parent = parent.clone();
+                    runtime.spawn(async move { parent.send(&Report::Pong) });
+                }
+            }
+            Order::Users(answer) => {
+                if let Some(users) = &users {
+                    users.receive(answer);
+                }
+            }
+            Order::Stop => parent.stop.notify_one(),
+        }
+    }
+    Ok(())
+}
+
+fn build(
+    kind: &Kind,
+    launch: Launch,
+    users: Option<Arc<ParentUsers>>,
+    mut sockets: Vec<TcpListener>,
+) -> Result<(TcpListener, Box<dyn Service>), String> {
+    let Launch { mut context, properties, .. } = launch;
+    context.users = match launch.users {
+        UserSource::None => None,
+        UserSource::Kafka => Some(kafka_users(&context)?),
+        UserSource::Parent(_) => Some(users.expect("they were created from the same source")),
+    };
+    if sockets.is_empty() {
+        return Err("it inherited no listener".to_owned());
+    }
+    let (listener, mut access) = (sockets.remove(0), context.rules(kind, &properties)?);
+    access.take_over(launch.listeners, sockets).map_err(|error| error.to_string())?;
+    Ok((listener, context.build(kind, properties, access)?))
+}
+
+/// A filter that the service has set itself stays until the parent's changes.
+fn apply(current: &Current, applied: &mut Option<String>) {
+    crate::allocator::set_limit(current.memory_limit);
+    if current.log_filter != *applied {
+        applied.clone_from(&current.log_filter);
+        applied.iter().cloned().for_each(logging::set_filter);
+    }
+}
+
+/// A file source connector without a file reads the node's standard input.
+#[expect(unsafe_code, reason = "the standard library cannot replace a standard stream")]
+fn replace_stdin(input: OwnedFd) -> io::Result<()> {
+    // SAFETY: both descriptors are open, and no other thread exists that could be using standard input.
+    if unsafe { libc::dup2(input.as_raw_fd(), libc::STDIN_FILENO) } < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
+}
+
+/// Has the kernel end this process with its parent even while it is stuck, and before the broker if memory runs out.
+#[cfg(target_os = "linux")]
+fn tie_to_parent(name: &str) -> io::Result<()> {
+    // If this fails, the end of the socket still ends the process.
+    let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
+    let _ = std::fs::write("/proc/self/comm", format!("ottla-{name}"));
+    std::fs::write("/proc/self/oom_score_adj", "1000")
+}

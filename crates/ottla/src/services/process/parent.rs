@@ -1,0 +1,223 @@
+//! Starts the process of a service, and ends it if it exceeds its memory limit or stops responding.
+
+use std::fs::File;
+use std::io;
+use std::net::TcpListener;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::config::Properties;
+use service::supervisor::{Runner, STOP_TIMEOUT, Service};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+
+use super::messages::{Current, Launch, Order, REPORT_MAX, Report, encode, send_descriptors};
+use super::users::{UserServer, UserSource};
+use super::{Limits, STALL_TIMEOUT_DEFAULT};
+use crate::allocator::{EXIT_OVER_LIMIT, memory_of};
+use crate::arguments::CHILD_SERVICE;
+use crate::node::{NOTIFY_SOCKET, logging};
+use crate::services::memory::Allowance;
+use crate::services::monitor::Reason;
+use crate::services::{Context, Kind};
+
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// Memory is sampled so often that a service that grows at this rate cannot pass the limit unseen.
+const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
+const SAMPLE_INTERVAL_MS: (u64, u64) = (10, 1000);
+
+type Failure = (Reason, String);
+
+/// Runs a service in a new process each time.
+pub struct ChildProcess {
+    name: &'static str,
+    context: Context,
+    properties: Properties,
+    stall_timeout: Duration,
+    directory_lock: Option<Arc<File>>,
+    /// Its index in the context's monitor.
+    index: usize,
+}
+
+impl ChildProcess {
+    pub fn new(
+        kind: &Kind,
+        context: &Context,
+        properties: Properties,
+        limits: Limits,
+        directory_lock: Option<Arc<File>>,
+    ) -> Self {
+        Self {
+            name: kind.name,
+            context: context.clone(),
+            properties,
+            stall_timeout: limits.stall_timeout.unwrap_or(STALL_TIMEOUT_DEFAULT),
+            directory_lock,
+            index: context.monitor.add(kind.name, kind.memory_weight),
+        }
+    }
+
+    fn run_once(
+        &self,
+        service: &dyn Service,
+        listener: &TcpListener,
+        stop: watch::Receiver<bool>,
+    ) -> io::Result<Failure> {
+        // Its blocking threads check passwords.
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().max_blocking_threads(2).enable_all().build()?;
+        let (mut child, socket) = self.spawn(service, listener)?;
+        let failure = runtime.block_on(service::panics::catch(self.watch(child.id(), socket, service, stop)));
+        // This does not change the status of a process that is already exiting.
+        let _ = child.kill();
+        let status = child.wait()?;
+        Ok(failure
+            .ok_or_else(|| io::Error::other("its supervisor panicked"))??
+            .unwrap_or_else(|| self.explain(status)))
+    }
+
+    fn spawn(&self, service: &dyn Service, listener: &TcpListener) -> io::Result<(Child, UnixStream)> {
+        let ((own, other), input) = (UnixStream::pair()?, io::stdin());
+        let mut descriptors = vec![input.as_fd()];
+        descriptors.extend(self.directory_lock.as_deref().map(File::as_fd));
+        descriptors
+            .extend(std::iter::once(listener).chain(service.access().other_sockets()).map(AsFd::as_fd));
+        send_descriptors(&own, &descriptors)?;
+        // This link leads to the running version even after an upgrade has replaced the file.
+        let running = Path::new("/proc/self/exe");
+        let child =
+            Command::new(if running.exists() { running.to_owned() } else { std::env::current_exe()? })
+                .arg0("ottla")
+                .args([CHILD_SERVICE, self.name])
+                .env_remove(NOTIFY_SOCKET)
+                .stdin(OwnedFd::from(other))
+                .spawn()?;
+        Ok((child, own))
+    }
+
+    /// Returns when the child exits or must be killed, with the reason unless only its exit status has one.
+    async fn watch(
+        &self,
+        id: u32,
+        socket: UnixStream,
+        service: &dyn Service,
+        mut stop: watch::Receiver<bool>,
+    ) -> io::Result<Option<Failure>> {
+        socket.set_nonblocking(true)?;
+        let (reader, mut writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
+        let sample = || self.context.monitor.record_memory(self.index, memory_of(id).unwrap_or(0));
+        let launch = encode(&self.launch(service, &sample()));
+        let (orders, mut queue) = mpsc::unbounded_channel::<Order>();
+        tokio::spawn(async move {
+            writer.write_all(&launch).await?;
+            while let Some(order) = queue.recv().await {
+                writer.write_all(&encode(&order)).await?;
+            }
+            io::Result::Ok(())
+        });
+        let mut users = self.context.user_host.clone().map(|host| UserServer::new(host, orders.clone()));
+        let (mut reader, mut line, mut reported) = (BufReader::new(reader), Vec::new(), None);
+        let (mut pings, mut next_sample, mut kill_at) = (interval(PING_INTERVAL), Instant::now(), None);
+        // Pings are counted instead of time, so that a pause of the whole machine is no stall.
+        pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut silence, mut silence_max) = (Duration::ZERO, self.stall_timeout.max(STALL_TIMEOUT_DEFAULT));
+        loop {
+            let mut limited = (&mut reader).take((REPORT_MAX - line.len()) as u64);
+            tokio::select! {
+                _ = limited.read_until(b'\n', &mut line) => {
+                    if !line.ends_with(b"\n") {
+                        return Ok(reported);
+                    }
+                    match serde_json::from_slice(&std::mem::take(&mut line))? {
+                        Report::Pong => (silence, silence_max) = (Duration::ZERO, self.stall_timeout),
+                        Report::Users(request) => if let Some(users) = &mut users { users.handle(request).await },
+                        Report::Failed(message) => reported = Some((Reason::Error, message)),
+                    }
+                }
+                _ = pings.tick() => {
+                    if silence >= silence_max {
+                        return Ok(Some((Reason::Stall, format!("it did not respond for {} s", silence.as_secs()))));
+                    }
+                    silence += PING_INTERVAL;
+                    users.iter_mut().for_each(UserServer::send_changed_acls);
+                    let _ = orders.send(Order::Ping(current(&sample())));
+                }
+                () = sleep_until(next_sample) => {
+                    let allowance = sample();
+                    if allowance.must_end {
+                        return Ok(Some(self.over_limit()));
+                    }
+                    let pause = (allowance.free / GROWTH_BYTES_PER_MS).clamp(SAMPLE_INTERVAL_MS.0, SAMPLE_INTERVAL_MS.1);
+                    next_sample = Instant::now() + Duration::from_millis(pause);
+                }
+                () = async { drop(stop.wait_for(|stop| *stop).await) }, if kill_at.is_none() => {
+                    let _ = orders.send(Order::Stop);
+                    kill_at = Some(Instant::now() + STOP_TIMEOUT + Duration::from_secs(5));
+                }
+            }
+            if kill_at.is_some_and(|at| at < Instant::now()) {
+                tracing::warn!(service = self.name, "the service did not stop in time and is killed");
+                return Ok(None);
+            }
+        }
+    }
+
+    fn launch(&self, service: &dyn Service, allowance: &Allowance) -> Launch {
+        Launch {
+            context: self.context.clone(),
+            properties: self.properties.clone(),
+            users: UserSource::of(&self.context),
+            listeners: service.access().hand_over(),
+            has_lock: self.directory_lock.is_some(),
+            logs: logging::is_started(),
+            current: current(allowance),
+        }
+    }
+
+    fn over_limit(&self) -> Failure {
+        let limit = self.context.monitor.memory_limit() >> 20;
+        (
+            Reason::Memory,
+            format!(
+                "it exceeded the memory limit of {limit} MiB that the services share (ottla.services.memory.bytes)"
+            ),
+        )
+    }
+
+    fn explain(&self, status: ExitStatus) -> Failure {
+        match (status.code(), status.signal()) {
+            (Some(EXIT_OVER_LIMIT), _) => self.over_limit(),
+            (Some(0), _) => (Reason::Crash, "it received SIGTERM".to_owned()),
+            (_, Some(libc::SIGKILL)) => {
+                (Reason::Crash, "it was killed, perhaps by the kernel for lack of memory".to_owned())
+            }
+            _ => (Reason::Crash, format!("its process ended with {status}")),
+        }
+    }
+}
+
+fn current(allowance: &Allowance) -> Current {
+    Current { memory_limit: allowance.bytes, log_filter: logging::filter() }
+}
+
+impl Runner for ChildProcess {
+    fn run(
+        &mut self,
+        service: &dyn Service,
+        listener: &TcpListener,
+        stop: watch::Receiver<bool>,
+    ) -> io::Result<()> {
+        let failure = self.run_once(service, listener, stop);
+        let failure =
+            failure.unwrap_or_else(|error| (Reason::Error, format!("its process cannot run: {error}")));
+        let failure = Some(failure).filter(|_| !self.context.monitor.is_stopping());
+        self.context.monitor.record_exit(self.index, failure.as_ref());
+        failure.map_or(Ok(()), |(_, message)| Err(io::Error::other(message)))
+    }
+}

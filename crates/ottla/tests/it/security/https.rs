@@ -1,0 +1,91 @@
+//! The certificates and host names of the HTTPS ports.
+
+use testkit::eventually;
+
+use super::{Site, TIMEOUT, address};
+use crate::manual::run_isolated;
+
+#[test]
+fn https_ports_refuse_the_renewals_that_kafka_ports_refuse() {
+    let Some(()) = crate::require_program("openssl") else { return };
+    let [metrics, registry, console] = [(); 3].map(|()| address());
+    let site = Site::start(&format!(
+        "ottla.http.address=https://{metrics}\nottla.services=registry,console\n\
+         ottla.registry.listeners=https://{registry}\nottla.console.listeners=https://{console}"
+    ));
+    site.wait_for_log("Console");
+    let served = |port: &str| {
+        site.sh(&format!(
+            "(timeout 60 openssl s_client -connect {port} || true) | openssl x509 -noout -serial"
+        ))
+    };
+    let first = served(&registry);
+    site.sh("cp keys/node-1.pem first.pem");
+    for (renewal, refusal) in [
+        (
+            "openssl x509 -in first.pem -CA keys/ca.pem -CAkey keys/ca.key -days -1 | cat - <(openssl pkey -in first.pem) >new.pem; mv new.pem keys/node-1.pem",
+            "the certificate CN=ottla-node has expired",
+        ),
+        (
+            "rm keys/node-1.pem; ottla security init --dir keys --node elsewhere",
+            "the new certificate lacks the name localhost",
+        ),
+        ("ottla security init --dir other; mv other/node-1.pem keys", "other nodes would reject"),
+    ] {
+        site.sh(renewal);
+        let refusals = || {
+            assert_eq!([served(&metrics), served(&registry)], [first.as_str(); 2], "{renewal}");
+            site.read("log").matches(&format!("keeping the previous HTTPS certificate: {refusal}")).count()
+        };
+        eventually("both ports refuse the renewal", TIMEOUT, refusals, |count| *count == 2);
+    }
+    // The console's process starts only now.
+    assert_eq!(served(&console), first);
+    site.sh("rm keys/node-1.pem; ottla security init --dir keys");
+    for port in [&metrics, &registry, &console] {
+        eventually("the new certificate is served", TIMEOUT, || served(port), |serial| *serial != first);
+    }
+}
+
+/// The certificates have no IP address. The services of each node name their address in another way.
+#[test]
+fn services_on_three_hosts_reach_each_other_without_settings() {
+    let Some(()) = crate::require_program("curl") else { return };
+    let script = r#"
+        until_ok() { for _ in $(seq 240); do "$@" && return; sleep 0.5; done; echo "timed out: $*"; cat out; tail -n 20 ?.log; return 1; }
+        printf '127.0.0.1 localhost\n127.0.0.11 k1.test\n127.0.0.12 k2.test\n127.0.0.13 k3.test\n' >hosts
+        mount --bind hosts /etc/hosts
+        ottla security init --dir keys --node k1.test --node k2.test --node k3.test >/dev/null
+        bound=(- "" k2.test 127.0.0.13)
+        for n in 1 2 3; do
+          sed -i "/^listeners=/s|//:|//k$n.test:|g" keys/node-$n.properties
+          cat >>keys/node-$n.properties <<END
+offsets.topic.num.partitions=3
+transaction.state.log.num.partitions=3
+group.initial.rebalance.delay.ms=0
+ottla.http.address=127.0.0.1:0
+ottla.services=all
+ottla.registry.listeners=https://${bound[n]}:${n}8081
+ottla.proxy.listeners=https://${bound[n]}:${n}8082
+ottla.connect.listeners=https://${bound[n]}:${n}8083
+ottla.sql.listeners=https://${bound[n]}:${n}8088
+ottla.console.listeners=https://${bound[n]}:${n}9021
+END
+          ottla storage format --cluster-id "$(cat keys/cluster.id)" --config keys/node-$n.properties >/dev/null
+          ottla server keys/node-$n.properties >$n.log 2>&1 &
+        done
+        password=$(cat keys/admin.password)
+        call() { curl -sS --fail-with-body -m 30 --cacert keys/ca.pem -H Content-Type:application/json "$@" >out 2>&1; }
+        has() { call -u "admin:$password" "${@:2}" && grep -q "$1" out; }
+        for n in 1 2 3; do
+          until_ok has name -X PUT https://k$n.test:${n}8083/connectors/c$n/config -d '{"connector.class": "FileStreamSink", "topics": "t"}'
+          until_ok has '"tasks":\[{[^]]*"worker_id":"k[123].test:' https://k$n.test:${n}8083/connectors/c$n/status
+        done
+        for n in 1 2 3; do
+          until_ok has "^ksql_servers[{} ]* 3" https://k$n.test:${n}8088/metrics
+          console() { call -b jar -c jar -H X-Ottla-Console:1 https://k$n.test:${n}9021/api/$1 -d "$2"; }
+          until_ok console login "{\"user\": \"admin\", \"password\": \"$password\"}"
+          for page in schemas.list connectors.list sql.catalog; do until_ok console $page '{}'; done
+        done"#;
+    run_isolated(tempfile::tempdir().unwrap().path(), script);
+}
