@@ -98,12 +98,12 @@ pub fn encode_segment(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-/// Returns a client with the stores of Kafka's `ssl.*` settings.
+/// Returns a client with the stores of Kafka's `ssl.*` settings. New connections follow their renewals.
 ///
 /// # Errors
 /// A store that cannot be read.
 pub fn client_for(settings: &Settings) -> security::Result<Client> {
-    security::tls::client_config(settings, crate::system::SYSTEM).map(client_with)
+    crate::key_stores::client_config(settings).map(client_with)
 }
 
 /// Like [`client_for`], with all requests going through the HTTP proxy at this URL or `host:port`. An empty
@@ -112,7 +112,6 @@ pub fn client_for(settings: &Settings) -> security::Result<Client> {
 /// # Errors
 /// A store that cannot be read, or an invalid address.
 pub fn proxied_client_for(settings: &Settings, proxy: &str, login: (&str, &str)) -> Result<Client, String> {
-    let tls =
-        security::tls::client_config(settings, crate::system::SYSTEM).map_err(|error| error.to_string())?;
+    let tls = crate::key_stores::client_config(settings).map_err(|error| error.to_string())?;
     client_through(tls, proxy, login)
 }

@@ -13,6 +13,7 @@ pub mod http;
 pub mod identity_provider;
 #[cfg(feature = "kerberos")]
 mod kdc;
+pub mod key_stores;
 pub mod listener;
 pub mod memory_permits;
 pub mod node_identity;

@@ -28,7 +28,8 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Loads what `protocol` needs: the `ssl.*` settings, and the credentials.
+    /// Loads what `protocol` needs: the `ssl.*` settings, and the credentials. The stores of the host's files follow
+    /// renewals.
     pub fn new(
         protocol: SecurityProtocol,
         settings: &Settings,
@@ -38,7 +39,10 @@ impl Connector {
         Ok(Self {
             tls: protocol
                 .has_tls()
-                .then(|| tls::client_config(settings, environment))
+                .then(|| match environment.is_host() {
+                    true => crate::key_stores::client_config(settings),
+                    false => tls::client_config(settings, environment),
+                })
                 .transpose()?
                 .map(Arc::new),
             sasl: protocol

@@ -31,6 +31,16 @@ impl Environment for System {
         std::env::var(name).ok()
     }
 
+    fn list(&self, directory: &str) -> io::Result<Vec<String>> {
+        let entries = std::fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
+        let files = entries.into_iter().filter(|entry| entry.path().is_file());
+        Ok(files.filter_map(|entry| entry.file_name().into_string().ok()).collect())
+    }
+
+    fn is_host(&self) -> bool {
+        true
+    }
+
     fn is_below(&self, path: &Path, directory: &Path) -> bool {
         path.canonicalize()
             .is_ok_and(|path| directory.canonicalize().is_ok_and(|directory| path.starts_with(directory)))

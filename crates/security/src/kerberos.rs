@@ -1,7 +1,8 @@
-//! Kerberos 5 (RFC 4120) for SASL/GSSAPI, with the encryption types aes128- and aes256-cts-hmac-sha1-96.
+//! Kerberos 5 (RFC 4120) for SASL/GSSAPI, with the AES encryption types of RFC 3962 and RFC 8009.
 
 #[cfg(feature = "server")]
 mod acceptor;
+mod aes_sha2;
 mod asn1;
 mod files;
 mod gss_tokens;
@@ -20,12 +21,15 @@ pub(crate) use acceptor::Acceptor;
 pub(crate) use gss_tokens::Context;
 pub use initiator::{Initiator, Kdc, Ticket};
 
+use self::aes_sha2::{AES128_SHA256, AES256_SHA384, AesSha2};
 use self::asn1::{integer, octets, read_integer, read_string, string};
 use crate::{Error, Result, rejected};
 
 const VERSION: u32 = 5;
 const AES128: u32 = 17;
 const AES256: u32 = 18;
+/// The supported encryption types, in order of preference.
+const ENCRYPTIONS: [u32; 4] = [AES256, AES128, AES256_SHA384, AES128_SHA256];
 
 /// Key usage numbers, which keep a ciphertext from being used in another place.
 #[derive(Clone, Copy)]
@@ -93,7 +97,15 @@ impl Key {
         EncryptionKey { key_type: integer(self.encryption).into(), key_value: octets(&*self.bytes).into() }
     }
 
-    fn cipher(&self) -> Result<Box<dyn Cipher>> {
+    fn is_supported(&self) -> bool {
+        self.sha2().is_some() || self.sha1().is_ok()
+    }
+
+    fn sha2(&self) -> Option<AesSha2<'_>> {
+        AesSha2::new(self.encryption, &self.bytes)
+    }
+
+    fn sha1(&self) -> Result<Box<dyn Cipher>> {
         match (self.encryption, self.bytes.len()) {
             (AES128, 16) => Ok(CipherSuite::Aes128CtsHmacSha196.cipher()),
             (AES256, 32) => Ok(CipherSuite::Aes256CtsHmacSha196.cipher()),
@@ -103,7 +115,10 @@ impl Key {
 
     fn encrypt(&self, usage: Usage, message: &impl Serialize) -> Result<EncryptedData> {
         let plain = asn1::encode(message)?;
-        let encrypted = self.cipher()?.encrypt(&self.bytes, usage as i32, &plain).map_err(|_| malformed())?;
+        let encrypted = match self.sha2() {
+            Some(cipher) => cipher.encrypt(usage as u32, crate::random_bytes(), &plain),
+            None => self.sha1()?.encrypt(&self.bytes, usage as i32, &plain).map_err(|_| malformed())?,
+        };
         Ok(EncryptedData {
             etype: integer(self.encryption).into(),
             kvno: Optional(None),
@@ -113,7 +128,11 @@ impl Key {
 
     fn decrypt(&self, usage: Usage, data: &EncryptedData) -> Result<Vec<u8>> {
         const CONFOUNDER_AND_CHECKSUM: usize = 16 + 12;
-        let cipher = self.cipher()?;
+        let altered = || rejected("a Kerberos message failed its integrity check");
+        if let Some(cipher) = self.sha2() {
+            return cipher.decrypt(usage as u32, &data.cipher).ok_or_else(altered);
+        }
+        let cipher = self.sha1()?;
         if data.cipher.len() <= CONFOUNDER_AND_CHECKSUM {
             return Err(malformed());
         }
@@ -126,13 +145,24 @@ impl Key {
                 &[&parts.confounder[..], &parts.plaintext].concat(),
             )
             .map_err(|_| malformed())?;
-        crate::secrets_match(&expected, &parts.checksum)
-            .then_some(parts.plaintext)
-            .ok_or_else(|| rejected("a Kerberos message failed its integrity check"))
+        crate::secrets_match(&expected, &parts.checksum).then_some(parts.plaintext).ok_or_else(altered)
+    }
+
+    /// The number and the length of the checksum type that belongs to the encryption type.
+    fn checksum_type(&self) -> (u32, usize) {
+        match self.encryption {
+            AES128 => (15, 12),
+            AES128_SHA256 => (19, 16),
+            AES256_SHA384 => (20, 24),
+            _ => (16, 12),
+        }
     }
 
     fn checksum(&self, usage: Usage, data: &[u8]) -> Result<Vec<u8>> {
-        self.cipher()?
+        if let Some(cipher) = self.sha2() {
+            return Ok(cipher.checksum(usage as u32, data));
+        }
+        self.sha1()?
             .checksum_type()
             .hasher()
             .checksum(&self.bytes, usage as i32, data)
@@ -143,7 +173,7 @@ impl Key {
 /// Decrypts with whichever of a principal's keys fits; a keytab may have several versions.
 fn decrypt_with_any(keys: &[Key], usage: Usage, data: &EncryptedData) -> Result<Vec<u8>> {
     let encryption = read_integer(&data.etype).ok_or_else(malformed)?;
-    if ![AES128, AES256].contains(&encryption) {
+    if !ENCRYPTIONS.contains(&encryption) {
         return Err(unsupported_encryption(encryption));
     }
     let plain =

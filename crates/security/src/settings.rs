@@ -22,6 +22,16 @@ pub trait Environment: Sync {
         false
     }
 
+    /// Returns the names of the files in a directory.
+    fn list(&self, _directory: &str) -> io::Result<Vec<String>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Whether [`Self::read`] is the host's, so that a client may read its stores again when they are renewed.
+    fn is_host(&self) -> bool {
+        false
+    }
+
     /// Returns the certificates that the system trusts, in DER.
     fn root_certificates(&self) -> Vec<Vec<u8>> {
         Vec::new()

@@ -25,6 +25,8 @@ mod pkcs12 {
 
 use std::sync::Arc;
 
+use rustls::client::ResolvesClientCert;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, CertificateError, ClientConfig, SupportedProtocolVersion};
@@ -48,17 +50,43 @@ pub const FILE_SETTINGS: [&str; 5] = [
 
 /// Loads the stores of a client.
 pub fn client_config(settings: &Settings, environment: &dyn Environment) -> Result<ClientConfig> {
-    let provider = provider(settings)?;
-    let builder = ClientConfig::builder_with_provider(provider.clone())
+    let ClientStores { verifier, key } = ClientStores::load(settings, environment)?;
+    client_config_with(settings, verifier, key.map(|key| Arc::new(SingleCertAndKey::from(key)) as _))
+}
+
+/// What a client takes from its stores.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClientStores {
+    /// Checks servers against the trust store.
+    pub verifier: Arc<dyn ServerCertVerifier>,
+    /// The client's own certificate and key.
+    pub key: Option<Arc<CertifiedKey>>,
+}
+
+impl ClientStores {
+    /// Loads the stores that the settings name.
+    pub fn load(settings: &Settings, environment: &dyn Environment) -> Result<Self> {
+        let provider = provider(settings)?;
+        Ok(Self {
+            verifier: Arc::new(Verifier::load(settings, environment, &provider)?),
+            key: own_key(settings, environment, &provider)?.map(Arc::new),
+        })
+    }
+}
+
+/// Returns a client's configuration with these in place of its stores.
+pub fn client_config_with(
+    settings: &Settings,
+    verifier: Arc<dyn ServerCertVerifier>,
+    key: Option<Arc<dyn ResolvesClientCert>>,
+) -> Result<ClientConfig> {
+    let builder = ClientConfig::builder_with_provider(provider(settings)?)
         .with_protocol_versions(&versions(settings)?)
         .map_err(no_common_suite)?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::load(
-        settings,
-        environment,
-        &provider,
-    )?));
-    Ok(match own_key(settings, environment, &provider)? {
-        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+    let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+    Ok(match key {
+        Some(key) => builder.with_client_cert_resolver(key),
         None => builder.with_no_client_auth(),
     })
 }

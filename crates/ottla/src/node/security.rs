@@ -15,7 +15,8 @@ use base::config::{Layers, NodeConfig};
 use broker::access::SecurityHost;
 use broker::broker::Broker;
 use net::clock::SystemClock;
-use net::identity_provider::refresh_keys;
+use net::identity_provider::{load_keys, refresh_keys};
+use net::key_stores::{self, Stores};
 use security::acl::Policy;
 use security::{Error, Result, Settings};
 use tokio::sync::Notify;
@@ -55,7 +56,7 @@ impl NodeSecurity {
         loaded.problems.iter().for_each(|problem| tracing::error!("{problem}"));
         loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         for validator in loaded.validators() {
-            refresh_keys(validator).await?;
+            load_keys(validator).await?;
         }
         let allowed_paths = files
             .directories()
@@ -63,14 +64,27 @@ impl NodeSecurity {
             .chain(all.list(ALLOWED_PATHS).into_iter().map(PathBuf::from))
             .collect();
         let (current, attempted) = (RwLock::new(Arc::new(loaded)), Mutex::new((settings, files)));
-        Ok(Arc::new(Self {
+        let security = Arc::new(Self {
             config: config.clone(),
             current,
             allowed_paths,
             attempted,
             audit_log: AuditLog::open(&all)?,
             clock,
-        }))
+        });
+        security.publish_stores(&lock(&security.attempted));
+        Ok(security)
+    }
+
+    /// Passes the accepted stores on to the node's clients, its HTTPS ports and its services.
+    fn publish_stores(&self, (settings, files): &(Settings, Files)) {
+        let (configured, loaded) = (relevant(&self.config.layers), self.current());
+        let listeners = std::iter::once(&self.config.inter_broker_listener)
+            .chain(self.https_listener().map(|listener| &listener.name))
+            .filter(|name| loaded.tls.contains_key(*name));
+        let stores =
+            |name: &String| (configured.for_listener(name), Stores::read(settings.for_listener(name), files));
+        key_stores::publish(listeners.map(stores).collect());
     }
 
     /// The state for new connections.
@@ -121,6 +135,7 @@ impl NodeSecurity {
         match self.load_successor(layers, &attempted.1) {
             Ok(next) => {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
+                self.publish_stores(&attempted);
                 tracing::info!("reloaded the TLS and SASL settings");
             }
             Err(error) => tracing::error!("keeping the previous TLS and SASL settings: {error}"),

@@ -5,6 +5,7 @@ mod http;
 mod https;
 mod logins;
 mod quotas;
+mod signing_keys;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

@@ -48,9 +48,16 @@ impl Realms {
             if let Some(path) = line.strip_prefix("include ").filter(|_| depth < INCLUDE_DEPTH_MAX) {
                 self.parse(&environment.load("krb5.conf", path.trim())?, environment, depth + 1)?;
             }
+            if let Some(directory) = line.strip_prefix("includedir ").filter(|_| depth < INCLUDE_DEPTH_MAX) {
+                for path in included_files(directory.trim(), environment)? {
+                    self.parse(&environment.load("krb5.conf", &path)?, environment, depth + 1)?;
+                }
+            }
             let Some((name, value)) = line.split_once('=') else { continue };
             match (section, name.trim(), value.trim().trim_matches('"')) {
-                ("[libdefaults]", "default_realm", value) => value.clone_into(&mut self.default),
+                ("[libdefaults]", "default_realm", value) if self.default.is_empty() => {
+                    value.clone_into(&mut self.default);
+                }
                 ("[realms]", name, "{" | "") => realm = name,
                 ("[realms]", "kdc", address) => self
                     .kdcs
@@ -72,6 +79,22 @@ impl Realms {
     }
 }
 
+/// As MIT's library does, skips hidden files and backups. A directory that does not exist is empty.
+fn included_files(directory: &str, environment: &dyn Environment) -> Result<Vec<String>> {
+    let mut names = match environment.list(directory) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        listed => {
+            listed.map_err(|error| misconfigured(format!("krb5.conf: cannot list {directory}: {error}")))?
+        }
+    };
+    names.retain(|name| {
+        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+            || name.ends_with(".conf") && !name.starts_with('.')
+    });
+    names.sort();
+    Ok(names.iter().map(|name| format!("{}/{name}", directory.trim_end_matches('/'))).collect())
+}
+
 /// Returns the supported keys of a principal, newest first. The result is not empty.
 pub(super) fn load_keys(path: &str, principal: &Name, environment: &dyn Environment) -> Result<Vec<Key>> {
     let file = environment.load("keyTab", without_scheme(path))?;
@@ -79,13 +102,11 @@ pub(super) fn load_keys(path: &str, principal: &Name, environment: &dyn Environm
     let keys: Vec<_> = entries
         .into_iter()
         .rev()
-        .filter(|(name, key)| name == principal && key.cipher().is_ok())
+        .filter(|(name, key)| name == principal && key.is_supported())
         .map(|(_, key)| key)
         .collect();
     if keys.is_empty() {
-        return Err(misconfigured(format!(
-            "{path} has no aes256- or aes128-cts-hmac-sha1-96 key for {principal}; see `klist -ke`"
-        )));
+        return Err(misconfigured(format!("{path} has no AES key for {principal}; see `klist -ke`")));
     }
     Ok(keys)
 }

@@ -4,7 +4,7 @@ use base::time::Now;
 use picky_krb::data_types::Checksum;
 
 use super::asn1::{integer, octets};
-use super::{Key, Ticket, Usage, malformed};
+use super::{Key, Ticket, Usage, malformed, unsupported_encryption};
 use crate::der::{self, APPLICATION, Der};
 use crate::{Result, random_bytes, rejected, secrets_match};
 
@@ -12,7 +12,6 @@ const KERBEROS_OID: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
 pub(super) const REQUEST_TOKEN: [u8; 2] = [1, 0];
 pub(super) const REPLY_TOKEN: [u8; 2] = [2, 0];
 const NO_LAYER: u8 = 1;
-const CHECKSUM: usize = 12;
 
 /// An established security context.
 pub(crate) struct Context {
@@ -27,9 +26,12 @@ impl Context {
     pub(crate) fn initiate(ticket: &Ticket, now: Now) -> Result<(Self, Vec<u8>)> {
         const GSS_CHECKSUM: u32 = 0x8003;
         const INTEGRITY_AND_CONFIDENTIALITY: u32 = 0x30;
+        if !ticket.key.is_supported() {
+            return Err(unsupported_encryption(ticket.key.encryption));
+        }
         let key = Key {
             encryption: ticket.key.encryption,
-            bytes: random_bytes::<32>()[..ticket.key.cipher()?.key_size()].to_vec(),
+            bytes: random_bytes::<32>()[..ticket.key.bytes.len()].to_vec(),
         };
         let sequence = u32::from_be_bytes(random_bytes()) >> 2;
         let no_bindings =
@@ -46,19 +48,20 @@ impl Context {
                 .concat();
         let payload = [NO_LAYER, 0, 0, 0];
         let checksum = self.sign(self.is_acceptor, &payload, &header)?;
-        header[5] = CHECKSUM as u8;
+        header[5] = checksum.len() as u8;
         Ok([&header[..], &payload, &checksum].concat())
     }
 
     /// An authorization id in the token is ignored, as in Kafka.
     pub(crate) fn check_no_layer(&self, token: &[u8]) -> Result<()> {
+        let (_, checksum_length) = self.key.checksum_type();
         let (header, body) = token
             .split_first_chunk::<16>()
-            .filter(|(header, body)| header[..2] == [5, 4] && body.len() >= 4 + CHECKSUM)
+            .filter(|(header, body)| header[..2] == [5, 4] && body.len() >= 4 + checksum_length)
             .ok_or_else(malformed)?;
         let rotation = usize::from(u16::from_be_bytes([header[6], header[7]])) % body.len();
         let body = [&body[rotation..], &body[..rotation]].concat();
-        let (payload, checksum) = body.split_at(body.len() - CHECKSUM);
+        let (payload, checksum) = body.split_at(body.len() - checksum_length);
         if !secrets_match(&self.sign(!self.is_acceptor, payload, header)?, checksum) {
             return Err(rejected("a GSSAPI message failed its integrity check"));
         }

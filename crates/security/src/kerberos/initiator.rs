@@ -15,7 +15,7 @@ use picky_krb::messages::{
 
 use super::asn1::{decode, encode, integer, no_flags, octets, present, read_time, string, time};
 use super::files::{Realms, load_keys, load_tickets};
-use super::{AES128, AES256, Key, Name, Usage, VERSION, decrypt_with_any, malformed};
+use super::{ENCRYPTIONS, Key, Name, Usage, VERSION, decrypt_with_any, malformed};
 use crate::der::{self, APPLICATION, Der};
 use crate::jaas::Module;
 use crate::{Environment, Result, Settings, misconfigured, random_bytes, rejected};
@@ -135,8 +135,7 @@ impl Initiator {
             return granting.ok_or_else(|| rejected(format!("{path} has no valid ticket; run kinit")));
         };
         let keys = load_keys(path, client, kdc)?;
-        let offered =
-            [AES256, AES128].into_iter().filter(|kind| keys.iter().any(|key| key.encryption == *kind));
+        let offered = ENCRYPTIONS.into_iter().filter(|kind| keys.iter().any(|key| key.encryption == *kind));
         let request = Request::new(
             Exchange::Authentication,
             client,
@@ -164,11 +163,9 @@ impl Initiator {
         kdc: &impl Kdc,
         now: Now,
     ) -> Result<Ticket> {
-        let request =
-            Request::new(Exchange::TicketGranting, &granting.client, service, &[AES256, AES128], now)?;
-        let checksum_type: u32 = if granting.key.encryption == AES128 { 15 } else { 16 };
+        let request = Request::new(Exchange::TicketGranting, &granting.client, service, &ENCRYPTIONS, now)?;
         let checksum = Checksum {
-            cksumtype: integer(checksum_type).into(),
+            cksumtype: integer(granting.key.checksum_type().0).into(),
             checksum: octets(granting.key.checksum(Usage::TgsChecksum, &encode(&request.body)?)?).into(),
         };
         let proof = granting.ap_request(Usage::TgsAuthenticator, checksum, None, now)?;

@@ -7,6 +7,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 
+use super::verifier::UNSUPPORTED_SIGNATURE;
 use super::{Certificate, Verifier, explain, no_common_suite, own_key, provider, versions};
 use crate::principal_mapping::SubjectRules;
 use crate::{Environment, Principal, Result, Settings, misconfigured};
@@ -73,6 +74,11 @@ impl ServerTls {
             ))),
             _ => Ok(()),
         }
+    }
+
+    /// Whether an error of [`Self::check_trusted`] concerns an algorithm, so that no trust store can correct it.
+    pub fn is_unsupported(error: &crate::Error) -> bool {
+        error.to_string().ends_with(UNSUPPORTED_SIGNATURE)
     }
 
     /// Checks that a node with the same settings would trust this listener.

@@ -25,6 +25,7 @@ use crate::{Environment, Settings, misconfigured, rejected};
 
 /// Bounds the signature checks for one version 1 certificate.
 const INTERMEDIATES_MAX: usize = 6;
+pub(super) const UNSUPPORTED_SIGNATURE: &str = "has an unsupported signature; sign it with SHA-256, by a CA whose key is RSA, ECDSA P-256 or P-384 (not P-521), or Ed25519";
 
 #[derive(Debug)]
 pub(super) struct Verifier {
@@ -124,6 +125,13 @@ impl Verifier {
         if leaf.version() == X509Version::V1 {
             return if self.trusts_version_1(leaf.clone(), intermediates, now) {
                 Ok(())
+            } else if self
+                .trusted
+                .iter()
+                .flat_map(|der| parse(der))
+                .any(|root| root.subject() == leaf.issuer() && !self.supports_key_of(&root))
+            {
+                Err(reject(UNSUPPORTED_SIGNATURE.to_owned()))
             } else {
                 Err(untrusted())
             };
@@ -147,8 +155,9 @@ impl Verifier {
             webpki::Error::RequiredEkuNotFoundContext(_) => {
                 reject("has the wrong extended key usage; a node needs serverAuth and clientAuth".to_owned())
             }
-            webpki::Error::UnsupportedSignatureAlgorithmContext(_) => {
-                reject("has an unsupported signature; sign it with SHA-256".to_owned())
+            webpki::Error::UnsupportedSignatureAlgorithmContext(_)
+            | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+                reject(UNSUPPORTED_SIGNATURE.to_owned())
             }
             other => reject(format!("is invalid: {other}")),
         })
@@ -174,6 +183,12 @@ impl Verifier {
             current = issuer;
         }
         false
+    }
+
+    fn supports_key_of(&self, issuer: &X509Certificate<'_>) -> bool {
+        let named = Der::parse(issuer.public_key().raw).and_then(|key| key.children().next());
+        let named = named.map(|algorithm| algorithm.content);
+        self.algorithms.all.iter().any(|algorithm| Some(algorithm.public_key_alg_id().as_ref()) == named)
     }
 
     fn has_issued(&self, issuer: &X509Certificate<'_>, issued: &X509Certificate<'_>) -> bool {

@@ -56,12 +56,22 @@ fn keytab(user: &str) -> String {
 
 impl Realm {
     fn start() -> Option<Self> {
+        Self::with_keys("aes256-cts-hmac-sha1-96 aes128-cts-hmac-sha1-96")
+    }
+
+    fn with_keys(encryptions: &str) -> Option<Self> {
         let (directory, port) = (tempfile::tempdir().unwrap(), testkit::free_port());
         let command = |program| command(directory.path(), program);
         let tools =
             command("bash").args(["-c", "hash krb5kdc kdb5_util kadmin.local kinit"]).status().unwrap();
         testkit::require(tools.success().then_some(()).ok_or("krb5-kdc, krb5-admin-server and krb5-user"))?;
-        run(command("bash").args(["-c", include_str!("realm.sh"), "realm.sh", &port.to_string()]));
+        run(command("bash").args([
+            "-c",
+            include_str!("realm.sh"),
+            "realm.sh",
+            &port.to_string(),
+            encryptions,
+        ]));
         let kdc = Process(command("krb5kdc").arg("-n").stderr(Stdio::null()).spawn().unwrap());
         let connect = || TcpStream::connect(("127.0.0.1", port));
         testkit::eventually("the KDC listens", Duration::from_secs(60), connect, std::io::Result::is_ok)
@@ -113,8 +123,14 @@ impl Environment for Realm {
         std::fs::read(self.directory.path().join(path))
     }
 
+    fn list(&self, directory: &str) -> std::io::Result<Vec<String>> {
+        let entries = std::fs::read_dir(self.directory.path().join(directory))?;
+        Ok(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect())
+    }
+
     fn variable(&self, name: &str) -> Option<String> {
-        (name == "KRB5_CONFIG").then(|| "krb5.conf".to_owned())
+        let file = if self.directory.path().join("own.conf").exists() { "own.conf" } else { "krb5.conf" };
+        (name == "KRB5_CONFIG").then(|| file.to_owned())
     }
 }
 
@@ -157,10 +173,47 @@ fn errors_of_the_kdc_and_replays_are_reported() {
     assert_fails(realm.accept(token, |_| panic!("accepted twice")), "is a replay");
 }
 
-/// Java is the client with and without mutual authentication, and then the server.
+#[test]
+fn included_directories_are_read_without_their_backups() {
+    let Some(realm) = Realm::start() else { return };
+    let path = |name| realm.directory.path().join(name);
+    std::fs::create_dir(path("conf.d")).unwrap();
+    std::fs::copy(path("krb5.conf"), path("conf.d/realm.conf")).unwrap();
+    for ignored in ["conf.d/.hidden.conf", "conf.d/a.conf.rpmsave", "conf.d/z_comes_later"] {
+        std::fs::write(path(ignored), "[libdefaults]\ndefault_realm = OTHER\n").unwrap();
+    }
+    std::fs::write(path("own.conf"), "includedir absent/\nincludedir conf.d/\n").unwrap();
+    assert_eq!(realm.log_in(&keytab("alice")).unwrap(), "alice");
+}
+
+/// The first list is that of FreeIPA.
+#[test]
+fn the_sha2_encryption_types_work_with_the_kdc_and_with_java() {
+    for encryptions in ["aes256-sha2 aes128-sha2 aes256-sha1 aes128-sha1", "aes128-sha2 aes128-sha1"] {
+        let Some(realm) = Realm::with_keys(encryptions) else { return };
+        // The names bring the authenticators to every length within a block.
+        let users: Vec<_> = (1..=16).map(|length| "u".repeat(length)).collect();
+        let add =
+            |user| format!("addprinc -randkey +requires_preauth {user}\nktadd -k {user}.keytab {user}\n");
+        let lines: String = users.iter().map(add).collect();
+        run(command(realm.directory.path(), "bash").args(["-c", "kadmin.local <<<\"$0\"", &lines]));
+        for user in users {
+            assert_eq!(realm.log_in(&keytab(&user)).unwrap(), user);
+        }
+        let (_, mut token) = realm.initiate(&keytab("alice"), "localhost").unwrap();
+        *token.last_mut().unwrap() ^= 1;
+        assert_fails(realm.accept(token, |_| panic!("accepted")), "integrity check");
+        exchange_with_java(&realm);
+    }
+}
+
 #[test]
 fn java_logs_in_to_our_acceptor_and_accepts_our_initiator() {
-    let Some(realm) = Realm::start() else { return };
+    Realm::start().iter().for_each(exchange_with_java);
+}
+
+/// Java is the client with and without mutual authentication, and then the server.
+fn exchange_with_java(realm: &Realm) {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/GssPeer.java");
     let mut java = command(realm.directory.path(), "java");
     java.args(["-XX:TieredStopAtLevel=1", "-Djava.security.krb5.conf=krb5.conf", source]);

@@ -19,6 +19,10 @@ issue chained intermediate /CN=chained
 issue forged impostor /CN=admin
 issue by-leaf app /CN=admin
 issue by-v3-leaf named /CN=admin
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 -nodes -keyout p521.key -out p521.crt -subj /CN=p521
+issue p521-v1 p521 /CN=localhost
+issue p521-v3 p521 /CN=localhost -extfile <(echo subjectAltName=DNS:localhost)
+issue p521-sha512 p521 /CN=localhost -sha512 -extfile <(echo subjectAltName=DNS:localhost)
 for cipher in v1=PBE-SHA1-3DES v2=aes256 v2=des3; do
   openssl pkcs8 -topk8 -in node.key "-${cipher%=*}" "${cipher#*=}" -passout pass:hunter2 | cat - node.crt >"${cipher#*=}.pem"
 done

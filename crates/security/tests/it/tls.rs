@@ -130,6 +130,15 @@ fn only_current_certificates_of_trusted_authorities_pass() {
 }
 
 #[test]
+fn a_p521_authority_is_refused_in_plain_words() {
+    let Some(files) = stores() else { return };
+    for store in ["p521-v1.pem", "p521-v3.pem", "p521-sha512.pem"] {
+        let result = handshake(files, store, "app.pem\nssl.truststore.location=p521.crt", "localhost");
+        assert_fails(result, "(not P-521)");
+    }
+}
+
+#[test]
 fn the_common_name_counts_only_without_dns_names() {
     let Some(files) = stores() else { return };
     let hosts = ["localhost", "127.0.0.1", "A.example.org", "a.b.example.org", "example.org"];

@@ -110,6 +110,9 @@ impl Loaded {
                 tls.certificate.subject
             ));
         } else if is_between_nodes && let Err(error) = tls.check_trusted(&settings, files, now) {
+            if ServerTls::is_unsupported(&error) {
+                return Err(error);
+            }
             self.problems.push(format!("listener {name}: {error}"));
         }
         self.tls.insert(name.clone(), tls);

@@ -46,6 +46,10 @@ impl Environment for Files {
                 "it is neither beside a file of the node's own settings nor in {ALLOWED_PATHS}"
             )));
         }
+        // All listeners get the same contents, even if the file is replaced meanwhile.
+        if let Some(Some(contents)) = lock(&self.seen).get(path) {
+            return Ok(contents.clone());
+        }
         let contents = SYSTEM.read(path);
         lock(&self.seen).insert(path.to_owned(), contents.as_ref().ok().cloned());
         contents
@@ -53,6 +57,10 @@ impl Environment for Files {
 
     fn variable(&self, name: &str) -> Option<String> {
         SYSTEM.variable(name)
+    }
+
+    fn list(&self, directory: &str) -> io::Result<Vec<String>> {
+        SYSTEM.list(directory)
     }
 
     fn root_certificates(&self) -> Vec<Vec<u8>> {

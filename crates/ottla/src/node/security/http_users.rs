@@ -61,12 +61,13 @@ impl NodeSecurity {
         })
     }
 
+    pub(super) fn https_listener(&self) -> Option<&base::config::Listener> {
+        self.user_listeners().into_iter().find(|one| one.security_protocol.has_tls())
+    }
+
     /// The default `ssl.*` settings of HTTPS ports: those of the first TLS listener. Its client certificates are accepted.
     pub fn https_settings(&self) -> Properties {
-        let Some(listener) = self.user_listeners().into_iter().find(|one| one.security_protocol.has_tls())
-        else {
-            return Properties::new();
-        };
+        let Some(listener) = self.https_listener() else { return Properties::new() };
         let mut settings = relevant(&self.config.layers).for_listener(&listener.name);
         settings.retain(|name| name.starts_with("ssl."));
         settings

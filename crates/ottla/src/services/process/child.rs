@@ -71,7 +71,7 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     #[cfg(not(target_os = "linux"))]
     let warning = None::<io::Error>;
     let mut lines = BufReader::new(socket.try_clone()?).lines();
-    let launch: Launch = serde_json::from_str(&lines.next().ok_or(io::ErrorKind::UnexpectedEof)??)?;
+    let mut launch: Launch = serde_json::from_str(&lines.next().ok_or(io::ErrorKind::UnexpectedEof)??)?;
     let parent =
         Arc::new(Parent { socket: Mutex::new(socket), runtime: OnceLock::new(), stop: Notify::new() });
     if launch.has_lock {
@@ -82,7 +82,7 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
         logging::start();
     }
     let mut log_filter = None;
-    apply(&launch.current, &mut log_filter);
+    apply(&mut launch.current, &mut log_filter);
     warning.iter().for_each(|error| tracing::warn!(service = kind.name, %error, "cannot set oom_score_adj"));
     let users = ParentUsers::new(&launch.users, parent.clone());
     let (own, own_users, sockets) =
@@ -99,8 +99,8 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     })?;
     for line in lines.map_while(Result::ok) {
         match serde_json::from_str(&line)? {
-            Order::Ping(current) => {
-                apply(&current, &mut log_filter);
+            Order::Ping(mut current) => {
+                apply(&mut current, &mut log_filter);
                 if let Some(runtime) = parent.runtime.get() {
                     let parent = parent.clone();
                     runtime.spawn(async move { parent.send(&Report::Pong) });
@@ -138,7 +138,10 @@ fn build(
 }
 
 /// A filter that the service has set itself stays until the parent's changes.
-fn apply(current: &Current, applied: &mut Option<String>) {
+fn apply(current: &mut Current, applied: &mut Option<String>) {
+    if let Some(stores) = current.stores.take() {
+        net::key_stores::publish(stores.into_iter().map(Into::into).collect());
+    }
     crate::allocator::set_limit(current.memory_limit);
     if current.log_filter != *applied {
         applied.clone_from(&current.log_filter);

@@ -2,17 +2,20 @@
 //!
 //! Both run the same executable, so the format needs no versions.
 
+use std::collections::BTreeMap;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
 use base::config::Properties;
+use net::key_stores::{Published, Stores};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
     SendFlags, recvmsg, sendmsg,
 };
+use security::Settings;
 use serde::{Deserialize, Serialize};
 
 use super::users::{Answer, Request, UserSource};
@@ -40,6 +43,24 @@ pub struct Launch {
 pub struct Current {
     pub memory_limit: u64,
     pub log_filter: Option<String>,
+    /// The node's key stores and trust stores, if they have changed.
+    pub stores: Option<Vec<ListenerStores>>,
+}
+
+/// A [`Published`] listener: the settings with which it started, its current ones, and their files.
+#[derive(Serialize, Deserialize)]
+pub struct ListenerStores(Properties, Properties, BTreeMap<String, Vec<u8>>);
+
+impl From<&Published> for ListenerStores {
+    fn from((configured, stores): &Published) -> Self {
+        Self(configured.properties().clone(), stores.settings.properties().clone(), stores.files.clone())
+    }
+}
+
+impl From<ListenerStores> for Published {
+    fn from(ListenerStores(configured, settings, files): ListenerStores) -> Self {
+        (Settings::new(configured), Stores::new(settings, files))
+    }
 }
 
 /// From the parent.

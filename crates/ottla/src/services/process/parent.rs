@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::config::Properties;
+use net::key_stores::{self, Published};
 use service::supervisor::{Runner, STOP_TIMEOUT, Service};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::{mpsc, watch};
@@ -112,7 +113,8 @@ impl ChildProcess {
         socket.set_nonblocking(true)?;
         let (reader, mut writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
         let sample = || self.context.monitor.record_memory(self.index, memory_of(id).unwrap_or(0));
-        let launch = encode(&self.launch(service, &sample()));
+        let mut sent_stores = None;
+        let launch = encode(&self.launch(service, current(&sample(), &mut sent_stores)));
         let (orders, mut queue) = mpsc::unbounded_channel::<Order>();
         tokio::spawn(async move {
             writer.write_all(&launch).await?;
@@ -146,7 +148,7 @@ impl ChildProcess {
                     }
                     silence += PING_INTERVAL;
                     users.iter_mut().for_each(UserServer::send_changed_acls);
-                    let _ = orders.send(Order::Ping(current(&sample())));
+                    let _ = orders.send(Order::Ping(current(&sample(), &mut sent_stores)));
                 }
                 () = sleep_until(next_sample) => {
                     let allowance = sample();
@@ -168,7 +170,7 @@ impl ChildProcess {
         }
     }
 
-    fn launch(&self, service: &dyn Service, allowance: &Allowance) -> Launch {
+    fn launch(&self, service: &dyn Service, current: Current) -> Launch {
         Launch {
             context: self.context.clone(),
             properties: self.properties.clone(),
@@ -176,7 +178,7 @@ impl ChildProcess {
             listeners: service.access().hand_over(),
             has_lock: self.directory_lock.is_some(),
             logs: logging::is_started(),
-            current: current(allowance),
+            current,
         }
     }
 
@@ -202,8 +204,11 @@ impl ChildProcess {
     }
 }
 
-fn current(allowance: &Allowance) -> Current {
-    Current { memory_limit: allowance.bytes, log_filter: logging::filter() }
+fn current(allowance: &Allowance, sent_stores: &mut Option<Arc<[Published]>>) -> Current {
+    let previous = std::mem::replace(sent_stores, key_stores::published());
+    let changed = sent_stores.as_ref().filter(|now| previous.is_none_or(|before| !Arc::ptr_eq(&before, now)));
+    let stores = changed.map(|listeners| listeners.iter().map(Into::into).collect());
+    Current { memory_limit: allowance.bytes, log_filter: logging::filter(), stores }
 }
 
 impl Runner for ChildProcess {

@@ -2,28 +2,30 @@
 
 use testkit::eventually;
 
-use super::{Site, TIMEOUT, address};
+use super::{PASSWORD, Site, TIMEOUT, address};
 use crate::manual::run_isolated;
 
+fn serial(site: &Site, port: &str) -> String {
+    site.sh(&format!("(timeout 60 openssl s_client -connect {port} || true) | openssl x509 -noout -serial"))
+}
+
+/// The registry names the file by another path, so it checks renewals itself. The others follow the node.
 #[test]
 fn https_ports_refuse_the_renewals_that_kafka_ports_refuse() {
     let Some(()) = crate::require_program("openssl") else { return };
     let [metrics, registry, console] = [(); 3].map(|()| address());
     let site = Site::start(&format!(
         "ottla.http.address=https://{metrics}\nottla.services=registry,console\n\
-         ottla.registry.listeners=https://{registry}\nottla.console.listeners=https://{console}"
+         ottla.registry.listeners=https://{registry}\nottla.console.listeners=https://{console}\n\
+         ottla.registry.ssl.keystore.location=./keys/node-1.pem\nottla.registry.ssl.truststore.location=keys/ca.pem"
     ));
     site.wait_for_log("Console");
-    let served = |port: &str| {
-        site.sh(&format!(
-            "(timeout 60 openssl s_client -connect {port} || true) | openssl x509 -noout -serial"
-        ))
-    };
+    let served = |port: &str| serial(&site, port);
     let first = served(&registry);
     site.sh("cp keys/node-1.pem first.pem");
     for (renewal, refusal) in [
         (
-            "openssl x509 -in first.pem -CA keys/ca.pem -CAkey keys/ca.key -days -1 | cat - <(openssl pkey -in first.pem) >new.pem; mv new.pem keys/node-1.pem",
+            "openssl req -new -key first.pem -subj /CN=ottla-node | openssl x509 -req -CA keys/ca.pem -CAkey keys/ca.key -days -1 | cat - <(openssl pkey -in first.pem) >new.pem; mv new.pem keys/node-1.pem",
             "the certificate CN=ottla-node has expired",
         ),
         (
@@ -35,9 +37,11 @@ fn https_ports_refuse_the_renewals_that_kafka_ports_refuse() {
         site.sh(renewal);
         let refusals = || {
             assert_eq!([served(&metrics), served(&registry)], [first.as_str(); 2], "{renewal}");
-            site.read("log").matches(&format!("keeping the previous HTTPS certificate: {refusal}")).count()
+            let log = site.read("log");
+            ["keeping the previous TLS", "keeping the previous certificates"]
+                .map(|text| log.lines().any(|line| line.contains(text) && line.contains(refusal)))
         };
-        eventually("both ports refuse the renewal", TIMEOUT, refusals, |count| *count == 2);
+        eventually("the node and the registry refuse it", TIMEOUT, refusals, |both| *both == [true; 2]);
     }
     // The console's process starts only now.
     assert_eq!(served(&console), first);
@@ -45,6 +49,33 @@ fn https_ports_refuse_the_renewals_that_kafka_ports_refuse() {
     for port in [&metrics, &registry, &console] {
         eventually("the new certificate is served", TIMEOUT, || served(port), |serial| *serial != first);
     }
+}
+
+#[test]
+fn services_follow_a_dynamic_key_store_and_ignore_a_refused_one() {
+    let Some(()) = crate::require_program("openssl") else { return };
+    let registry = address();
+    let site = Site::start(&format!("ottla.services=registry\nottla.registry.listeners=https://{registry}"));
+    site.wait_for_log("Schema registry");
+    site.sh("cp keys/node-1.pem first.pem; echo broken >keys/node-1.pem");
+    site.wait_for_log("keeping the previous TLS");
+    // The registry's process and its Kafka clients start only now.
+    site.sh(&format!("curl -sSf -m 60 --cacert keys/ca.pem -u admin:{PASSWORD} https://{registry}/subjects"));
+    let first = serial(&site, &registry);
+    site.sh("rm keys/node-1.pem; ottla security init --dir keys; mv keys/node-1.pem keys/next.pem; cp first.pem keys/node-1.pem");
+    site.sh("ottla kafka-configs @admin --alter --broker 1 --add-config listener.name.client.ssl.keystore.location=keys/next.pem");
+    let both = || [serial(&site, &site.client), serial(&site, &registry)];
+    eventually("both ports change", TIMEOUT, both, |[kafka, https]| kafka == https && *https != first);
+}
+
+#[test]
+fn a_p521_authority_stops_the_start() {
+    let Some(()) = crate::require_program("openssl") else { return };
+    let site = Site::prepare("");
+    site.sh("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 -nodes -keyout ca.key -out keys/ca.pem -subj /CN=ca
+        openssl req -new -key keys/node-1.pem -subj /CN=ottla-node | openssl x509 -req -CA keys/ca.pem -CAkey ca.key | cat - <(openssl pkey -in keys/node-1.pem) >new.pem
+        mv new.pem keys/node-1.pem");
+    site.fails("timeout 60 ottla server server.properties", "(not P-521)");
 }
 
 /// The certificates have no IP address. The services of each node name their address in another way.

@@ -120,7 +120,8 @@ impl Access {
         let (transport, peer) = match alpn {
             None => (stream.into(), peer),
             Some(alpn) => {
-                let tls = self.tls.iter().chain(self.more.iter().flat_map(|(_, tls)| tls)).next()?.current();
+                let tls =
+                    self.tls.iter().chain(self.more.iter().flat_map(|(_, tls)| tls)).next()?.current().0;
                 let mut config = tls.config.clone();
                 Arc::make_mut(&mut config).alpn_protocols = vec![alpn.to_vec()];
                 handshake(stream, peer, (tls, config), budget.clone())

@@ -10,7 +10,7 @@ use security::Principal;
 use security::tls::ServerTls;
 use tokio::net::TcpStream;
 
-pub(super) use certificate::{Files, Tls};
+pub(super) use certificate::Tls;
 
 const TLS_HANDSHAKE_RECORD: u8 = 0x16;
 

@@ -6,13 +6,15 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use axum::http::Method;
+use base::config::Properties;
 use client::Secured;
+use net::key_stores::Stores;
 use security::{Error, Result, Settings};
 use serde::{Deserialize, Serialize};
 
 use super::authentication::Authenticator;
 use super::cors_and_host_check::Origins;
-use super::listener::{Files, Tls};
+use super::listener::Tls;
 use super::{Client, KafkaUsers, Users, bind};
 
 /// The rules of a service's listeners. The default is plain HTTP without a login, and refuses all cross-origin requests.
@@ -37,7 +39,7 @@ struct Handover {
     /// Whether each public listener is HTTPS.
     is_https: Vec<bool>,
     /// The stores in use. Those on disk may have failed the renewal checks.
-    stores: Option<Files>,
+    stores: Option<(Properties, BTreeMap<String, Vec<u8>>)>,
     private_password: Option<String>,
 }
 
@@ -194,7 +196,11 @@ impl Access {
         let all = || std::iter::once(&self.tls).chain(self.more.iter().map(|(_, tls)| tls));
         serde_json::json!(Handover {
             is_https: all().map(Option::is_some).collect(),
-            stores: all().flatten().next().map(|tls| tls.files_in_use()),
+            stores: all()
+                .flatten()
+                .next()
+                .map(|tls| tls.stores())
+                .map(|stores| (stores.settings.properties().clone(), stores.files)),
             private_password: self.private.as_ref().map(|(_, password)| password.clone()),
         })
     }
@@ -209,7 +215,9 @@ impl Access {
         if is_https.len() + usize::from(private_password.is_some()) != sockets.len() + 1 {
             return Err(Error::Config("the number of inherited sockets is wrong".to_owned()));
         }
-        let tls = stores.map(|files| Tls::from_files(self.tls_settings.clone(), files)).transpose()?;
+        let tls = stores
+            .map(|(settings, files)| Tls::resume(self.tls_settings.clone(), Stores::new(settings, files)))
+            .transpose()?;
         let (tls, mut sockets) = (tls.map(Arc::new), sockets.into_iter().map(Arc::new));
         let mut each = is_https.into_iter().map(|is_https| tls.clone().filter(|_| is_https));
         self.tls = each.next().flatten();

@@ -65,7 +65,7 @@ impl Port {
         let _ = stream.set_nodelay(true);
         let _ = sockopt::set_socket_keepalive(&stream, true);
         let _ = sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE);
-        let accepted = match self.tls.map(|tls| tls.current()) {
+        let accepted = match self.tls.map(|tls| tls.current().0) {
             Some(tls) => handshake(stream, peer, (tls.clone(), tls.config.clone()), self.budget).await,
             None => Some((stream.into(), peer)),
         };

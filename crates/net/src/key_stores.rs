@@ -1,0 +1,222 @@
+//! The source of key stores and trust stores for HTTPS listeners and for clients, which follows their renewals.
+//!
+//! A node [`publish`]es the stores that its listeners have accepted. Whatever has the settings of such a listener uses
+//! those, so it follows the node's renewal checks and dynamic configs. Other settings follow their files.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "files are checked and certificates expire by the host's clock"
+)]
+
+mod client;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use base::config::Properties;
+use base::time::WallTime;
+use security::tls::{Certificate, FILE_SETTINGS};
+use security::{Environment, Error, Result, Settings};
+
+use crate::system::SYSTEM;
+pub use client::client_config;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The settings that select a key store, and those that select a trust store. The format is detected.
+const KEY_STORE: &[&str] = &[
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.key",
+    "ssl.keystore.certificate.chain",
+    "ssl.key.password",
+];
+const TRUST_STORE: &[&str] =
+    &["ssl.truststore.location", "ssl.truststore.password", "ssl.truststore.certificates"];
+
+static PUBLISHED: Mutex<Option<Arc<[Published]>>> = Mutex::new(None);
+
+/// The settings with which a listener started, and the stores that it uses now.
+pub type Published = (Settings, Stores);
+
+/// Replaces the stores of this process's node. Clients prefer the first that matches, and listeners the last.
+pub fn publish(listeners: Vec<Published>) {
+    *lock(&PUBLISHED) = Some(listeners.into());
+}
+
+/// The argument of the last [`publish`].
+pub fn published() -> Option<Arc<[Published]>> {
+    lock(&PUBLISHED).clone()
+}
+
+/// The side of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Side {
+    /// It connects.
+    Client,
+    /// It listens.
+    Server,
+}
+
+/// `ssl.*` settings with the contents of their files at one moment. As an [`Environment`], it reads those contents.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stores {
+    /// The settings.
+    pub settings: Settings,
+    /// The contents by path. A file that cannot be read is missing.
+    pub files: BTreeMap<String, Vec<u8>>,
+}
+
+impl Stores {
+    /// Returns stores with these fields.
+    pub fn new(settings: Properties, files: BTreeMap<String, Vec<u8>>) -> Self {
+        Self { settings: Settings::new(settings), files }
+    }
+
+    /// Reads the files that the settings name.
+    pub fn read(mut settings: Settings, environment: &dyn Environment) -> Self {
+        settings.retain(|name| name.starts_with("ssl.") || name == "security.providers");
+        let paths = FILE_SETTINGS.iter().filter_map(|name| settings.get(name));
+        let files = paths.filter_map(|path| Some((path.to_owned(), environment.read(path).ok()?))).collect();
+        Self { settings, files }
+    }
+
+    /// Returns what these settings stand for now: the node's stores, or else their files.
+    pub fn current(configured: &Settings, side: Side) -> Self {
+        let (mut settings, mut accepted) =
+            (configured.clone(), Self::new(Properties::new(), BTreeMap::new()));
+        for names in [KEY_STORE, TRUST_STORE] {
+            let Some(node) = of_node(configured, names, side) else { continue };
+            settings.retain(|name| !names.contains(&name));
+            for (name, value) in names.iter().filter_map(|name| Some((*name, node.settings.get(name)?))) {
+                settings.set(name, value);
+                accepted.files.extend(node.files.get(value).map(|file| (value.to_owned(), file.clone())));
+            }
+        }
+        Self::read(settings, &accepted)
+    }
+}
+
+fn of_node(configured: &Settings, names: &[&str], side: Side) -> Option<Stores> {
+    let published = published().filter(|_| names.iter().any(|name| configured.get(name).is_some()))?;
+    let mut matches =
+        published.iter().filter(|(own, _)| names.iter().all(|name| own.get(name) == configured.get(name)));
+    let (_, stores) = if side == Side::Client { matches.next() } else { matches.next_back() }?;
+    Some(stores.clone())
+}
+
+impl Environment for Stores {
+    fn read(&self, path: &str) -> io::Result<Vec<u8>> {
+        self.files.get(path).cloned().map_or_else(|| SYSTEM.read(path), Ok)
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        SYSTEM.variable(name)
+    }
+
+    fn root_certificates(&self) -> Vec<Vec<u8>> {
+        SYSTEM.root_certificates()
+    }
+}
+
+impl std::fmt::Debug for Stores {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.files.keys()).finish()
+    }
+}
+
+/// What one side of a connection builds from its stores.
+pub trait FromStores: Clone {
+    /// That side.
+    const SIDE: Side;
+
+    /// Builds it.
+    fn load(stores: &Stores) -> Result<Self>;
+
+    /// Checks that `next` may replace `current`. It may keep a problem, but must add none.
+    fn check_renewal(current: (&Self, &Stores), next: (&Self, &Stores), now: WallTime) -> Result<()>;
+}
+
+/// A value that is built again when its stores change. After a faulty renewal the previous value stays in use.
+#[derive(Debug)]
+pub struct Renewing<T> {
+    configured: Settings,
+    state: Mutex<State<T>>,
+}
+
+#[derive(Debug)]
+struct State<T> {
+    value: T,
+    in_use: Stores,
+    /// The stores at the last check, which may have been rejected.
+    seen: Stores,
+    checked: Option<Instant>,
+}
+
+impl<T: FromStores> Renewing<T> {
+    /// Loads the current stores.
+    pub fn load(configured: Settings) -> Result<Self> {
+        let stores = Stores::current(&configured, T::SIDE);
+        Self::resume(configured, stores)
+    }
+
+    /// Continues from the [`Self::stores`] of another process.
+    pub fn resume(configured: Settings, stores: Stores) -> Result<Self> {
+        let state = State { value: T::load(&stores)?, seen: stores.clone(), in_use: stores, checked: None };
+        Ok(Self { configured, state: Mutex::new(state) })
+    }
+
+    /// The value for a new connection.
+    pub fn current(&self) -> T {
+        self.refresh().value.clone()
+    }
+
+    /// The stores of [`Self::current`].
+    pub fn stores(&self) -> Stores {
+        self.refresh().in_use.clone()
+    }
+
+    fn refresh(&self) -> MutexGuard<'_, State<T>> {
+        let mut state = lock(&self.state);
+        if state.checked.is_none_or(|at| at.elapsed() > CHECK_INTERVAL) {
+            state.checked = Some(Instant::now());
+            let stores = Stores::current(&self.configured, T::SIDE);
+            if stores != state.seen {
+                match self.successor(&state, &stores) {
+                    Ok(value) => (state.value, state.in_use) = (value, stores.clone()),
+                    Err(error) => {
+                        tracing::error!(side = ?T::SIDE, "keeping the previous certificates: {error}")
+                    }
+                }
+                state.seen = stores;
+            }
+        }
+        state
+    }
+
+    fn successor(&self, state: &State<T>, stores: &Stores) -> Result<T> {
+        let next = T::load(stores)?;
+        // The node has checked its own certificate.
+        if of_node(&self.configured, KEY_STORE, T::SIDE).is_none() {
+            let now =
+                SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+            T::check_renewal((&state.value, &state.in_use), (&next, stores), WallTime(now))?;
+        }
+        Ok(next)
+    }
+}
+
+/// Refuses to replace a certificate that is still valid by one that has expired.
+pub fn check_expiry(current: &Certificate, next: &Certificate, now: WallTime) -> Result<()> {
+    if next.expires < now && current.expires >= now {
+        return Err(Error::Config(format!("the certificate {} has expired; renew it", next.subject)));
+    }
+    Ok(())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
