@@ -25,6 +25,7 @@ pub mod read_ahead;
 pub mod send_queue;
 pub mod session;
 pub mod socket_options;
+pub mod suspension;
 pub mod system;
 pub mod transport;
 

@@ -7,6 +7,9 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::services::ThreadEvent;
 
 /// The exit code of a process whose allocation was refused.
 pub const EXIT_OVER_LIMIT: i32 = 86;
@@ -45,6 +48,10 @@ fn check(growth: usize) {
 fn check_large(growth: u64) {
     let limit = LIMIT.load(Ordering::Relaxed);
     if limit != u64::MAX && memory_of("self").unwrap_or(0).saturating_add(growth) > limit {
+        if ThreadEvent::Refused(growth).send() {
+            // The supervisor examines the threads, and then kills the process.
+            std::thread::sleep(Duration::from_secs(30));
+        }
         // SAFETY: `_exit` has no preconditions. Unlike `exit`, it runs no handler that could wait for a lock of the caller.
         unsafe { libc::_exit(EXIT_OVER_LIMIT) }
     }

@@ -38,7 +38,7 @@ use service::supervisor::{Service, Supervisor};
 
 use monitor::Monitor;
 use process::{ChildProcess, Limits};
-pub use process::{UserHost, run_child};
+pub use process::{ThreadEvent, UserHost, run_child};
 
 /// A service that can be named in `ottla.services`.
 pub struct Kind {

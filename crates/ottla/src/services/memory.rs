@@ -19,6 +19,8 @@ pub struct Allowance {
     pub bytes: u64,
     /// The services exceed the limit, and this one is the furthest above its share.
     pub must_end: bool,
+    /// What it uses.
+    pub used: u64,
     /// What remains of the limit.
     pub free: u64,
 }
@@ -32,6 +34,7 @@ pub fn allowance(limit: u64, services: &[Usage], own: usize) -> Allowance {
     Allowance {
         bytes: share(own).max(limit.saturating_sub(used - own.1)),
         must_end: used > limit && services.iter().all(|other| excess(*other) <= excess(own)),
+        used: own.1,
         free: limit.saturating_sub(used),
     }
 }

@@ -9,6 +9,8 @@
 mod child;
 mod messages;
 mod parent;
+mod suspension;
+mod thread_events;
 mod users;
 
 use std::fs::{File, TryLockError};
@@ -20,6 +22,7 @@ use base::config::Properties;
 
 pub use child::run_child;
 pub use parent::ChildProcess;
+pub use thread_events::Event as ThreadEvent;
 pub use users::UserHost;
 
 const MEMORY: &str = "memory.bytes";

@@ -10,4 +10,4 @@ pub mod topic_log;
 // Earlier names of public modules.
 pub use self::object_stores as objects;
 
-pub use net::panics;
+pub use net::{panics, suspension};

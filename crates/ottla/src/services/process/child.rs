@@ -7,11 +7,13 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use service::supervisor::{self, STACK_BYTES, Service};
+use service::suspension;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 
 use super::messages::{Current, Launch, Order, REPORT_MAX, Report, encode, receive_descriptors};
+use super::thread_events::{self, Event};
 use super::users::{ParentUsers, UserSource};
 use crate::node::logging;
 use crate::services::{KINDS, Kind, kafka_users};
@@ -66,6 +68,7 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut descriptors = receive_descriptors(&socket)?.into_iter();
     replace_stdin(descriptors.next().ok_or(io::ErrorKind::UnexpectedEof)?)?;
+    thread_events::connect(descriptors.next().ok_or(io::ErrorKind::UnexpectedEof)?.into());
     #[cfg(target_os = "linux")]
     let warning = tie_to_parent(kind.name).err();
     #[cfg(not(target_os = "linux"))]
@@ -81,6 +84,13 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     if launch.logs {
         logging::start();
     }
+    suspension::supervise(std::mem::take(&mut launch.suspended), |event| {
+        let _sent = match event {
+            suspension::Event::Entered(work) => Event::Entered(work).send(),
+            suspension::Event::Resumed(work) => Event::Resumed(work).send(),
+            _ => false,
+        };
+    });
     let mut log_filter = None;
     apply(&mut launch.current, &mut log_filter);
     warning.iter().for_each(|error| tracing::warn!(service = kind.name, %error, "cannot set oom_score_adj"));

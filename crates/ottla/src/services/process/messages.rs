@@ -25,7 +25,8 @@ use crate::services::Context;
 pub const REPORT_MAX: usize = 1 << 20;
 const DESCRIPTORS_MAX: usize = 128;
 
-/// The first message. The descriptors before it are standard input, the directory lock if any, and the listeners.
+/// The first message. The descriptors before it are standard input, the socket for thread events, the directory lock if
+/// any, and the listeners.
 #[derive(Serialize, Deserialize)]
 pub struct Launch {
     pub context: Context,
@@ -35,6 +36,8 @@ pub struct Launch {
     pub listeners: serde_json::Value,
     pub has_lock: bool,
     pub logs: bool,
+    /// The reasons, by work.
+    pub suspended: BTreeMap<String, String>,
     pub current: Current,
 }
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::UnixStream;
+use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
@@ -19,6 +19,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::messages::{Current, Launch, Order, REPORT_MAX, Report, encode, send_descriptors};
+use super::suspension::{Evidence, Suspensions};
+use super::thread_events::{DATAGRAM_MAX, Event};
 use super::users::{UserServer, UserSource};
 use super::{Limits, STALL_TIMEOUT_DEFAULT};
 use crate::allocator::{EXIT_OVER_LIMIT, memory_of};
@@ -34,6 +36,8 @@ const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
 const SAMPLE_INTERVAL_MS: (u64, u64) = (10, 1000);
 
 type Failure = (Reason, String);
+/// For messages, and for thread events.
+type Sockets = (UnixStream, UnixDatagram);
 
 /// Runs a service in a new process each time.
 pub struct ChildProcess {
@@ -44,6 +48,7 @@ pub struct ChildProcess {
     directory_lock: Option<Arc<File>>,
     /// Its index in the context's monitor.
     index: usize,
+    suspensions: Suspensions,
 }
 
 impl ChildProcess {
@@ -61,11 +66,12 @@ impl ChildProcess {
             stall_timeout: limits.stall_timeout.unwrap_or(STALL_TIMEOUT_DEFAULT),
             directory_lock,
             index: context.monitor.add(kind.name, kind.memory_weight),
+            suspensions: Suspensions::default(),
         }
     }
 
     fn run_once(
-        &self,
+        &mut self,
         service: &dyn Service,
         listener: &TcpListener,
         stop: watch::Receiver<bool>,
@@ -73,19 +79,27 @@ impl ChildProcess {
         // Its blocking threads check passwords.
         let runtime =
             tokio::runtime::Builder::new_current_thread().max_blocking_threads(2).enable_all().build()?;
-        let (mut child, socket) = self.spawn(service, listener)?;
-        let failure = runtime.block_on(service::panics::catch(self.watch(child.id(), socket, service, stop)));
+        let (mut child, sockets) = self.spawn(service, listener)?;
+        let mut evidence = Evidence::new(child.id());
+        let watch = self.watch(child.id(), sockets, service, stop, &mut evidence);
+        let failure = runtime.block_on(service::panics::catch(watch));
         // This does not change the status of a process that is already exiting.
         let _ = child.kill();
         let status = child.wait()?;
-        Ok(failure
-            .ok_or_else(|| io::Error::other("its supervisor panicked"))??
-            .unwrap_or_else(|| self.explain(status)))
+        let failure = failure.ok_or_else(|| io::Error::other("its supervisor panicked"))??;
+        let failure = failure.unwrap_or_else(|| self.explain(status));
+        // The failure's own text reaches all users of the service, so it does not name the work.
+        if let Some(work) = evidence.culprit {
+            let is_suspended = self.suspensions.blame(&work, &failure.1, std::time::Instant::now());
+            tracing::error!(service = self.name, work, is_suspended, "stored work has ended its service");
+        }
+        Ok(failure)
     }
 
-    fn spawn(&self, service: &dyn Service, listener: &TcpListener) -> io::Result<(Child, UnixStream)> {
+    fn spawn(&self, service: &dyn Service, listener: &TcpListener) -> io::Result<(Child, Sockets)> {
         let ((own, other), input) = (UnixStream::pair()?, io::stdin());
-        let mut descriptors = vec![input.as_fd()];
+        let (events, sender) = UnixDatagram::pair()?;
+        let mut descriptors = vec![input.as_fd(), sender.as_fd()];
         descriptors.extend(self.directory_lock.as_deref().map(File::as_fd));
         descriptors
             .extend(std::iter::once(listener).chain(service.access().other_sockets()).map(AsFd::as_fd));
@@ -99,20 +113,24 @@ impl ChildProcess {
                 .env_remove(NOTIFY_SOCKET)
                 .stdin(OwnedFd::from(other))
                 .spawn()?;
-        Ok((child, own))
+        Ok((child, (own, events)))
     }
 
     /// Returns when the child exits or must be killed, with the reason unless only its exit status has one.
     async fn watch(
-        &self,
+        &mut self,
         id: u32,
-        socket: UnixStream,
+        (socket, events): Sockets,
         service: &dyn Service,
         mut stop: watch::Receiver<bool>,
+        evidence: &mut Evidence,
     ) -> io::Result<Option<Failure>> {
         socket.set_nonblocking(true)?;
+        events.set_nonblocking(true)?;
+        let (events, mut datagram) = (tokio::net::UnixDatagram::from_std(events)?, vec![0; DATAGRAM_MAX]);
         let (reader, mut writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
-        let sample = || self.context.monitor.record_memory(self.index, memory_of(id).unwrap_or(0));
+        let (monitor, index) = (self.context.monitor.clone(), self.index);
+        let sample = || monitor.record_memory(index, memory_of(id).unwrap_or(0));
         let mut sent_stores = None;
         let launch = encode(&self.launch(service, current(&sample(), &mut sent_stores)));
         let (orders, mut queue) = mpsc::unbounded_channel::<Order>();
@@ -132,6 +150,43 @@ impl ChildProcess {
         loop {
             let mut limited = (&mut reader).take((REPORT_MAX - line.len()) as u64);
             tokio::select! {
+                // The last event of a thread precedes the end of the messages, and no flood of those delays a check.
+                biased;
+                length = events.recv(&mut datagram) => {
+                    let Some((thread, event)) = Event::decode(&datagram[..length?]) else { continue };
+                    evidence.record(thread, event);
+                    match event {
+                        Event::Refused(_) => {
+                            evidence.explain_growth();
+                            return Ok(Some(self.over_limit()));
+                        }
+                        Event::Resumed(work) => drop(self.suspensions.suspended.remove(work)),
+                        Event::Entered(_) | Event::Aborted => {}
+                    }
+                }
+                _ = pings.tick() => {
+                    if silence >= silence_max {
+                        return Ok(Some((Reason::Stall, format!("it did not respond for {} s", silence.as_secs()))));
+                    }
+                    silence += PING_INTERVAL;
+                    users.iter_mut().for_each(UserServer::send_changed_acls);
+                    let allowance = sample();
+                    evidence.update(allowance.used < allowance.bytes / 2);
+                    let _ = orders.send(Order::Ping(current(&allowance, &mut sent_stores)));
+                }
+                () = sleep_until(next_sample) => {
+                    let allowance = sample();
+                    if allowance.must_end {
+                        evidence.explain_growth();
+                        return Ok(Some(self.over_limit()));
+                    }
+                    let pause = (allowance.free / GROWTH_BYTES_PER_MS).clamp(SAMPLE_INTERVAL_MS.0, SAMPLE_INTERVAL_MS.1);
+                    next_sample = Instant::now() + Duration::from_millis(pause);
+                }
+                () = async { drop(stop.wait_for(|stop| *stop).await) }, if kill_at.is_none() => {
+                    let _ = orders.send(Order::Stop);
+                    kill_at = Some(Instant::now() + STOP_TIMEOUT + Duration::from_secs(5));
+                }
                 _ = limited.read_until(b'\n', &mut line) => {
                     if !line.ends_with(b"\n") {
                         return Ok(reported);
@@ -141,26 +196,6 @@ impl ChildProcess {
                         Report::Users(request) => if let Some(users) = &mut users { users.handle(request).await },
                         Report::Failed(message) => reported = Some((Reason::Error, message)),
                     }
-                }
-                _ = pings.tick() => {
-                    if silence >= silence_max {
-                        return Ok(Some((Reason::Stall, format!("it did not respond for {} s", silence.as_secs()))));
-                    }
-                    silence += PING_INTERVAL;
-                    users.iter_mut().for_each(UserServer::send_changed_acls);
-                    let _ = orders.send(Order::Ping(current(&sample(), &mut sent_stores)));
-                }
-                () = sleep_until(next_sample) => {
-                    let allowance = sample();
-                    if allowance.must_end {
-                        return Ok(Some(self.over_limit()));
-                    }
-                    let pause = (allowance.free / GROWTH_BYTES_PER_MS).clamp(SAMPLE_INTERVAL_MS.0, SAMPLE_INTERVAL_MS.1);
-                    next_sample = Instant::now() + Duration::from_millis(pause);
-                }
-                () = async { drop(stop.wait_for(|stop| *stop).await) }, if kill_at.is_none() => {
-                    let _ = orders.send(Order::Stop);
-                    kill_at = Some(Instant::now() + STOP_TIMEOUT + Duration::from_secs(5));
                 }
             }
             if kill_at.is_some_and(|at| at < Instant::now()) {
@@ -178,6 +213,7 @@ impl ChildProcess {
             listeners: service.access().hand_over(),
             has_lock: self.directory_lock.is_some(),
             logs: logging::is_started(),
+            suspended: self.suspensions.suspended.clone(),
             current,
         }
     }
