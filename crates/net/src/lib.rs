@@ -13,6 +13,7 @@ pub mod http;
 pub mod identity_provider;
 #[cfg(feature = "kerberos")]
 mod kdc;
+pub mod key_stores;
 pub mod listener;
 pub mod memory_permits;
 pub mod node_identity;
@@ -24,6 +25,7 @@ pub mod read_ahead;
 pub mod send_queue;
 pub mod session;
 pub mod socket_options;
+pub mod suspension;
 pub mod system;
 pub mod transport;
 
