@@ -241,6 +241,7 @@ impl Streams {
             let thread = std::thread::Builder::new().name(name).spawn(move || {
                 net::panics::unwind_on_this_thread();
                 let shared = worker.shared();
+                net::suspension::enter(shared.application_id());
                 let run = std::panic::AssertUnwindSafe(|| runtime.block_on(worker.run()));
                 if let Err(panic) = std::panic::catch_unwind(run) {
                     shared.fail(Error::panicked(&*panic));

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::{Duration, Instant};
 
+use service::suspension;
 use tokio::sync::{Notify, oneshot};
 
 use crate::error::{Error, Result};
@@ -72,7 +73,7 @@ pub(super) struct Isolated {
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl Isolated {
-    /// Starts a named thread that runs the future that `main` returns.
+    /// Starts a thread of the connector `name` that runs the future that `main` returns, unless it is suspended.
     pub(super) fn start<F: Future<Output = Result<()>>>(
         name: &str,
         deadline: Duration,
@@ -81,16 +82,24 @@ impl Isolated {
         listen_for_panics();
         let heart = Arc::new(Heart::default());
         let (done, result) = oneshot::channel();
-        let own = heart.clone();
+        if let Some(reason) = suspension::reason(name) {
+            let _ = done.send(Err(Error::config(format!("{reason}. Restart or change it to try again."))));
+            return Self { heart, result, deadline };
+        }
+        let (own, work) = (heart.clone(), name.to_owned());
         // Linux limits thread names to 15 bytes, and a NUL in one is a panic.
         let thread = std::thread::Builder::new()
             .name(name.chars().filter(|letter| !letter.is_control()).take(15).collect());
         let started = thread.spawn(move || {
             HEART.with(|heart| *heart.borrow_mut() = Some(own.clone()));
+            suspension::enter(&work);
             let helpers = own.clone();
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
-                .on_thread_start(move || HEART.with(|heart| *heart.borrow_mut() = Some(helpers.clone())))
+                .on_thread_start(move || {
+                    suspension::enter(&work);
+                    HEART.with(|heart| *heart.borrow_mut() = Some(helpers.clone()));
+                })
                 .build();
             let outcome = match runtime {
                 Ok(runtime) => {

@@ -107,7 +107,7 @@ pub(crate) fn start_task(
     let context = setup.plugin.is_source().then(SourceTaskContext::default);
     let running = RunningTask { wanted, metrics: metrics.clone(), context: context.clone() };
     let deadline = deadline(&setup.connector);
-    let mut isolated = Isolated::start(&setup.id.to_string(), deadline, move |heart| async move {
+    let mut isolated = Isolated::start(&setup.id.connector.clone(), deadline, move |heart| async move {
         let task = Task::new(setup, want, heart, metrics).await?;
         match (task.setup.plugin.tasks, context) {
             (Tasks::Source(make), Some(context)) => source_task::run(task, make(), context).await,

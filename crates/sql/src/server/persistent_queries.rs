@@ -13,6 +13,7 @@ use base::error_code::ErrorCode;
 use client::{Admin, Secured};
 use registry::Shared;
 use service::http::Operation;
+use service::suspension;
 use streams::{OnError, Streams, StreamsOptions, StreamsState};
 use tokio::sync::{Notify, watch};
 
@@ -234,6 +235,7 @@ impl Runner {
         // A paused or failed query has state too.
         let known = self.health.read().unwrap_or_else(PoisonError::into_inner).clone();
         for id in known.keys().filter(|id| wanted.iter().all(|one| one.id != **id)) {
+            suspension::resume(|work| work == application(&self.options.service_id, id));
             state_dir::remove(
                 &self.options.state_dir,
                 &state_dir::name(&application(&self.options.service_id, id)),
@@ -281,6 +283,9 @@ impl Runner {
         if let Some(Verdict::Denied(reason) | Verdict::Unknown(reason)) = self.verdicts.get(&query.id) {
             return Some(reason.clone());
         }
+        if let Some(reason) = suspension::reason(application) {
+            return Some(format!("{reason}. PAUSE and RESUME it to try again."));
+        }
         if self.running.contains_key(&query.id) {
             return None;
         }
@@ -310,10 +315,11 @@ impl Runner {
 
     /// Starts a query if it is not running, and returns its status.
     async fn looked_after(&mut self, query: &Persistent) -> Health {
+        let id = application(&self.options.service_id, &query.id);
         if query.is_paused {
+            suspension::resume(|work| work == id);
             return Health::of("PAUSED");
         }
-        let id = application(&self.options.service_id, &query.id);
         if let Some(reason) = self.reason_to_pause(query, &id) {
             self.stop(&query.id).await;
             return Health { reason: Some(reason), ..Health::of("PAUSED") };

@@ -6,23 +6,6 @@ use crate::error::{Error, Result};
 use crate::settings::Properties;
 use crate::settings::property_validation::{READ_ONLY_TOPICS, topic_patterns};
 
-/// The topics in which Kafka and the services keep their state, by their default names. A final `*` stands for any text.
-const INTERNAL: [&str; 13] = [
-    "__cluster_metadata",
-    "__confluent*",
-    "__consumer_offsets",
-    "__remote_log_metadata",
-    "__share_group_state",
-    "__transaction_state",
-    "_confluent*",
-    "_ottla_*",
-    "_schemas",
-    "connect-configs",
-    "connect-offsets",
-    "connect-status",
-    "connect-statuses",
-];
-
 /// With the patterns that the operator has added.
 #[derive(Clone)]
 pub(super) struct ReadOnlyTopics(Vec<Regex>);
@@ -33,9 +16,8 @@ impl ReadOnlyTopics {
     }
 
     pub(super) fn contains(&self, topic: &str) -> bool {
-        let matches =
-            |name: &&str| name.strip_suffix('*').map_or(*name == topic, |start| topic.starts_with(start));
-        INTERNAL.iter().any(matches) || self.0.iter().any(|pattern| pattern.is_match(topic))
+        service::topic_log::check_not_internal(topic).is_err()
+            || self.0.iter().any(|pattern| pattern.is_match(topic))
     }
 
     pub(super) fn check(&self, topic: &str) -> Result<()> {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// Each name with what keeps its state there. A final `*` stands for any text.
-const TOPICS: [(&str, &str); 13] = [
+const TOPICS: [(&str, &str); 16] = [
     ("__cluster_metadata", "Kafka"),
     ("__consumer_offsets", "Kafka"),
     ("__remote_log_metadata", "Kafka"),
@@ -14,8 +14,11 @@ const TOPICS: [(&str, &str); 13] = [
     ("connect-configs", "Kafka Connect"),
     ("connect-offsets", "Kafka Connect"),
     ("connect-status", "Kafka Connect"),
+    ("connect-statuses", "Kafka Connect"),
     ("_ottla_sql_*", "SQL"),
     ("_confluent-ksql-*", "SQL"),
+    ("_confluent*", "Confluent Platform"),
+    ("__confluent*", "Confluent Platform"),
     ("_ottla_*", "Ottla"),
 ];
 
