@@ -78,45 +78,9 @@ fn a_p521_authority_stops_the_start() {
     site.fails("timeout 60 ottla server server.properties", "(not P-521)");
 }
 
-/// The certificates have no IP address. The services of each node name their address in another way.
 #[test]
-fn services_on_three_hosts_reach_each_other_without_settings() {
-    let Some(()) = crate::require_program("curl") else { return };
-    let script = r#"
-        until_ok() { for _ in $(seq 240); do "$@" && return; sleep 0.5; done; echo "timed out: $*"; cat out; tail -n 20 ?.log; return 1; }
-        printf '127.0.0.1 localhost\n127.0.0.11 k1.test\n127.0.0.12 k2.test\n127.0.0.13 k3.test\n' >hosts
-        mount --bind hosts /etc/hosts
-        ottla security init --dir keys --node k1.test --node k2.test --node k3.test >/dev/null
-        bound=(- "" k2.test 127.0.0.13)
-        for n in 1 2 3; do
-          sed -i "/^listeners=/s|//:|//k$n.test:|g" keys/node-$n.properties
-          cat >>keys/node-$n.properties <<END
-offsets.topic.num.partitions=3
-transaction.state.log.num.partitions=3
-group.initial.rebalance.delay.ms=0
-ottla.http.address=127.0.0.1:0
-ottla.services=all
-ottla.registry.listeners=https://${bound[n]}:${n}8081
-ottla.proxy.listeners=https://${bound[n]}:${n}8082
-ottla.connect.listeners=https://${bound[n]}:${n}8083
-ottla.sql.listeners=https://${bound[n]}:${n}8088
-ottla.console.listeners=https://${bound[n]}:${n}9021
-END
-          ottla storage format --cluster-id "$(cat keys/cluster.id)" --config keys/node-$n.properties >/dev/null
-          ottla server keys/node-$n.properties >$n.log 2>&1 &
-        done
-        password=$(cat keys/admin.password)
-        call() { curl -sS --fail-with-body -m 30 --cacert keys/ca.pem -H Content-Type:application/json "$@" >out 2>&1; }
-        has() { call -u "admin:$password" "${@:2}" && grep -q "$1" out; }
-        for n in 1 2 3; do
-          until_ok has name -X PUT https://k$n.test:${n}8083/connectors/c$n/config -d '{"connector.class": "FileStreamSink", "topics": "t"}'
-          until_ok has '"tasks":\[{[^]]*"worker_id":"k[123].test:' https://k$n.test:${n}8083/connectors/c$n/status
-        done
-        for n in 1 2 3; do
-          until_ok has "^ksql_servers[{} ]* 3" https://k$n.test:${n}8088/metrics
-          console() { call -b jar -c jar -H X-Ottla-Console:1 https://k$n.test:${n}9021/api/$1 -d "$2"; }
-          until_ok console login "{\"user\": \"admin\", \"password\": \"$password\"}"
-          for page in schemas.list connectors.list sql.catalog; do until_ok console $page '{}'; done
-        done"#;
-    run_isolated(tempfile::tempdir().unwrap().path(), script);
+fn three_hosts_with_all_services_pass_a_renewal_and_a_change_of_ca() {
+    let Some(()) = crate::require_program("curl").and(crate::require_program("openssl")) else { return };
+    let output = run_isolated(tempfile::tempdir().unwrap().path(), include_str!("three_hosts.sh"));
+    assert!(output.as_deref().is_none_or(|output| output.ends_with("finished\n")), "{output:?}");
 }
