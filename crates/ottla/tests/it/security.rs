@@ -2,8 +2,10 @@
 
 mod authorization;
 mod http;
+mod https;
 mod logins;
 mod quotas;
+mod signing_keys;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
