@@ -200,5 +200,6 @@ async fn a_registry_on_demand_answers_its_first_client() {
     let (address, cluster) = (listener.local_addr().unwrap(), node.address.clone());
     tokio::spawn(async move { sql::registry_on_demand(&cluster, listener).await });
     let schema = json!({"schema": "\"long\""}).to_string();
-    assert_eq!(ask(address, "POST", "/subjects/a/versions", &schema).await, (200, r#"{"id":1}"#.to_owned()));
+    let registered = r#"{"id":1,"guid":"e1dd9a1e-f98b-451b-5369-0370b393966b"}"#.to_owned();
+    assert_eq!(ask(address, "POST", "/subjects/a/versions", &schema).await, (200, registered));
 }
