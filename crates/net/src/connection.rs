@@ -34,6 +34,9 @@ use crate::transport::Transport;
 const SEND_QUEUE_LIMIT: usize = 256 * 1024;
 /// Read and write iterations per poll before the task yields to other connections.
 const MAX_ITERATIONS: usize = 32;
+/// While other frames wait for memory, a frame that holds a permit has this long to arrive, and 1 ms more for each KiB
+/// that has arrived.
+const PERMIT_GRACE_MS: i64 = 10_000;
 
 /// The limits that a listener applies to its connections.
 #[derive(Clone, Debug)]
@@ -55,6 +58,9 @@ pub enum Closed {
     /// The connection exceeded the idle timeout, or was evicted to free a file descriptor.
     #[error("idle for too long")]
     Idle,
+    /// An incomplete frame held memory that other connections waited for.
+    #[error("its request arrived too slowly while others waited for memory")]
+    TooSlow,
     /// A frame had an invalid size.
     #[error(transparent)]
     Frame(#[from] FrameError),
@@ -109,6 +115,7 @@ async fn drive<S: Session>(
         session: session(waker),
         framing: Framing::new(limits.request_max_bytes),
         permit: None,
+        permit_deadline: clock.now().mono,
         sending: Sending::default(),
         timer: None,
         is_logging_in: true,
@@ -126,6 +133,8 @@ struct Connection<S> {
     framing: Framing,
     /// The permit of the large frame that is being read.
     permit: Option<Permit>,
+    /// When that frame is too slow, unless more of it arrives.
+    permit_deadline: MonoTime,
     sending: Sending,
     is_logging_in: bool,
     timer: Option<(MonoTime, Pin<Box<Sleep>>)>,
@@ -276,6 +285,7 @@ impl<S: Session> Connection<S> {
                 if self.permit.is_none() {
                     return Ok(false);
                 }
+                self.permit_deadline = now.mono.plus_ms(PERMIT_GRACE_MS);
             }
             _ => {}
         }
@@ -291,8 +301,9 @@ impl<S: Session> Connection<S> {
         match read {
             Poll::Pending => Ok(false),
             Poll::Ready(Ok(0)) => Err(Closed::ByClient),
-            Poll::Ready(Ok(_)) => {
+            Poll::Ready(Ok(bytes)) => {
                 self.last_activity = now.mono;
+                self.permit_deadline = self.permit_deadline.plus_ms((bytes >> 10) as i64);
                 Ok(true)
             }
             Poll::Ready(Err(error))
@@ -309,8 +320,16 @@ impl<S: Session> Connection<S> {
     fn poll_timer(&mut self, cx: &mut Context<'_>, now: Now) -> Poll<Closed> {
         let idle =
             (self.limits.max_idle_ms >= 0).then(|| self.last_activity.plus_ms(self.limits.max_idle_ms));
+        if self.permit.is_some() && now.mono >= self.permit_deadline {
+            if self.ready_for_input() && self.limits.permits.has_waiters() {
+                return Poll::Ready(Closed::TooSlow);
+            }
+            self.permit_deadline = now.mono.plus_ms(1000);
+        }
+        let permit_deadline = self.permit.as_ref().map(|_| self.permit_deadline);
         // A connection whose session has a pending timeout is not idle.
-        let Some(wanted) = self.session.next_timeout().or(idle) else {
+        let Some(wanted) = self.session.next_timeout().or(idle).into_iter().chain(permit_deadline).min()
+        else {
             return Poll::Pending;
         };
         match &self.timer {

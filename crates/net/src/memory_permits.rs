@@ -1,8 +1,9 @@
 //! The memory pool from which a large, partly read frame reserves its size before the rest is read.
 //!
-//! Invariant: the reserved bytes exceed the budget only while a single frame that is larger than the whole
-//! budget holds the only permit (test `the_budget_holds_and_waiters_are_woken`). For requests,
-//! `queued.max.request.bytes` sets the budget if it is positive.
+//! Invariant: the reserved bytes exceed the budget only by a single frame that is larger than the whole budget, and
+//! by the quarter that small frames can always use (test `the_budget_holds_and_waiters_are_woken`). So a frame that
+//! takes the whole budget does not stop ordinary producers. For requests, `queued.max.request.bytes` sets the budget
+//! if it is positive.
 //!
 //! The pool does not bound all request memory. A frame takes a permit only if it is larger than [`FREE`]
 //! bytes, follows authentication, and is still incomplete when the connection examines its size prefix. One
@@ -34,6 +35,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct PoolState {
     taken: usize,
+    /// The part of `taken` that small frames hold.
+    taken_by_small: usize,
     waiters: VecDeque<Waker>,
 }
 
@@ -55,11 +58,21 @@ impl Permits {
         self.shared.state().taken
     }
 
+    /// Returns whether a frame has been refused since the last release.
+    pub(crate) fn has_waiters(&self) -> bool {
+        !self.shared.state().waiters.is_empty()
+    }
+
     /// Reserves `bytes`. If they are unavailable, returns `None` and registers `waker` for the next release.
     pub fn take(&self, bytes: usize, waker: &Waker) -> Option<Permit> {
         let mut state = self.shared.state();
-        if state.taken == 0 || state.taken + bytes <= self.shared.budget {
+        let (budget, small) = (self.shared.budget, self.shared.if_small(bytes));
+        if state.taken == 0
+            || state.taken + bytes <= budget
+            || (small > 0 && state.taken_by_small + small <= budget / 4)
+        {
             state.taken += bytes;
+            state.taken_by_small += small;
             return Some(Permit { shared: self.shared.clone(), bytes });
         }
         if !state.waiters.iter().any(|waiter| waiter.will_wake(waker)) {
@@ -70,6 +83,11 @@ impl Permits {
 }
 
 impl Shared {
+    /// Returns the size of a small frame, and 0 for any other.
+    fn if_small(&self, bytes: usize) -> usize {
+        if bytes <= self.budget / 16 { bytes } else { 0 }
+    }
+
     fn state(&self) -> MutexGuard<'_, PoolState> {
         // No critical section can panic halfway through an update, so a poisoned lock still has consistent
         // state.
@@ -82,6 +100,7 @@ impl Drop for Permit {
         let waiters = {
             let mut state = self.shared.state();
             state.taken -= self.bytes;
+            state.taken_by_small -= self.shared.if_small(self.bytes);
             std::mem::take(&mut state.waiters)
         };
         for waiter in waiters {
@@ -116,8 +135,10 @@ mod tests {
         drop(first);
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
         let whole = permits.take(500, &waker).expect("an oversized frame is admitted alone");
-        assert!(permits.take(1, &waker).is_none());
-        drop(whole);
+        assert!(permits.take(7, &waker).is_none());
+        let small: Vec<_> = (0..9).map_while(|_| permits.take(6, &waker)).collect();
+        assert_eq!(small.len(), 4);
+        drop((whole, small));
         assert_eq!(permits.taken(), 0);
     }
 }

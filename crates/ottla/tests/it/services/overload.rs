@@ -157,3 +157,21 @@ async fn the_broker_keeps_to_its_memory_and_a_producer_loses_nothing() {
     let page = request("GET", &pages[5], &[], Value::Null).await.1;
     assert!(page.contains("ottla_services_memory_limit_bytes 536870912"), "{page}");
 }
+
+#[tokio::test]
+async fn an_unfinished_request_does_not_keep_the_memory_of_others() {
+    let platform = Platform::start(&["message.max.bytes=20000000"]).await;
+    let mut stalled = TcpStream::connect(&platform.kafka).unwrap();
+    // The socket buffers hold less than this, so the broker is reading the request once it is written.
+    stalled.write_all(&[&100_000_000_i32.to_be_bytes()[..], &vec![0; 12 << 20]].concat()).unwrap();
+    let produce = |bytes: usize| {
+        let line = "kafka-console-producer --topic t --sync --command-property max.request.size=20000000 \
+                    --command-property request.timeout.ms=100000";
+        platform.tool(line, &"x".repeat(bytes)).unwrap();
+        platform.tool("kafka-get-offsets --topic t", "").unwrap()
+    };
+    assert_eq!(produce(500_000), "t:0:1\n");
+    assert_eq!(produce(5_000_000), "t:0:2\n");
+    stalled.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    assert_eq!(stalled.read(&mut [0]).unwrap(), 0);
+}
