@@ -91,20 +91,43 @@ fn without_default_features_the_libraries_are_small_and_contain_no_server_code()
     }
 }
 
-/// Returns, for each source file of a crate, its top-level module, its path and the top-level modules that it imports.
-fn imports(directory: &str) -> Vec<(String, PathBuf, BTreeSet<String>)> {
-    let source = root().join("crates").join(directory).join("src");
-    let (mut pending, mut files) = (vec![source.clone()], Vec::new());
+fn rust_files(directory: &Path) -> Vec<PathBuf> {
+    let (mut pending, mut files) = (vec![directory.to_owned()], Vec::new());
     while let Some(path) = pending.pop() {
         if path.is_dir() {
             pending.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let relative = path.strip_prefix(&source).unwrap().with_extension("");
-            let module = relative.iter().next().unwrap().to_str().unwrap().to_owned();
-            let text = std::fs::read_to_string(&path).unwrap();
-            let names = top_level_imports(&text, relative.iter().count());
-            files.push((module, relative, names.into_iter().map(str::to_owned).collect()));
+            files.push(path);
         }
+    }
+    files
+}
+
+/// Clippy cannot check this, because it would also forbid the call in tests.
+#[test]
+fn only_the_module_that_maps_names_to_paths_deletes_recursively() {
+    let crates = root().join("crates");
+    let callers: Vec<_> = rust_files(&crates)
+        .iter()
+        .filter(|path| std::fs::read_to_string(path).unwrap().contains("remove_dir_all"))
+        .map(|path| path.strip_prefix(&crates).unwrap().to_owned())
+        .filter(|path| {
+            !path.starts_with("dev") && path.iter().all(|part| part != "tests" && part != "tests.rs")
+        })
+        .collect();
+    assert_eq!(callers, [Path::new("sql/src/state_dir.rs")]);
+}
+
+/// Returns, for each source file of a crate, its top-level module, its path and the top-level modules that it imports.
+fn imports(directory: &str) -> Vec<(String, PathBuf, BTreeSet<String>)> {
+    let source = root().join("crates").join(directory).join("src");
+    let mut files = Vec::new();
+    for path in rust_files(&source) {
+        let relative = path.strip_prefix(&source).unwrap().with_extension("");
+        let module = relative.iter().next().unwrap().to_str().unwrap().to_owned();
+        let text = std::fs::read_to_string(&path).unwrap();
+        let names = top_level_imports(&text, relative.iter().count());
+        files.push((module, relative, names.into_iter().map(str::to_owned).collect()));
     }
     files
 }
