@@ -53,6 +53,12 @@ pub struct Kind {
     acts_as_user: bool,
     /// Its part of the services' memory, relative to the others. It may use more while they use less.
     memory_weight: u64,
+    /// Returns the only paths that its process may change, or `None` for all.
+    #[cfg_attr(
+        all(feature = "services", not(target_os = "linux")),
+        expect(dead_code, reason = "it needs Landlock")
+    )]
+    writable: fn(&Context, &Properties) -> Option<Vec<PathBuf>>,
     build: Build,
 }
 
@@ -210,6 +216,11 @@ impl Context {
             has_companions: true,
             bound: Vec::new(),
         }
+    }
+
+    /// The default state directory of SQL. A log directory may not contain other directories.
+    fn sql_state(&self) -> PathBuf {
+        format!("{}-sql", self.data.display()).into()
     }
 
     fn bound(&self, name: &str) -> Option<&Bound> {

@@ -21,11 +21,27 @@ pub const KIND: Kind = Kind {
     access,
     acts_as_user: false,
     memory_weight: 3,
+    writable,
     build,
 };
 
 fn access(properties: &Properties) -> Result<service::http::Settings, String> {
     connect::rest::access_settings(properties).map_err(|error| error.to_string())
+}
+
+/// Without `connector.allowed.paths`, connectors may create files beside the denied ones, which the kernel cannot tell apart.
+fn writable(context: &Context, properties: &Properties) -> Option<Vec<PathBuf>> {
+    let allowed = properties.get("connector.allowed.paths")?.split(',').map(str::trim);
+    let mut paths: Vec<_> = allowed.filter(|path| !path.is_empty()).map(PathBuf::from).collect();
+    if paths.is_empty() {
+        return None;
+    }
+    // The first call writes to the data directory. If it fails, so does the start.
+    let presets = cli::connect::presets("", &context.data).unwrap_or_default();
+    let offsets = [properties, &presets].into_iter().find_map(|one| one.get("offset.storage.file.filename"));
+    paths.extend(offsets.map(PathBuf::from).filter(|file| context.transient_connectors || file.exists()));
+    paths.push(std::env::temp_dir());
+    Some(paths)
 }
 
 const CONFIG_TOPIC: &str = "_ottla_connect_configs";
@@ -100,7 +116,7 @@ fn files_of_node(context: &Context) -> Vec<PathBuf> {
     }
     let cluster = context.data.parent().filter(|directory| cli::cluster::admin_file(directory).is_some());
     files.extend(cluster.filter(|_| context.data.ends_with("services")).map(Path::to_owned));
-    files.extend([context.data.clone(), format!("{}-sql", context.data.display()).into()]);
+    files.extend([context.data.clone(), context.sql_state()]);
     files.extend(std::env::current_exe());
     files
 }

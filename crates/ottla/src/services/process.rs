@@ -9,6 +9,8 @@
 mod child;
 mod messages;
 mod parent;
+#[cfg(target_os = "linux")]
+mod sandbox;
 mod suspension;
 mod thread_events;
 mod users;

@@ -15,6 +15,7 @@ pub const KIND: Kind = Kind {
     access: super::confluent_access,
     acts_as_user: false,
     memory_weight: 1,
+    writable: |_, _| Some(Vec::new()),
     build,
 };
 

@@ -1,5 +1,7 @@
 //! The SQL server as a service, configured like `ksql-server.properties`.
 
+use std::path::PathBuf;
+
 use base::config::Properties;
 use service::http::Access;
 use service::supervisor::{Service, Step};
@@ -15,8 +17,18 @@ pub const KIND: Kind = Kind {
     access: super::confluent_access,
     acts_as_user: false,
     memory_weight: 4,
+    writable,
     build,
 };
+
+/// The server keeps its tables among the temporary files if it cannot use its state directory.
+fn writable(context: &Context, properties: &Properties) -> Option<Vec<PathBuf>> {
+    let configured = properties.get("state.dir").or_else(|| properties.get("ksql.streams.state.dir"));
+    let state = configured.map_or_else(|| context.sql_state(), PathBuf::from);
+    let is_usable = std::fs::create_dir_all(&state).is_ok()
+        && rustix::fs::access(&state, rustix::fs::Access::WRITE_OK).is_ok();
+    Some(vec![if is_usable { state } else { std::env::temp_dir() }])
+}
 
 struct Sql {
     options: Options,
@@ -29,8 +41,7 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
     let client = super::take_client(context, &mut properties, KIND.client_prefix)?;
     let mut options = Options::new(client.options.clone());
     options.properties.extend(client.security.properties().clone());
-    // A log directory may not contain other directories.
-    options.state_dir = format!("{}-sql", context.data.display()).into();
+    options.state_dir = context.sql_state();
     let has_host = context.bound(KIND.name).is_some_and(|bound| bound.host.is_some());
     let defaults = [
         ("ksql.advertised.listener", context.public_url(KIND.name).filter(|_| has_host)),

@@ -20,6 +20,7 @@ pub const CONSOLE: Kind = Kind {
     access: super::confluent_access,
     acts_as_user: true,
     memory_weight: 1,
+    writable: |_, _| Some(Vec::new()),
     build: console,
 };
 pub const PROXY: Kind = Kind { name: "proxy", title: "REST proxy", port: 8082, build: proxy, ..CONSOLE };

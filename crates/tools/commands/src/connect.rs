@@ -189,7 +189,9 @@ pub fn override_presets(presets: &mut Properties, settings: &Properties) {
 /// because their sinks' tables were created for it.
 fn writes_readable_values(folder: &Path) -> std::io::Result<bool> {
     let marker = folder.join("connect.logical-text");
-    if !folder.join("connect.offsets").exists() && !folder.join("connect.offsets.imported").exists() {
+    let has_offsets =
+        folder.join("connect.offsets").exists() || folder.join("connect.offsets.imported").exists();
+    if !has_offsets && !marker.exists() {
         std::fs::create_dir_all(folder)?;
         std::fs::File::create(&marker)?;
     }

@@ -94,6 +94,15 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     let mut log_filter = None;
     apply(&mut launch.current, &mut log_filter);
     warning.iter().for_each(|error| tracing::warn!(service = kind.name, %error, "cannot set oom_score_adj"));
+    // No other thread exists yet.
+    #[cfg(target_os = "linux")]
+    match super::sandbox::confine((kind.writable)(&launch.context, &launch.properties).as_deref()) {
+        Ok(true) => {}
+        Ok(false) => {
+            tracing::info!(service = kind.name, "the service is not confined: Landlock is unavailable")
+        }
+        Err(error) => parent.exit(Err(format!("Landlock cannot confine it: {error}"))),
+    }
     let users = ParentUsers::new(&launch.users, parent.clone());
     let (own, own_users, sockets) =
         (parent.clone(), users.clone(), descriptors.map(TcpListener::from).collect());

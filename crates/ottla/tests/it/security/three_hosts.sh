@@ -1,7 +1,8 @@
 #!/bin/bash
 # The cluster of docs/security.md on three host names, with all services on HTTPS. Under load, its certificates are
 # renewed, the first ones expire, and the CA changes. It needs network and mount namespaces of its own.
-set -e
+set -eE
+trap 'echo "line $LINENO failed after $SECONDS s: $BASH_COMMAND"; cat out; tail -n 5 ./*.log' ERR TERM
 nodes=(1 2 3)
 hosts=(--node k1.test --node k2.test --node k3.test)
 

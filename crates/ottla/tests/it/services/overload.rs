@@ -3,8 +3,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use base::error_code::ErrorCode;
 use client::{Producer, Record};
 use protocol::api::ApiKey;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -46,13 +47,20 @@ fn overload_kafka(address: &str) {
         let request = [header.concat(), b"\0\x01x".repeat(names as usize)].concat();
         assert_eq!(Connection::dial(address).exchange(&request), None);
     }
+    produce_zeros(address, "other", 600 << 20);
+}
+
+/// Sends a small batch with one record of this size, and returns the error code.
+pub(super) fn produce_zeros(address: &str, topic: &str, bytes: usize) -> ErrorCode {
     let mut batch = BatchBuilder::new(Compression::Zstd(1));
-    batch.append(0, None, Some(&vec![0; 600 << 20]), &[]);
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
+    batch.append(now.as_millis() as i64, None, Some(&vec![0; bytes]), &[]);
     let partition_data =
         vec![PartitionProduceData { index: 0, records: Some(Piece::Memory(batch.finish())) }];
-    let topic_data = vec![TopicProduceData { name: "other".into(), partition_data, ..Default::default() }];
+    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
     let produce = ProduceRequest { acks: 1, timeout_ms: 60_000, topic_data, transactional_id: None };
-    let _: ProduceResponse = Connection::dial(address).ask(ApiKey::PRODUCE, 9, &produce).unwrap();
+    let response: ProduceResponse = Connection::dial(address).ask(ApiKey::PRODUCE, 9, &produce).unwrap();
+    response.responses[0].partition_responses[0].error_code
 }
 
 fn overload_postgres(address: &str) {

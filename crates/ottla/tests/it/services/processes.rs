@@ -3,11 +3,17 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use base::error_code::ErrorCode;
 use client::{Producer, Record};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use super::overload::produce_zeros;
 use super::{OTTLA, Platform, request, until};
+
+const MEMORY: &str = "ottla.services.memory.bytes=134217728";
+/// With this, SQL's own budget does not stop a row before the limit of its process does.
+const ROW_MEMORY: &str = "ottla.sql.ksql.query.row.memory.bytes=4000000000";
 
 /// A node, and the URL of its metrics port.
 async fn start(settings: &[&str]) -> (Platform, String) {
@@ -90,25 +96,114 @@ async fn a_killed_or_stuck_service_restarts_while_the_broker_goes_on() {
 
 #[tokio::test]
 async fn a_service_that_outgrows_the_memory_limit_ends_alone() {
-    let (platform, node) = start(&["ottla.services.memory.bytes=33554432"]).await;
+    let (platform, node) = start(&[MEMORY, ROW_MEMORY]).await;
     assert_eq!(get(format!("{}/connectors", platform.connect)).await, "[]");
     let (connect, producer) =
         (child(&platform, "connect"), Producer::builder(&platform.kafka).build().await.unwrap());
-    // The registry keeps all schemas in memory.
+    // It takes a gigabyte, a megabyte at a time.
+    let growing = "SELECT ARRAY_LENGTH(TRANSFORM(GENERATE_SERIES(1, 1000), n => REPLACE(LPAD('x', 1000, 'x'), 'x', LPAD('y', 1000, 'y'))));";
     let (mut sent, mut response) = (0, String::new());
-    while !response.contains("registry is restarting: it exceeded") {
-        assert!(sent < 200, "the registry holds 100 MB");
-        let schema =
-            json!({"type": "record", "name": format!("r{sent}"), "doc": "x".repeat(500_000), "fields": []});
-        let url = format!("{}/subjects/s{sent}/versions", platform.registry);
-        response = request("POST", &url, &[], json!({"schema": schema.to_string()})).await.1;
+    while !response.contains("sql is restarting: it exceeded") {
+        assert!(sent < 20, "{response}");
         producer.send(Record::new("t").value("v")).await.unwrap().await.unwrap();
+        response = platform.row(growing).await;
         sent += 1;
     }
-    assert!(get(format!("{node}/readyz")).await.contains("exceeded the memory limit of 32 MiB"));
-    assert!(restarts(&node, "registry", "memory").await > 0);
+    assert!(get(format!("{node}/readyz")).await.contains("exceeded the memory limit of 128 MiB"));
+    assert!(restarts(&node, "sql", "memory").await > 0);
     assert_eq!(child(&platform, "connect"), connect);
     assert_eq!(platform.tool("consume t", "").unwrap().lines().count(), sent);
+}
+
+async fn query_status(platform: &Platform, sink: &str) -> Value {
+    let body =
+        request("POST", &format!("{}/ksql", platform.sql), &[], json!({"ksql": "SHOW QUERIES;"})).await.1;
+    let body: Value = serde_json::from_str(&body).unwrap_or_default();
+    let mut queries = body[0]["queries"].as_array().into_iter().flatten();
+    queries.find(|query| query["sinks"][0] == sink).cloned().unwrap_or_default()
+}
+
+fn delete_first_record(platform: &Platform, topic: &str) {
+    let offsets = json!({"version": 1, "partitions": [{"topic": topic, "partition": 0, "offset": 1}]});
+    std::fs::write(platform.path("offsets"), offsets.to_string()).unwrap();
+    platform.tool("kafka-delete-records --offset-json-file offsets", "").unwrap();
+}
+
+const SUSPENDED: &str = "suspended, because it ended its service 3 times: it exceeded the memory limit";
+
+#[tokio::test]
+async fn a_query_that_keeps_ending_its_service_is_suspended_and_others_go_on() {
+    let (platform, node) = start(&[
+        MEMORY,
+        ROW_MEMORY,
+        "ottla.sql.ksql.streams.session.timeout.ms=4000",
+        "ottla.sql.ksql.streams.heartbeat.interval.ms=500",
+        "group.min.session.timeout.ms=1000",
+    ])
+    .await;
+    platform
+        .execute(
+            "CREATE STREAM s (v INT) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='JSON', PARTITIONS=1);
+            CREATE STREAM small AS SELECT v FROM s;
+            CREATE STREAM huge AS SELECT LEN(REPLACE(LPAD('x', v, 'x'), 'x', LPAD('y', v, 'y'))) AS n FROM s;",
+        )
+        .await;
+    platform.tool(r#"produce s {"v":30000}"#, "").unwrap();
+    until(true, async || query_status(&platform, "HUGE").await.to_string().contains(SUSPENDED)).await;
+    let status = query_status(&platform, "HUGE").await;
+    assert_eq!(status["state"], "PAUSED");
+    platform.tool(r#"produce s {"v":2}"#, "").unwrap();
+    until("[2]", async || platform.row("SELECT v FROM small WHERE v = 2;").await).await;
+    assert_eq!(restarts(&node, "sql", "memory").await, 3);
+
+    // The operator deletes the record, and does what the reason says.
+    delete_first_record(&platform, "s");
+    platform.execute(&format!("PAUSE {0}; RESUME {0};", status["id"].as_str().unwrap())).await;
+    until("[4]", async || platform.row("SELECT n FROM huge;").await).await;
+}
+
+#[tokio::test]
+async fn a_connector_that_keeps_ending_its_service_is_suspended_and_others_go_on() {
+    let (platform, node) = start(&["ottla.services.memory.bytes=67108864"]).await;
+    for topic in ["small", "huge"] {
+        platform.tool(&format!("topic create {topic} -p 1"), "").unwrap();
+        let sink = json!({"connector.class": "FileStreamSink", "topics": topic, "file": topic});
+        platform.connector(topic, sink).await;
+    }
+    until(ErrorCode::NONE, async || produce_zeros(&platform.kafka, "huge", 80 << 20)).await;
+    let status = async || get(format!("{}/connectors/huge/status", platform.connect)).await;
+    until(true, async || status().await.contains(SUSPENDED)).await;
+    assert!(status().await.contains("FAILED"));
+    platform.tool("produce small 1", "").unwrap();
+    until("1\n", async || platform.read("small")).await;
+    assert_eq!(restarts(&node, "connect", "memory").await, 3);
+
+    platform.tool("produce huge 2", "").unwrap();
+    delete_first_record(&platform, "huge");
+    let restart = format!("{}/connectors/huge/restart?includeTasks=true", platform.connect);
+    assert_eq!(request("POST", &restart, &[], Value::Null).await.0, 202);
+    until("2\n", async || platform.read("huge")).await;
+}
+
+/// The worker runs a plugin's command in order to describe it.
+#[tokio::test]
+async fn the_kernel_confines_plugins_to_the_allowed_paths() {
+    let mut platform =
+        Platform::new(&["ottla.connect.plugin.path=plugin", "ottla.connect.connector.allowed.paths=files"]);
+    for directory in ["plugin", "files", "tmp"] {
+        std::fs::create_dir(platform.path(directory)).unwrap();
+    }
+    let script = r#"for place in files "$TMPDIR" ottla-data .; do touch "$place/new" 2>/dev/null; echo $?; done >files/next
+        mv files/next files/codes"#;
+    std::fs::write(platform.path("plugin/probe.sh"), script).unwrap();
+    std::fs::write(platform.path("plugin/ottla-plugin.properties"), "command=sh probe.sh").unwrap();
+    let (log, mut command) = (std::fs::File::create(platform.path("log")).unwrap(), Command::new(OTTLA));
+    command.args(&platform.arguments).current_dir(&platform.folder).env("TMPDIR", platform.path("tmp"));
+    platform.child = Some(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+    until("[]", async || get(format!("{}/connectors", platform.connect)).await).await;
+    until(false, async || platform.read("files/codes").is_empty()).await;
+    let is_unavailable = platform.read("log").contains("Landlock is unavailable");
+    assert_eq!(platform.read("files/codes"), if is_unavailable { "0\n0\n0\n0\n" } else { "0\n0\n1\n1\n" });
 }
 
 #[tokio::test]
