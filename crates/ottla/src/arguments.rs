@@ -76,6 +76,8 @@ Options:
   --registry HOST:PORT  the address of its schema registry
   --set NAME=VALUE      set a property, such as ksql.service.id; may be repeated";
 
+/// The flag with which a node starts the process of a service.
+pub const CHILD_SERVICE: &str = "--service";
 const PRINT_CONFIG: &str = "--print-config";
 
 /// The top-level commands, other than the names of tools.
@@ -109,6 +111,8 @@ pub enum Command {
     Daemon(ServerArguments),
     /// Run a node of a local cluster or a demo from this file, until standard input ends.
     ChildNode(String),
+    /// Run this service for the parent process, which passes its settings on standard input.
+    ChildService(String),
     /// Print a node's configuration.
     PrintConfig(ServerArguments),
     /// Stop running nodes.
@@ -211,6 +215,7 @@ impl Command {
                 server(&rest, Launcher::Server).map(Self::PrintConfig)
             }
             "server" => server(rest, Launcher::Server).map(Self::Server),
+            CHILD_SERVICE if rest.len() == 1 => Ok(Self::ChildService(rest[0].clone())),
             "--override" => server(&arguments[1..], Launcher::Plain).map(Self::Server),
             "cluster"
                 if rest.iter().any(|word| commands::CLUSTER_COMMANDS.contains(&word.as_str()))

@@ -8,6 +8,7 @@ mod groups;
 mod health;
 mod node;
 mod page;
+mod services;
 mod share_groups;
 mod tiered_storage;
 mod topics;
@@ -17,6 +18,7 @@ use client::{ClientOptions, Secured};
 
 use super::http::Observed;
 use exporter_names::Naming;
+pub use page::Format;
 use page::Page;
 
 /// The options of the page, and what it keeps between scrapes.
@@ -43,19 +45,20 @@ impl Exporter {
     }
 }
 
-/// Returns the page in Prometheus' text format.
-pub async fn scrape(observed: Observed) -> String {
+/// Returns the text of the page.
+pub async fn scrape(observed: Observed, format: Format) -> String {
     let coordinated = groups::Coordinated::collect(&observed).await;
     let render = move || {
         let mut page = Page::default();
         node::add(&mut page, &observed);
+        services::add(&mut page, &observed.services);
         topics::add(&mut page, &observed.broker);
         health::add(&mut page, &observed.broker, observed.clock.now());
         tiered_storage::add(&mut page, &observed.broker, observed.clock.now());
         coordinated.add(&mut page, observed.clock.now().wall);
         clients::add(&mut page, &observed.broker.telemetry().pushed(observed.clock.mono()));
         observed.exporter.namings.iter().for_each(|naming| naming.add(&mut page, &observed.broker));
-        page.into_text()
+        page.into_text(format)
     };
     // The task fails only when the runtime shuts down.
     tokio::task::spawn_blocking(render).await.unwrap_or_default()

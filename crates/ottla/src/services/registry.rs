@@ -14,6 +14,8 @@ pub const KIND: Kind = Kind {
     client_prefix: "kafkastore.",
     access: super::confluent_access,
     acts_as_user: false,
+    memory_weight: 1,
+    writable: |_, _| Some(Vec::new()),
     build,
 };
 

@@ -7,6 +7,7 @@ mod indexes;
 mod integrity;
 mod lost_metadata;
 mod messages;
+mod process;
 mod requests;
 mod resources;
 pub mod rig;

@@ -15,6 +15,7 @@ export function connectors() {
     { title: "State", key: "state", show: state },
     { title: "Type", key: "type" },
     { title: "Class", key: "class", show: shortClass },
+    { title: "Owner", key: "owner" },
     numeric("Running tasks", "running_tasks", (running, row) => `${running} of ${row.tasks}`),
     { title: "Error", key: "error" },
   ];
@@ -33,12 +34,13 @@ export function connector({ name }) {
     destructive("Delete", `the connector ${name}`, "Its tasks stop. Its topics and offsets stay.", () => control("delete"), "/connectors"),
   ];
   const tasks = [numeric("Task", "id"), { title: "State", key: "state", show: state }, { title: "Worker", key: "worker_id" }, { title: "Error", key: "trace", show: (trace) => trace?.replace(/^org\.apache\.kafka\.[\w.]+Exception: /, "") ?? "–" }];
-  const isSecret = (key) => /password|secret|token|jaas|credentials|user\.info/i.test(key);
+  const isSecret = (key) => /password|secret|token|jaas|credentials|user\.info|api\.key|keystore\.key|headers$/i.test(key);
+  const withoutPassword = (url) => url.replace(/(:\/\/[^/:@\s]*:)[^/\s]*@/g, "$1••••••@").replace(/([?&;]\w*(?:password|secret|token)\w*=)[^&;]*/gi, "$1••••••");
   const draw = (found) => {
-    const settings = Object.entries(found.config).map(([key, value]) => ({ key, value: isSecret(key) ? "••••••" : value }));
+    const settings = Object.entries(found.config).map(([key, value]) => ({ key, value: isSecret(key) ? "••••••" : withoutPassword(value) }));
     const topics = found.topics.length ? h("div.row", {}, found.topics.map((topic) => link("topic", topic))) : h("p.muted", {}, "It has not used a topic yet.");
     return [
-      stats({ State: state(found.state), Type: found.type ?? "–", "Running tasks": `${found.running_tasks} of ${found.tasks}` }),
+      stats({ State: state(found.state), Type: found.type ?? "–", Owner: found.owner ?? "–", "Running tasks": `${found.running_tasks} of ${found.tasks}` }),
       found.error && card("Error", notice("bad", found.error.split("\n")[0]), found.error.includes("\n") && code(found.error)),
       card("Tasks", table({ name: "Tasks", columns: tasks, rows: found.task_details })),
       card("Topics", topics),
