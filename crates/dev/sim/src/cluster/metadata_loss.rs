@@ -88,6 +88,8 @@ impl World {
         }
         let (.., source) = survivors.into_iter().max().expect("the brokers survive");
         self.rebuild_quorum(source, &halted, image.cluster_id())?;
+        // Winding down again makes the producers write to the recovered cluster.
+        self.reader.iter_mut().for_each(super::CommittedReader::resume);
         self.bring_to_end()
     }
 

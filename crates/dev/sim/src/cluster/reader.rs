@@ -53,6 +53,12 @@ impl CommittedReader {
         self.ends = true;
     }
 
+    /// Continues at its positions after it has wound down.
+    pub(super) fn resume(&mut self) {
+        self.ends = false;
+        self.finished.clear();
+    }
+
     fn is_done(&self) -> bool {
         self.finished.len() == PARTITIONS as usize
     }
