@@ -76,7 +76,7 @@ impl Context {
             None => {
                 reader.check_transaction_index(local.start, self.now()).map_err(|error| {
                     replica.shared().suspect(local.start);
-                    local_failure(replica, error)
+                    replica.local_failure(error)
                 })?;
                 let described = reader.describe_upload(
                     &local,

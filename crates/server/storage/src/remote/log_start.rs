@@ -9,6 +9,9 @@
 //! test `a_crash_does_not_reopen_a_log_below_records_that_were_deleted_without_an_upload` covers local
 //! deletion.
 //!
+//! Recovery uses the file only if its offset is below the first local segment. A DeleteRecords within the local
+//! segments is kept by `log_start_file`.
+//!
 //! [`Log::start_after_remote`] also writes the file. Other truncations do not, and neither does enabling
 //! tiering, so the file can be stale or missing after those.
 
