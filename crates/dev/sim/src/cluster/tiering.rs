@@ -4,7 +4,7 @@
 //! The checks of what is read are in [`auditor`]; those of the store are here.
 
 mod auditor;
-mod store;
+pub(super) mod store;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,7 +117,7 @@ impl Tiering {
     /// Machines fail only once the store has segments: a cluster with faults from its start rarely gets that
     /// far.
     pub(super) fn is_warming_up(&self) -> bool {
-        self.store.objects().len() < 3 * ObjectKind::ALL.len()
+        self.store.objects().keys().filter(|key| !is_marker(key)).count() < 3 * ObjectKind::ALL.len()
     }
 
     pub(super) fn wind_down(&mut self) {
@@ -236,7 +236,7 @@ impl Tiering {
             owned.extend(needed.map(|segment| segment.id));
         }
         let is_owned = |key: &String| ObjectName::parse("", key).is_some_and(|name| owned.contains(&name.id));
-        if let Some(key) = self.store.objects().keys().find(|key| !is_owned(key)) {
+        if let Some(key) = self.store.objects().keys().find(|key| !is_owned(key) && !is_marker(key)) {
             return Some(format!("{key} is not deleted"));
         }
         self.auditor.begin_last_pass(
@@ -244,6 +244,11 @@ impl Tiering {
         );
         self.auditor.waits_for()
     }
+}
+
+/// Whether a key is that of an owner marker or of the heartbeat.
+fn is_marker(key: &str) -> bool {
+    key.starts_with("ottla-owner/")
 }
 
 /// The online replicas of the topic, each with its machine.

@@ -20,7 +20,7 @@ const SKEW_MS: i64 = -60_000;
 
 type Objects = BTreeMap<String, (Bytes, WallTime)>;
 
-pub(super) struct MemoryStore {
+pub(crate) struct MemoryStore {
     objects: Mutex<Objects>,
     state: Mutex<State>,
 }
@@ -38,13 +38,14 @@ struct State {
 #[derive(Clone)]
 enum Request {
     Put(String, Bytes),
+    PutIfAbsent(String, Bytes),
     Get(String, Option<Range<u64>>),
     List(String),
     Delete(String),
 }
 
-/// The bytes of a read, or the entries of a listing.
-type Response = (Bytes, Vec<StoredObject>);
+/// The bytes of a read, the entries of a listing, and whether a conditional write took effect.
+type Response = (Bytes, Vec<StoredObject>, bool);
 type Responder = oneshot::Sender<Result<Response, StoreError>>;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -52,26 +53,33 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl MemoryStore {
-    pub(super) fn new(mut random: Random) -> Self {
+    pub(crate) fn new(mut random: Random) -> Self {
         let (fault_every, latency_ms) = (Some(*random.pick(&[6, 30, 300])), *random.pick(&[1, 20, 200]));
         let state = State { random, fault_every, latency_ms, down_until: MonoTime(0), requests: Vec::new() };
         Self { objects: Mutex::default(), state: Mutex::new(state) }
     }
 
-    pub(super) fn objects(&self) -> MutexGuard<'_, Objects> {
+    /// Returns a store that is only slow.
+    pub(crate) fn reliable(random: Random, latency_ms: i64) -> Self {
+        let state =
+            State { random, fault_every: None, latency_ms, down_until: MonoTime(0), requests: Vec::new() };
+        Self { objects: Mutex::default(), state: Mutex::new(state) }
+    }
+
+    pub(crate) fn objects(&self) -> MutexGuard<'_, Objects> {
         lock(&self.objects)
     }
 
-    pub(super) fn heal(&self) {
+    pub(crate) fn heal(&self) {
         let mut state = lock(&self.state);
         (state.fault_every, state.down_until, state.latency_ms) = (None, MonoTime(0), 1);
     }
 
-    pub(super) fn next_timeout(&self) -> Option<MonoTime> {
+    pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
         lock(&self.state).requests.iter().map(|(due, ..)| due.unwrap_or_default()).min()
     }
 
-    pub(super) fn step(&self, transcript: &mut Transcript, now: Now) {
+    pub(crate) fn step(&self, transcript: &mut Transcript, now: Now) {
         let State { random, fault_every, latency_ms, down_until, requests } = &mut *lock(&self.state);
         for (due, ..) in requests.iter_mut().filter(|(due, ..)| due.is_none()) {
             let max_ms = if fault_every.is_some_and(|every| random.chance(1, 4 * every)) {
@@ -98,20 +106,21 @@ impl MemoryStore {
                 requests.push((Some(now.mono.plus_ms(random.range(0, 3_000))), request.clone(), None));
                 failed()
             }
-            Some(fault) => {
-                self.apply(&request, now).map(|(bytes, listed)| (damage(bytes, fault == 3, random), listed))
-            }
+            Some(fault) => self
+                .apply(&request, now)
+                .map(|(bytes, listed, is_new)| (damage(bytes, fault == 3, random), listed, is_new)),
             None => self.apply(&request, now),
         };
         let (verb, key) = match &request {
             Request::Put(key, _) => ("put", key),
+            Request::PutIfAbsent(key, _) => ("put if absent", key),
             Request::Get(key, _) => ("get", key),
             Request::List(key) => ("list", key),
             Request::Delete(key) => ("delete", key),
         };
         transcript.line(format_args!(
             "the store: {verb} {key}, fault {fault:?}, {:?}",
-            response.as_ref().map(|(bytes, _)| bytes.len())
+            response.as_ref().map(|(bytes, ..)| bytes.len())
         ));
         responder.into_iter().zip([response]).for_each(|(responder, response)| _ = responder.send(response));
     }
@@ -121,6 +130,10 @@ impl MemoryStore {
         match request {
             Request::Put(key, bytes) => {
                 _ = objects.insert(key.clone(), (bytes.clone(), now.wall.plus_ms(SKEW_MS)))
+            }
+            Request::PutIfAbsent(key, bytes) => {
+                response.2 = !objects.contains_key(key);
+                objects.entry(key.clone()).or_insert((bytes.clone(), now.wall.plus_ms(SKEW_MS)));
             }
             Request::Delete(key) => _ = objects.remove(key),
             Request::Get(key, range) => {
@@ -164,16 +177,20 @@ impl RemoteStore for MemoryStore {
         self.call(Request::Put(key.to_owned(), bytes), drop)
     }
 
+    fn put_if_absent(&self, key: &str, bytes: Bytes) -> Call<bool> {
+        self.call(Request::PutIfAbsent(key.to_owned(), bytes), |(.., is_new)| is_new)
+    }
+
     fn begin_upload(&self, key: &str) -> Call<Box<dyn Upload>> {
         unreachable!("{key} is smaller than a part")
     }
 
     fn get(&self, key: &str, range: Option<Range<u64>>) -> Call<Bytes> {
-        self.call(Request::Get(key.to_owned(), range), |(bytes, _)| bytes)
+        self.call(Request::Get(key.to_owned(), range), |(bytes, ..)| bytes)
     }
 
     fn list(&self, prefix: &str) -> Call<Vec<StoredObject>> {
-        self.call(Request::List(prefix.to_owned()), |(_, listed)| listed)
+        self.call(Request::List(prefix.to_owned()), |(_, listed, _)| listed)
     }
 
     fn delete(&self, key: &str) -> Call<()> {
