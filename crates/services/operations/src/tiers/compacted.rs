@@ -17,6 +17,8 @@ const PIECE_BYTES: usize = 16 << 20;
 const SMALL_PIECES_MAX: usize = 16;
 /// Later pieces may exceed the base by this much before all is copied again.
 const GROWTH_BYTES: usize = 1 << 20;
+/// How often a copy continues to the partition's new end. Each round is shorter, and so less likely to meet a compaction.
+const CATCH_UP_ROUNDS: usize = 3;
 
 const REGISTRY_MARKER: &[u8] = br#"{"keytype":"NOOP","magic":0}"#;
 
@@ -131,22 +133,37 @@ impl Place<'_> {
     /// Saves the records after the last piece.
     async fn append(&self, cluster: &dyn ClusterApi, partition: &mut Partition) -> Result<()> {
         let is_complete_copy = partition.pieces.is_empty();
+        let mut has_holes = self.copy(cluster, partition, partition.end).await?;
+        // Compaction may have removed a record because of one that was written after the backup began.
+        for _ in 0..CATCH_UP_ROUNDS {
+            if has_holes {
+                has_holes = self.copy(cluster, partition, cluster.end_of(&self.partition()).await?).await?;
+            }
+        }
+        partition.end = partition.pieces.last().map_or(partition.end, |last| last.to.max(partition.end));
+        if is_complete_copy {
+            partition.base = partition.pieces.len();
+        }
+        Ok(())
+    }
+
+    /// Adds pieces up to `end`. Returns whether one of their offsets has no record.
+    async fn copy(&self, cluster: &dyn ClusterApi, partition: &mut Partition, end: i64) -> Result<bool> {
         let mut from = partition.pieces.last().map_or(partition.start, |last| last.to.max(partition.start));
-        while from < partition.end {
-            let (records, to) = cluster.read(self.partition(), from..partition.end, PIECE_BYTES).await?;
+        let mut has_holes = false;
+        while from < end {
+            let (records, to) = cluster.read(self.partition(), from..end, PIECE_BYTES).await?;
             if to == from {
                 break;
             }
+            has_holes |= (records.len() as i64) < to - from;
             let kept = records.iter().filter(|record| !is_session_key(record));
             partition
                 .pieces
                 .push(self.write(from..to, kept.map(|record| export::line(record) + "\n").collect()).await?);
             from = to;
         }
-        if is_complete_copy {
-            partition.base = partition.pieces.len();
-        }
-        Ok(())
+        Ok(has_holes)
     }
 
     /// Whether the partition has nothing below `end` but the markers that a schema registry writes when it starts.
