@@ -20,6 +20,7 @@ mod operator;
 mod plan;
 pub mod queues;
 mod reader;
+pub mod recovery;
 #[cfg(test)]
 mod scripts;
 pub mod tiering;

@@ -8,6 +8,7 @@
 //! sim --seeds 0..5000 --world groups          a cluster with group members
 //! sim --seeds 0..10000 --world transactions   a cluster with transactional producers
 //! sim --seeds 0..20000 --world controllers    three or five controllers, with voter changes
+//! sim --seeds 0..5000 --world recovery        backups, disasters and restores
 //! ```
 
 use std::ops::Range;
@@ -62,6 +63,8 @@ enum WorldArgument {
     Queues,
     /// A cluster with a tiered topic, and an object store that fails.
     Tiering,
+    /// Clusters that share a store, and are backed up, lost and restored.
+    Recovery,
 }
 
 /// The durability of topics.
@@ -92,6 +95,7 @@ fn main() -> ExitCode {
         WorldArgument::Transactions => run_all::<sim::cluster::Transactions>(&arguments),
         WorldArgument::Queues => run_all::<sim::cluster::queues::World>(&arguments),
         WorldArgument::Tiering => run_all::<sim::cluster::tiering::World>(&arguments),
+        WorldArgument::Recovery => run_all::<sim::cluster::recovery::World>(&arguments),
         WorldArgument::Controllers => run_all::<sim::cluster::Controllers>(&arguments),
     };
     if has_found { ExitCode::FAILURE } else { ExitCode::SUCCESS }

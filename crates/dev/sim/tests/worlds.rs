@@ -103,6 +103,23 @@ fn tiered_topics_keep_their_records() {
 }
 
 #[test]
+fn restores_bring_back_what_was_backed_up() {
+    let mut counts = cluster::recovery::Counts::default();
+    for seed in 0..2 * CLUSTERS {
+        let outcome = run::<cluster::recovery::World>(seed);
+        counts += outcome.counts;
+        check(seed, outcome);
+    }
+    assert!(counts.restores >= 2 * CLUSTERS && counts.interruptions > 0 && counts.compared > 100, "{counts}");
+}
+
+#[test]
+fn the_same_seed_gives_the_same_recovery() {
+    let [one, again, other] = [1, 1, 2].map(|seed| run::<cluster::recovery::World>(seed).hash);
+    assert!(one == again && one != other);
+}
+
+#[test]
 fn what_clusters_broke_once_stays_mended() {
     check_found(FOUND_IN_CLUSTERS, cluster);
     check_found(FOUND_IN_CONTROLLERS, run::<cluster::Controllers>);
