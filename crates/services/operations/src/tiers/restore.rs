@@ -37,7 +37,7 @@ const FAILURE_PATIENCE_MS: i64 = 60_000;
 /// How long no partition may finish.
 const STALL_PATIENCE_MS: i64 = 1_800_000;
 
-const NOT_SAVED: &str = "its records were not saved; see ottla.backup.compacted.max.bytes";
+const NOT_SAVED: &str = "its records were not saved: it is larger than ottla.backup.compacted.max.bytes, or no copy of it had succeeded";
 
 /// What a restore will do.
 pub struct Restore {

@@ -60,8 +60,9 @@ impl World {
         Ok(report)
     }
 
-    /// Runs a restore that must succeed, since no object is damaged.
-    fn restore(&mut self) -> Checked<Json> {
+    /// Runs a restore that must succeed, since no object is damaged. If no whole backup had records of the table, the
+    /// store may have failed their first copy, and the restore may report that.
+    fn restore(&mut self, is_table_saved: bool) -> Checked<Json> {
         let (cluster, api) = (self.owner(), self.api(self.owner()));
         let mut report = self.try_restore(cluster, &api)?;
         let advice = "delete the topic and run the restore again";
@@ -71,8 +72,12 @@ impl World {
             report = self.try_restore(cluster, &api)?;
         }
         self.counts.restores += 1;
+        let is_expected =
+            |problem: &Json| !is_table_saved && problem.to_string().contains("records were not saved");
         match report {
-            Ok(report) if report["problems"] == Json::Array(Vec::new()) => Ok(report),
+            Ok(report) if report["problems"].as_array().is_some_and(|all| all.iter().all(is_expected)) => {
+                Ok(report)
+            }
             Ok(report) => broken("a restore succeeds", report["problems"].to_string()),
             Err(error) => broken("a restore succeeds", error.to_string()),
         }
@@ -110,8 +115,9 @@ impl World {
         if self.random.chance(1, 2) {
             self.interrupt_restore()?;
         }
-        let report = self.restore()?;
-        let (table_end, saved_end) = (reported(&report, &table(), "end"), backed_up[&table()].end);
+        let saved_end = backed_up[&table()].end;
+        let report = self.restore(saved_end > 0)?;
+        let table_end = reported(&report, &table(), "end");
         if table_end < saved_end {
             return broken(
                 "the latest backup is restored",
@@ -136,7 +142,7 @@ impl World {
             self.revive(old)?;
         }
         if self.random.chance(1, 2) {
-            self.restore()?;
+            self.restore(saved_end > 0)?;
         }
         self.compare(EVERYTHING)
     }
