@@ -5,9 +5,7 @@
 
 Both use the default ports, so run it where those are free. Prints the median of the rounds, which alternate between the builds.
 """
-import socket
 import statistics
-import struct
 import subprocess
 import sys
 import tempfile
@@ -16,6 +14,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
 from local import end_all, listens, program, start, until
+from raw_producer import RawProducer
 
 THIS, OTHER = str(Path(program()).resolve()), str(Path(sys.argv[1]).resolve())
 BROKER = ["--bootstrap-server", "127.0.0.1:9092"]
@@ -42,35 +41,11 @@ def rate(process, records, work):
     return records / (cpu(process) - before)
 
 
-def first_ack():
-    """Sends Metadata v1, which creates the topic, and Produce v3 until the record is acknowledged."""
-    record = bytes([14, 0, 0, 0, 1, 2]) + b"x\0"
-    now = int(time.time() * 1000)
-    tail = struct.pack(">hiqqqhii", 0, 0, now, now, -1, -1, -1, 1) + record
-    crc = 0xFFFFFFFF
-    for byte in tail:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
-    batch = struct.pack(">qiibI", 0, len(tail) + 9, -1, 2, crc ^ 0xFFFFFFFF) + tail
-    until("the broker", lambda: listens(9092), 30, 0.0005)
-    with socket.create_connection(("127.0.0.1", 9092)) as connection, connection.makefile("rb") as responses:
-        def call(key, version, body):
-            request = struct.pack(">hhih", key, version, 0, -1) + body
-            connection.sendall(struct.pack(">i", len(request)) + request)
-            return responses.read(struct.unpack(">i", responses.read(4))[0])
-
-        while True:
-            call(3, 1, struct.pack(">ih", 1, 1) + b"t")
-            response = call(0, 3, struct.pack(">hhiih", -1, -1, 5000, 1, 1) + b"t" + struct.pack(">iii", 1, 0, len(batch)) + batch)
-            if response[19:21] == b"\0\0":
-                return
-
-
 def measure(ottla, home):
     began = time.monotonic()
     node = start([ottla], home / "log")
-    first_ack()
+    until("the broker", lambda: listens(9092), 30, 0.0005)
+    RawProducer(9092).first_ack()
     found = {"start to first ack, ms": (time.monotonic() - began) * 1000}
     time.sleep(2)
     status = Path(f"/proc/{node.pid}/status").read_text()
