@@ -133,7 +133,8 @@ impl Broker {
         }
     }
 
-    /// Limits the bytes that the lists of one request take when decoded. A second call changes nothing.
+    /// Limits the bytes that the lists of one request take when decoded, and the size of a request other than Produce.
+    /// A second call changes nothing.
     pub fn limit_decoded_requests(&self, bytes: usize) {
         let _ = self.decoded_request_max.set(bytes);
     }

@@ -249,6 +249,13 @@ impl Session for BrokerSession {
         }
         let header = RequestHeader::decode(&mut body)
             .map_err(|error| Close(format!("unreadable request header: {error}")))?;
+        // Only Produce keeps its memory permit while it waits.
+        if header.api_key != ApiKey::PRODUCE
+            && let Some(limit) =
+                self.broker.decoded_request_max.get().filter(|limit| frame.bytes.len() > **limit)
+        {
+            return Err(Close(format!("a request other than Produce may have at most {limit} bytes")));
+        }
         if header.api_key != ApiKey::PRODUCE && self.tickets.outstanding() > 0 {
             self.deferred = Some((header, body, frame));
             return Ok(());

@@ -47,14 +47,23 @@ fn overload_kafka(address: &str) {
         let request = [header.concat(), b"\0\x01x".repeat(names as usize)].concat();
         assert_eq!(Connection::dial(address).exchange(&request), None);
     }
-    produce_zeros(address, "other", 600 << 20);
+    // The members of a group keep their metadata.
+    let join = [
+        &b"\0\x0b\0\0\0\0\0\0\0\0\0\x01g\0\0\xea\x60\0\0\0\x01x\0\0\0\x01\0\x01p"[..],
+        &(50_i32 << 20).to_be_bytes(),
+    ];
+    assert_eq!(Connection::dial(address).exchange(&[join.concat(), vec![0; 50 << 20]].concat()), None);
+    // The second batch ends the segment of the first, which the cleaner then reads.
+    for bytes in [600 << 20, 1] {
+        assert_eq!(produce_zeros(address, "compacted", bytes), ErrorCode::NONE);
+    }
 }
 
 /// Sends a small batch with one record of this size, and returns the error code.
 pub(super) fn produce_zeros(address: &str, topic: &str, bytes: usize) -> ErrorCode {
     let mut batch = BatchBuilder::new(Compression::Zstd(1));
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    batch.append(now.as_millis() as i64, None, Some(&vec![0; bytes]), &[]);
+    batch.append(now.as_millis() as i64, Some(b"k"), Some(&vec![0; bytes]), &[]);
     let partition_data =
         vec![PartitionProduceData { index: 0, records: Some(Piece::Memory(batch.finish())) }];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
@@ -87,6 +96,7 @@ async fn the_broker_keeps_to_its_memory_and_a_producer_loses_nothing() {
         &format!("ottla.console.listeners={console}"),
         &format!("ottla.proxy.listeners={proxy}"),
         &format!("ottla.sql.ksql.postgres.listener={postgres}"),
+        "log.cleaner.backoff.ms=200",
     ]);
     std::fs::write(platform.path("meminfo"), "MemTotal: 1048576 kB\n").unwrap();
     let (log, mut command) = (std::fs::File::create(platform.path("log")).unwrap(), Command::new("unshare"));
@@ -110,6 +120,10 @@ async fn the_broker_keeps_to_its_memory_and_a_producer_loses_nothing() {
     };
     all_respond().await;
     platform.tool("kafka-topics --create --topic other", "").unwrap();
+    platform
+        .tool("topic create compacted -p 1 --config cleanup.policy=compact --config segment.ms=1", "")
+        .unwrap();
+    platform.tool("produce compacted 1 --key k", "").unwrap();
 
     let [kafka, registry, connect, sql] =
         [&platform.kafka, &platform.registry, &platform.connect, &platform.sql].map(String::clone);
@@ -149,6 +163,10 @@ async fn the_broker_keeps_to_its_memory_and_a_producer_loses_nothing() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     overload.join().unwrap();
+    let is_uncleanable =
+        |line: &str| line.starts_with("ottla_log_cleaner_uncleanable_partitions") && line.ends_with(" 1");
+    until(true, async || request("GET", &pages[5], &[], Value::Null).await.1.lines().any(is_uncleanable))
+        .await;
 
     let status = std::fs::read_to_string(format!("/proc/{}/status", platform.child.as_ref().unwrap().id()));
     let peak = status

@@ -24,8 +24,11 @@ mod legacy;
 
 pub(crate) use self::legacy::messages_of;
 
-/// The limit on a batch's uncompressed size. Kafka counts it in an `int`, so a larger batch is corrupt.
-pub(crate) const RECORDS_BYTES_MAX: usize = i32::MAX as usize;
+/// The limit on the uncompressed size of a batch, which is held in memory as a whole. It admits what a request could
+/// carry without compression. A larger batch makes its partition uncleanable.
+pub(crate) fn records_bytes_max(compressed: &[u8]) -> usize {
+    compressed.len().saturating_mul(4).max(128 << 20)
+}
 
 /// An active producer's last batch, which must be retained so that its state can be rebuilt from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +108,7 @@ impl Filter<'_> {
             Ok(compression) => {
                 decompressed = self
                     .decompressors
-                    .decompress(compression, batch.payload(), RECORDS_BYTES_MAX)
+                    .decompress(compression, batch.payload(), records_bytes_max(bytes))
                     .map_err(|error| error.to_string())?;
                 &decompressed
             }

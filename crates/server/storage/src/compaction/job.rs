@@ -10,7 +10,7 @@ use wire::batch::Batch;
 use wire::compress::{CompressionType, Compressors, Decompressors};
 use wire::record::RecordViews;
 
-use super::filter::{Filter, FilterResult, LastRecord, RECORDS_BYTES_MAX, messages_of};
+use super::filter::{Filter, FilterResult, LastRecord, messages_of, records_bytes_max};
 use super::offset_map::{Digest, NewestOffsets, OffsetMap};
 use super::output::{CleanedSegmentWriter, UnsyncedSegment};
 use super::plan::{SegmentSizes, groups};
@@ -363,7 +363,8 @@ impl OffsetMapBuilder {
         let uncompressed = match batch.attributes().compression() {
             Ok(CompressionType::None) => batch.payload(),
             Ok(compression) => {
-                let done = self.decompressors.decompress(compression, batch.payload(), RECORDS_BYTES_MAX);
+                let done =
+                    self.decompressors.decompress(compression, batch.payload(), records_bytes_max(bytes));
                 decompressed = done.map_err(|error| error.to_string())?;
                 &decompressed
             }

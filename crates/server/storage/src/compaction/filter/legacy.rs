@@ -12,7 +12,7 @@ use wire::compress::{Compression, Decompressors};
 use wire::legacy::{LegacyEntry, LegacyMessage};
 use wire::rebuild::emptied;
 
-use super::{Filter, FilterResult, RECORDS_BYTES_MAX};
+use super::{Filter, FilterResult, records_bytes_max};
 
 /// The position of the attributes byte.
 const ATTRIBUTES: usize = 17;
@@ -73,7 +73,8 @@ pub(crate) fn messages_of(
     decompressors: &mut Decompressors,
 ) -> Result<(LegacyEntry, Vec<LegacyMessage>), String> {
     let entry = LegacyEntry::parse(&Bytes::copy_from_slice(bytes)).map_err(|error| error.to_string())?;
-    let messages = entry.messages(decompressors, RECORDS_BYTES_MAX).map_err(|error| error.to_string())?;
+    let messages =
+        entry.messages(decompressors, records_bytes_max(bytes)).map_err(|error| error.to_string())?;
     let messages: Vec<LegacyMessage> =
         messages.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
     let ascend = messages.is_sorted_by(|one, next| one.offset < next.offset);
