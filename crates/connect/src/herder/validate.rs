@@ -41,6 +41,15 @@ impl Herder {
             for (name, error) in crate::worker::ignored_logins(self.worker(), &resolved) {
                 refuse(&mut validation, &name, error.to_string());
             }
+            // A task checks the topics of its records, whatever setting or transform names them.
+            let written = self.plugin_of(given)?.is_source().then_some("topic");
+            for name in written.into_iter().chain(["errors.deadletterqueue.topic.name"]) {
+                if let Some(Err(error)) =
+                    resolved.get(name).map(|topic| self.worker().check_not_internal(topic.trim()))
+                {
+                    refuse(&mut validation, name, error.to_string());
+                }
+            }
         }
         Ok(validation)
     }

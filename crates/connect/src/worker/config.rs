@@ -1,7 +1,7 @@
 //! A worker's own configuration: `connect-standalone.properties` or `connect-distributed.properties`.
 
 use crate::config::{Config, ConfigKey, Importance, Properties, Type, Validator};
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 use Importance::{High, Low, Medium};
 
@@ -206,6 +206,17 @@ impl WorkerConfig {
     /// Returns all properties, unparsed.
     pub fn originals(&self) -> &Properties {
         self.config.originals()
+    }
+
+    /// Checks that a connector may write to a topic.
+    pub(crate) fn check_not_internal(&self, topic: &str) -> Result<()> {
+        let own = ["config.storage.topic", "offset.storage.topic", "status.storage.topic"];
+        if own.iter().any(|name| self.originals().get(*name).is_some_and(|own| own.trim() == topic)) {
+            return Err(Error::config(format!(
+                "The topic {topic} is internal: this worker keeps its state there."
+            )));
+        }
+        service::topic_log::check_not_internal(topic).map_err(|error| Error::config(error.to_string()))
     }
 
     /// Returns the parsed values.

@@ -172,6 +172,7 @@ impl Errors {
 impl DeadLetters {
     async fn new(setup: &TaskSetup, config: &Config, topic: String) -> Result<Self> {
         let TaskSetup { worker, id: task, permit, .. } = setup;
+        worker.check_not_internal(&topic)?;
         let options =
             client_configs::producer(worker, config.originals(), &format!("connector-dlq-producer-{task}"))?;
         let producer = options.build().await.map_err(Error::from)?;

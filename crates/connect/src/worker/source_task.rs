@@ -303,6 +303,10 @@ impl Source {
         // A converter may register a schema for the topic.
         let is_new_topic = !self.used.contains(&changed.topic);
         if is_new_topic {
+            // A mirror also copies the state of another cluster's services, as in a migration.
+            if !task.setup.plugin.class.ends_with("MirrorSourceConnector") {
+                task.setup.worker.check_not_internal(&changed.topic)?;
+            }
             task.setup.permit.require_topic(Operation::Write, &changed.topic)?;
             let admin = Admin::of(self.outlet.cluster().clone());
             Box::pin(task.setup.permit.check_creation(&admin, &changed.topic)).await?;

@@ -400,6 +400,23 @@ async fn ordinary_commands_do_not_change_internal_topics() {
         200,
         "is internal",
     );
+    node.write("line", "junk\n");
+    let mut source = json!({"connector.class": "FileStreamSource", "file": "line", "topic": "_schemas"});
+    let sink = json!({"connector.class": "FileStreamSink", "topics": "t", "errors.deadletterqueue.topic.name": "_ottla_connect_configs"});
+    for config in [&source, &sink] {
+        assert_refused(node.connect("PUT /connectors/c/config", config.clone()).await, 400, "is internal");
+    }
+    let router = [
+        ("type", "org.apache.kafka.connect.transforms.RegexRouter"),
+        ("regex", "t"),
+        ("replacement", "_schemas"),
+    ];
+    router.iter().for_each(|(name, value)| source[format!("transforms.r.{name}")] = json!(value));
+    (source["transforms"], source["topic"]) = (json!("r"), json!("t"));
+    assert_eq!(node.connect("PUT /connectors/c/config", source).await.0, 201);
+    let status = async || node.connect("GET /connectors/c/status", Value::Null).await.1.to_string();
+    eventually_async("the task fails", TIMEOUT, status, |status| status.contains("_schemas is internal"))
+        .await;
     assert_eq!(state(), before);
     node.sh("ottla topic describe t @admin; ottla topic delete _schemas --yes --internal @admin");
 }
