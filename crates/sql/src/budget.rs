@@ -7,6 +7,7 @@
 
 use std::cell::Cell;
 use std::fmt;
+use std::time::{Duration, Instant};
 
 use crate::data::types::SqlType;
 use crate::data::value::Value;
@@ -17,6 +18,12 @@ use crate::settings::{Properties, limits};
 const ALLOCATION: usize = 16;
 /// The cost of one more string in an array or map, apart from its text.
 pub(crate) const ITEM: usize = size_of::<Value>() + ALLOCATION;
+/// How long the loops of one row may run. Their calls are bounded by the memory, but each can scan a large column.
+const LOOP_TIME_MAX: Duration = Duration::from_secs(60);
+/// The clock is read once in so many calls.
+const CALLS_PER_CHECK: u32 = 256;
+/// The limit of an account that has run out of time.
+const OUT_OF_TIME: usize = usize::MAX;
 
 #[derive(Clone, Copy)]
 struct Account {
@@ -28,6 +35,8 @@ struct Account {
 
 thread_local! {
     static ACCOUNT: Cell<Account> = const { Cell::new(Account { limit: 0, left: Some(usize::MAX) }) };
+    /// The calls of lambdas for this row, and when the clock was first read.
+    static CALLS: Cell<(u32, Option<Instant>)> = const { Cell::new((0, None)) };
     static OUTPUT: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -37,6 +46,9 @@ pub(crate) struct Exceeded(usize);
 
 impl fmt::Display for Exceeded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0 == OUT_OF_TIME {
+            return write!(f, "The lambdas of a row run for more than {} s.", LOOP_TIME_MAX.as_secs());
+        }
         write!(f, "A row needs more than {} bytes of memory ({}).", self.0, limits::ROW_MEMORY.0)
     }
 }
@@ -85,6 +97,7 @@ impl Budget {
         let outer = Restore(ACCOUNT.get());
         if outer.0.limit == 0 {
             ACCOUNT.set(Account { limit: self.0, left: Some(self.0) });
+            CALLS.set((0, None));
         }
         let result = work();
         check().map(|()| result)
@@ -120,6 +133,20 @@ fn update(change: impl FnOnce(usize) -> Option<usize>) -> Result<(), Exceeded> {
 
 pub(crate) fn charge(bytes: usize) -> Result<(), Exceeded> {
     update(|left| left.checked_sub(bytes))
+}
+
+/// Counts a call of a lambda, and returns how many this row has made.
+pub(crate) fn count_call() -> Result<u32, Exceeded> {
+    let (calls, mut since) = CALLS.get();
+    let calls = calls.wrapping_add(1);
+    if calls.is_multiple_of(CALLS_PER_CHECK)
+        && is_open()
+        && since.get_or_insert_with(Instant::now).elapsed() > LOOP_TIME_MAX
+    {
+        ACCOUNT.set(Account { limit: OUT_OF_TIME, left: None });
+    }
+    CALLS.set((calls, since));
+    check().map(|()| calls)
 }
 
 pub(crate) fn charge_value(value: &Value, kind: &SqlType) -> Result<(), Exceeded> {

@@ -154,6 +154,7 @@ struct Inner {
     owners: Arc<Owners>,
     tenants: Arc<Tenants>,
     read_only: ReadOnlyTopics,
+    recent_topics: undeclared_topics::RecentTopics,
     /// One for each pull query that has a thread.
     pull_permits: Arc<Semaphore>,
     pull_permits_max: usize,
@@ -248,6 +249,7 @@ impl Server {
             owners,
             tenants,
             read_only,
+            recent_topics: Default::default(),
             pull_permits: Arc::new(Semaphore::new(pull_permits_max)),
             pull_permits_max,
             spilled_bytes: AtomicU64::new(0),

@@ -69,6 +69,34 @@ fn no_expression_builds_more_than_its_budget() {
 
 /// Without a reservation, each of these would allocate more than a terabyte.
 #[test]
+fn the_loops_of_a_row_have_a_time_limit() {
+    let sum = parser::expression("REDUCE(GENERATE_SERIES(1, 1000), 0, (s, i) => s + i)").unwrap();
+    let sum = compile_constant(&sum).unwrap();
+    let late = Budget::default().run(|| {
+        CALLS.set((0, Instant::now().checked_sub(LOOP_TIME_MAX + Duration::from_secs(1))));
+        sum.evaluate(&[])
+    });
+    assert_eq!(late.unwrap_err().to_string(), "The lambdas of a row run for more than 60 s.");
+    assert!(Budget::default().run(|| !sum.evaluate(&[]).is_null()).unwrap());
+}
+
+/// The loop occupies the only worker, and ends when another task has run.
+#[test]
+fn a_long_loop_does_not_hold_up_the_runtime() {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+    let sum = parser::expression("REDUCE(GENERATE_SERIES(1, 20000), 0, (s, i) => s + i)").unwrap();
+    let (sum, start) = (compile_constant(&sum).unwrap(), Instant::now());
+    let looping = runtime.spawn(async move {
+        let other = tokio::spawn(async {});
+        while !other.is_finished() {
+            assert!(start.elapsed() < Duration::from_secs(60), "the other task does not run");
+            sum.evaluate(&[]);
+        }
+    });
+    runtime.block_on(looping).unwrap();
+}
+
+#[test]
 fn a_result_is_refused_before_it_is_allocated() {
     let text = "LPAD('x', 2000000, 'x')";
     for sql in [

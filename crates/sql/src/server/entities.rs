@@ -96,7 +96,7 @@ pub(super) async fn answer(
             "The following statement types should be issued to the websocket endpoint '/query': queries and PRINT",
         )),
         Statement::CreateConnector { name, if_not_exists, settings, .. } => {
-            connectors::create(server, name, *if_not_exists, settings, text).await
+            connectors::create(server, name, *if_not_exists, settings, session.user.as_ref(), text).await
         }
         Statement::DropConnector { name, if_exists } => {
             connectors::delete(server, name, *if_exists, text).await

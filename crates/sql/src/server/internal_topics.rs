@@ -35,7 +35,7 @@ pub(super) fn obsolete_topics(service_id: &str, terminated: &Persistent, engine:
     topics.into_iter().collect()
 }
 
-fn is_topic_name(name: &str) -> bool {
+pub(super) fn is_topic_name(name: &str) -> bool {
     let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     (1..=TOPIC_NAME_LENGTH_MAX).contains(&name.len())
         && name.chars().all(is_legal)

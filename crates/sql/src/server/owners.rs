@@ -107,7 +107,7 @@ impl Owners {
         verdicts
     }
 
-    async fn permissions(&self, owner: &Owner) -> Result<service::http::Caller> {
+    pub(super) async fn permissions(&self, owner: &Owner) -> Result<service::http::Caller> {
         let access = self.access.get().ok_or_else(|| Error::server("this server has no listener"))?;
         let principal = security::Principal::parse(&owner.principal);
         let principal = principal.ok_or_else(|| Error::server("it is not a principal"))?;

@@ -10,11 +10,10 @@ use service::http::{Caller, Denied, ResourceType};
 
 use super::session::Session;
 use super::{Server, internal_topics, owners, topics};
-use crate::catalog::Source;
 use crate::engine::{Effect, Engine};
 use crate::error::Error;
 use crate::settings::property_validation::bare;
-use crate::settings::{With, limits};
+use crate::settings::{Properties, With, limits};
 use crate::syntax::statement::{Assert, Query, Settings, Show, Statement};
 
 /// Why a statement does not run.
@@ -61,7 +60,7 @@ struct Checker<'a> {
 }
 
 impl Server {
-    /// Checks what a statement names. [`Self::check_topic_of`] follows for the topic that it declares.
+    /// Checks what a statement names. [`Self::check_creation`] follows for the topic that it declares.
     pub(super) fn authorize(&self, statement: &Statement, session: &Session) -> Result<(), Denied> {
         if !session.caller.is_restricted() {
             return Ok(());
@@ -121,16 +120,31 @@ impl Server {
         Ok(())
     }
 
-    /// Returns whether the topic of a new source has to be created, and checks that it may be.
-    pub(super) async fn check_topic_of(&self, caller: &Caller, source: &Source) -> Result<bool, Rejection> {
-        if topics::describe(&self.0.admin, &source.topic).await?.is_some() {
+    /// Returns whether a topic that a statement declares or writes has to be created, and checks that it may be.
+    pub(super) async fn check_creation(&self, caller: &Caller, topic: &str) -> Result<bool, Rejection> {
+        if topics::describe(&self.0.admin, topic).await?.is_some() {
             return Ok(false);
         }
         if !caller.allows_on_cluster(Create) {
-            caller.topic(Create, &source.topic)?;
+            caller.topic(Create, topic)?;
         }
-        self.0.read_only.check(&source.topic)?;
+        self.0.read_only.check(topic)?;
         Ok(true)
+    }
+
+    /// The first dead letter of a query may create its topic, with the server's login.
+    pub(super) async fn check_dead_letter_topic(
+        &self,
+        caller: &Caller,
+        properties: &Properties,
+    ) -> Result<(), Rejection> {
+        let Some(topic) = properties.get(owners::DEAD_LETTER_TOPIC) else { return Ok(()) };
+        if !internal_topics::is_topic_name(topic) {
+            let name = owners::DEAD_LETTER_TOPIC;
+            return Err(Error::statement(format!("{name}: {topic:?} is not a valid topic name.")).into());
+        }
+        self.0.read_only.check(topic)?;
+        self.check_creation(caller, topic).await.map(drop)
     }
 }
 

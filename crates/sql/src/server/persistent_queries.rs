@@ -16,6 +16,7 @@ use service::http::Operation;
 use service::suspension;
 use streams::{OnError, Streams, StreamsOptions, StreamsState};
 use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
 
 use super::command_replay::State;
 use super::internal_topics::{application, check_names};
@@ -81,6 +82,7 @@ impl Queries {
             processing_log,
             health: health.clone(),
             running: BTreeMap::new(),
+            stopping: BTreeMap::new(),
             failures: BTreeMap::new(),
             supervision,
             verdicts: BTreeMap::new(),
@@ -180,11 +182,15 @@ struct Runner {
     processing_log: ProcessingLog,
     health: Arc<RwLock<BTreeMap<String, Health>>>,
     running: BTreeMap<String, Running>,
+    /// The tasks that close queries, and until when a round waits for each.
+    stopping: BTreeMap<String, (JoinHandle<()>, tokio::time::Instant)>,
     ends: watch::Sender<u64>,
 }
 
 /// The interval between reconciliations, which also run on every state change.
 const ROUND: Duration = Duration::from_secs(2);
+/// A query stops only between records. One that takes longer than this no longer delays the others.
+const STOP_WAIT: Duration = Duration::from_secs(5);
 
 impl Runner {
     async fn run(mut self, mut stopped: watch::Receiver<bool>, wake: Arc<Notify>) {
@@ -199,8 +205,11 @@ impl Runner {
                 () = tokio::time::sleep(ROUND) => {}
             }
         }
-        for (id, running) in std::mem::take(&mut self.running) {
-            running.close(&id).await;
+        for id in self.running.keys().cloned().collect::<Vec<_>>() {
+            self.stop(&id);
+        }
+        for (task, _) in self.stopping.values_mut() {
+            let _ = task.await;
         }
     }
 
@@ -230,21 +239,23 @@ impl Runner {
             .map(|(id, _)| id.clone())
             .collect();
         for id in over {
-            self.stop(&id).await;
+            self.stop(&id);
         }
-        // A paused or failed query has state too.
-        let known = self.health.read().unwrap_or_else(PoisonError::into_inner).clone();
-        for id in known.keys().filter(|id| wanted.iter().all(|one| one.id != **id)) {
-            suspension::resume(|work| work == application(&self.options.service_id, id));
-            state_dir::remove(
-                &self.options.state_dir,
-                &state_dir::name(&application(&self.options.service_id, id)),
-            );
+        self.wait_for_stops().await;
+        // A paused or failed query has state too. One that is still stopping stays known until a later round.
+        let mut health = self.health.read().unwrap_or_else(PoisonError::into_inner).clone();
+        health.retain(|id, _| wanted.iter().all(|one| one.id != *id));
+        for (id, _) in health.extract_if(.., |id, _| !self.stopping.contains_key(id)) {
+            let id = application(&self.options.service_id, &id);
+            suspension::resume(|work| work == id);
+            state_dir::remove(&self.options.state_dir, &state_dir::name(&id));
         }
         self.failures.retain(|id, _| wanted.iter().any(|one| one.id == *id && !one.is_paused));
-        self.ends.send_replace(change);
+        if health.is_empty() {
+            self.ends.send_replace(change);
+        }
         self.check_owners(&wanted).await;
-        let mut health = BTreeMap::new();
+        self.wait_for_stops().await;
         for query in wanted {
             let fares = self.looked_after(&query).await;
             health.insert(query.id.clone(), fares);
@@ -252,9 +263,19 @@ impl Runner {
         *self.health.write().unwrap_or_else(PoisonError::into_inner) = health;
     }
 
-    async fn stop(&mut self, id: &str) {
-        if let Some(running) = self.running.remove(id) {
-            running.close(id).await;
+    fn stop(&mut self, id: &str) {
+        if let Some((id, running)) = self.running.remove_entry(id) {
+            let name = id.clone();
+            let task = tokio::spawn(async move { running.close(&name).await });
+            self.stopping.insert(id, (task, tokio::time::Instant::now() + STOP_WAIT));
+        }
+    }
+
+    async fn wait_for_stops(&mut self) {
+        for (id, (mut task, deadline)) in std::mem::take(&mut self.stopping) {
+            if tokio::time::timeout_at(deadline, &mut task).await.is_err() {
+                self.stopping.insert(id, (task, deadline));
+            }
         }
     }
 
@@ -270,7 +291,7 @@ impl Runner {
                 }
                 (Verdict::Denied(reason), _) if last != Some(&*verdict) => {
                     tracing::warn!(query = id, reason, "pausing a query");
-                    self.stop(id).await;
+                    self.stop(id);
                 }
                 _ => {}
             }
@@ -321,7 +342,7 @@ impl Runner {
             return Health::of("PAUSED");
         }
         if let Some(reason) = self.reason_to_pause(query, &id) {
-            self.stop(&query.id).await;
+            self.stop(&query.id);
             return Health { reason: Some(reason), ..Health::of("PAUSED") };
         }
         let quotas = match &query.owner {
@@ -329,7 +350,10 @@ impl Runner {
             None => None,
         };
         if self.running.get(&query.id).is_some_and(|running| !running.is_paced_by(quotas.as_ref())) {
-            self.stop(&query.id).await;
+            self.stop(&query.id);
+        }
+        if self.stopping.contains_key(&query.id) {
+            return Health::of("REBALANCING");
         }
         let state = self.running.get(&query.id).map(|running| running.streams.state());
         if let Some(StreamsState::PendingShutdown | StreamsState::Error | StreamsState::NotRunning) = state

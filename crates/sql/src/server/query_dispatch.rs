@@ -5,7 +5,6 @@ use std::sync::Arc;
 use service::http::Operation;
 
 use super::Server;
-use super::owners::DEAD_LETTER_TOPIC;
 use super::permissions::Rejection;
 use super::results::Results;
 use super::session::Session;
@@ -52,11 +51,7 @@ impl Server {
                 .try_for_each(|scan| session.caller.topic(Operation::Read, &scan.source.topic))?;
             self.pull(plan, schema, &engine.properties, tenant).await?
         } else {
-            engine
-                .properties
-                .get(DEAD_LETTER_TOPIC)
-                .iter()
-                .try_for_each(|topic| self.0.read_only.check(topic))?;
+            self.check_dead_letter_topic(&session.caller, &engine.properties).await?;
             let slot = tenant.slot().await?;
             // If the client leaves meanwhile, the query must still get far enough to clean up after itself.
             let (server, query) = (self.clone(), query.clone());

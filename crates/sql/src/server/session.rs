@@ -311,7 +311,10 @@ impl Server {
                 }
                 _ => continue,
             };
-            if self.check_topic_of(&session.caller, source).await? {
+            if let Some(query) = query {
+                self.check_dead_letter_topic(&session.caller, &query.properties).await?;
+            }
+            if self.check_creation(&session.caller, &source.topic).await? {
                 quotas.pace(QuotaType::Mutation, source.partitions.unwrap_or(1).max(0) as usize).await;
             }
             let window = if let Statement::Create(create) = statement {

@@ -1,8 +1,11 @@
 //! `SELECT … FROM topic` without CREATE STREAM. The stream exists for that one query.
 
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use client::ConsumerRecord;
-use service::http::Operation;
+use service::http::{Operation, ResourceType};
 
 use super::permissions::Rejection;
 use super::session::Session;
@@ -10,7 +13,7 @@ use super::topic_scan::{Ranges, TopicScan};
 use super::{Server, unreachable};
 use crate::catalog::Source;
 use crate::data::types::{Field, SqlType};
-use crate::engine::Engine;
+use crate::engine::{Engine, Owner};
 use crate::error::{Error, Result};
 use crate::formats::Format;
 use crate::formats::schema_registry::subject;
@@ -21,9 +24,58 @@ use crate::syntax::statement::{Constraint, Create, Element, Kind, Query, Setting
 /// This many of the oldest and of the newest records are sampled, spread over the partitions.
 const SAMPLE_RECORDS: i64 = 1000;
 const SAMPLE_BYTES: usize = 8 << 20;
+const TOPIC_LIST_AGE_MAX: Duration = Duration::from_secs(2);
+
+type Names = Arc<[Arc<str>]>;
+
+/// The names of all topics, and when they were requested. Lookups by key are too frequent for a request each.
+#[derive(Default)]
+pub(super) struct RecentTopics(tokio::sync::Mutex<Option<(Instant, Names)>>);
+
+/// Whether a name in FROM can mean this topic.
+fn names_topic(name: &str, topic: &str) -> bool {
+    topic == name || (topic.eq_ignore_ascii_case(name) && topic.to_uppercase() == name)
+}
 
 impl Server {
-    /// Adds a stream for each name that is no source, but a topic that the caller may see.
+    async fn recent_topics(&self) -> Result<Names> {
+        let mut recent = self.0.recent_topics.0.lock().await;
+        if let Some((_, topics)) = recent.as_ref().filter(|(at, _)| at.elapsed() < TOPIC_LIST_AGE_MAX) {
+            return Ok(topics.clone());
+        }
+        let (at, topics) = (Instant::now(), self.0.admin.list_topics(false).await.map_err(unreachable)?);
+        Ok(recent.insert((at, topics.into())).1.clone())
+    }
+
+    /// Refuses another user's source that has the name of a topic which that user may not read. Otherwise any user could
+    /// supply the rows of a query that means the topic.
+    async fn check_not_shadowing(&self, source: &Source, owner: &str, session: &Session) -> Result<()> {
+        let name = &source.name;
+        let Some(user) = session.user.as_ref().filter(|user| user.principal != owner) else { return Ok(()) };
+        if !self.0.owners.has_acls() || source.topic == *name {
+            return Ok(());
+        }
+        let topics = self.recent_topics().await?;
+        for topic in topics.iter().filter(|topic| names_topic(name, topic) && ***topic != *source.topic) {
+            // The address of a source's owner is not stored.
+            let owner = Owner::new(owner.to_owned(), user.address);
+            if session.caller.sees_topic(topic)
+                && !self.0.owners.permissions(&owner).await?.allows(
+                    Operation::Read,
+                    ResourceType::Topic,
+                    topic,
+                )
+            {
+                return Err(Error::statement(format!(
+                    "{name} could be the topic {topic}, or the source that {} has declared over the topic {}. Drop that source, or declare the topic under another name.",
+                    owner.principal, source.topic
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a stream for each name that is no source that the caller may see, but such a topic.
     pub(super) async fn declare_topics(
         &self,
         query: &Query,
@@ -31,7 +83,14 @@ impl Server {
         session: &Session,
     ) -> Result<(), Rejection> {
         let (mut names, caller) = (query.sources(), &session.caller);
-        names.retain(|name| !engine.catalog.sources.contains_key(*name));
+        let visible =
+            |name: &str| engine.catalog.sources.get(name).filter(|source| caller.sees_topic(&source.topic));
+        for source in names.iter().filter_map(|name| visible(name)) {
+            if let Some(owner) = engine.source_owners.get(&source.name) {
+                self.check_not_shadowing(source, owner, session).await?;
+            }
+        }
+        names.retain(|name| visible(name).is_none());
         if names.is_empty() {
             return Ok(());
         }

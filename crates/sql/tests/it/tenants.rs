@@ -178,6 +178,60 @@ async fn a_statement_is_authorized_as_it_is_planned_and_audited_with_its_resourc
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn names_and_settings_do_not_reach_the_topics_of_others() {
+    let Some(node) = SecuredNode::start("").await else { return };
+    let insert = |name: &str, value: &str| format!("INSERT INTO {name} VALUES ('k', '{value}');");
+    // Her streams exist before his topic does.
+    for name in ["`bob.raw`", "`BOB.RAW`", "a"] {
+        node.execute("alice", &(stream(name, "alice.s") + &insert(name, "forged"))).await;
+    }
+    node.execute("bob", &(stream("b", "bob.raw") + &insert("b", "genuine"))).await;
+    for select in ["SELECT v FROM `bob.raw`;", "SELECT v FROM `BOB.RAW`;"] {
+        let (status, rows) = node.sql("bob", select).await;
+        assert!(status == 200 && rows.contains("genuine") && !rows.contains("forged"), "{rows}");
+        node.expect_refusal("admin", select, 400, "could be the topic bob.raw").await;
+        assert!(node.sql("alice", select).await.1.contains("forged"));
+    }
+    assert_eq!(node.rows("SELECT v FROM a;").await.len(), 3);
+
+    node.allow("alice", Operation::Write, "new.").await;
+    for (topic, expected) in
+        [("new.dead", (403, "CREATE on TOPIC new.dead")), ("alice.dead ", (400, "valid topic name"))]
+    {
+        for (path, sql) in [
+            ("/ksql", "INSERT INTO `bob.raw` SELECT * FROM a;"),
+            ("/query", "SELECT * FROM a EMIT CHANGES LIMIT 1;"),
+        ] {
+            let body =
+                json!({"ksql": sql, "streamsProperties": {"errors.dead.letter.queue.topic.name": topic}});
+            let post = async || node.post("alice", path, body.to_string()).await;
+            let is_refused =
+                |(status, text): &(u16, String)| *status == expected.0 && text.contains(expected.1);
+            eventually_async(&format!("{sql} is refused"), PATIENCE, post, is_refused).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_that_is_slow_to_stop_delays_no_other() {
+    let Some(node) = SecuredNode::start("").await else { return };
+    // Each call scans the whole column, so the second row takes the time limit of its lambdas.
+    let slow = "CREATE STREAM s (k INT KEY, n INT, a ARRAY<INT>) WITH (kafka_topic='alice.s', value_format='JSON', partitions=1);
+        CREATE STREAM slow WITH (kafka_topic='alice.slow') AS
+            SELECT k, TRANSFORM(GENERATE_SERIES(1, n), i => ARRAY_CONTAINS(a, 0))[1] AS found FROM s;
+        INSERT INTO s VALUES (1, 1, ARRAY[0]);";
+    node.execute("alice", slow).await;
+    node.expect_rows("SELECT found FROM slow;", &[json!([true])]).await;
+    node.execute("alice", "INSERT INTO s VALUES (2, 500000, GENERATE_SERIES(1, 100000));").await;
+    node.execute("bob", &(stream("b", "bob.b") + "INSERT INTO b VALUES ('k', 'v');")).await;
+    node.execute("alice", "PAUSE CSAS_SLOW_1;").await;
+    node.execute("bob", "CREATE STREAM c WITH (kafka_topic='bob.c') AS SELECT * FROM b;").await;
+    node.expect_rows("SELECT v FROM c;", &[json!(["v"])]).await;
+    let status = node.explain_until("CSAS_SLOW_1", |query| query["state"] == "PAUSED").await;
+    assert!(!status.to_string().contains("run for more than"), "it was still busy: {status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn errors_quote_records_only_to_readers_of_the_input() {
     let log =
         "ksql.logging.processing.topic.auto.create=true\nksql.logging.processing.stream.auto.create=true";

@@ -500,7 +500,9 @@ fn a_reader_sees_no_other_queries_or_schemas_and_its_query_ends_with_its_acl() {
 #[test]
 fn a_query_runs_as_its_owner_and_its_statement_is_audited() {
     let Some(()) = crate::require_program("curl") else { return };
-    let (site, [_, _, sql]) = platform();
+    let (site, [_, connect, sql]) = platform();
+    let owner = call(&site, "admin", "GET", &format!("{connect}/connectors/target/owner"), "").1;
+    assert!(owner.contains("User:admin"), "CREATE CONNECTOR has an owner too: {owner}");
     let read = "--allow-principal User:alice --operation Read --topic target";
     site.sh(&format!(
         "ottla kafka-acls @admin --add --allow-principal User:alice --topic own

@@ -5,10 +5,11 @@
 use std::time::Duration;
 
 use serde_json::{Map, Value as Json, json};
-use service::http::Method;
+use service::http::{Method, encode_segment};
 
 use super::super::Server;
 use super::entity;
+use crate::engine::Owner;
 use crate::error::{Error, Result};
 use crate::http_client::Address;
 use crate::syntax::statement::{Setting, Settings};
@@ -44,7 +45,7 @@ async fn get(server: &Server, path: &str) -> Result<Json> {
 
 /// Returns a connector's URL path, with its name escaped.
 fn path_of(name: &str) -> String {
-    format!("/connectors/{}", service::http::encode_segment(name))
+    format!("/connectors/{}", encode_segment(name))
 }
 
 fn warning(text: &str, message: String) -> Json {
@@ -56,6 +57,7 @@ pub(super) async fn create(
     name: &str,
     if_not_exists: bool,
     settings: &Settings,
+    owner: Option<&Owner>,
     text: &str,
 ) -> Result<Json> {
     let pair = |(key, value): &(String, Setting)| match value {
@@ -66,7 +68,11 @@ pub(super) async fn create(
     if if_not_exists && ask(server, Method::GET, &path_of(name), String::new(), Some(404)).await?.is_some() {
         return Ok(warning(text, format!("Connector {name} already exists")));
     }
-    let info = ask(server, Method::POST, "/connectors", body.to_string(), None).await?;
+    let path = owner.map_or("/connectors".to_owned(), |Owner { principal, address, .. }| {
+        let [principal, address] = [principal, &address.to_string()].map(|text| encode_segment(text));
+        format!("/connectors?owner={principal}&owner_address={address}")
+    });
+    let info = ask(server, Method::POST, &path, body.to_string(), None).await?;
     Ok(entity("connector_info", text, &[("info", info.into())]))
 }
 
