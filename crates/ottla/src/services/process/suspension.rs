@@ -1,4 +1,4 @@
-//! Finds the stored work that has ended the process of a service, and suspends it once it has done so repeatedly.
+//! Finds the stored work that has ended the process of a service, and suspends it once that has happened repeatedly.
 //!
 //! Invariant: work is blamed only on evidence. Its thread aborted the process, or its threads took more than half of the
 //! memory by which the process grew. Any other failure, such as that of a request, suspends nothing.
@@ -14,7 +14,8 @@ const FAILURE_WINDOW: Duration = Duration::from_secs(3600);
 /// The failures that work has caused. It outlives the processes of a service, but not the node.
 #[derive(Default)]
 pub struct Suspensions {
-    failures: BTreeMap<String, Vec<Instant>>,
+    /// Of all work together, or each of a user's many queries could end the service several times.
+    failures: Vec<Instant>,
     /// The reasons, by work.
     pub suspended: BTreeMap<String, String>,
 }
@@ -22,18 +23,16 @@ pub struct Suspensions {
 impl Suspensions {
     /// Returns whether this failure suspends the work.
     pub fn blame(&mut self, work: &str, cause: &str, now: Instant) -> bool {
-        self.failures.retain(|_, times| {
-            times.retain(|at| now.duration_since(*at) < FAILURE_WINDOW);
-            !times.is_empty()
-        });
-        let times = self.failures.entry(work.to_owned()).or_default();
-        times.push(now);
-        if times.len() < FAILURES_MAX {
+        self.failures.retain(|at| now.duration_since(*at) < FAILURE_WINDOW);
+        self.failures.push(now);
+        let count = self.failures.len();
+        if count < FAILURES_MAX {
             return false;
         }
-        let reason = format!("suspended, because it ended its service {FAILURES_MAX} times: {cause}");
+        let reason = format!(
+            "suspended, because it ended its service, which has happened {count} times within an hour: {cause}"
+        );
         self.suspended.insert(work.to_owned(), reason);
-        self.failures.remove(work);
         true
     }
 }
@@ -112,13 +111,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_third_failure_within_an_hour_suspends() {
+    fn each_failure_from_the_third_within_an_hour_suspends() {
         let (mut suspensions, start) = (Suspensions::default(), Instant::now());
-        let failures = [("a", 0), ("a", 1), ("b", 2), ("a", 61), ("b", 61), ("a", 62), ("a", 63)];
+        let failures = [("a", 0), ("a", 1), ("a", 61), ("b", 62), ("c", 63), ("d", 64), ("a", 124)];
         let outcomes = failures
             .map(|(work, minute)| suspensions.blame(work, "cause", start + Duration::from_secs(60 * minute)));
-        assert_eq!(outcomes, [false, false, false, false, false, false, true]);
-        assert_eq!(suspensions.suspended.keys().collect::<Vec<_>>(), ["a"]);
+        assert_eq!(outcomes, [false, false, false, false, true, true, false]);
+        assert_eq!(suspensions.suspended.keys().collect::<Vec<_>>(), ["c", "d"]);
     }
 
     fn recurse(depth: u64) -> u64 {

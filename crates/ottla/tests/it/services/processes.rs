@@ -129,7 +129,7 @@ fn delete_first_record(platform: &Platform, topic: &str) {
     platform.tool("kafka-delete-records --offset-json-file offsets", "").unwrap();
 }
 
-const SUSPENDED: &str = "suspended, because it ended its service 3 times: it exceeded the memory limit";
+const SUSPENDED: &str = "suspended, because it ended its service, which has happened 3 times within an hour: it exceeded the memory limit";
 
 #[tokio::test]
 async fn a_query_that_keeps_ending_its_service_is_suspended_and_others_go_on() {
