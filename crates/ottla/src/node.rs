@@ -25,6 +25,7 @@ mod metadata;
 mod metrics;
 mod open_file_limit;
 mod random;
+mod saved_ends;
 mod scrubber;
 mod security;
 mod shards;

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use base::config::Properties;
-use base::config::remote::RemoteSettings;
+use base::config::remote::{Backend, RemoteSettings};
 use broker::broker::Broker;
 use broker::remote::{TieredStorage, TieringWorker};
 use net::clock::SystemClock;
@@ -36,12 +36,15 @@ impl RemoteThreads {
         settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let threads =
             std::thread::available_parallelism().map_or(1, |cores| (usize::from(cores) / 2).clamp(1, 4));
+        let is_bucket = !matches!(settings.backend, Backend::Directory(_));
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
             .thread_name("remote-io")
-            .on_thread_start(|| {
+            .on_thread_start(move || {
                 service::panics::unwind_on_this_thread();
-                yield_to_clients();
+                if is_bucket {
+                    yield_to_clients();
+                }
             })
             .enable_all()
             .build()
@@ -57,6 +60,8 @@ impl RemoteThreads {
             worker: None,
         };
         let tiers = TieredStorage::new(Arc::new(own.store.clone()), settings, own.parking.waker());
+        let (store, prefix) = (own.store.clone(), own.key_prefix.clone());
+        tiers.read_saved_ends_with(super::saved_ends::reader(store, prefix, own.runtime.handle().clone()));
         Ok((own, tiers))
     }
 

@@ -26,7 +26,7 @@ mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 
 use base::config::remote::RemoteSettings;
@@ -45,6 +45,7 @@ use chunk_cache::Cache;
 pub use executor::TieringWorker;
 use executor::{Clock, Permit, Permits, Signal, Task};
 pub(crate) use log_end::LogEndCheck;
+pub use log_end::ReadSavedEnd;
 use metadata_cache::Catalog;
 use ownership::{Lease, NotOwner};
 pub(crate) use read::{Delay, RemoteSearch};
@@ -71,6 +72,7 @@ pub struct TieredStorage {
     deleted_topics: Mutex<BTreeSet<TopicFolder>>,
     /// The topics with segments in the store that the cluster neither has nor has deleted.
     unknown_topics: Mutex<BTreeSet<TopicFolder>>,
+    read_saved_end: OnceLock<ReadSavedEnd>,
     /// Signalled to start a round early.
     due: Signal,
     /// A download or a read of the metadata topic has ended.
@@ -203,6 +205,7 @@ impl TieredStorage {
             suspects: Mutex::default(),
             deleted_topics: Mutex::default(),
             unknown_topics: Mutex::default(),
+            read_saved_end: OnceLock::new(),
             due: Signal::default(),
             loaded: Signal::default(),
             counters: Counters::default(),

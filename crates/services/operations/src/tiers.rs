@@ -26,7 +26,7 @@ use serde_json::{Value as Json, json};
 use storage::remote::StoreError;
 
 pub use backup::Backup;
-pub use backup_time::backup_time;
+pub use backup_time::{SavedEnds, backup_time, saved_ends};
 pub use cluster::{ClusterApi, Reply};
 pub use lost_offsets::LostOffsets;
 pub use restore::Restore;

@@ -20,7 +20,11 @@ fn a_restore_fences_the_former_owner() {
     fill(&old, "t", 60);
     await_backup(store.path());
     old.end(1, "-KILL");
-    let new = start(store.path());
+    // A script that formats every cluster alike gives their directories the same ids.
+    let mut new = start(store.path());
+    new.end(1, "-TERM");
+    fs::copy(old.dir(1).join("meta.properties"), new.dir(1).join("meta.properties")).unwrap();
+    new.start(&[1]);
     assert!(restore(&new, "--yes").0);
     let (objects, records) = (files(store.path(), "/t-"), all(&new.address(1), "t", 0));
 
@@ -148,12 +152,13 @@ fn a_replica_on_a_new_disk_continues_after_its_stored_segments() {
     fill(&rig, "t", 100);
     let records = all(&rig.address(1), "t", 0);
     let uploaded = number(&await_offloaded(&rig)[0], "uploaded_end");
+    await_backup(store.path());
     rig.end(1, "-TERM");
     fs::remove_dir_all(rig.dir(1)).unwrap();
     rig.format(1);
     rig.start(&[1]);
     put(&rig.address(1), "t", pairs([("new", "1")]));
     let after = all(&rig.address(1), "t", 0);
-    assert_eq!(after.last().map(|(offset, _, value)| (*offset, value.as_str())), Some((uploaded, "1")));
+    assert_eq!(after.last().map(|(offset, _, value)| (*offset, value.as_str())), Some((100, "1")));
     assert_same(&after[..after.len() - 1], &records[..uploaded as usize]);
 }

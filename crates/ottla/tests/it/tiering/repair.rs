@@ -43,12 +43,8 @@ fn indexes_are_rebuilt_and_a_lost_segment_is_reported_and_can_be_skipped() {
         let (is_done, output) = restore(&rig, "--skip-lost t --yes");
         assert!(is_done && output.contains(expected), "{output}");
     }
-    // A transaction whose marker was in the lost segment is aborted. It has at most ten records.
-    let records = read(&rig.address(1), 0);
-    let is_kept = |record: &&(i64, i64, String)| !(lost.start - 10..lost.end).contains(&record.0);
-    let kept = |records: &Records| records.iter().filter(is_kept).cloned().collect::<Vec<_>>();
-    assert_same(&kept(&records), &kept(&written[&0]));
-    assert!(records.iter().all(|record| written[&0].contains(record) && !lost.contains(&record.0)));
+    written.entry(0).or_default().retain(|record| !lost.contains(&record.0));
+    assert_same(&read(&rig.address(1), 0), &written[&0]);
     rig.await_status(true, "");
 }
 

@@ -34,7 +34,7 @@ fn await_offloaded_topic(rig: &Rig, topic: &str) {
     eventually("the closed segments are uploaded", TIMEOUT, state, |state| state.contains("active segment"));
 }
 
-fn verify(store: &Path) -> (bool, String) {
+pub(super) fn verify(store: &Path) -> (bool, String) {
     ottla(&format!("restore --verify --override rsm.config.storage.root={} -b 127.0.0.1:1", store.display()))
 }
 
@@ -297,29 +297,24 @@ fn excluded_records_are_not_stored_and_repeated_jobs_are_counted() {
     old.tool("kafka-configs --alter --entity-type groups --entity-name workers --add-config share.auto.offset.reset=earliest");
     put(&old.address(1), "t", (0..30).map(|index| (index.to_string(), "v".repeat(1000))));
     // The first job is never finished, so the group's start offset stays before the others.
-    block_on(async {
+    let accepted = block_on(async {
         let mut worker = client::ShareConsumer::builder(&old.address(1), "workers")
             .acknowledgement_mode(AcknowledgementMode::Explicit)
             .build()
             .await
             .unwrap();
         worker.subscribe(["t"]).unwrap();
-        let mut accepted = 0;
-        while accepted < 29 {
-            for job in worker.poll(Duration::from_millis(200)).await.unwrap() {
-                let is_first = job.offset == Offset(0);
-                worker
-                    .acknowledge(
-                        &job,
-                        if is_first { AcknowledgeType::Renew } else { AcknowledgeType::Accept },
-                    )
-                    .unwrap();
-                accepted += usize::from(!is_first);
-            }
-            worker.commit().await.into_values().for_each(|result| result.unwrap());
+        let (mut jobs, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
+        while jobs.is_empty() && Instant::now() < deadline {
+            jobs = worker.poll(Duration::from_millis(200)).await.unwrap();
         }
+        assert!(jobs.len() > 1 && jobs[0].offset == Offset(0));
+        worker.acknowledge(&jobs[0], AcknowledgeType::Release).unwrap();
+        jobs[1..].iter().for_each(|job| worker.acknowledge(job, AcknowledgeType::Accept).unwrap());
+        worker.commit().await.into_values().for_each(|result| result.unwrap());
+        jobs.len() - 1
     });
-    let repeats = "Share group workers: up to 29 completed records are delivered again";
+    let repeats = &format!("Share group workers: up to {accepted} completed records are delivered again");
     eventually(
         "a rehearsal counts the repeats",
         TIMEOUT,

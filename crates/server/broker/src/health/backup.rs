@@ -8,8 +8,6 @@ use crate::broker::Broker;
 /// A backup is stale after this many intervals, plus the time that writing and noticing it may take.
 const STALE_INTERVALS: i64 = 3;
 const STALE_SLACK_MS: i64 = 10_000;
-/// A topic that the operator's own limit leaves out is only a notice.
-const SIZE_LIMIT: &str = "ottla.backup.compacted.max.bytes";
 
 /// What a broker knows about the backup.
 #[derive(Debug, Default)]
@@ -57,5 +55,5 @@ pub fn max_age_ms(broker: &Broker) -> i64 {
 }
 
 fn failure(broker: &Broker) -> Option<String> {
-    broker.tiered_storage()?.backup_problems().into_iter().find(|problem| !problem.contains(SIZE_LIMIT))
+    broker.tiered_storage()?.backup_problems().into_iter().next()
 }

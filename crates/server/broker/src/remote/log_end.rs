@@ -6,19 +6,32 @@
 //! watermark, and so every uploaded one. Checked by the `ottla` test
 //! `a_replica_on_a_new_disk_continues_after_its_stored_segments`.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use base::config::remote::METADATA_TOPIC;
-use base::ids::Offset;
+use base::ids::{Offset, TopicId};
 use machine::{Marker, Producer};
 use storage::log::Log;
-use storage::remote::{RemoteLog, RemoteStart};
+use storage::remote::{Call, History, OpenTransactions, Rebuilt, RemoteLog, RemoteStart};
 
 use super::metadata_cache::SegmentState;
 use super::ownership::NotOwner;
-use super::{Context, Failure, Replica};
+use super::{Context, Failure, Replica, TieredStorage};
+use crate::partition::TopicIdPartition;
 use crate::shard::{Appender, Op, ShardOps};
 use crate::transactions::markers::write_marker_locally;
+
+/// Reads a partition's end offset from the backup of the cluster whose `__remote_log_metadata` has the given id. The
+/// result is 0 if it has none.
+pub type ReadSavedEnd = Box<dyn Fn(TopicId, TopicIdPartition) -> Call<Offset> + Send + Sync>;
+
+impl TieredStorage {
+    /// Lets a leader without a log continue after the end offset in the backup. Only the first call has an effect.
+    pub fn read_saved_ends_with(&self, read: ReadSavedEnd) {
+        let _ = self.read_saved_end.set(read);
+    }
+}
 
 const CHECKED: u8 = 0;
 const UNCHECKED: u8 = 1;
@@ -65,6 +78,9 @@ impl Context {
         if ends.log_end == Offset::ZERO || (is_restoring && ends.log_start == ends.log_end) {
             self.import_stored_segments(replica).await?;
         }
+        if ends.log_end == Offset::ZERO && !is_restoring {
+            self.add_gap_to_saved_end(replica).await?;
+        }
         let remote = self.listed_log(shared)?;
         self.continue_after(replica, &remote).await?;
         let history = reader.history();
@@ -88,6 +104,45 @@ impl Context {
             Some(damage) => Err(damage.into()),
             None => Ok(()),
         }
+    }
+
+    /// Stores a gap for the offsets that the backup shows and that were never uploaded.
+    async fn add_gap_to_saved_end(&self, replica: &Replica) -> Result<(), Failure> {
+        let incarnation = self.broker.image().topic_by_name(METADATA_TOPIC).map(|topic| topic.id);
+        let Some((read, incarnation)) = self.tiers.read_saved_end.get().zip(incarnation) else {
+            return Ok(());
+        };
+        let (end, remote) =
+            (read(incarnation, replica.shared().replica()).await?, self.listed_log(replica.shared())?);
+        let previous = match remote.newest() {
+            Some(newest) if newest.end >= end || newest.last_epoch() > replica.epoch => return Ok(()),
+            Some(newest) => Some(self.download_indexes(newest).await?),
+            None if end <= self.tiers.deleted_end(replica.shared().replica(), end) => return Ok(()),
+            None => None,
+        };
+        let offsets = previous.as_ref().map_or(end.plus(-1), |previous| previous.segment().end)..end;
+        let earlier = previous.as_ref().map(|previous| RemoteStart::after(previous, Offset::ZERO).history());
+        let (history, identity) = (
+            History::continued(earlier.as_ref(), replica.epoch, offsets.clone()),
+            (self.broker.fresh_id(), self.now().wall),
+        );
+        let gap = Rebuilt::gap(
+            replica.partition(),
+            identity,
+            offsets,
+            &history,
+            previous.as_ref(),
+            OpenTransactions::Keep,
+        );
+        self.check_owner().await?;
+        replica.check_leads(&self.broker)?;
+        gap.store(&*self.tiers.store, &self.tiers.settings).await?;
+        tracing::error!(partition = %replica.shared().name(), %end, "the log is lost, and with it the records below this offset that were not uploaded");
+        self.record(
+            &[Arc::new(gap.segment().clone())],
+            &[SegmentState::CopyStarted, SegmentState::CopyFinished],
+        )
+        .await
     }
 
     async fn continue_after(&self, replica: &Replica, remote: &RemoteLog) -> Result<(), Failure> {

@@ -121,9 +121,8 @@ impl Context {
                 if own.shares_topic(&owner) && has_directory && own.topics.is_subset(&owner.topics) {
                     return self.record_claim().await;
                 }
-                // Directories that were formatted once and copied have the same ids, so they are not proof alone.
-                let is_own = own.shares_topic(&owner)
-                    || (own.shares_directory(&owner) && self.has_own_objects().await? != Some(false));
+                let is_own =
+                    own.shares_topic(&owner) || (own.shares_directory(&owner) && self.may_succeed().await?);
                 if !is_own {
                     return Err(NotOwner::OtherOwner { cluster_id: owner.cluster_id, generation }.into());
                 }
@@ -151,6 +150,19 @@ impl Context {
             }
             None => Err(NotOwner::MarkerMissing.into()),
         }
+    }
+
+    /// Returns whether a marker with one of this cluster's directories is its own, as after `__remote_log_metadata` was
+    /// deleted. A script may have formatted another cluster with the same ids, and a restore gave it the same topics.
+    async fn may_succeed(&self) -> Result<bool, Failure> {
+        let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
+        for generation in Owner::generations(store, prefix).await? {
+            // Only `ottla restore` writes a marker without directories.
+            if Owner::read(store, prefix, generation).await?.directories.is_empty() {
+                return Ok(false);
+            }
+        }
+        Ok(self.has_own_objects().await? != Some(false))
     }
 
     /// Fails unless this broker may claim a store without a marker.

@@ -107,33 +107,37 @@ impl Context {
         Ok(())
     }
 
-    /// Stores a gap in place of lost offsets.
+    /// Stores gaps in place of lost offsets, one for each segment.
     async fn skip(&self, replica: &Replica, lost: Range<Offset>, request: &str) -> Result<(), Failure> {
-        let (shared, store) = (replica.shared(), &*self.tiers.store);
+        let (shared, store, mut start) = (replica.shared(), &*self.tiers.store, lost.start);
         let history = shared.reader().history();
-        let previous = match self.remote_log(shared)?.find(&history, lost.start.plus(-1)) {
-            Some(span) if lost.start > shared.reader().ends().log_start => {
-                Some(self.download_indexes(&span.segment).await?)
-            }
-            _ => None,
-        };
-        let identity = (self.broker.fresh_id(), self.now().wall);
-        let gap = Rebuilt::gap(
-            replica.partition(),
-            identity,
-            lost.clone(),
-            &history,
-            previous.as_ref(),
-            OpenTransactions::Abort,
-        );
-        self.check_owner().await?;
-        replica.check_leads(&self.broker)?;
-        gap.store(store, &self.tiers.settings).await?;
-        self.record(
-            &[Arc::new(gap.segment().clone())],
-            &[SegmentState::CopyStarted, SegmentState::CopyFinished],
-        )
-        .await?;
+        while start < lost.end {
+            let damaged = self.listed_log(shared)?.find(&history, start);
+            let end = damaged.as_ref().map_or(lost.end, |span| span.end.min(lost.end));
+            // The segment's own indexes know how its transactions ended.
+            let own = match damaged.filter(|span| span.segment.end == end) {
+                Some(span) => repeat_if_damaged(|| self.download_indexes(&span.segment)).await?.ok(),
+                None => None,
+            };
+            let (state, open) = match (own, self.remote_log(shared)?.find(&history, start.plus(-1))) {
+                (Some(own), _) => (Some(own), OpenTransactions::Keep),
+                (None, Some(span)) if start > shared.reader().ends().log_start => {
+                    (Some(self.download_indexes(&span.segment).await?), OpenTransactions::Abort)
+                }
+                (None, _) => (None, OpenTransactions::Abort),
+            };
+            let identity = (self.broker.fresh_id(), self.now().wall);
+            let gap = Rebuilt::gap(replica.partition(), identity, start..end, &history, state.as_ref(), open);
+            self.check_owner().await?;
+            replica.check_leads(&self.broker)?;
+            gap.store(store, &self.tiers.settings).await?;
+            self.record(
+                &[Arc::new(gap.segment().clone())],
+                &[SegmentState::CopyStarted, SegmentState::CopyFinished],
+            )
+            .await?;
+            start = end;
+        }
         tracing::warn!(partition = %shared.name(), start = %lost.start, end = %lost.end, "consumers now skip lost offsets, as requested");
         Ok(store.delete(request).await?)
     }
@@ -147,8 +151,13 @@ impl Context {
         // A segment that is deleted during the listing is known before it, and one that is uploaded is known
         // after it.
         let mut known = BTreeSet::new();
-        let mut add_known =
-            || known.extend(lock(&self.tiers.catalog).segments(partition).map(|(segment, _)| segment.id));
+        let mut add_known = || {
+            let catalog = lock(&self.tiers.catalog);
+            // An upload may have stored all its objects, and lost its last record.
+            let settled =
+                catalog.segments(partition).filter(|(_, state)| *state != SegmentState::CopyStarted);
+            known.extend(settled.map(|(segment, _)| segment.id));
+        };
         self.catch_up_on(partition).await?;
         add_known();
         let objects = self.tiers.store.list(&replica.partition().folder(prefix)).await?;

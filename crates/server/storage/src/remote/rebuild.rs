@@ -172,7 +172,8 @@ impl Rebuilt {
     }
 
     /// Makes a segment that consumers pass without a record. It has one empty batch, as compaction leaves them, which
-    /// moves their position to its end. `history` has its leader epochs.
+    /// moves their position to its end. `history` has its leader epochs. `previous` are the indexes of the segment
+    /// before it, or those of the lost segment itself.
     pub fn gap(
         partition: RemotePartition,
         (id, created): (Uuid, WallTime),

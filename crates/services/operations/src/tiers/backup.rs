@@ -10,8 +10,9 @@ use client::admin::acl::AclFilter;
 use client::admin::{ConfigEntry, ConfigSource, GroupType, OffsetSpec, ResourceType, TopicDescription};
 use client::{Admin, TopicPartition};
 use storage::remote::{Owner, RemoteStore, StoreError, StoredObject};
+use wire::crc::crc32c;
 
-use super::backup_format::{Cluster, Configs, Folder, Group, Partition, Topic};
+use super::backup_format::{Cluster, Configs, Folder, Group, Partition, Piece, Topic};
 use super::cluster::{ClusterApi, Connected};
 use super::compacted::Place;
 use super::store::ObjectStorage;
@@ -86,6 +87,7 @@ impl Backup {
             cluster_id,
             time,
             interval_ms: self.interval_ms,
+            is_restore_unfinished: journal::Journal::read(api, &topics).await?.is_unfinished(),
             topics: saved_topics(api, topics).await?,
             ..Cluster::default()
         };
@@ -109,6 +111,12 @@ impl Backup {
         };
         let objects = self.store.list(&folder.0).await?;
         let mut left_out = save_offsets(api, &mut cluster, &previous).await?;
+        left_out.extend(cluster.is_restore_unfinished.then(|| {
+            format!(
+                "what `ottla restore` has not restored; run it again, or delete the topic {} to do without",
+                journal::TOPIC
+            )
+        }));
         let stored = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
         left_out.extend(self.save_compacted(api, &folder, (&mut cluster, &previous), &stored).await?);
         self.check_owner(&own).await?;
@@ -164,31 +172,54 @@ impl Backup {
         } else {
             BTreeSet::new()
         };
+        // Each backup reads one piece of the one before.
+        let pieces = folder.pieces_of(previous);
+        let sample = pieces.get(crc32c(&cluster.time.to_be_bytes()) as usize % pieces.len().max(1));
         for (name, topic) in cluster.topics.iter_mut().filter(|(_, topic)| topic.is_compacted) {
-            if too_large.contains(name.as_str()) {
-                left_out.push(format!(
-                    "the records of {name}: a partition is larger than ottla.backup.compacted.max.bytes"
-                ));
-                continue;
-            }
+            let is_too_large = too_large.contains(name.as_str());
+            left_out.extend(is_too_large.then(|| {
+                format!(
+                    "new records of {name}: a partition is larger than ottla.backup.compacted.max.bytes; raise that, or name \
+                     the topic in ottla.backup.compacted.exclude"
+                )
+            }));
             let before = previous.topics.get(name).filter(|before| before.id == topic.id);
             for (index, partition) in topic.partitions.iter_mut().enumerate() {
                 let place = Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
-                let is_intact = |before: &&Partition| {
-                    before
-                        .pieces
-                        .iter()
-                        .all(|piece| stored.get(place.key(piece).as_str()) == Some(&(piece.size as u64)))
+                let (before, mut updated) =
+                    (before.and_then(|before| before.partitions.get(index)), partition.clone());
+                let update = async {
+                    if let Some(before) = before {
+                        let is_listed = |piece: &Piece| {
+                            stored.get(place.key(piece).as_str()) == Some(&(piece.size as u64))
+                        };
+                        let mut is_intact = before.pieces.iter().all(is_listed);
+                        if let Some(piece) =
+                            before.pieces.iter().find(|piece| Some(&place.key(piece)) == sample)
+                        {
+                            is_intact &= !place.is_damaged(piece).await?;
+                        }
+                        if is_intact && place.continues(api, before, &updated).await? {
+                            updated.keep_records_of(before);
+                        }
+                    }
+                    place
+                        .save(api, &mut updated, cluster.time, topic.tombstone_retention_ms)
+                        .await
+                        .map(|()| updated)
                 };
-                if let Some(before) = before.and_then(|before| before.partitions.get(index)).filter(is_intact)
-                {
-                    (partition.pieces, partition.base) = (before.pieces.clone(), before.base);
-                    partition.complete_at = before.complete_at;
-                }
-                let mut updated = partition.clone();
-                match place.save(api, &mut updated, cluster.time, topic.tombstone_retention_ms).await {
-                    Ok(()) => *partition = updated,
-                    Err(error) => left_out.push(format!("new records of {name}-{index}: {error}")),
+                match if is_too_large { None } else { Some(update.await) } {
+                    Some(Ok(updated)) => *partition = updated,
+                    not_saved => {
+                        left_out.extend(
+                            not_saved
+                                .and_then(Result::err)
+                                .map(|error| format!("new records of {name}-{index}: {error}")),
+                        );
+                        before.into_iter().for_each(|before| partition.keep_records_of(before));
+                        // The next backup must compare the log again.
+                        partition.leader_epoch = -1;
+                    }
                 }
             }
         }
@@ -234,7 +265,9 @@ async fn saved_topics(
                 .unwrap_or(0),
             is_in_no_backup: false,
             configs: own,
-            partitions: vec![Partition::default(); topic.partitions.len()],
+            partitions: (topic.partitions.iter())
+                .map(|partition| Partition { leader_epoch: partition.leader_epoch.0, ..Partition::default() })
+                .collect(),
         };
         (topic.name.to_string(), saved)
     });
@@ -282,6 +315,10 @@ async fn save_offsets(
                     before.map_or((0, 0), |before| (before.start, before.end))
                 }
             };
+            // A replica that has lost its log reports a lower end until it has read this one.
+            partition.end = before
+                .filter(|_| topic.is_tiered)
+                .map_or(partition.end, |before| before.end.max(partition.end));
             let earlier = before.filter(|_| topic.is_tiered).map_or(0, |before| before.uploaded);
             partition.uploaded = last_uploaded.get(&key).map_or(earlier, |last| last + 1);
         }
@@ -301,7 +338,16 @@ async fn save_groups(admin: &Admin, cluster: &mut Cluster) -> Result<()> {
     let row = |partition: TopicPartition, offset: client::Offset| {
         (partition.topic.to_string(), partition.partition.0, offset.0)
     };
-    let consumers = admin.list_consumer_group_offsets(&named(false)).await.into_iter();
+    let consumers = admin.list_consumer_group_offsets(&named(false)).await;
+    let with_metadata = consumers
+        .values()
+        .flatten()
+        .filter(|rows| rows.iter().any(|(_, committed)| !committed.metadata.is_empty()));
+    let count = with_metadata.count();
+    cluster.not_saved.extend(
+        (count > 0).then(|| format!("The offsets of {count} groups had metadata, which is not restored.")),
+    );
+    let consumers = consumers.into_iter();
     let consumers = consumers.map(|(id, rows)| {
         (
             id,
@@ -357,6 +403,25 @@ async fn save_rules(session: &Session, cluster: &mut Cluster) -> Result<()> {
         &admin.describe_config(ResourceType::Broker, "", false).await?,
         ConfigSource::DynamicDefaultBroker,
     );
+    let count = admin.describe_scram_users().await?.len();
+    cluster
+        .not_saved
+        .extend((count > 0).then(|| format!("The passwords of {count} SCRAM users are not restored.")));
+    for broker in admin.describe_cluster().await?.brokers {
+        // One broker that is slow must not stop the backup.
+        let configs = admin
+            .describe_config(ResourceType::Broker, &broker.id.to_string(), false)
+            .await
+            .unwrap_or_default();
+        let own = configs.iter().filter(|entry| {
+            entry.source == ConfigSource::DynamicBroker && !entry.name.contains(".throttled.")
+        });
+        let names = own.map(|entry| entry.name.as_str()).collect::<Vec<_>>().join(", ");
+        cluster.not_saved.extend(
+            (!names.is_empty())
+                .then(|| format!("The dynamic configs of broker {} are not restored: {names}.", broker.id)),
+        );
+    }
     cluster.quotas = access::quotas(session).await?;
     cluster.acls = match admin.describe_acls(AclFilter::any()).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Vec::new(),

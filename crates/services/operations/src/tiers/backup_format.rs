@@ -40,6 +40,12 @@ pub(super) struct Cluster {
     pub(super) broker_configs: Configs,
     pub(super) acls: Vec<Json>,
     pub(super) quotas: Vec<Json>,
+    /// What the cluster had and a restore cannot bring back, as a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) not_saved: Vec<String>,
+    /// The cluster's own restore had not finished, so this backup does not replace the one that it came from.
+    #[serde(default)]
+    pub(super) is_restore_unfinished: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -69,6 +75,12 @@ pub(super) struct Partition {
     /// The saved records of a compacted topic, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) pieces: Vec<Piece>,
+    /// The leader epoch when the backup began.
+    #[serde(default)]
+    pub(super) leader_epoch: i32,
+    /// The offset and the checksum of the last record in the pieces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_record: Option<(i64, u32)>,
     /// How many of the pieces the last complete copy wrote.
     #[serde(default)]
     pub(super) base: usize,
@@ -78,6 +90,11 @@ pub(super) struct Partition {
 }
 
 impl Partition {
+    pub(super) fn keep_records_of(&mut self, before: &Self) {
+        (self.pieces, self.base) = (before.pieces.clone(), before.base);
+        (self.complete_at, self.last_record) = (before.complete_at, before.last_record);
+    }
+
     /// Returns whether the records of a compacted partition were left out.
     pub(super) fn lacks_records(&self) -> bool {
         self.pieces.is_empty() && self.start < self.end

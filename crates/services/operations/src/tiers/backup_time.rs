@@ -1,4 +1,6 @@
-//! The time of a cluster's newest backup, as the store has it.
+//! What a running cluster reads from its own newest backup.
+
+use std::collections::BTreeMap;
 
 use base::ids::TopicId;
 use storage::remote::StoreError;
@@ -6,6 +8,9 @@ use storage::remote::StoreError;
 use super::backup_format::Folder;
 use super::store::ObjectStorage;
 use crate::Result;
+
+/// The end offsets of each topic's partitions.
+pub type SavedEnds = BTreeMap<TopicId, Vec<i64>>;
 
 /// Returns when the newest readable backup began, in milliseconds since 1970, or `None` if there is none. `incarnation` is
 /// the id of the cluster's `__remote_log_metadata`.
@@ -17,4 +22,24 @@ pub async fn backup_time(store: &ObjectStorage, prefix: &str, incarnation: Topic
         Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => Ok(None),
         read => Ok(Some(read?.0.time)),
     }
+}
+
+/// Returns the end offset of each tiered partition in the newest readable backup.
+///
+/// # Errors
+/// The store is unavailable.
+pub async fn saved_ends(
+    store: &ObjectStorage,
+    prefix: &str,
+    incarnation: TopicId,
+) -> Result<SavedEnds, StoreError> {
+    let saved = match Folder::of(prefix, incarnation).read(store).await {
+        Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => return Ok(SavedEnds::new()),
+        read => read?.0,
+    };
+    let tiered = saved.topics.values().filter(|topic| topic.is_tiered);
+    let ends = tiered.filter_map(|topic| {
+        Some((TopicId(topic.id.parse().ok()?), topic.partitions.iter().map(|saved| saved.end).collect()))
+    });
+    Ok(ends.collect())
 }

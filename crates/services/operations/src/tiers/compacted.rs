@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use client::{ConsumerRecord, TopicPartition};
+use client::{ConsumerRecord, Record, TopicPartition};
 use storage::remote::{RemoteStore, StoreError};
 use wire::crc::crc32c;
 
 use super::backup_format::{Folder, Partition, Piece};
 use super::cluster::ClusterApi;
 use crate::records::export;
-use crate::{Error, Result};
+use crate::{Error, ErrorKind, Result};
 
 /// A piece ends after this many bytes.
 const PIECE_BYTES: usize = 16 << 20;
@@ -157,6 +157,8 @@ impl Place<'_> {
                 break;
             }
             has_holes |= (records.len() as i64) < to - from;
+            partition.last_record =
+                records.last().map(|last| (last.offset.0, checksum_of(last))).or(partition.last_record);
             let kept = records.iter().filter(|record| !is_session_key(record));
             partition
                 .pieces
@@ -168,31 +170,128 @@ impl Place<'_> {
 
     /// Whether the partition has nothing below `end` but the markers that a schema registry writes when it starts.
     pub(super) async fn has_only_markers(&self, cluster: &dyn ClusterApi, end: i64) -> Result<bool> {
+        if end == 0 {
+            return Ok(true);
+        }
         let (records, next) = cluster.read(self.partition(), 0..end, PIECE_BYTES).await?;
         Ok(next == end && records.iter().all(|record| record.key.as_deref() == Some(REGISTRY_MARKER)))
     }
 
-    /// Reads the saved records, and writes them to `target` if there is one. Returns their former offsets.
+    pub(super) fn has_other_records(&self) -> Error {
+        Error::invalid(format!(
+            "partition {} has other records already; to replace them, delete the topic and run the restore again",
+            self.index
+        ))
+    }
+
+    /// Returns the saved records of a piece that are not below the log start offset, with their offsets.
+    async fn records(&self, piece: &Piece, start: i64) -> Result<Vec<(i64, Record)>> {
+        let parse = |line| {
+            let offset =
+                export::offset(line).ok_or_else(|| Error::invalid("a saved record has no offset"))?;
+            Ok((offset, export::parse(self.topic, line)?))
+        };
+        let text = self.read(piece).await?;
+        let mut records: Vec<(i64, Record)> = text.lines().map(parse).collect::<Result<_>>()?;
+        records.retain(|(offset, _)| *offset >= start);
+        Ok(records)
+    }
+
+    pub(super) async fn oldest_timestamp(&self, partition: &Partition) -> Result<Option<i64>> {
+        let mut oldest = None;
+        for piece in &partition.pieces {
+            match self.records(piece, partition.start).await {
+                Ok(records) => {
+                    oldest = records.iter().filter_map(|(_, record)| record.timestamp).chain(oldest).min()
+                }
+                Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(oldest)
+    }
+
+    /// Reads the saved records, and returns their former offsets. With a `target`, they belong in its partition from the
+    /// given offset on: those that it has are compared, and the others are written. Pieces that cannot be read are added
+    /// to `damage`.
     pub(super) async fn restore(
         &self,
         partition: &Partition,
-        target: Option<&dyn ClusterApi>,
+        target: Option<(&dyn ClusterApi, i64)>,
+        damage: &mut Vec<String>,
     ) -> Result<Vec<i64>> {
         let mut offsets = Vec::new();
         for piece in partition.pieces.iter().filter(|piece| piece.to > partition.start) {
-            let mut records = Vec::new();
-            for line in self.read(piece).await?.lines() {
-                let offset =
-                    export::offset(line).ok_or_else(|| Error::invalid("a saved record has no offset"))?;
-                if offset >= partition.start {
-                    offsets.push(offset);
-                    records.push(export::parse(self.topic, line)?);
+            let (former, records): (Vec<_>, Vec<_>) = match self.records(piece, partition.start).await {
+                Err(error) if error.kind != ErrorKind::Unavailable => {
+                    let (from, last) = (piece.from, piece.to - 1);
+                    damage.push(format!("the changes at the offsets {from} to {last} are missing: {error}"));
+                    continue;
                 }
+                records => records?.into_iter().unzip(),
+            };
+            if let Some((cluster, start)) = target {
+                self.complete(cluster, start + offsets.len() as i64, records).await?;
             }
-            if let Some(target) = target.filter(|_| !records.is_empty()) {
-                target.write(records).await?;
+            offsets.extend(former);
+        }
+        match target {
+            Some((cluster, start))
+                if cluster.end_of(&self.partition()).await? != start + offsets.len() as i64 =>
+            {
+                Err(self.has_other_records())
+            }
+            _ => Ok(offsets),
+        }
+    }
+
+    /// Writes those of the records from offset `first` on that the partition lacks.
+    async fn complete(&self, cluster: &dyn ClusterApi, first: i64, mut records: Vec<Record>) -> Result<()> {
+        let end = cluster.end_of(&self.partition()).await?.clamp(first, first + records.len() as i64);
+        if first < end {
+            let (present, next) = cluster.read(self.partition(), first..end, usize::MAX).await?;
+            let is_saved = |record: &ConsumerRecord| {
+                let saved = &records[(record.offset.0 - first) as usize];
+                (&saved.key, &saved.value) == (&record.key, &record.value)
+            };
+            if next < end || !present.iter().all(is_saved) {
+                return Err(self.has_other_records());
             }
         }
-        Ok(offsets)
+        let rest = records.split_off((end - first) as usize);
+        if rest.is_empty() { Ok(()) } else { cluster.write(rest).await }
     }
+
+    /// Returns whether a piece is missing or corrupt.
+    pub(super) async fn is_damaged(&self, piece: &Piece) -> Result<bool> {
+        match self.read(piece).await {
+            Err(failure @ StoreError::Failed(_)) => Err(failure.into()),
+            read => Ok(read.is_err()),
+        }
+    }
+
+    /// Returns whether the log still has the history that the pieces have. A power loss or an unclean election may have
+    /// replaced its last records, and both begin a leader epoch.
+    pub(super) async fn continues(
+        &self,
+        cluster: &dyn ClusterApi,
+        before: &Partition,
+        now: &Partition,
+    ) -> Result<bool> {
+        let saved_end = before.pieces.last().map_or(0, |last| last.to);
+        if before.leader_epoch == now.leader_epoch && saved_end <= now.end {
+            return Ok(true);
+        }
+        let Some((offset, checksum)) =
+            before.last_record.filter(|(offset, _)| *offset < saved_end && saved_end <= now.end)
+        else {
+            return Ok(false);
+        };
+        let (records, _) = cluster.read(self.partition(), offset..saved_end, PIECE_BYTES).await?;
+        Ok(matches!(&records[..], [last] if checksum_of(last) == checksum))
+    }
+}
+
+fn checksum_of(record: &ConsumerRecord) -> u32 {
+    crc32c(export::line(record).as_bytes())
 }

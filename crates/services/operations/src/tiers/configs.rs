@@ -27,32 +27,60 @@ pub(super) fn after_writing(present: &[ConfigEntry], saved: &Configs) -> Vec<(St
     if value(present, marker) == Some(limit) { WHILE_WRITING.map(change).to_vec() } else { Vec::new() }
 }
 
-/// The retention limits that would at once delete restored records, with their values, and the changes that lift them.
+/// Returns the changes that give a topic the `wanted` configs.
+pub(super) fn changes_to(present: &[ConfigEntry], wanted: &Configs) -> Vec<(String, ConfigChange)> {
+    let differs = |(name, wanted): &(&String, &String)| value(present, name) != Some(wanted);
+    wanted
+        .iter()
+        .filter(differs)
+        .map(|(name, value)| (name.clone(), ConfigChange::Set(value.clone())))
+        .collect()
+}
+
+/// A retention limit that would at once delete restored records.
 ///
-/// A limit may be older than the last change of the topic, and the records have aged since the cluster was lost.
+/// It may be older than the last change of the topic, and the records have aged since the cluster was lost.
+pub(super) struct Limit {
+    pub(super) name: &'static str,
+    value: i64,
+}
+
+impl Limit {
+    pub(super) fn describe(&self, topic: &str) -> String {
+        let Self { name, value } = self;
+        format!(
+            "Topic {topic}: {name}={value} would delete restored records at once, so it is -1 now. Set it again if that is intended."
+        )
+    }
+}
+
+/// Returns the limits that records of this age, followed by so many bytes, have reached.
+pub(super) fn reached_limits(present: &[ConfigEntry], age_ms: Option<i64>, bytes: Option<i64>) -> Vec<Limit> {
+    let reached = |(name, reached): (&'static str, Option<i64>)| {
+        let value = value(present, name)?.parse().ok()?;
+        (0..=reached?).contains(&value).then_some(Limit { name, value })
+    };
+    [("retention.ms", age_ms), ("retention.bytes", bytes)].into_iter().filter_map(reached).collect()
+}
+
+/// Returns the limits of a tiered topic that are reached, and the changes that lift them.
 pub(super) fn lift_retention<'a>(
     present: &[ConfigEntry],
     extents: impl Iterator<Item = &'a Extent> + Clone,
     now_ms: i64,
-) -> (Vec<String>, Vec<(String, ConfigChange)>) {
+) -> (Vec<Limit>, Vec<(String, ConfigChange)>) {
     let oldest = || extents.clone().filter_map(|extent| Some((extent.bytes(), extent.oldest()?)));
     let age_ms = oldest().map(|(_, (_, timestamp))| now_ms.saturating_sub(timestamp)).max();
     let newer_bytes =
         oldest().map(|(bytes, (size, _))| i64::try_from(bytes - size).unwrap_or(i64::MAX)).max();
-    let (mut lifted, mut changes) = (Vec::new(), Vec::new());
-    for (name, reached) in [("retention.ms", age_ms), ("retention.bytes", newer_bytes)] {
-        let limit = value(present, name).and_then(|limit| limit.parse::<i64>().ok());
-        let Some(limit) = limit.filter(|limit| reached.is_some_and(|reached| (0..=reached).contains(limit)))
-        else {
-            continue;
-        };
-        lifted.push(format!("{name}={limit}"));
-        changes.push((name.to_owned(), ConfigChange::Set("-1".to_owned())));
-        let local = format!("local.{name}");
+    let (limits, mut changes) = (reached_limits(present, age_ms, newer_bytes), Vec::new());
+    for limit in &limits {
+        changes.push((limit.name.to_owned(), ConfigChange::Set("-1".to_owned())));
+        let local = format!("local.{}", limit.name);
         // Otherwise the local limit would follow the total one, and the disks would fill.
         if value(present, &local) == Some("-2") {
-            changes.push((local, ConfigChange::Set(limit.to_string())));
+            changes.push((local, ConfigChange::Set(limit.value.to_string())));
         }
     }
-    (lifted, changes)
+    (limits, changes)
 }

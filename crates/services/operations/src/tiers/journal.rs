@@ -17,6 +17,8 @@ pub(super) const TOPIC: &str = Owner::RESTORE_TOPIC;
 
 /// The step with which every restore begins.
 const BEGUN: &str = "begun";
+/// The step that follows when all others are done.
+pub(super) const FINISHED: &str = "finished";
 
 /// The steps that earlier runs have done.
 #[derive(Default)]
@@ -55,6 +57,11 @@ impl Journal {
                 .insert(key, serde_json::from_slice(&record.value.unwrap_or_default()).unwrap_or_default());
         }
         Ok(journal)
+    }
+
+    /// Returns whether the last restore has steps left.
+    pub(super) fn is_unfinished(&self) -> bool {
+        self.last_backup.is_some() && self.get(self.last_backup, FINISHED).is_none()
     }
 
     /// Returns the value of a step, if it is done.

@@ -7,6 +7,7 @@ mod groups_and_rules;
 mod plan;
 mod report;
 mod segments;
+mod tables;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,6 @@ use storage::remote::{RemoteStore, TopicFolder};
 
 use super::backup_format::{Cluster, Folder, Topic};
 use super::cluster::{ClusterApi, Connected};
-use super::compacted::Place;
 use super::configs;
 use super::inventory::Extent;
 use super::journal::{Journal, JournalWriter};
@@ -54,6 +54,8 @@ pub struct Restore {
     /// The other clusters that have a backup in the store.
     others: Vec<OtherBackup>,
     journal: Journal,
+    /// Damage that a restore works around, and a rehearsal must report.
+    damage: Vec<String>,
     notes: Vec<String>,
     differences: Vec<String>,
     problems: Vec<String>,
@@ -76,6 +78,8 @@ struct Outcome {
     differences: Vec<String>,
     problems: Vec<String>,
     groups: usize,
+    /// The records of a compacted topic have other offsets than before.
+    is_renumbered: bool,
 }
 
 impl Restore {
@@ -117,7 +121,16 @@ impl Restore {
                     let offsets = layout.map_or(0..0, |layout| layout.records.start..layout.next);
                     outcome.partitions.insert((name.clone(), index), Offsets::Same(offsets));
                 }
-                self.once(topic_step(&name), async { Ok(()) }, &journal, &mut outcome).await;
+                // A client may have created the topic.
+                let configure = async {
+                    let changes = configs::changes_to(&cluster.configs_of(&name).await?, &saved.configs);
+                    if saved.is_tiered || changes.is_empty() {
+                        Ok(())
+                    } else {
+                        cluster.alter_topic(&name, &changes).await
+                    }
+                };
+                self.once(topic_step(&name), configure, &journal, &mut outcome).await;
                 outcome.already_open.push(name);
             }
         }
@@ -139,6 +152,9 @@ impl Restore {
                 &mut outcome,
             )
             .await;
+        }
+        if outcome.problems.is_empty() {
+            journal.record(super::journal::FINISHED, &[]).await?;
         }
         Ok(self.report(Some(&outcome)))
     }
@@ -193,9 +209,7 @@ impl Restore {
         let (lifted, mut changes) = configs::lift_retention(&present, extents, cluster.now_ms());
         changes.push((RESTORE.to_owned(), ConfigChange::Delete));
         cluster.alter_topic(name, &changes).await?;
-        outcome.differences.extend(lifted.iter().map(|limit| {
-            format!("Topic {name}: {limit} would delete restored records at once, so it is -1 now. Set it again if that is intended.")
-        }));
+        outcome.differences.extend(lifted.iter().map(|limit| limit.describe(name)));
         journal.record(&topic_step(name), &[]).await
     }
 
@@ -243,59 +257,16 @@ impl Restore {
         topics.retain(|topic| {
             let saved = &self.saved.topics[&*topic.name];
             let is_other = (saved.is_tiered && topic.id.0.to_string() != saved.id)
-                || (saved.is_compacted && topic.partitions.len() != saved.partitions.len());
+                || (!saved.is_tiered && topic.partitions.len() != saved.partitions.len());
             outcome.problems.extend((is_other && !self.is_done(&topic_step(&topic.name))).then(|| {
                 format!(
-                    "topic {}: another topic has this name; delete that one and run the restore again",
+                    "topic {}: another topic has this name, perhaps created by a client; delete that one and run the restore again",
                     topic.name
                 )
             }));
             !is_other
         });
         Ok(topics)
-    }
-
-    async fn write_compacted(
-        &self,
-        cluster: &dyn ClusterApi,
-        name: &str,
-        journal: &JournalWriter<'_>,
-        outcome: &mut Outcome,
-    ) -> Result<()> {
-        let (Some((_, folder)), topic) = (&self.folder, &self.saved.topics[name]) else { return Ok(()) };
-        let (done, mut markers) = (self.journal.get(self.backup(), &topic_step(name)), Vec::new());
-        for (index, partition) in topic.partitions.iter().enumerate() {
-            let place = Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
-            if partition.lacks_records() {
-                return Err(Error::invalid(NOT_SAVED));
-            }
-            if let Some(done) = done {
-                let mut offsets = vec![-1; done.get(index).copied().unwrap_or(0) as usize];
-                offsets.extend(place.restore(partition, None).await?);
-                outcome.partitions.insert((name.to_owned(), index), Offsets::Renumbered(offsets));
-                continue;
-            }
-            let present = cluster.end_of(&place.partition()).await?;
-            let is_unused = present == 0 || place.has_only_markers(cluster, present).await?;
-            let mut offsets = place.restore(partition, is_unused.then_some(cluster)).await?;
-            markers.push(if is_unused { present } else { 0 });
-            if is_unused {
-                offsets.splice(..0, std::iter::repeat_n(-1, present as usize));
-            } else if present != offsets.len() as i64 {
-                return Err(Error::invalid(format!(
-                    "partition {index} has other records already; to replace them, delete the topic and run the restore again"
-                )));
-            }
-            outcome.partitions.insert((name.to_owned(), index), Offsets::Renumbered(offsets));
-        }
-        if done.is_some() {
-            return Ok(());
-        }
-        let changes = configs::after_writing(&cluster.configs_of(name).await?, &topic.configs);
-        if !changes.is_empty() {
-            cluster.alter_topic(name, &changes).await?;
-        }
-        journal.record(&topic_step(name), &markers).await
     }
 
     /// Waits until all in-sync replicas continue after the stored records. Returns the topics where they do.

@@ -18,7 +18,9 @@ impl Candidate {
     /// Returns whether this cluster was restored from the other. Only a restore gives a topic the id of another cluster's.
     fn succeeds(&self, other: &Self) -> bool {
         let has_id = |id: &str| self.saved.topics.values().any(|topic| topic.id == id);
-        self.saved.time > other.saved.time && other.saved.topics.values().any(|topic| has_id(&topic.id))
+        !self.saved.is_restore_unfinished
+            && self.saved.time > other.saved.time
+            && other.saved.topics.values().any(|topic| has_id(&topic.id))
     }
 
     pub(super) fn describe(&self) -> String {
@@ -42,7 +44,7 @@ pub(super) fn choose(candidates: &[Candidate], from: Option<TopicId>) -> Result<
     if latest.len() > 1 {
         let choices: Vec<_> = latest.iter().map(|index| candidates[*index].describe()).collect();
         return Err(Error::invalid(format!(
-            "The store has backups of unrelated clusters. Choose one: {}.",
+            "The store has backups of unrelated clusters, or of one whose restore did not finish. Choose one: {}.",
             choices.join(", ")
         )));
     }

@@ -20,6 +20,9 @@ use crate::tiers::selection::{self, Candidate};
 use crate::tiers::store::ObjectStorage;
 use crate::{Error, Result, Session};
 
+/// How late a backup may be, beyond three intervals. It covers the difference between two brokers' clocks.
+const STALE_SLACK_MS: i64 = 300_000;
+
 /// The configs of a topic that is in no backup.
 const UNLIMITED: [(&str, &str); 4] = [
     ("retention.ms", "-1"),
@@ -63,7 +66,12 @@ impl Restore {
             (present, brokers) = (cluster.topics().await?, cluster.brokers().await?.1.len());
             journal = Journal::read(cluster, &present).await?;
         }
-        let (prefix, own) = (&settings.key_prefix, incarnation(&present));
+        let (prefix, own, mut closed) = (&settings.key_prefix, incarnation(&present), BTreeSet::new());
+        if let Some(cluster) = cluster {
+            let names: Vec<&str> = present.iter().map(|topic| &*topic.name).collect();
+            let configs = present.iter().zip(cluster.topic_configs(&names).await?);
+            closed.extend(configs.filter(|(_, configs)| is_closed(configs)).map(|(topic, _)| topic.id));
+        }
         let (inventory, mut candidates) = (Inventory::list(&*store, prefix).await?, Vec::new());
         let from = from.or(journal.last_backup.filter(|id| inventory.backups.contains(id)));
         for id in inventory.backups.iter().copied().filter(|id| Some(*id) != own || Some(*id) == from) {
@@ -85,13 +93,26 @@ impl Restore {
             (*id, Heartbeat::new(WallTime(saved.time), interval_ms))
         };
         let others = candidates.iter().filter(|candidate| Some(candidate.id) != own).map(heartbeat).collect();
-        let chosen = selection::choose(&candidates, from)?.map(|index| candidates.remove(index));
+        let mut chosen = selection::choose(&candidates, from)?.map(|index| candidates.remove(index));
         let mut notes: Vec<_> = candidates
             .iter()
             .map(|other| format!("{} would restore another backup.", other.describe()))
             .collect();
+        // Earlier releases kept no journal. Only a restore gives a topic the id that it has in another cluster's backup.
+        let is_restored = |chosen: &mut Candidate| {
+            let is_saved = |topic: &&TopicDescription| {
+                chosen.saved.topics.get(&*topic.name).is_some_and(|saved| saved.id == topic.id.0.to_string())
+            };
+            from.is_none() && closed.is_empty() && present.iter().any(|topic| is_saved(&topic))
+        };
+        notes.extend(chosen.take_if(is_restored).map(|restored| {
+            format!(
+                "This cluster was restored before. {} would bring back what was deleted since.",
+                restored.describe()
+            )
+        }));
         let damage = chosen.as_ref().and_then(|chosen| chosen.damage.as_ref());
-        notes.extend(
+        let damage = Vec::from_iter(
             damage.map(|damage| format!("The newest readable generation of the backup is used: {damage}.")),
         );
         let mut plan = Self {
@@ -105,6 +126,7 @@ impl Restore {
             others,
             journal,
             notes,
+            damage,
             differences: Vec::new(),
             problems: Vec::new(),
         };
@@ -122,15 +144,10 @@ impl Restore {
         }
         let is_restored = |topic: &&TopicDescription| {
             plan.saved_topic(&TopicFolder::new(topic.name.clone(), topic.id)).is_some()
+                && !closed.contains(&topic.id)
         };
-        let restored: Vec<&str> = present.iter().filter(is_restored).map(|topic| &*topic.name).collect();
-        if let Some(cluster) = cluster {
-            let open = restored
-                .iter()
-                .zip(cluster.topic_configs(&restored).await?)
-                .filter(|(_, configs)| !is_closed(configs));
-            plan.open = open.map(|(name, _)| (*name).to_owned()).collect();
-        }
+        plan.open = present.iter().filter(is_restored).map(|topic| topic.name.to_string()).collect();
+        plan.check_backup_is_current(inventory.backups.is_empty() && backup_interval_ms > 0).await?;
         if let Some(factor) = plan
             .saved
             .topics
@@ -147,6 +164,25 @@ impl Restore {
             )),
             false => Ok(plan),
         }
+    }
+
+    /// Compares the backup with the owner's heartbeat. `is_missing` is set if there should be a backup, and is none.
+    async fn check_backup_is_current(&mut self, is_missing: bool) -> Result<()> {
+        let beat = match Heartbeat::read(&*self.store, &self.settings.key_prefix).await {
+            Ok(Some(beat)) => beat,
+            Ok(None) | Err(StoreError::Unusable { .. }) => return Ok(()),
+            Err(error) => return Err(error.into()),
+        };
+        let late_ms = beat.time.0.saturating_sub(self.saved.time);
+        if is_missing {
+            self.damage.push("The store has no backup, although a cluster has owned it.".to_owned());
+        } else if self.folder.is_some()
+            && self.journal.last_backup.is_none()
+            && late_ms > self.saved.interval_ms.saturating_mul(3).saturating_add(STALE_SLACK_MS)
+        {
+            self.damage.push(format!("The store's owner still ran {} s after this backup.", late_ms / 1000));
+        }
+        Ok(())
     }
 
     fn saved_topic(&self, folder: &TopicFolder) -> Option<&Topic> {
@@ -196,8 +232,8 @@ impl Restore {
                         .filter(|(topic, ..)| *topic == name)
                         .for_each(|(.., offset)| *offset = 0);
                 }
-                self.notes.extend(own.is_none().then(|| {
-                    format!("Topic {name} is in no backup: it gets unlimited retention and default configs.")
+                self.differences.extend(own.is_none().then(|| {
+                    format!("Topic {name} is in no backup: it gets unlimited retention and default configs, and lacks any last partitions that have no segment.")
                 }));
                 return true;
             }

@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::segments::Layout;
 use super::{Offsets, Outcome, Restore, topic_step};
+use crate::tiers::backup_format::Topic;
 use crate::tiers::inventory::Extent;
 use crate::time;
 
@@ -102,7 +103,15 @@ impl Restore {
             }
         }
         notes.extend(outcome.iter().flat_map(|outcome| &outcome.notes).cloned());
-        let mut differences = [self.differences.clone(), self.repeated_jobs()].concat();
+        let mut differences = [&self.damage, &self.differences, &self.saved.not_saved, &self.repeated_jobs()]
+            .map(Vec::as_slice)
+            .concat();
+        let is_reset = |topic: &Topic| {
+            !topic.is_tiered && !topic.is_compacted && topic.partitions.iter().any(|saved| saved.end > 0)
+        };
+        if self.saved.topics.values().any(is_reset) || outcome.is_some_and(|outcome| outcome.is_renumbered) {
+            differences.push("Topics that are not tiered start again at offset 0.".to_owned());
+        }
         differences.extend(outcome.iter().flat_map(|outcome| &outcome.differences).cloned());
         differences.extend(
             (lost > 0).then(|| format!("The records at {lost} offsets are not in the store; see LOST.")),

@@ -18,10 +18,20 @@ impl Restore {
     /// # Errors
     /// The store is unavailable.
     pub async fn verify(mut self, progress: impl Fn(&str)) -> Result<Json> {
-        let mut problems = Vec::new();
+        let mut problems = std::mem::take(&mut self.damage);
         for (name, extents) in &self.extents {
             progress(&format!("reading the segments of {name}"));
             for (index, extent) in extents {
+                // A later one may be an upload in flight.
+                let uploaded = self.saved.topics[name].partitions[*index].uploaded;
+                let rebuilt = extent
+                    .rebuilt
+                    .iter()
+                    .map(|rebuilt| rebuilt.segment().start)
+                    .filter(|start| start.0 < uploaded);
+                problems.extend(rebuilt.map(|start| {
+                    format!("{name}-{index}: the manifest or the indexes at offset {start} are damaged")
+                }));
                 let needed: Vec<_> = extent.spans.iter().map(|span| &span.segment).collect();
                 let checks: Vec<_> =
                     needed.iter().map(|segment| self.verify_segment(segment, extent)).collect();
@@ -43,9 +53,9 @@ impl Restore {
             let Some((_, folder)) = &self.folder else { break };
             for (index, partition) in topic.partitions.iter().enumerate() {
                 let place = Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
-                let read = place.restore(partition, None).await.err().map(|error| error.to_string());
-                let problem = read.or_else(|| partition.lacks_records().then(|| NOT_SAVED.to_owned()));
-                problems.extend(problem.map(|problem| format!("{name}-{index}: {problem}")));
+                let mut damage = Vec::from_iter(partition.lacks_records().then(|| NOT_SAVED.to_owned()));
+                place.restore(partition, None, &mut damage).await?;
+                problems.extend(damage.iter().map(|damage| format!("{name}-{index}: {damage}")));
             }
         }
         self.problems.extend(problems);

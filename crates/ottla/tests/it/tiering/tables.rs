@@ -1,0 +1,118 @@
+//! The backup and the restore of compacted topics, when logs, objects or topics are not as they were left.
+
+use super::restore::{all, await_backup, put, restore, restore_code};
+use super::restore_safety::{fill, pairs, start, verify};
+use super::*;
+
+fn values(rig: &Rig, topic: &str) -> Vec<String> {
+    all(&rig.address(1), topic, 0).into_iter().map(|(.., value)| value).collect()
+}
+
+fn create(rig: &Rig, topic: &str, configs: &str) {
+    rig.tool(&format!("kafka-topics --create --topic {topic} {configs}"));
+}
+
+#[test]
+fn topics_that_clients_have_created_are_configured_or_refused() {
+    let store = tempfile::tempdir().unwrap();
+    let old = start(store.path());
+    fill(&old, "t", 50);
+    for topic in ["auto", "same", "torn"] {
+        create(&old, topic, "--config cleanup.policy=compact");
+        put(&old.address(1), topic, pairs([("a", "first")]));
+    }
+    create(&old, "aged", "--config cleanup.policy=compact,delete");
+    create(&old, "wide", "--partitions 3");
+    put(&old.address(1), "aged", pairs([("a", "old")]));
+    await_backup(store.path());
+    put(&old.address(1), "torn", pairs([("b", "second")]));
+    await_backup(store.path());
+    drop(old);
+    let has_first = |file: &PathBuf| fs::read_to_string(file).unwrap().contains("first");
+    let second = files(store.path(), ".jsonl")
+        .into_iter()
+        .find(|file| fs::read_to_string(file).unwrap().contains("second"));
+    let first = files(second.unwrap().parent().unwrap(), ".jsonl").into_iter().find(has_first).unwrap();
+    fs::write(first, "damaged").unwrap();
+
+    let new = start(store.path());
+    new.tool(
+        "kafka-configs --alter --entity-type brokers --entity-default --add-config log.retention.bytes=1",
+    );
+    let defaults = || new.tool("kafka-configs --describe --all --broker 1");
+    eventually("the default applies", TIMEOUT, defaults, |configs| {
+        configs.contains("log.retention.bytes=1 ")
+    });
+    ["auto", "wide"].into_iter().for_each(|topic| create(&new, topic, ""));
+    create(&new, "same", "--config cleanup.policy=compact");
+    put(&new.address(1), "same", pairs([("a", "other")]));
+    let (code, output) = restore_code(&new, "--yes");
+    for expected in [
+        "Problem: topic same: partition 0 has other records",
+        "Problem: topic wide: another topic has this name",
+        "Problem: torn-0: the changes at the offsets 0 to 0 are missing",
+        "Topic aged: retention.bytes=1 would delete",
+    ] {
+        assert!(code == 1 && output.contains(expected), "{expected}: {output}");
+    }
+    assert_eq!(
+        ["auto", "same", "torn", "aged"].map(|topic| values(&new, topic).join(" ")),
+        ["first", "other", "second", "old"]
+    );
+    assert!(new.tool("kafka-configs --describe --topic auto").contains("cleanup.policy=compact"));
+    new.await_status(false, "what `ottla restore` has not restored");
+    // The topic that the first run has partly written is compared, and not written again.
+    assert!(restore_code(&new, "--yes").1.contains("torn-0: the changes at the offsets 0 to 0"));
+    assert_eq!(values(&new, "torn"), ["second"]);
+    drop(new);
+    assert!(matches!(verify(store.path()), (false, output) if output.contains("Choose one")));
+}
+
+#[test]
+fn the_backup_follows_a_log_that_was_cut_and_repairs_its_objects() {
+    let store = tempfile::tempdir().unwrap();
+    let mut old = start(store.path());
+    fill(&old, "t", 50);
+    create(&old, "table", "--config cleanup.policy=compact");
+    put(&old.address(1), "table", pairs([("a", "kept")]));
+    let log = old.files(1, "table-0", ".log").remove(0);
+    let kept = fs::read(&log).unwrap();
+    put(&old.address(1), "table", pairs([("b", "cut")]));
+    await_backup(store.path());
+    // The log is cut and grows again between two backups.
+    old.end(1, "-KILL");
+    fs::write(&log, kept).unwrap();
+    old.set(1, "ottla.backup.interval.ms=0");
+    old.start(&[1]);
+    put(&old.address(1), "table", pairs([("c", "new"), ("d", "new")]));
+    old.end(1, "-TERM");
+    old.set(1, "ottla.backup.interval.ms=100");
+    old.start(&[1]);
+    let with_new = || {
+        let has_new = |file: &PathBuf| fs::read_to_string(file).is_ok_and(|text| text.contains("new"));
+        files(store.path(), ".jsonl")
+            .into_iter()
+            .find(|file| has_new(file) && file.to_string_lossy().ends_with(".jsonl"))
+    };
+    let piece = eventually("the new records are saved", TIMEOUT, with_new, Option::is_some).unwrap();
+    fs::write(&piece, fs::read_to_string(&piece).unwrap().replace("new", "bad")).unwrap();
+    eventually("the piece is written again", TIMEOUT, with_new, Option::is_some);
+    await_backup(store.path());
+    drop(old);
+
+    let mut new = start(store.path());
+    assert!(restore(&new, "--yes").0);
+    assert_eq!(values(&new, "table"), ["kept", "new", "new"]);
+    // Earlier releases restored without a journal.
+    for topic in ["table", "__ottla_restore"] {
+        new.tool(&format!("kafka-topics --delete --topic {topic}"));
+        eventually("the topic is deleted", TIMEOUT, || new.partitions(topic), Vec::is_empty);
+    }
+    assert!(matches!(restore(&new, "--yes"), (true, output) if output.contains("restored before")));
+    assert!(new.partitions("table").is_empty());
+    new.end(1, "-KILL");
+    fs::remove_dir_all(store.path().join("ottla-backup")).unwrap();
+    assert!(
+        matches!(verify(store.path()), (false, output) if output.contains("The store has no backup, although"))
+    );
+}
