@@ -302,7 +302,7 @@ impl Kind {
         match self {
             Self::ReadMetadata => "read its metadata",
             Self::CheckOwner => "upload or delete",
-            Self::CheckLogEnd => "compare the log end with the store, so the partition takes no records",
+            Self::CheckLogEnd => "compare the log end with the store and take records",
             Self::Upload => "upload",
             Self::Download => "serve remote records",
             Self::Delete => "delete objects",

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use base::config::remote::RemoteSettings;
+use base::config::remote::{Backend, RemoteSettings};
 use base::config::{NodeConfig, Properties, properties};
 use base::ids::TopicId;
 use clap::Args;
@@ -47,6 +47,11 @@ fn topic_id(text: &str) -> Result<TopicId, String> {
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let (settings, backup_interval_ms) = settings(&command)?;
+    // Opening the store would create it.
+    if let Backend::Directory(root) = &settings.backend {
+        let root = PathBuf::from(root);
+        std::fs::metadata(&root).map_err(crate::io_error(&root))?;
+    }
     let store = ObjectStorage::open(&settings, tokio::runtime::Handle::current())
         .map_err(|error| Error::invalid(error.to_string()))?;
     let progress = |step: &str| eprintln!("{}", printable(step, false));

@@ -20,6 +20,9 @@ const WRITE_TIME_MIN_MS: i64 = 10_000;
 /// How far the clock of a running cluster may be behind this machine's.
 const CLOCK_SKEW_MS: i64 = 600_000;
 
+/// The default of `ottla.backup.interval.ms`, for the backups of earlier releases, which do not state theirs.
+const DEFAULT_BACKUP_INTERVAL_MS: i64 = 60_000;
+
 /// The backup of another cluster. Clusters of earlier releases write no other heartbeat.
 pub(super) type OtherBackup = (TopicId, Heartbeat);
 
@@ -158,8 +161,20 @@ pub async fn claim_on(
     if takeover.is_owner {
         return Ok(false);
     }
-    takeover.check_others_stopped(&[], progress).await?;
     let (inventory, topics) = (Inventory::list(store, &settings.key_prefix).await?, cluster.topics().await?);
+    let mut backups = Vec::new();
+    for id in inventory.backups.iter().filter(|id| Some(**id) != super::incarnation(&topics)) {
+        match Folder::of(&settings.key_prefix, *id).read(store).await {
+            Ok((saved, _)) => {
+                let interval_ms =
+                    if saved.interval_ms > 0 { saved.interval_ms } else { DEFAULT_BACKUP_INTERVAL_MS };
+                backups.push((*id, Heartbeat::new(WallTime(saved.time), interval_ms)));
+            }
+            Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    takeover.check_others_stopped(&backups, progress).await?;
     for (partition, segments) in inventory.topics.values().flat_map(|topic| &topic.partitions) {
         let own = topics.iter().find(|topic| topic.id == partition.topic_id);
         let Some(own) = own.and_then(|topic| topic.partitions.get(partition.index.0 as usize)) else {

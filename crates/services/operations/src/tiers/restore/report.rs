@@ -106,6 +106,18 @@ impl Restore {
         let mut differences = [&self.damage, &self.differences, &self.saved.not_saved, &self.repeated_jobs()]
             .map(Vec::as_slice)
             .concat();
+        for (name, topic) in &self.saved.topics {
+            // Earlier releases merged later pieces from a log that had lost its tombstones.
+            if topic
+                .partitions
+                .iter()
+                .any(|saved| self.saved.interval_ms == 0 && saved.pieces.len() > saved.base)
+            {
+                differences.push(format!(
+                    "Topic {name}: an earlier release wrote this backup, so deleted keys may be back."
+                ));
+            }
+        }
         let is_reset = |topic: &Topic| {
             !topic.is_tiered && !topic.is_compacted && topic.partitions.iter().any(|saved| saved.end > 0)
         };
