@@ -203,7 +203,6 @@ impl Hosting {
         assert!(before.offset() <= image.offset(), "older metadata would delete the logs of newer topics");
         let deleted = delta.topics_deleted.iter();
         let deleted = deleted.filter_map(|(id, name)| Some((before.topic_by_id(*id)?, name)));
-        deleted.clone().for_each(|(topic, _)| self.record_remote_deletion(&before, topic));
         let (replaced, deleted_topics): (Vec<_>, Vec<_>) =
             deleted.partition(|(_, name)| image.topic_by_name(name).is_some());
         for (topic, _) in replaced {
@@ -258,6 +257,10 @@ impl Hosting {
         self.is_published = true;
         let held = self.broker.failover().record_crashes(&before, &image, delta, now);
         self.broker.set_image(image.clone());
+        // After the image is published: the deletion of a topic that it still has is not recorded.
+        for topic in delta.topics_deleted.keys().filter_map(|id| before.topic_by_id(*id)) {
+            self.record_remote_deletion(&before, topic);
+        }
         held.iter().for_each(|response| response.expire());
         self.broker.groups().on_metadata_update(&self.broker, delta);
         TransactionCoordinators::on_metadata_update(&self.broker, delta);

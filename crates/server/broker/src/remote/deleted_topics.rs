@@ -1,9 +1,11 @@
 //! Deletes the objects of deleted topics.
 //!
 //! Invariant: a topic's folder is deleted only if the store has a record of the topic's deletion that is older than
-//! `orphan.grace.ms`. A broker writes that record when it sees the topic disappear from its metadata. A topic that is
-//! merely unknown, as after the controllers were rolled back, is kept and reported. Checked by the `ottla` test
-//! `the_objects_of_an_unknown_topic_are_kept_and_reported`.
+//! `orphan.grace.ms`. Checked by the `ottla` test `the_objects_of_an_unknown_topic_are_kept_and_reported`.
+//!
+//! A broker that sees a tiered topic disappear from its metadata queues that record in memory, and writes it in the
+//! background. If no broker gets that far, or if the controllers were rolled back to before the topic, its folder is
+//! kept and reported.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +66,14 @@ impl Context {
             let is_due = |time: base::time::WallTime| {
                 self.now().wall.0.saturating_sub(time.0) >= self.tiers.settings.orphan_grace_ms
             };
-            if topic.deletion_time(store, prefix).await?.is_some_and(is_due) {
+            let exists = || self.broker.image().topic_by_id(topic.id).is_some();
+            if exists() {
+                // A rollback of the controllers has undone the deletion. A later one needs its own grace period.
+                if self.has_current_metadata().await && exists() {
+                    self.check_owner().await?;
+                    store.delete(&topic.deletion_key(prefix)).await?;
+                }
+            } else if topic.deletion_time(store, prefix).await?.is_some_and(is_due) {
                 self.delete_folder(&topic).await?;
             }
         }
