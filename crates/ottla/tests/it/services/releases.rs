@@ -139,7 +139,9 @@ async fn the_backup_of_8c9d898_is_restored() {
     }
     platform.restart(&[]).await;
     std::fs::write(platform.path("server.properties"), TIERED.replace(' ', "\n")).unwrap();
-    platform.tool("restore server.properties --yes", "").unwrap();
+    // Its topics that are neither tiered nor compacted come back empty, so the exit code is 3.
+    let errors = platform.tool("restore server.properties --yes", "").unwrap_err();
+    assert!(errors.contains("The restore is complete, but differs"), "{errors}");
     assert_eq!(consume(&platform, "events", 3), "0\n1\n2\n");
     continue_registry(&platform).await;
 }

@@ -17,6 +17,7 @@ fn topics_that_clients_have_created_are_configured_or_refused() {
     let store = tempfile::tempdir().unwrap();
     let old = start(store.path());
     fill(&old, "t", 50);
+    assert!(configure(&old, "retention.bytes=9000000").0);
     for topic in ["auto", "same", "torn"] {
         create(&old, topic, "--config cleanup.policy=compact");
         put(&old.address(1), topic, pairs([("a", "first")]));
@@ -64,6 +65,8 @@ fn topics_that_clients_have_created_are_configured_or_refused() {
     // The topic that the first run has partly written is compared, and not written again.
     assert!(restore_code(&new, "--yes").1.contains("torn-0: the changes at the offsets 0 to 0"));
     assert_eq!(values(&new, "torn"), ["second"]);
+    let is_stored = |path: &PathBuf| path.ends_with("cluster.json");
+    assert_eq!(files(store.path(), "cluster.json").into_iter().filter(is_stored).count(), 2);
     drop(new);
     assert!(matches!(verify(store.path()), (false, output) if output.contains("Choose one")));
 }
