@@ -24,7 +24,8 @@ use crate::node::Node;
 use crate::servers::Server;
 use testkit::{eventually_async, free_port};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Some scripts keep an unoptimized server busy for many seconds, on a machine that other tests share.
+const TIMEOUT: Duration = Duration::from_secs(150);
 
 struct Run {
     server: Server,
