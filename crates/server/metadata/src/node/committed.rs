@@ -1,13 +1,15 @@
 //! Protects committed metadata from a quorum that has lost it, also across restarts.
 //!
 //! Raft assumes that voters keep their disks. A wiped majority, or a controller restored from an old copy,
-//! elects a leader without committed records, and its followers would truncate theirs. Three things prevent
+//! elects a leader without committed records, and its followers would truncate theirs. Four things prevent
 //! that:
 //! - The file `committed-offset` has the high watermark, so a restarted replica refuses to truncate below it.
 //!   It is not fsynced, and may be stale after a power loss: a truncation before the first high watermark is
 //!   known therefore quarantines the records.
 //! - After a restart and in each new epoch, a replica first fetches its last committed batch again and compares
 //!   it. Offsets and epochs alone prove nothing, because a wiped quorum counts both from the start.
+//! - If the leader has only a snapshot for that batch, the replica compares the snapshot with its own state: see
+//!   [`find_regression`]. A snapshot that passes may still be of another history, so the log is quarantined.
 //! - A replica that finds a conflict writes the file `halted`, and refuses to start until one of the commands
 //!   of [`crate::node::recovery`] has run.
 
@@ -27,6 +29,7 @@ use wire::batch::Batch;
 
 use super::io_error;
 use crate::error::Error;
+use crate::image::Image;
 
 const REMEDY: &str = "the metadata quorum has lost committed records, and this node keeps its copy. Rebuild the \
     quorum with `ottla storage recover-quorum`, or discard the copy with `ottla storage reset-metadata`";
@@ -40,6 +43,8 @@ pub(super) struct Committed {
     probe: Option<Probe>,
     /// The last epoch for which a probe was prepared.
     probed_epoch: Option<LeaderEpoch>,
+    /// Whether the leader of that epoch has the probe's batch.
+    is_confirmed: bool,
 }
 
 /// The last committed batch, until the leader has confirmed it.
@@ -64,12 +69,18 @@ impl Committed {
             offset,
             probe: None,
             probed_epoch: None,
+            is_confirmed: false,
         })
     }
 
     /// Returns the offset below which all records are committed and were fsynced here.
     pub(super) fn offset(&self) -> Offset {
         self.offset
+    }
+
+    /// Returns whether there are committed records that the current leader is not known to have.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.offset > Offset::ZERO && !self.is_confirmed
     }
 
     pub(super) fn set(&mut self, offset: Offset) -> Result<(), Error> {
@@ -137,7 +148,7 @@ impl Committed {
     pub(super) fn redirect(&mut self, number: u64, request: &mut Question, log: &Log) {
         let Question::Fetch { epoch, offset, last_epoch, .. } = request else { return };
         if self.probed_epoch.replace(*epoch) != Some(*epoch) {
-            self.probe = self.read_probe(log);
+            (self.probe, self.is_confirmed) = (self.read_probe(log), self.offset == Offset::ZERO);
         }
         if let Some(probe) = &mut self.probe {
             (*offset, *last_epoch, probe.request) = (probe.base, probe.epoch_before, Some(number));
@@ -153,6 +164,7 @@ impl Committed {
         let Some(probe) = self.probe.take_if(|probe| is_served && probe.request == Some(number)) else {
             return Ok(());
         };
+        self.is_confirmed = matches!(response.content, Payload::Batches { .. });
         let conflicts = match std::mem::replace(&mut response.content, Payload::Nothing) {
             Payload::Batches { bytes, .. } if bytes.len() < probe.batch.len() => {
                 !probe.batch.starts_with(&bytes)
@@ -170,6 +182,23 @@ impl Committed {
             false => Ok(()),
         }
     }
+}
+
+/// Describes a value that never decreases, and is lower in `later` than in `committed`.
+pub(super) fn find_regression(committed: &Image, later: &Image) -> Option<String> {
+    let partition = committed.topics().find_map(|topic| {
+        let present = &later.topic_by_id(topic.id)?.partitions;
+        let (index, _) = topic.partitions.iter().find(|(index, partition)| {
+            present.get(*index).is_none_or(|present| present.partition_epoch < partition.partition_epoch)
+        })?;
+        Some(format!("partition {}-{index}", topic.name))
+    });
+    let broker = committed
+        .brokers()
+        .find(|broker| later.broker(broker.id).is_some_and(|present| present.epoch < broker.epoch));
+    partition.or(broker.map(|broker| format!("broker {}", broker.id))).or_else(|| {
+        (later.next_producer_id() < committed.next_producer_id()).then(|| "the producer ids".to_owned())
+    })
 }
 
 fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, Error> {

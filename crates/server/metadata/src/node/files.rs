@@ -1,15 +1,17 @@
-//! The `quorum-state` file and the snapshot files in the metadata log's directory.
+//! The `quorum-state` file and the snapshot files in the metadata log's directory, and copies of that directory.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::error_code::ErrorCode;
-use base::time::WallTime;
+use base::time::{Now, WallTime};
+use base::uuid::Uuid;
 use bytes::Bytes;
 use quorum::snapshot::PART_SUFFIX;
 use quorum::{Content, ControlRecord, LogBatches, Snapshot, SnapshotId, StateFile, state_file};
 use storage::disk::{Disk, OpenMode, read_file, read_full, remove_if_there, replace_file};
+use storage::file_names::{DirKind, HALTED_FILE, METADATA_TOPIC, TopicPartition};
 
 use super::inbound_requests::is_fetchable;
 use crate::error::Error;
@@ -153,6 +155,44 @@ impl Files {
     pub(super) fn write_state(&self, text: &str) -> Result<(), Error> {
         let path = self.dir.join(state_file::NAME);
         replace_file(&*self.disk, &path, text.as_bytes()).map_err(|error| io_error("write", &path, error))
+    }
+
+    /// Durably copies the log's files, without this node's vote and halt.
+    pub(super) fn copy_log(&self, disk: &dyn Disk, to: &Path) -> Result<(), Error> {
+        let copy = || {
+            disk.create_dir_all(to)?;
+            for entry in self.disk.list(&self.dir)? {
+                if entry.is_dir || [HALTED_FILE, state_file::NAME].contains(&entry.name.as_str()) {
+                    continue;
+                }
+                let bytes =
+                    read_file(&*self.disk, &self.dir.join(&entry.name))?.ok_or(io::ErrorKind::NotFound)?;
+                let file = disk.open(&to.join(&entry.name), OpenMode::Truncate)?;
+                file.write_at(&mut [IoSlice::new(&bytes)], 0)?;
+                file.sync_data()?;
+            }
+            disk.sync_dir(to)?;
+            to.parent().map_or(Ok(()), |parent| disk.sync_dir(parent))
+        };
+        copy().map_err(|error| io_error("copy", &self.dir, error))
+    }
+
+    /// Copies the log to a new `-stray` folder beside it, and returns that.
+    pub(super) fn copy_to_quarantine(&self, now: Now) -> Result<PathBuf, Error> {
+        let stray = self.unused_stray(now);
+        self.copy_log(&*self.disk, &stray).map(|()| stray)
+    }
+
+    /// Returns the path of a `-stray` folder beside the log that does not exist yet.
+    pub(super) fn unused_stray(&self, now: Now) -> PathBuf {
+        let name = TopicPartition::new(METADATA_TOPIC, 0);
+        let path =
+            |unique| self.dir.with_file_name(name.renamed_dir(DirKind::Stray, Uuid::from_u128(unique)));
+        let mut unique = u128::from(now.wall.0.unsigned_abs());
+        while self.disk.metadata(&path(unique)).is_ok() {
+            unique += 1;
+        }
+        path(unique)
     }
 
     fn remove(&self, name: &str) -> Result<(), Error> {

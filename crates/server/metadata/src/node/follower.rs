@@ -25,6 +25,7 @@ use quorum::{
     log_divergence,
 };
 
+use super::committed::find_regression;
 use super::load::{self, whole_batches};
 use super::{MetadataReplica, UnpublishedBatch};
 use crate::delta::Delta;
@@ -182,7 +183,11 @@ impl MetadataReplica {
             Snapshot::read(bytes.clone()).map_err(|error| Error::Quorum { path: path.clone(), error })?;
         // A stored snapshot that cannot be replayed would prevent every later start.
         let empty = Image::empty(self.settings.cluster_id.as_str());
-        load::replay_snapshot(&mut State::new(empty), id, snapshot.records, &path)?;
+        let mut state = State::new(empty);
+        load::replay_snapshot(&mut state, id, snapshot.records, &path)?;
+        if self.committed.is_unconfirmed() {
+            self.check_and_quarantine(state.image(), now)?;
+        }
         self.files.write_snapshot(id, &bytes)?;
         tracing::info!(
             end_offset = id.end_offset.0,
@@ -190,6 +195,23 @@ impl MetadataReplica {
             "installed a metadata snapshot from the leader"
         );
         self.reload(now)
+    }
+
+    /// Halts if `snapshot` is older than what is committed here. Otherwise copies the log that it will replace.
+    fn check_and_quarantine(&self, snapshot: &Image, now: Now) -> Result<(), Error> {
+        // After a restart, the shard counts only the latest snapshot as committed.
+        let is_all_committed = self.log.ends().log_end <= self.committed.offset();
+        let committed = if is_all_committed { &self.appended } else { self.shard.committed().image() };
+        if let Some(what) = find_regression(committed, snapshot) {
+            return Err(self.committed.halt(&format!(
+                "the leader's snapshot has an older state of {what} than the one that was committed here"
+            )));
+        }
+        let dir = self.files.copy_to_quarantine(now)?;
+        let missing = self.appended.topics().filter(|topic| snapshot.topic_by_id(topic.id).is_none());
+        let missing_topics: Vec<_> = missing.map(|topic| &topic.name).collect();
+        tracing::warn!(quarantine = %dir.display(), ?missing_topics, "the leader no longer has the log that would confirm this node's metadata; keeping a copy");
+        Ok(())
     }
 
     /// Checks that discarding the log from offset `end` on loses no committed record. Otherwise halts.

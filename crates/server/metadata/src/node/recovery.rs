@@ -7,19 +7,16 @@
 //! Invariant: neither deletes a record. The replaced log stays beside the new one, in a `-stray` folder. The
 //! caller holds the locks of the log directories.
 
-use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::ids::{LeaderEpoch, NodeId, Offset};
 use base::time::Now;
-use base::uuid::Uuid;
 use protocol::records::leader_change_message::LeaderChangeMessage;
 use quorum::control_records::control_batch;
-use quorum::{ControlRecord, Endpoint, ReplicaKey, Voter, VoterSet, state_file};
+use quorum::{ControlRecord, Endpoint, ReplicaKey, Voter, VoterSet};
 use storage::append::Origin;
-use storage::disk::{Disk, OpenMode, read_file, rename_dir};
-use storage::file_names::{DirKind, HALTED_FILE, METADATA_TOPIC, TopicPartition};
+use storage::disk::{Disk, rename_dir};
 use storage::log::Log;
 use storage::meta_properties::MetaProperties;
 
@@ -125,11 +122,11 @@ impl StoredMetadata {
                 self.key.id
             ));
         }
-        let staging = self.unused_stray(now);
-        source.copy_log(&*self.disk, &staging)?;
+        let staging = self.files().unused_stray(now);
+        source.files().copy_log(&*self.disk, &staging)?;
         let (mut log, loaded, mut committed) = self.load(&staging, now)?;
         committed.set(committed.offset().min(log.ends().log_end))?;
-        let state = Files::new(source.disk.clone(), log_dir(&source.metadata_dir)).read_state();
+        let state = source.files().read_state();
         let seen = state.ok().flatten().map_or(loaded.last_epoch, |state| state.leader_epoch);
         let epoch = LeaderEpoch(seen.max(loaded.last_epoch).0.saturating_add(EPOCH_GAP));
 
@@ -180,43 +177,17 @@ impl StoredMetadata {
         Ok((log, loaded, committed))
     }
 
-    /// Durably copies the log's files, without this node's vote and halt.
-    fn copy_log(&self, disk: &dyn Disk, to: &Path) -> Result<(), Error> {
-        let from = log_dir(&self.metadata_dir);
-        let copy = || {
-            disk.create_dir_all(to)?;
-            for entry in self.disk.list(&from)? {
-                if entry.is_dir || [HALTED_FILE, state_file::NAME].contains(&entry.name.as_str()) {
-                    continue;
-                }
-                let bytes =
-                    read_file(&*self.disk, &from.join(&entry.name))?.ok_or(std::io::ErrorKind::NotFound)?;
-                let file = disk.open(&to.join(&entry.name), OpenMode::Truncate)?;
-                file.write_at(&mut [IoSlice::new(&bytes)], 0)?;
-                file.sync_data()?;
-            }
-            disk.sync_dir(to)
-        };
-        copy().map_err(|error| io_error("copy", &from, error))
+    fn files(&self) -> Files {
+        Files::new(self.disk.clone(), log_dir(&self.metadata_dir))
     }
 
     fn quarantine(&self, now: Now) -> Result<Option<PathBuf>, Error> {
-        let (dir, stray) = (log_dir(&self.metadata_dir), self.unused_stray(now));
+        let (dir, stray) = (log_dir(&self.metadata_dir), self.files().unused_stray(now));
         match self.disk.metadata(&dir) {
             Ok(_) => Ok(rename_dir(&*self.disk, &dir, &stray).map(|()| Some(stray))?),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(io_error("stat", &dir, error)),
         }
-    }
-
-    fn unused_stray(&self, now: Now) -> PathBuf {
-        let name = TopicPartition::new(METADATA_TOPIC, 0);
-        let path = |unique| self.metadata_dir.join(name.renamed_dir(DirKind::Stray, Uuid::from_u128(unique)));
-        let mut unique = u128::from(now.wall.0.unsigned_abs());
-        while self.disk.metadata(&path(unique)).is_ok() {
-            unique += 1;
-        }
-        path(unique)
     }
 }
 

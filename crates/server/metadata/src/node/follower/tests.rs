@@ -262,6 +262,12 @@ fn a_broker_below_the_log_start_offset_fetches_a_snapshot() {
     let told: Vec<_> = early.deltas.iter().flat_map(|delta| delta.topics_deleted.keys()).collect();
     assert_eq!(told, [&gone], "what a snapshot leaves out is told as deleted");
 
+    let strays = |follower: &Follower| {
+        let entries = follower.disk.shared().list(&follower_settings().metadata_dir).expect("a disk");
+        entries.iter().filter(|entry| entry.name.ends_with("-stray")).count()
+    };
+    assert_eq!(strays(&early), 0, "it has followed this leader before");
+
     let mut late = Follower::new(leader.now);
     late.catch_up(&mut leader);
     assert_same(&late, &mut leader);
@@ -354,6 +360,44 @@ fn committed_records_are_never_discarded() {
         let error = result.expect_err("the leader lacks committed records");
         assert!(error.to_string().contains("were committed here"), "{error}");
         assert_halted(&follower.disk, end, now);
+    }
+}
+
+/// The quorum was restored from an old copy, and has grown past the follower and deleted that part of its log.
+#[test]
+fn a_snapshot_of_another_history_does_not_destroy_committed_metadata() {
+    for is_provable in [false, true] {
+        let mut leader = Harness::serving();
+        let mut follower = Follower::new(leader.now);
+        leader.submit(create("kept", 1));
+        follower.catch_up(&mut leader);
+        follower.publish(leader.now);
+        follower.restart(leader.now);
+        let (end, now) = (follower.node.log.ends().log_end, leader.now);
+        let broker = leader.image().brokers().next().expect("it is registered").clone();
+        assert!(broker.epoch.0 > 0);
+        let older = protocol::records::register_broker_record::RegisterBrokerRecord {
+            broker_id: broker.id.0,
+            broker_epoch: broker.epoch.0 - 1,
+            ..Default::default()
+        };
+        let mut out = wire::output::Output::new();
+        MetadataRecord::RegisterBroker(older).encode(0, &mut out).expect("a valid record");
+        let older = out.to_bytes().expect("no file is referenced");
+        let id = SnapshotId { end_offset: end.plus(100), epoch: LeaderEpoch(9) };
+        let values: &[&[u8]] = if is_provable { &[&older] } else { &[] };
+        let installed = follower.node.install_snapshot(id, snapshot(id, values, now), now);
+        if is_provable {
+            assert!(installed.is_err_and(|error| error.to_string().contains("an older state of broker")));
+            assert_halted(&follower.disk, end, now);
+            continue;
+        }
+        installed.expect("the topic may have been deleted");
+        let (disk, dir) = (follower.disk.shared(), follower_settings().metadata_dir);
+        let stray = disk.list(&dir).expect("a disk").into_iter().find(|entry| entry.name.ends_with("-stray"));
+        let stray = dir.join(stray.expect("a copy of the log").name);
+        let (log, _) = crate::node::open_log(&disk, &stray, None, Offset::ZERO, now).expect("an intact log");
+        assert_eq!(log.ends().log_end, end);
     }
 }
 
