@@ -120,7 +120,10 @@ impl Soft for TransactionCoordinator {
             Verb::EndTxn { id, producer, committed, version, fresh } => {
                 self.end_txn(context, &id, producer, committed, version, fresh)
             }
-            Verb::MarkersWritten { id, producer, done, fenced } => {
+            Verb::MarkersWritten { coordinator_epoch, .. } if coordinator_epoch != context.epoch => {
+                Decision::nothing()
+            }
+            Verb::MarkersWritten { id, producer, done, fenced, .. } => {
                 let decision = self.markers_written(context, &id, producer, &done, fenced);
                 Decision { reply: Some(Reply::Done), ..decision }
             }

@@ -67,6 +67,8 @@ pub enum Verb {
         id: TransactionalId,
         /// The producer id and epoch in the markers.
         producer: Producer,
+        /// The coordinator epoch in the markers.
+        coordinator_epoch: i32,
         /// The partitions that now have the marker, or no longer exist.
         done: Vec<TopicPartition>,
         /// Whether a partition has seen a newer producer epoch or coordinator epoch. The coordinator then

@@ -75,13 +75,24 @@ impl Harness {
             ["markers", "written"] => {
                 for WriteMarkers { id, ending } in std::mem::take(&mut self.markers_in_flight) {
                     let done = ending.untold.into_iter().collect();
-                    self.submit(Verb::MarkersWritten { id, producer: ending.producer, done, fenced: false });
+                    self.submit(Verb::MarkersWritten {
+                        id,
+                        producer: ending.producer,
+                        coordinator_epoch: ending.coordinator_epoch,
+                        done,
+                        fenced: false,
+                    });
                 }
             }
             ["markers", "lost"] => {
                 for WriteMarkers { id, ending } in std::mem::take(&mut self.markers_in_flight) {
-                    let verb =
-                        Verb::MarkersWritten { id, producer: ending.producer, done: vec![], fenced: false };
+                    let verb = Verb::MarkersWritten {
+                        id,
+                        producer: ending.producer,
+                        coordinator_epoch: ending.coordinator_epoch,
+                        done: vec![],
+                        fenced: false,
+                    };
                     self.submit(verb);
                 }
             }
@@ -99,8 +110,21 @@ impl Harness {
                 let (epoch, base) = (self.shard.leading().unwrap(), self.shard.high_watermark());
                 self.step(|shard, now, out| shard.append_failed(epoch, base, now, out));
             }
-            ["another", "leads"] => {
-                self.markers_in_flight.clear();
+            ["oldest", "markers", "fenced"] => {
+                let WriteMarkers { id, ending } = self.markers_in_flight.remove(0);
+                let (producer, coordinator_epoch) = (ending.producer, ending.coordinator_epoch);
+                self.submit(Verb::MarkersWritten {
+                    id,
+                    producer,
+                    coordinator_epoch,
+                    done: vec![],
+                    fenced: true,
+                });
+            }
+            [leader @ ("another" | "this"), "leads"] => {
+                if leader == "another" {
+                    self.markers_in_flight.clear();
+                }
                 let epoch = LeaderEpoch(self.shard.leading().unwrap().0 + 1);
                 self.step(|shard, _, out| shard.resigned(out));
                 self.step(|shard, now, out| shard.elected(epoch, shard.next_offset(), now, out));
@@ -215,6 +239,19 @@ fn unwritten_markers_are_retried_also_after_a_failover() {
         ("markers lost", ""),
         ("wait 100", "> commit 1000/1 in 1"),
         ("another leads", "> commit 1000/1 in 1"),
+        ("markers written", ""),
+        ("state", "CompleteCommit 1000/1"),
+    ]);
+}
+
+#[test]
+fn a_marker_result_of_an_earlier_coordinator_epoch_is_ignored() {
+    Harness::new(2).check(&[
+        ("init", "1000/0"),
+        ("add 1000/0 2 0", "NONE"),
+        ("end 1000/0 2 commit", "> commit 1000/1 in 1, 1000/1"),
+        ("this leads", "> commit 1000/1 in 1"),
+        ("oldest markers fenced", ""),
         ("markers written", ""),
         ("state", "CompleteCommit 1000/1"),
     ]);

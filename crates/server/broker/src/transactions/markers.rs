@@ -38,14 +38,15 @@ pub(super) fn write(
 ) {
     let remaining: Vec<TopicPartition> = ending.untold.iter().cloned().collect();
     let (marker, owner) = (marker_of(&ending), broker.clone());
-    let (partitions, producer) = (remaining.clone(), ending.producer);
+    let (partitions, producer, coordinator_epoch) =
+        (remaining.clone(), ending.producer, ending.coordinator_epoch);
     // A dropped part counts as not written.
     let fallback = remaining.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect();
     let parts = gather(fallback, move |codes: Vec<ErrorCode>| {
         let fenced = codes.iter().any(|code| is_fenced(*code));
         let written = partitions.into_iter().zip(codes).filter(|(_, code)| is_done(*code));
         let done = written.map(|(partition, _)| partition).collect();
-        let verb = Verb::MarkersWritten { id, producer, done, fenced };
+        let verb = Verb::MarkersWritten { id, producer, coordinator_epoch, done, fenced };
         owner.transactions().queue.submit_one(Event::Decide(coordinator, verb, Box::new(|_| {})));
     });
     let image = broker.image();
