@@ -5,8 +5,9 @@
 //!  a follower catches up or lags ─► pending ─► in flight ─► new metadata, or a rejection ─► shard
 //! ```
 //! Invariant: an ISR change is sent again if AlterPartition gets no response or a top-level error, or if its
-//! partition gets NOT_CONTROLLER. The change may have been committed in these cases, so the leader cannot
-//! treat it as rejected. A newer change for the same partition replaces the retry.
+//! partition gets NOT_CONTROLLER. After no response or a top-level error, the change may have been committed,
+//! so the leader cannot treat it as rejected. A partition's NOT_CONTROLLER means that a stale controller refused
+//! it, and it is resent to reach the active one. A newer change for the same partition replaces the retry.
 //!
 //! No other partition error is retried: `notify_rejected` reports a definite rejection to the shard, and
 //! otherwise the leader waits for new metadata. The test `only_a_stale_controller_causes_a_retry` covers only

@@ -12,8 +12,9 @@
 //!   exception is a topic that is deleted and recreated in one update: its old replicas are removed first,
 //!   because the new logs need their directory names.
 //!
-//! Request handlers see a hosted replica's new role and leader epoch before the image is published. Its shard
-//! applies them asynchronously, so it can still append earlier batches in the old epoch after that.
+//! Request handlers see the new role and leader epoch of a replica that stays assigned before the image is
+//! published. Its shard applies them asynchronously, so it can still append earlier batches in the old epoch
+//! after that. A leader that is reassigned keeps its role until it is removed, and may acknowledge `acks=1`.
 //!
 //! The test `topic_recreated_in_one_update_gets_a_new_log` checks the recreated topic. No test checks the
 //! order relative to the image.
