@@ -139,7 +139,7 @@ impl Facts {
             lacking.map(|row| {
                 let partition = TopicPartition::new(topic.name.clone(), row.index.0);
                 let size = |id: NodeId| self.cluster.sizes.get(&(id, partition.clone())).copied();
-                let leader = row.leader.map_or("nobody leads".to_owned(), |id| format!("{id} leads"));
+                let leader = row.leader.map_or("no leader".to_owned(), |id| format!("{id} leads"));
                 let is_alive = |id: &NodeId| self.cluster.alive.as_ref().is_some_and(|all| all.contains(id));
                 let missing = row.replicas.iter().filter(|id| !row.isr.contains(id)).map(|id| {
                     match (row.leader.and_then(size), size(*id)) {
@@ -222,7 +222,7 @@ node  address               process      leads   follows
 2     127.0.0.1:9093        -                0         3
 
   t-1: 1 leads, 2 is 300 bytes behind
-  t-2: nobody leads, 1 is out of sync
+  t-2: no leader, 1 is out of sync
 ";
         assert_eq!(facts.draw(), expect);
 
