@@ -108,10 +108,10 @@ def throughput(ottla: str, tools: str, records: int) -> Figures:
 
     found: Figures = {}
     with node(ottla, []) as (pid, home, _):
-        def measure(name: str, request: tuple[int, str, str, object], is_done: Callable[[], bool]) -> str:
+        def measure(name: str, request: tuple[int, str, str, object], is_done: Callable[[], bool], pause: float = 0.05) -> str:
             began, cpu = time.monotonic(), cpu_seconds(pid)
             text = succeed(*request)
-            found[f"{name}, records/s"] = records / (until(name, is_done, 600, 0.05) - began)
+            found[f"{name}, records/s"] = records / (until(name, is_done, 600, pause) - began)
             found[f"{name}, records per CPU-second"] = records / (cpu_seconds(pid) - cpu)
             return text
 
@@ -134,7 +134,7 @@ def throughput(ottla: str, tools: str, records: int) -> Figures:
         measure("Connect file to topic", (CONNECT, "PUT", "/connectors/in/config", config), partial(is_full, "lines"))
         config = text | {"connector.class": "FileStreamSink", "file": str(copy), "topics": "lines"}
         measure("Connect topic to file", (CONNECT, "PUT", "/connectors/out/config", config),
-                lambda: copy.exists() and copy.stat().st_size >= len(sales))
+                lambda: copy.exists() and copy.stat().st_size >= len(sales), 0.005)
         if copy.read_text() != sales:
             sys.exit("the copy differs from its source")
     return found
