@@ -4,6 +4,7 @@ mod ownership;
 mod repair;
 mod restore;
 mod restore_safety;
+mod rollback;
 mod tables;
 
 use std::collections::BTreeMap;

@@ -20,6 +20,7 @@ mod ownership;
 mod read;
 mod reconcile;
 mod retention;
+mod rollback;
 mod scrub;
 mod status;
 mod upload;
@@ -138,6 +139,11 @@ enum Failure {
     Metadata(String),
     #[error(transparent)]
     Local(#[from] storage::Error),
+    #[error(
+        "{key} has records that this log never had at these offsets, so the cluster was put back to an earlier state. \
+         Restore into an empty cluster, or delete that segment's objects to keep this log"
+    )]
+    Diverged { key: String },
     #[error("{0}")]
     Other(String),
     /// Not worth a warning: the leader changed, or the replica is gone.

@@ -8,7 +8,7 @@ use super::*;
 
 const NO_MARKER: &str = "lacks this cluster's marker";
 
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }

@@ -79,6 +79,21 @@ fn each_tier_is_repaired_from_the_other() {
 }
 
 #[test]
+fn local_retention_keeps_a_segment_whose_copy_is_corrupt() {
+    let store = tempfile::tempdir().unwrap();
+    let (rig, mut written) = (single(store.path(), ""), BTreeMap::new());
+    assert!(configure(&rig, "local.retention.bytes=9000000").0);
+    write(&rig.address(1), 1, 12, &mut written);
+    let manifests = || files(store.path(), ".rsm-manifest").len();
+    eventually("segments are uploaded", TIMEOUT, manifests, |count| *count > 3);
+    flip(&files(store.path(), ".log")[0]);
+    assert!(configure(&rig, "local.retention.bytes=20000").0);
+    await_offloaded(&rig);
+    assert!(rig.log(1).contains("a segment in the store is damaged"));
+    assert_same(&read(&rig.address(1), 0), &written[&0]);
+}
+
+#[test]
 fn the_largest_timestamp_is_that_of_a_retained_record() {
     let store = tempfile::tempdir().unwrap();
     let rig = single(store.path(), "");

@@ -3,21 +3,22 @@
 //! Invariant: a topic's folder is deleted only if the store has a record of the topic's deletion that is older than
 //! `orphan.grace.ms`. Checked by the `ottla` test `the_objects_of_an_unknown_topic_are_kept_and_reported`.
 //!
-//! A broker that sees a tiered topic disappear from its metadata queues that record in memory, and writes it in the
-//! background. If no broker gets that far, or if the controllers were rolled back to before the topic, its folder is
+//! A broker that sees a tiered or compacted topic disappear from its metadata queues that record in memory, and writes
+//! it in the background. If no broker gets that far, or if the controllers were rolled back to before the topic, its folder is
 //! kept and reported.
 
 use std::collections::BTreeSet;
 
+use base::config::remote::METADATA_TOPIC;
 use futures_util::future::try_join_all;
 use storage::remote::{ObjectKind, ObjectName, Owner, TopicFolder};
 
 use super::delete::BATCH;
-use super::ownership::identity;
+use super::ownership::{backup_folder, identity};
 use super::{Context, Failure, TieredStorage, lock};
 
 impl TieredStorage {
-    /// Notes a tiered topic whose deletion this broker has replayed.
+    /// Notes a topic whose deletion this broker has replayed.
     pub(crate) fn on_topic_deleted(&self, topic: TopicFolder) {
         lock(&self.deleted_topics).insert(topic);
         self.trigger_round();
@@ -131,8 +132,19 @@ impl Context {
             }
             try_join_all(batch.iter().map(|(_, key)| store.delete(key)).collect::<Vec<_>>()).await?;
         }
+        if !keys.is_empty() {
+            tracing::info!(topic = %topic.name, id = %topic.id, objects = keys.len(), "deleted the objects of a deleted topic");
+        }
+        // The backup needs the record until it has deleted its copy of a compacted topic.
+        if let Some(incarnation) = self.broker.image().topic_by_name(METADATA_TOPIC).map(|topic| topic.id)
+            && !store
+                .list(&format!("{}{}/", backup_folder(prefix, incarnation), topic.id.0))
+                .await?
+                .is_empty()
+        {
+            return Ok(());
+        }
         self.check_owner().await?;
-        tracing::info!(topic = %topic.name, id = %topic.id, objects = keys.len(), "deleted the objects of a deleted topic");
         Ok(store.delete(&topic.deletion_key(prefix)).await?)
     }
 }

@@ -1,5 +1,6 @@
 //! A leader whose log is shorter than what the store has continues after the stored segments, so that no uploaded
 //! offset is used twice. That happens in a restore, after a lost disk or a power loss, and after an unclean election.
+//! [`super::rollback`] covers a log that has records, when `__remote_log_metadata` is as old as the log.
 //!
 //! Invariant: a replica of a tiered partition that becomes the leader without having been an in-sync follower accepts
 //! no append before [`Context::check_log_end`] has succeeded. An in-sync follower has every record below the high
@@ -17,6 +18,7 @@ use storage::remote::{Call, History, OpenTransactions, Rebuilt, RemoteLog, Remot
 
 use super::metadata_cache::SegmentState;
 use super::ownership::NotOwner;
+use super::rollback::Comparison;
 use super::{Context, Failure, Replica, TieredStorage};
 use crate::partition::TopicIdPartition;
 use crate::shard::{Appender, Op, ShardOps};
@@ -27,7 +29,7 @@ use crate::transactions::markers::write_marker_locally;
 pub type ReadSavedEnd = Box<dyn Fn(TopicId, TopicIdPartition) -> Call<Offset> + Send + Sync>;
 
 impl TieredStorage {
-    /// Lets a leader without a log continue after the end offset in the backup. Only the first call has an effect.
+    /// Lets a leader that has lost records continue after the end offset in the backup. Only the first call has an effect.
     pub fn read_saved_ends_with(&self, read: ReadSavedEnd) {
         let _ = self.read_saved_end.set(read);
     }
@@ -40,25 +42,31 @@ const ABORTING: u8 = 2;
 
 /// Whether a replica's log is known to reach the end of the uploaded segments.
 #[derive(Default)]
-pub(crate) struct LogEndCheck(AtomicU8);
+pub(crate) struct LogEndCheck {
+    state: AtomicU8,
+    pub(super) comparison: Comparison,
+}
 
 impl LogEndCheck {
     pub(crate) fn set_pending(&self, is_pending: bool) {
-        self.0.store(if is_pending { UNCHECKED } else { CHECKED }, Ordering::Release);
+        if is_pending {
+            self.comparison.set_due();
+        }
+        self.state.store(if is_pending { UNCHECKED } else { CHECKED }, Ordering::Release);
     }
 
     pub(crate) fn is_pending(&self) -> bool {
-        self.0.load(Ordering::Acquire) != CHECKED
+        self.state.load(Ordering::Acquire) != CHECKED
     }
 
     /// Returns whether the leader may append a batch.
     pub(crate) fn admits(&self, is_marker: bool) -> bool {
-        let state = self.0.load(Ordering::Acquire);
+        let state = self.state.load(Ordering::Acquire);
         state == CHECKED || (is_marker && state == ABORTING)
     }
 
     fn advance(&self, from: u8, to: u8) {
-        let _ = self.0.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
+        let _ = self.state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
     }
 }
 
@@ -72,8 +80,7 @@ impl Context {
             return self.abort_transactions(replica, Offset::ZERO).await;
         }
         self.catch_up_on(shared.replica()).await?;
-        let (ends, is_restoring) =
-            (reader.ends(), reader.tiering().is_some_and(|tiering| tiering.is_restoring));
+        let (ends, is_restoring) = (reader.ends(), replica.is_restoring());
         // `__remote_log_metadata` may have been on the same disk.
         if ends.log_end == Offset::ZERO || (is_restoring && ends.log_start == ends.log_end) {
             self.import_stored_segments(replica).await?;
@@ -81,8 +88,16 @@ impl Context {
         if ends.log_end == Offset::ZERO && !is_restoring {
             self.add_gap_to_saved_end(replica).await?;
         }
+        let saved_end = match ends.log_end > Offset::ZERO && !is_restoring {
+            true => self.import_later_segments(replica).await?,
+            false => None,
+        };
         let remote = self.listed_log(shared)?;
         self.continue_after(replica, &remote).await?;
+        if let Some(saved_end) = saved_end {
+            self.skip_to(replica, saved_end).await?;
+            shared.log_end_check.comparison.set_done();
+        }
         let history = reader.history();
         let uploaded_end = remote.spans(&history, reader.ends().log_start).last();
         self.abort_transactions(replica, uploaded_end.map_or(Offset::ZERO, |span| span.end)).await
@@ -106,14 +121,18 @@ impl Context {
         }
     }
 
+    /// Returns the partition's end offset in the backup, or 0.
+    pub(super) async fn saved_end(&self, replica: &Replica) -> Result<Offset, Failure> {
+        let incarnation = self.broker.image().topic_by_name(METADATA_TOPIC).map(|topic| topic.id);
+        match self.tiers.read_saved_end.get().zip(incarnation) {
+            Some((read, incarnation)) => Ok(read(incarnation, replica.shared().replica()).await?),
+            None => Ok(Offset::ZERO),
+        }
+    }
+
     /// Stores a gap for the offsets that the backup shows and that were never uploaded.
     async fn add_gap_to_saved_end(&self, replica: &Replica) -> Result<(), Failure> {
-        let incarnation = self.broker.image().topic_by_name(METADATA_TOPIC).map(|topic| topic.id);
-        let Some((read, incarnation)) = self.tiers.read_saved_end.get().zip(incarnation) else {
-            return Ok(());
-        };
-        let (end, remote) =
-            (read(incarnation, replica.shared().replica()).await?, self.listed_log(replica.shared())?);
+        let (end, remote) = (self.saved_end(replica).await?, self.listed_log(replica.shared())?);
         let previous = match remote.newest() {
             Some(newest) if newest.end >= end || newest.last_epoch() > replica.epoch => return Ok(()),
             Some(newest) => Some(self.download_indexes(newest).await?),

@@ -33,7 +33,7 @@ pub(super) async fn run(context: Context) {
 }
 
 impl Replica {
-    fn is_restoring(&self) -> bool {
+    pub(super) fn is_restoring(&self) -> bool {
         self.shared().reader().tiering().is_some_and(|tiering| tiering.is_restoring)
     }
 
@@ -177,7 +177,7 @@ impl Context {
     }
 
     /// Starts a task for a replica, unless it is running, and records its outcome.
-    fn start<F: Future<Output = Result<(), Failure>> + Send + 'static>(
+    pub(super) fn start<F: Future<Output = Result<(), Failure>> + Send + 'static>(
         &self,
         replica: &Replica,
         kind: Kind,

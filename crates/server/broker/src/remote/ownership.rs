@@ -81,6 +81,11 @@ pub(super) async fn run_heartbeats(context: Context) {
     }
 }
 
+/// Returns the folder with the backup of the cluster whose `__remote_log_metadata` has this id.
+pub(super) fn backup_folder(prefix: &str, incarnation: base::ids::TopicId) -> String {
+    format!("{prefix}ottla-backup/{}/", incarnation.0)
+}
+
 impl Context {
     /// Returns whether this is one of the `count` unfenced brokers with the lowest ids.
     pub(super) fn is_among_first_brokers(&self, count: usize) -> bool {
@@ -203,8 +208,7 @@ impl Context {
         let image = self.broker.image();
         let (own, other): (Vec<_>, Vec<_>) =
             folders.iter().partition(|folder| image.topic_by_id(folder.id).is_some());
-        let backup =
-            image.topic_by_name(METADATA_TOPIC).map(|topic| format!("{prefix}ottla-backup/{}/", topic.id.0));
+        let backup = image.topic_by_name(METADATA_TOPIC).map(|topic| backup_folder(prefix, topic.id));
         let own =
             backup.into_iter().chain(own.iter().map(|folder| folder.path(prefix))).map(|path| (path, true));
         let paths: Vec<_> = own.chain(other.iter().map(|folder| (folder.path(prefix), false))).collect();

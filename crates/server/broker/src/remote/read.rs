@@ -356,10 +356,11 @@ impl Context {
             broker.config().remote_log_manager_fetch_max_bytes_per_second
         })
         .await;
-        let bytes =
-            indexes.download_chunk(&*self.tiers.store, &self.tiers.settings.key_prefix, *chunk).await?;
-        self.tiers.counters.downloaded_bytes.fetch_add(bytes.len() as u64, Relaxed);
-        Ok(Part::Chunk(bytes))
+        let bytes = indexes.download_chunk(&*self.tiers.store, &self.tiers.settings.key_prefix, *chunk).await;
+        if matches!(bytes, Ok(_) | Err(StoreError::Unusable { .. })) {
+            self.tiers.counters.downloaded_bytes.fetch_add(download.size(), Relaxed);
+        }
+        Ok(Part::Chunk(bytes?))
     }
 
     async fn retry_later(&self, key: Key, replica: TopicIdPartition) {

@@ -1,13 +1,15 @@
 //! Applies retention to a tiered replica.
 //!
-//! Invariant: local retention deletes a segment only after this broker has just read its copy's manifest, indexes and
-//! last byte from the store. `__remote_log_metadata` alone is not enough: the store may be unmounted or rolled back.
-//! Checked by the `ottla` test `a_store_that_lost_objects_gets_them_again_from_the_local_log`.
+//! Invariant: local retention deletes a segment only after this broker has just read its copy's manifest and indexes
+//! from the store. The leader also verifies the checksum of every chunk, and a follower reads the last byte.
+//! `__remote_log_metadata` alone is not enough: the store may be unmounted, rolled back or corrupt. Checked by the
+//! `ottla` tests `a_store_that_lost_objects_gets_them_again_from_the_local_log` and
+//! `local_retention_keeps_a_segment_whose_copy_is_corrupt`.
 
 use base::ids::Offset;
 use storage::remote::{ObjectKind, RemoteSegment, StoreError};
 
-use super::{Activity, Context, Failure, Kind, Replica};
+use super::{Context, Failure, Kind, Replica};
 
 impl Context {
     /// Applies total retention, which needs no store, and starts local retention if it is due.
@@ -17,14 +19,9 @@ impl Context {
             self.tiers.record_outcome(replica.shared(), Kind::DeleteLocal, &Ok(()));
             return Ok(());
         }
-        let replica = replica.clone();
-        self.tiers.spawn_once(
-            Activity::Of(replica.shared().replica(), Kind::DeleteLocal),
-            move |context| async move {
-                let deleted = context.delete_local_segments(&replica).await;
-                context.tiers.record_outcome(replica.shared(), Kind::DeleteLocal, &deleted);
-            },
-        );
+        self.start(replica, Kind::DeleteLocal, |context, replica| async move {
+            context.delete_local_segments(&replica).await
+        });
         Ok(())
     }
 
@@ -44,7 +41,8 @@ impl Context {
                 (self.remote_log(replica.shared())?, reader.history(), reader.ends().local_log_start);
             let spans: Vec<_> = remote.spans(&history, from).take_while(|span| span.start < end).collect();
             for span in spans {
-                self.confirm(&span.segment).await.inspect_err(|_| self.tiers.suspect(&span.segment, None))?;
+                let confirmed = self.confirm(&span.segment, replica.shared().leads()).await;
+                confirmed.inspect_err(|_| self.tiers.suspect(&span.segment, None))?;
                 self.check_owner().await?;
                 self.apply_retention_below(replica, span.end.min(end)).await?;
             }
@@ -55,10 +53,16 @@ impl Context {
         Ok(())
     }
 
-    async fn confirm(&self, segment: &RemoteSegment) -> Result<(), StoreError> {
+    async fn confirm(&self, segment: &RemoteSegment, is_leader: bool) -> Result<(), StoreError> {
         let _permit = self.housekeeping_permit().await;
-        self.download_indexes(segment).await?;
-        let key = segment.key(&self.tiers.settings.key_prefix, ObjectKind::Log);
+        let (indexes, prefix) = (self.download_indexes(segment).await?, &self.tiers.settings.key_prefix);
+        if is_leader {
+            return indexes.verify_log(&*self.tiers.store, prefix).await.map_err(|(chunk, error)| {
+                self.tiers.suspect(segment, Some(chunk));
+                error
+            });
+        }
+        let key = segment.key(prefix, ObjectKind::Log);
         match segment.size.checked_sub(1) {
             Some(last) if self.tiers.store.get(&key, Some(last..segment.size)).await?.is_empty() => {
                 Err(StoreError::Unusable { key, reason: "it is truncated".to_owned() })

@@ -57,6 +57,7 @@ impl Context {
 
     /// Returns whether a segment was uploaded.
     async fn upload_next(&self, replica: &Replica, attempt: &mut Option<Attempt>) -> Result<bool, Failure> {
+        self.compare_before_upload(replica).await?;
         if self.next_upload(replica)?.is_none() {
             return Ok(false);
         }

@@ -87,9 +87,14 @@ impl Hosting {
 
     /// Has the deletion of a topic that may have objects recorded in the store.
     pub(super) fn record_remote_deletion(&self, before: &Image, topic: &Topic) {
-        let was_tiered = before.topic_config(&topic.name).get("remote.log.delete.on.disable").is_some()
-            || self.partition_config(before, topic).tiering.is_some();
-        if let Some(tiers) = self.broker.tiered_storage().filter(|_| was_tiered) {
+        let Some(tiers) = self.broker.tiered_storage() else { return };
+        let config = self.partition_config(before, topic);
+        let was_tiered = config.tiering.is_some()
+            || before.topic_config(&topic.name).get("remote.log.delete.on.disable").is_some();
+        // The backup has the records of compacted topics. It begins with the first tiered topic.
+        let was_saved = config.log.cleanup_policy.compact
+            && before.topic_by_name(base::config::remote::METADATA_TOPIC).is_some();
+        if was_tiered || was_saved {
             tiers.on_topic_deleted(TopicFolder::new(topic.name.clone(), topic.id));
         }
     }

@@ -138,6 +138,27 @@ impl SegmentIndexes {
         Ok(bytes)
     }
 
+    /// Downloads and verifies the whole `.log`, in requests of at least 4 MiB.
+    ///
+    /// # Errors
+    /// The first chunk that could not be read, and why.
+    pub async fn verify_log(&self, store: &dyn RemoteStore, prefix: &str) -> Result<(), (u32, StoreError)> {
+        const REQUEST_BYTES: u64 = 4 << 20;
+        let (key, step) =
+            (self.segment.key(prefix, ObjectKind::Log), REQUEST_BYTES.div_ceil(self.chunk_size) as u32);
+        for first in (0..self.chunk_count()).step_by(step as usize) {
+            let chunks = first..first.saturating_add(step).min(self.chunk_count());
+            let range = self.chunk_range(first).start..self.chunk_range(chunks.end - 1).end;
+            let bytes = store.get(&key, Some(range)).await.map_err(|error| (first, error))?;
+            let mut parts = bytes.chunks(self.chunk_size as usize);
+            for chunk in chunks {
+                let verified = self.verify_chunk(chunk, parts.next().unwrap_or_default());
+                verified.map_err(|reason| (chunk, StoreError::Unusable { key: key.clone(), reason }))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Downloads about `max_bytes` from the first batch that ends at or after `offset`. The last batch may be cut off.
     ///
     /// # Errors

@@ -1,23 +1,26 @@
 //! Saves what the segments in the store do not tell: topics, configs, ACLs, quotas, group offsets and compacted topics.
 
+mod groups_and_rules;
+mod set_aside;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use base::config::remote::{METADATA_TOPIC, RESTORE};
-use base::error_code::ErrorCode;
 use base::ids::NodeId;
-use client::admin::acl::AclFilter;
-use client::admin::{ConfigEntry, ConfigSource, GroupType, OffsetSpec, ResourceType, TopicDescription};
-use client::{Admin, TopicPartition};
+use client::TopicPartition;
+use client::admin::{ConfigEntry, ConfigSource, OffsetSpec, TopicDescription};
 use storage::remote::{Owner, RemoteStore, StoreError, StoredObject};
 use wire::crc::crc32c;
 
-use super::backup_format::{Cluster, Configs, Folder, Group, Partition, Piece, Topic};
+use super::backup_format::{Cluster, Configs, Folder, Partition, Piece, Topic};
 use super::cluster::{ClusterApi, Connected};
-use super::compacted::Place;
+use super::compacted::{Continuity, Place};
 use super::store::ObjectStorage;
-use super::{configs, incarnation, journal, takeover, value};
-use crate::{Error, ErrorKind, Result, Session, access};
+use super::{incarnation, journal, takeover, value};
+use crate::{Error, Result, Session};
+use groups_and_rules::{save_groups, save_rules};
 
 /// A piece that no backup names is deleted after this long. Another broker may be about to name it.
 const UNUSED_MS: i64 = 600_000;
@@ -33,6 +36,8 @@ pub struct Backup {
     compacted_max_bytes: i64,
     interval_ms: i64,
     excluded: Vec<String>,
+    /// The time of the last backup that this task wrote.
+    written: AtomicI64,
 }
 
 impl Backup {
@@ -48,7 +53,8 @@ impl Backup {
         broker: NodeId,
         compacted_max_bytes: i64,
     ) -> Self {
-        Self { store, prefix, broker, compacted_max_bytes, interval_ms: 0, excluded: Vec::new() }
+        let (excluded, written) = (Vec::new(), AtomicI64::new(0));
+        Self { store, prefix, broker, compacted_max_bytes, interval_ms: 0, excluded, written }
     }
 
     /// Saves these compacted topics without their records. A name that ends in `*` is a prefix.
@@ -78,16 +84,16 @@ impl Backup {
     pub async fn run_on(&self, api: &dyn ClusterApi) -> Result<Vec<String>> {
         let (time, (cluster_id, brokers)) = (api.now_ms(), api.brokers().await?);
         let topics = if brokers.first() == Some(&self.broker) { api.topics().await? } else { Vec::new() };
-        let Some(folder) = incarnation(&topics).map(|id| Folder::of(&self.prefix, id)) else {
-            return Ok(Vec::new());
-        };
-        let own = takeover::identity(cluster_id.clone(), &topics);
+        let Some(incarnation) = incarnation(&topics) else { return Ok(Vec::new()) };
+        let (folder, own) =
+            (Folder::of(&self.prefix, incarnation), takeover::identity(cluster_id.clone(), &topics));
         self.check_owner(&own).await?;
+        let journal = journal::Journal::read(api, &topics).await?;
         let mut cluster = Cluster {
             cluster_id,
             time,
             interval_ms: self.interval_ms,
-            is_restore_unfinished: journal::Journal::read(api, &topics).await?.is_unfinished(),
+            is_restore_unfinished: journal.is_unfinished(),
             topics: saved_topics(api, topics).await?,
             ..Cluster::default()
         };
@@ -118,9 +124,17 @@ impl Backup {
             )
         }));
         let stored = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
-        left_out.extend(self.save_compacted(api, &folder, (&mut cluster, &previous), &stored).await?);
+        let mut lost = self.vanished_topics(&cluster, &previous).await?;
+        left_out
+            .extend(self.save_compacted(api, &folder, (&mut cluster, &previous), &stored, &mut lost).await?);
         self.check_owner(&own).await?;
+        cluster.set_aside = self.still_set_aside(&previous, &journal).await?;
+        if !lost.is_empty() {
+            cluster.set_aside.push(self.set_aside(incarnation, &previous, lost).await?);
+        }
+        left_out.extend(cluster.set_aside.iter().map(|set_aside| self.describe(set_aside)));
         folder.write(&*self.store, &cluster).await?;
+        self.written.store(cluster.time, Relaxed);
         self.delete_unused(&folder, &cluster, &objects).await?;
         Ok(left_out)
     }
@@ -158,23 +172,23 @@ impl Backup {
         Ok(())
     }
 
+    /// Returns what was left out. Adds the topics that have lost saved records to `lost`.
     async fn save_compacted(
         &self,
         api: &dyn ClusterApi,
         folder: &Folder,
         (cluster, previous): (&mut Cluster, &Cluster),
         stored: &BTreeMap<&str, u64>,
+        lost: &mut BTreeSet<String>,
     ) -> Result<Vec<String>> {
-        let (mut left_out, has_compacted) =
-            (Vec::new(), cluster.topics.values().any(|topic| topic.is_compacted));
-        let too_large = if has_compacted {
-            api.topics_larger_than(self.compacted_max_bytes).await?
-        } else {
-            BTreeSet::new()
-        };
+        if !cluster.topics.values().any(|topic| topic.is_compacted) {
+            return Ok(Vec::new());
+        }
+        let (mut left_out, too_large) = (Vec::new(), api.topics_larger_than(self.compacted_max_bytes).await?);
         // Each backup reads one piece of the one before.
         let pieces = folder.pieces_of(previous);
         let sample = pieces.get(crc32c(&cluster.time.to_be_bytes()) as usize % pieces.len().max(1));
+        let round = Round { api, time: cluster.time, stored, sample };
         for (name, topic) in cluster.topics.iter_mut().filter(|(_, topic)| topic.is_compacted) {
             let is_too_large = too_large.contains(name.as_str());
             left_out.extend(is_too_large.then(|| {
@@ -186,44 +200,61 @@ impl Backup {
             let before = previous.topics.get(name).filter(|before| before.id == topic.id);
             for (index, partition) in topic.partitions.iter_mut().enumerate() {
                 let place = Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
-                let (before, mut updated) =
-                    (before.and_then(|before| before.partitions.get(index)), partition.clone());
-                let update = async {
-                    if let Some(before) = before {
-                        let is_listed = |piece: &Piece| {
-                            stored.get(place.key(piece).as_str()) == Some(&(piece.size as u64))
-                        };
-                        let mut is_intact = before.pieces.iter().all(is_listed);
-                        if let Some(piece) =
-                            before.pieces.iter().find(|piece| Some(&place.key(piece)) == sample)
-                        {
-                            is_intact &= !place.is_damaged(piece).await?;
+                let before = before.and_then(|before| before.partitions.get(index));
+                if !is_too_large {
+                    match round.update(&place, before, partition.clone(), topic.tombstone_retention_ms).await
+                    {
+                        Ok((updated, continuity)) => {
+                            *partition = updated;
+                            lost.extend((continuity == Continuity::Lost).then(|| name.clone()));
+                            continue;
                         }
-                        if is_intact && place.continues(api, before, &updated).await? {
-                            updated.keep_records_of(before);
-                        }
-                    }
-                    place
-                        .save(api, &mut updated, cluster.time, topic.tombstone_retention_ms)
-                        .await
-                        .map(|()| updated)
-                };
-                match if is_too_large { None } else { Some(update.await) } {
-                    Some(Ok(updated)) => *partition = updated,
-                    not_saved => {
-                        left_out.extend(
-                            not_saved
-                                .and_then(Result::err)
-                                .map(|error| format!("new records of {name}-{index}: {error}")),
-                        );
-                        before.into_iter().for_each(|before| partition.keep_records_of(before));
-                        // The next backup must compare the log again.
-                        partition.leader_epoch = -1;
+                        Err(error) => left_out.push(format!("new records of {name}-{index}: {error}")),
                     }
                 }
+                before.into_iter().for_each(|before| partition.keep_records_of(before));
+                // The next backup must compare the log again.
+                partition.leader_epoch = -1;
             }
         }
         Ok(left_out)
+    }
+}
+
+/// What the compacted partitions of one backup share.
+struct Round<'a> {
+    api: &'a dyn ClusterApi,
+    time: i64,
+    /// The size of each object in the backup's folder.
+    stored: &'a BTreeMap<&'a str, u64>,
+    /// The key of the piece whose checksum is verified.
+    sample: Option<&'a String>,
+}
+
+impl Round<'_> {
+    /// Saves a partition's new records, or all of them if the earlier pieces are damaged or of another history.
+    async fn update(
+        &self,
+        place: &Place<'_>,
+        before: Option<&Partition>,
+        mut updated: Partition,
+        tombstone_retention_ms: i64,
+    ) -> Result<(Partition, Continuity)> {
+        let mut continuity = Continuity::Unknown;
+        if let Some(before) = before {
+            let is_listed =
+                |piece: &Piece| self.stored.get(place.key(piece).as_str()) == Some(&(piece.size as u64));
+            let mut is_intact = before.pieces.iter().all(is_listed);
+            if let Some(piece) = before.pieces.iter().find(|piece| Some(&place.key(piece)) == self.sample) {
+                is_intact &= !place.is_damaged(piece).await?;
+            }
+            continuity = place.continuity(self.api, before, &updated).await?;
+            if is_intact && continuity == Continuity::Same {
+                updated.keep_records_of(before);
+            }
+        }
+        place.save(self.api, &mut updated, self.time, tombstone_retention_ms).await?;
+        Ok((updated, continuity))
     }
 }
 
@@ -324,108 +355,4 @@ async fn save_offsets(
         }
     }
     Ok(left_out)
-}
-
-async fn save_groups(admin: &Admin, cluster: &mut Cluster) -> Result<()> {
-    let groups = admin.list_groups(&[], &[]).await?;
-    let named = |is_share: bool| {
-        groups
-            .iter()
-            .filter(|group| (group.group_type == Some(GroupType::Share)) == is_share)
-            .map(|group| group.group_id.as_str())
-            .collect::<Vec<_>>()
-    };
-    let row = |partition: TopicPartition, offset: client::Offset| {
-        (partition.topic.to_string(), partition.partition.0, offset.0)
-    };
-    let consumers = admin.list_consumer_group_offsets(&named(false)).await;
-    let with_metadata = consumers
-        .values()
-        .flatten()
-        .filter(|rows| rows.iter().any(|(_, committed)| !committed.metadata.is_empty()));
-    let count = with_metadata.count();
-    cluster.not_saved.extend(
-        (count > 0).then(|| format!("The offsets of {count} groups had metadata, which is not restored.")),
-    );
-    let consumers = consumers.into_iter();
-    let consumers = consumers.map(|(id, rows)| {
-        (
-            id,
-            false,
-            rows.map(|rows| {
-                rows.into_iter()
-                    .map(|(partition, committed)| (row(partition, committed.offset), None))
-                    .collect()
-            }),
-        )
-    });
-    let shares = admin.list_share_group_offsets(&named(true)).await.into_iter();
-    let shares = shares.map(|(id, rows)| {
-        (
-            id,
-            true,
-            rows.map(|rows| {
-                rows.into_iter()
-                    .map(|(partition, start, lag)| (row(partition, start), lag))
-                    .collect::<Vec<_>>()
-            }),
-        )
-    });
-    for (id, is_share, offsets) in consumers.chain(shares) {
-        match offsets.map_err(Error::from) {
-            Ok(rows) if !rows.is_empty() => {
-                let (offsets, lags) = rows.into_iter().unzip();
-                cluster
-                    .groups
-                    .insert(id, Group { is_share, offsets, lags: if is_share { lags } else { Vec::new() } });
-            }
-            Err(error) if error.kind != ErrorKind::NotFound => {
-                return Err(error.at(format_args!("group {id}")));
-            }
-            _ => {}
-        }
-    }
-    let configured = admin.list_config_resources(ResourceType::Group).await?;
-    let names: Vec<&str> = configured.iter().map(String::as_str).collect();
-    let all = configs(admin, ResourceType::Group, &names).await?;
-    cluster.group_configs = configured
-        .into_iter()
-        .zip(all)
-        .map(|(id, configs)| (id, overrides(&configs, ConfigSource::DynamicGroup)))
-        .filter(|(_, set)| !set.is_empty())
-        .collect();
-    Ok(())
-}
-
-async fn save_rules(session: &Session, cluster: &mut Cluster) -> Result<()> {
-    let admin = session.admin().await?;
-    cluster.broker_configs = overrides(
-        &admin.describe_config(ResourceType::Broker, "", false).await?,
-        ConfigSource::DynamicDefaultBroker,
-    );
-    let count = admin.describe_scram_users().await?.len();
-    cluster
-        .not_saved
-        .extend((count > 0).then(|| format!("The passwords of {count} SCRAM users are not restored.")));
-    for broker in admin.describe_cluster().await?.brokers {
-        // One broker that is slow must not stop the backup.
-        let configs = admin
-            .describe_config(ResourceType::Broker, &broker.id.to_string(), false)
-            .await
-            .unwrap_or_default();
-        let own = configs.iter().filter(|entry| {
-            entry.source == ConfigSource::DynamicBroker && !entry.name.contains(".throttled.")
-        });
-        let names = own.map(|entry| entry.name.as_str()).collect::<Vec<_>>().join(", ");
-        cluster.not_saved.extend(
-            (!names.is_empty())
-                .then(|| format!("The dynamic configs of broker {} are not restored: {names}.", broker.id)),
-        );
-    }
-    cluster.quotas = access::quotas(session).await?;
-    cluster.acls = match admin.describe_acls(AclFilter::any()).await {
-        Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Vec::new(),
-        acls => acls?.into_iter().map(access::acl_row).collect(),
-    };
-    Ok(())
 }

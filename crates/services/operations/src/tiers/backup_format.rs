@@ -46,6 +46,18 @@ pub(super) struct Cluster {
     /// The cluster's own restore had not finished, so this backup does not replace the one that it came from.
     #[serde(default)]
     pub(super) is_restore_unfinished: bool,
+    /// The backups with records that this cluster has lost, until they are restored or deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) set_aside: Vec<SetAside>,
+    /// This is such a backup. It has only those topics, and is restored only on request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_set_aside: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct SetAside {
+    pub(super) id: String,
+    pub(super) topics: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -270,26 +270,42 @@ impl Place<'_> {
         }
     }
 
-    /// Returns whether the log still has the history that the pieces have. A power loss or an unclean election may have
-    /// replaced its last records, and both begin a leader epoch.
-    pub(super) async fn continues(
+    /// Compares the log with the pieces. A power loss or an unclean election may have replaced its last records, and both
+    /// begin a leader epoch.
+    pub(super) async fn continuity(
         &self,
         cluster: &dyn ClusterApi,
         before: &Partition,
         now: &Partition,
-    ) -> Result<bool> {
+    ) -> Result<Continuity> {
         let saved_end = before.pieces.last().map_or(0, |last| last.to);
-        if before.leader_epoch == now.leader_epoch && saved_end <= now.end {
-            return Ok(true);
+        if saved_end > now.end {
+            return Ok(Continuity::Lost);
+        }
+        if before.leader_epoch == now.leader_epoch {
+            return Ok(Continuity::Same);
         }
         let Some((offset, checksum)) =
-            before.last_record.filter(|(offset, _)| *offset < saved_end && saved_end <= now.end)
+            before.last_record.filter(|(offset, _)| (now.start..saved_end).contains(offset))
         else {
-            return Ok(false);
+            return Ok(Continuity::Unknown);
         };
-        let (records, _) = cluster.read(self.partition(), offset..saved_end, PIECE_BYTES).await?;
-        Ok(matches!(&records[..], [last] if checksum_of(last) == checksum))
+        Ok(match &cluster.read(self.partition(), offset..saved_end, PIECE_BYTES).await?.0[..] {
+            [] => Continuity::Unknown,
+            [last] if checksum_of(last) == checksum => Continuity::Same,
+            _ => Continuity::Lost,
+        })
     }
+}
+
+/// How a log relates to its saved records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Continuity {
+    Same,
+    /// The last saved record is gone, which compaction may explain.
+    Unknown,
+    /// The log is shorter, or has other records.
+    Lost,
 }
 
 fn checksum_of(record: &ConsumerRecord) -> u32 {

@@ -4,6 +4,7 @@ use client::admin::{ConfigChange, ConfigEntry};
 
 use super::backup_format::Configs;
 use super::inventory::Extent;
+use super::value;
 
 /// Lets a compacted topic take its saved records with their timestamps, uncompressed. No operator chooses these limits, so they also show that a
 /// restore was interrupted.
@@ -13,10 +14,6 @@ pub(super) const WHILE_WRITING: [(&str, &str); 4] = [
     ("message.timestamp.type", "CreateTime"),
     ("max.message.bytes", "2147483646"),
 ];
-
-fn value<'a>(present: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
-    present.iter().find(|entry| entry.name == name)?.value.as_deref()
-}
 
 /// The changes that replace [`WHILE_WRITING`] by the saved configs.
 pub(super) fn after_writing(present: &[ConfigEntry], saved: &Configs) -> Vec<(String, ConfigChange)> {

@@ -19,6 +19,7 @@ impl Candidate {
     fn succeeds(&self, other: &Self) -> bool {
         let has_id = |id: &str| self.saved.topics.values().any(|topic| topic.id == id);
         !self.saved.is_restore_unfinished
+            && !self.saved.is_set_aside
             && self.saved.time > other.saved.time
             && other.saved.topics.values().any(|topic| has_id(&topic.id))
     }
@@ -39,7 +40,10 @@ pub(super) fn choose(candidates: &[Candidate], from: Option<TopicId>) -> Result<
         let found = candidates.iter().position(|candidate| candidate.id == from);
         return found.map(Some).ok_or_else(|| Error::invalid(format!("The store has no backup {}.", from.0)));
     }
-    let is_latest = |index: &usize| !candidates.iter().any(|other| other.succeeds(&candidates[*index]));
+    let is_latest = |index: &usize| {
+        let candidate = &candidates[*index];
+        !candidate.saved.is_set_aside && !candidates.iter().any(|other| other.succeeds(candidate))
+    };
     let latest: Vec<usize> = (0..candidates.len()).filter(is_latest).collect();
     if latest.len() > 1 {
         let choices: Vec<_> = latest.iter().map(|index| candidates[*index].describe()).collect();

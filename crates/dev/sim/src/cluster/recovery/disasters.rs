@@ -28,7 +28,7 @@ impl World {
     pub(super) fn cause_disaster(&mut self) -> Checked {
         self.counts.disasters += 1;
         let has_sole_replicas = self.factor == 1 && self.plan.brokers > 1;
-        match self.random.weighted(&[2, 2, 2, 2, 2, 6 * u32::from(has_sole_replicas)]) {
+        match self.random.weighted(&[2, 2, 2, 2, 2, 2, 6 * u32::from(has_sole_replicas)]) {
             0 => {
                 self.lose_and_restore()?;
                 self.await_backup()?;
@@ -39,6 +39,7 @@ impl World {
             2 => self.rehearse()?,
             3 => self.unmount_store()?,
             4 => self.roll_back_store()?,
+            5 => return self.roll_back_cluster(),
             _ => self.replace_disk()?,
         }
         self.compare(EVERYTHING)?;
@@ -249,6 +250,28 @@ impl World {
         self.scheduler.may_halt = true;
         self.start_cluster(cluster)?;
         self.sleep(self.plan.session_ms + DELETION_MS)?;
+        self.lose_and_restore()
+    }
+
+    /// All disks go back to before some uploads. A partition then continues after the store, or takes no records.
+    fn roll_back_cluster(&mut self) -> Checked {
+        let cluster = self.owner();
+        let copies: Vec<_> =
+            self.scheduler.clusters[cluster].iter().map(|machine| machine.disk.copy()).collect();
+        self.append(12)?;
+        self.await_uploads()?;
+        self.note("all disks are rolled back");
+        self.scheduler.kill_all(cluster);
+        self.scheduler.clusters[cluster]
+            .iter_mut()
+            .zip(copies)
+            .for_each(|(machine, copy)| machine.disk = copy);
+        self.scheduler.may_halt = true;
+        self.start_cluster(cluster)?;
+        for partition in self.partitions() {
+            self.try_append(cluster, &partition, self.plan.session_ms + 3_000)?;
+        }
+        self.sleep(1_500)?;
         self.lose_and_restore()
     }
 

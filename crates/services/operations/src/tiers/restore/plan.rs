@@ -177,6 +177,7 @@ impl Restore {
         if is_missing {
             self.damage.push("The store has no backup, although a cluster has owned it.".to_owned());
         } else if self.folder.is_some()
+            && !self.saved.is_set_aside
             && self.journal.last_backup.is_none()
             && late_ms > self.saved.interval_ms.saturating_mul(3).saturating_add(STALE_SLACK_MS)
         {

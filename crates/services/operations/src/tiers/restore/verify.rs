@@ -65,10 +65,7 @@ impl Restore {
     async fn verify_segment(&self, segment: &RemoteSegment, extent: &Extent) -> Result<(), StoreError> {
         let read = async {
             let indexes = self.reader().indexes(segment, extent).await?;
-            for chunk in 0..indexes.chunk_count() {
-                indexes.download_chunk(&*self.store, &self.settings.key_prefix, chunk).await?;
-            }
-            Ok(())
+            indexes.verify_log(&*self.store, &self.settings.key_prefix).await.map_err(|(_, error)| error)
         };
         let Err(error) = read.await else { return Ok(()) };
         // Retention deletes the manifest first.

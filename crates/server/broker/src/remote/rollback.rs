@@ -1,0 +1,197 @@
+//! Compares a log that has records with the store itself. A cluster that is put back from copies of its disks has a
+//! `__remote_log_metadata` that is as old as its logs, so only a listing and the backup show that offsets were used.
+//!
+//! A leader compares after each start and after each time that it was outside the ISR. It waits only briefly for the
+//! store before it takes records, so that an outage does not stop producers.
+//!
+//! Invariants:
+//! - A leader uploads nothing until the comparison has succeeded, so the store never has two histories of one epoch.
+//! - A leader that is known to be behind the store takes no records until it has continued after it. If it has other
+//!   records at the stored offsets, it stays closed.
+//!
+//! Checked by the `ottla` tests in `tiering::rollback`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use base::ids::{LeaderEpoch, Offset};
+use bytes::Bytes;
+use storage::log::Log;
+use storage::remote::{ObjectKind, RemoteSegment};
+use wire::batch::{BATCH_HEADER_SIZE, Batch};
+use wire::builder::BatchBuilder;
+use wire::compress::Compression;
+
+use super::metadata_cache::SegmentState;
+use super::{Context, Failure, Replica};
+
+/// How long a new leader waits for the store before it takes records.
+const PATIENCE_MS: i64 = 5_000;
+const RETRY_MS: i64 = 200;
+/// Enough to get from an entry of the offset index to the header of any batch that it covers, at the default interval.
+const HEADER_SEARCH_BYTES: u64 = 1 << 20;
+
+const DONE: u8 = 0;
+const DUE: u8 = 1;
+/// The store is known to have more, or other, records.
+const BEHIND: u8 = 2;
+
+/// The state of a replica's comparison with the store.
+#[derive(Default)]
+pub(super) struct Comparison(AtomicU8);
+
+impl Comparison {
+    pub(super) fn set_due(&self) {
+        self.0.fetch_max(DUE, Ordering::AcqRel);
+    }
+
+    pub(super) fn set_done(&self) {
+        self.0.store(DONE, Ordering::Release);
+    }
+
+    fn set_behind(&self) {
+        self.0.store(BEHIND, Ordering::Release);
+    }
+
+    fn is(&self, state: u8) -> bool {
+        self.0.load(Ordering::Acquire) == state
+    }
+}
+
+/// What the store has beyond the log end.
+struct Later {
+    /// The segments that `__remote_log_metadata` does not list.
+    segments: Vec<Arc<RemoteSegment>>,
+    /// The end offset in the backup.
+    saved_end: Offset,
+}
+
+impl Context {
+    /// On a closed leader: adds the segments after the log end to `__remote_log_metadata`. Returns the end offset in
+    /// the backup, or `None` if the store is unavailable and the comparison is postponed.
+    pub(super) async fn import_later_segments(&self, replica: &Replica) -> Result<Option<Offset>, Failure> {
+        let comparison = &replica.shared().log_end_check.comparison;
+        let later = if comparison.is(BEHIND) {
+            // Appends that were admitted before the partition closed come first.
+            replica.visit(|_, _| Ok(())).await?;
+            self.compare(replica).await?
+        } else {
+            let retried = async {
+                loop {
+                    match self.compare(replica).await {
+                        Err(Failure::Store(_) | Failure::Metadata(_)) => self.clock.sleep_ms(RETRY_MS).await,
+                        compared => return compared,
+                    }
+                }
+            };
+            match self.clock.until(self.now().mono.plus_ms(PATIENCE_MS), retried).await {
+                Some(compared) if comparison.is(BEHIND) || compared.is_ok() => compared?,
+                _ if comparison.is(BEHIND) => return Err(Failure::Obsolete),
+                _ => return Ok(None),
+            }
+        };
+        if !later.segments.is_empty() {
+            tracing::warn!(partition = %replica.shared().name(), segments = later.segments.len(), "the store has later segments than the log and __remote_log_metadata");
+            self.record(&later.segments, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
+        }
+        Ok(Some(later.saved_end))
+    }
+
+    /// On an open leader: makes up for a postponed comparison, and closes the partition if it is behind.
+    pub(super) async fn compare_before_upload(&self, replica: &Replica) -> Result<(), Failure> {
+        let check = &replica.shared().log_end_check;
+        if check.comparison.is(DONE) {
+            return Ok(());
+        }
+        replica.check_leads(&self.broker)?;
+        let compared = self.compare(replica).await;
+        if check.comparison.is(BEHIND) {
+            check.set_pending(true);
+            self.tiers.trigger_round();
+            return Err(Failure::Obsolete);
+        }
+        compared?;
+        replica.check_leads(&self.broker)?;
+        check.comparison.set_done();
+        Ok(())
+    }
+
+    /// Lists the store and reads the backup. Marks the replica as behind if either shows more than the log.
+    async fn compare(&self, replica: &Replica) -> Result<Later, Failure> {
+        let _permit = self.housekeeping_permit().await;
+        self.check_owner().await?;
+        let (saved_end, unknown) = (self.saved_end(replica).await?, self.list_unknown(replica).await?.0);
+        let (shared, comparison) = (replica.shared(), &replica.shared().log_end_check.comparison);
+        let (reader, ends) = (shared.reader(), shared.reader().ends());
+        let mut segments: Vec<_> = unknown.into_iter().filter_map(|unknown| unknown.segment).collect();
+        // A segment of an earlier epoch than the log's was discarded by an unclean election.
+        let last_shared = |segment: &RemoteSegment| segment.end.min(ends.log_end).plus(-1);
+        segments.retain(|segment| Some(segment.last_epoch()) >= reader.epoch_of(last_shared(segment)));
+        // A gap that no record follows is left from a restore that was taken back.
+        let records_end =
+            segments.iter().filter(|segment| !segment.is_gap()).map(|segment| segment.end).max();
+        segments.retain(|segment| Some(segment.end) <= records_end);
+        for segment in segments.iter().filter(|segment| !segment.is_gap()) {
+            let offset = last_shared(segment);
+            let is_local = offset >= segment.start.max(ends.local_log_start);
+            if segment.last_epoch() > replica.epoch
+                || (is_local && self.differs(replica, segment, offset).await?)
+            {
+                comparison.set_behind();
+                return Err(Failure::Diverged {
+                    key: segment.key(&self.tiers.settings.key_prefix, ObjectKind::Log),
+                });
+            }
+        }
+        segments.retain(|segment| segment.end > ends.log_end);
+        if !segments.is_empty() || saved_end > ends.log_end {
+            comparison.set_behind();
+        }
+        Ok(Later { segments, saved_end })
+    }
+
+    /// Returns whether the log and the segment have different batches at `offset`. A header has the batch's checksum.
+    async fn differs(
+        &self,
+        replica: &Replica,
+        segment: &RemoteSegment,
+        offset: Offset,
+    ) -> Result<bool, Failure> {
+        let (indexes, prefix) = (self.download_indexes(segment).await?, &self.tiers.settings.key_prefix);
+        let stored = indexes.download_from(&*self.tiers.store, prefix, offset, HEADER_SEARCH_BYTES).await?;
+        let read = replica.shared().reader().read(offset, Offset(i64::MAX), 1, true);
+        // Retention has just deleted the batch, or its directory has failed.
+        let local = read.ok().and_then(|read| read.records?.to_bytes().ok()).ok_or(Failure::Obsolete)?;
+        Ok(stored.get(..BATCH_HEADER_SIZE).is_some_and(|header| !local.starts_with(header)))
+    }
+
+    /// Moves the log end to `end` with batches that have no records, as compaction leaves them.
+    pub(super) async fn skip_to(&self, replica: &Replica, end: Offset) -> Result<(), Failure> {
+        if replica.shared().reader().ends().log_end >= end {
+            return Ok(());
+        }
+        let (own, broker) = (replica.clone(), self.broker.clone());
+        let skip = move |log: &mut Log, now| {
+            let from = log.staged_end();
+            while log.staged_end() < end {
+                let batch = empty_batch(log.staged_end(), end, own.epoch);
+                if own.check_leads(&broker).is_err() || log.stage_replicated(now, own.epoch, batch).is_err() {
+                    return Ok(false);
+                }
+                log.write_staged(now)?;
+            }
+            tracing::error!(partition = %log.topic_partition(), %from, to = %end, "the log has lost the records at these offsets, which were not uploaded");
+            Ok(true)
+        };
+        let is_skipped = replica.visit(skip).await?;
+        replica.shared().wake_all();
+        is_skipped.then_some(()).ok_or(Failure::Obsolete)
+    }
+}
+
+/// Returns a batch without records that covers as many of the offsets `start..end` as a batch can.
+fn empty_batch(start: Offset, end: Offset, epoch: LeaderEpoch) -> Bytes {
+    let mut builder = BatchBuilder::new(Compression::None).base_offset(start).partition_leader_epoch(epoch);
+    builder.append_at(i32::try_from(end.0 - start.0 - 1).unwrap_or(i32::MAX), -1, None, None, &[]);
+    wire::rebuild::emptied(&Batch::parse(&builder.finish()).expect("it was just built")).into()
+}
