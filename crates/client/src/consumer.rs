@@ -337,6 +337,12 @@ impl Consumer {
         }
     }
 
+    /// Bounds the memory for records from producers that are not trusted. A batch that decompresses to more than `bytes` fails
+    /// its partition like a corrupt one, and a poll ends once its records have an eighth of that size.
+    pub fn limit_decompression(&self, bytes: usize) {
+        self.shared.state().decompression_limit = Some(bytes);
+    }
+
     /// Returns each failed partition with its position and the error that [`Consumer::poll`] reports for it.
     /// Seek past a corrupt record to continue.
     pub fn failures(&self) -> Vec<(TopicPartition, Offset, Error)> {

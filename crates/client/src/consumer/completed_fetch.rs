@@ -30,6 +30,8 @@ pub(crate) struct CompletedFetch {
     open_aborted: HashSet<ProducerId>,
     isolation: IsolationLevel,
     check_crcs: bool,
+    /// The largest decompressed size of a batch, in bytes.
+    pub(crate) limit: usize,
 }
 
 /// The batch that is being decoded.
@@ -100,7 +102,13 @@ impl CompletedFetch {
     ) -> Self {
         aborted.sort_by_key(|(_, first_offset)| *first_offset);
         let (aborted, open_aborted) = (aborted.into(), HashSet::new());
-        Self { bytes, current: None, aborted, open_aborted, isolation, check_crcs }
+        Self { bytes, current: None, aborted, open_aborted, isolation, check_crcs, limit: DECOMPRESSED_LIMIT }
+    }
+
+    /// Whether a batch has been read only up to `position`. One that has been read to its end is released.
+    pub(crate) fn is_inside_batch(&mut self, position: Offset) -> bool {
+        self.current.take_if(|current| current.next_offset <= position);
+        self.current.is_some()
     }
 
     /// Returns the next record at or after `position`, and advances `position` past it and past any offset
@@ -146,7 +154,7 @@ impl CompletedFetch {
             *position = batch.next_offset().max(*position);
         } else {
             self.current = Some(OpenBatch {
-                records: Records::new(&bytes, decompressors, DECOMPRESSED_LIMIT)
+                records: Records::new(&bytes, decompressors, self.limit)
                     .map_err(|error| corrupt(*position, &error))?,
                 leader_epoch: batch.partition_leader_epoch(),
                 timestamp_type: batch.attributes().timestamp_type(),

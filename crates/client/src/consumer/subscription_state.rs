@@ -138,13 +138,20 @@ impl TopicPartitionState {
         self.error = Some(error);
     }
 
+    fn is_inside_batch(&mut self) -> bool {
+        let offset = self.offset();
+        self.completed_fetches.front_mut().is_some_and(|(chunk, _)| chunk.is_inside_batch(offset))
+    }
+
     fn next(
         &mut self,
         partition: &TopicPartition,
         decompressors: &mut Decompressors,
+        limit: Option<usize>,
     ) -> Result<Option<ConsumerRecord>> {
         let Position::At(mut offset) = self.position else { return Ok(None) };
         while let Some((chunk, length)) = self.completed_fetches.front_mut() {
+            chunk.limit = limit.unwrap_or(chunk.limit);
             let read = chunk.next(&mut offset, decompressors);
             self.position = Position::At(offset);
             match read? {
@@ -178,6 +185,8 @@ pub(super) struct SubscriptionState {
     /// The partition after which the next poll starts, for fairness.
     last: Option<TopicPartition>,
     decompressors: Decompressors,
+    /// See [`Consumer::limit_decompression`](super::Consumer::limit_decompression).
+    pub(super) decompression_limit: Option<usize>,
 }
 
 /// The requests that the fetcher should send now.

@@ -194,3 +194,26 @@ fn a_preferred_read_replica_is_used_until_it_expires_or_disappears() {
     check(99, &[1, 3], 1);
     check(100, &[1, 2], 1);
 }
+
+#[test]
+fn a_decompression_limit_bounds_a_batch_a_poll_and_the_open_batches() {
+    let compressed = |base: i64, count: usize, bytes: usize| {
+        let mut builder = BatchBuilder::new(Compression::Zstd(1)).base_offset(Offset(base));
+        (0..count).for_each(|_| builder.append(0, None, Some(&vec![b'x'; bytes]), &[]));
+        builder.finish()
+    };
+    let first = join(&[compressed(0, 3, 600), compressed(3, 1, 600), compressed(4, 1, 9000)]);
+    let mut state = state(&[(0, first), (0, compressed(0, 2, 600))], IsolationLevel::ReadUncommitted, &[]);
+    state.decompression_limit = Some(8000);
+    let mut poll = || {
+        let places = |records: Vec<ConsumerRecord>| {
+            records.iter().map(|one| (one.partition.0, one.offset.0)).collect()
+        };
+        state.take(100).map::<Vec<_>, _>(places)
+    };
+    assert_eq!(poll().unwrap(), [(0, 0), (0, 1)]);
+    assert_eq!(poll().unwrap(), [(0, 2), (1, 0)]);
+    assert_eq!(poll().unwrap(), [(1, 1), (0, 3)]);
+    let error = poll().unwrap_err().to_string();
+    assert!(error.contains("offset 4") && error.contains("8000"), "{error}");
+}
