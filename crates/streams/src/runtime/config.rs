@@ -66,6 +66,7 @@ pub struct StreamsOptions {
     pub(crate) standbys: usize,
     pub(crate) output_order: OutputOrder,
     pub(crate) task_colocation: bool,
+    pub(crate) decompression_limit: Option<usize>,
     pub(crate) replication_factor: Option<i16>,
     pub(crate) max_task_idle: Option<Duration>,
     /// `None` uses `max.poll.interval.ms`.
@@ -82,6 +83,7 @@ pub struct StreamsOptions {
     heartbeat_interval: Duration,
     /// The `group.instance.id` for static membership. Each thread appends its number.
     pub(crate) instance_id: Option<String>,
+    pub(crate) leave_group_on_close: bool,
     pub(crate) errors: Errors,
     /// The address for interactive queries over HTTP.
     pub(crate) server: Option<String>,
@@ -123,6 +125,7 @@ impl StreamsOptions {
             standbys: 0,
             output_order: OutputOrder::default(),
             task_colocation: false,
+            decompression_limit: None,
             replication_factor: None,
             max_task_idle: Some(Duration::ZERO),
             async_timeout: None,
@@ -135,6 +138,7 @@ impl StreamsOptions {
             session_timeout: Duration::from_secs(45),
             heartbeat_interval: Duration::from_secs(3),
             instance_id: None,
+            leave_group_on_close: false,
             errors: Errors::default(),
             server: None,
             #[cfg(feature = "http")]
@@ -259,6 +263,19 @@ impl StreamsOptions {
     /// a backlog are then the same with any number of threads and instances, but those tasks do not scale out.
     pub fn task_colocation(mut self, is_enabled: bool) -> Self {
         self.task_colocation = is_enabled;
+        self
+    }
+
+    /// Stops at an input batch that decompresses to more than this many bytes. See [`client::Consumer::limit_decompression`].
+    pub fn decompression_limit(mut self, bytes: usize) -> Self {
+        self.decompression_limit = Some(bytes);
+        self
+    }
+
+    /// Makes a static member (`group.instance.id`) leave its group when it is closed, as a dynamic one does. It then keeps
+    /// its tasks only across a crash.
+    pub fn leave_group_on_close(mut self, leave: bool) -> Self {
+        self.leave_group_on_close = leave;
         self
     }
 

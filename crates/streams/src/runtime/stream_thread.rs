@@ -118,6 +118,7 @@ impl Worker {
                 .auto_offset_reset(AutoOffsetReset::None)
         });
         let consumer = consumer.build().await?;
+        shared.options.decompression_limit.into_iter().for_each(|bytes| consumer.limit_decompression(bytes));
         let output = Output::open(&shared, number).await?;
         // Use a separate connection: JoinGroup blocks later requests on it until the rebalance completes.
         let cluster = shared.options.connect().await?;
@@ -432,8 +433,8 @@ impl Worker {
             tracing::debug!(%error, "cannot abort the transaction; it will time out");
         }
         let kept = self.restorer.commit();
-        // A static member does not leave: it keeps its tasks until its session expires.
-        if self.shared.options.instance_id.is_none() {
+        // A static member that does not leave keeps its tasks until its session expires.
+        if self.shared.options.instance_id.is_none() || self.shared.options.leave_group_on_close {
             self.membership.leave().await;
         }
         committed.and(kept)
