@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use client::Producer;
-use operations::Session;
+use operations::{ErrorKind, Session};
 use ring::digest::{SHA256, digest};
 use tokio::sync::OnceCell;
 
@@ -32,6 +32,12 @@ impl User {
         Arc::new(Self { session, instances: Instances::default(), producer: OnceCell::new() })
     }
 
+    /// Whether Kafka refuses its credentials now. Its own connections would stay open regardless.
+    async fn is_refused(&self) -> bool {
+        let session = Session::new(self.session.target().clone());
+        session.admin().await.is_err_and(|error| error.kind == ErrorKind::Unauthenticated)
+    }
+
     pub(crate) async fn producer(&self) -> Result<&Producer> {
         Ok(self.producer.get_or_try_init(|| self.session.producer()).await?)
     }
@@ -53,16 +59,16 @@ impl Users {
         let weak = Arc::downgrade(&users);
         tokio::spawn(async move {
             while let Some(users) = weak.upgrade() {
-                let all: Vec<_> = users
-                    .known()
-                    .values()
-                    .map(|(user, _)| user.clone())
-                    .chain(users.everyone.clone())
-                    .collect();
+                let known: Vec<_> = users.known().values().cloned().collect();
+                let everyone = users.everyone.clone().map(|user| (user, Instant::now()));
                 users.known().retain(|_, (_, checked)| checked.elapsed() < KNOWN_MAX);
                 drop(users);
-                for user in all {
-                    user.instances.close_idle().await;
+                for (user, checked) in everyone.into_iter().chain(known) {
+                    // No request could use or delete the instances of a deleted or changed password.
+                    let is_refused = !user.instances.is_empty()
+                        && checked.elapsed() > LOGIN_VALIDITY
+                        && user.is_refused().await;
+                    user.instances.close_idle(if is_refused { Duration::ZERO } else { IDLE_MAX }).await;
                 }
                 tokio::time::sleep(Duration::from_secs(10)).await;
             }

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use axum::extract::{FromRequestParts, Path, RawQuery, State};
+use axum::extract::{FromRequestParts, Path, RawQuery};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
@@ -69,11 +69,16 @@ impl Instances {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) async fn close_idle(&self) {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all().is_empty()
+    }
+
+    /// Closes the instances that no request has used for so long.
+    pub(crate) async fn close_idle(&self, idle_max: Duration) {
         let mut idle = Vec::new();
         self.all().retain(|_, slot| {
             slot.try_lock().map_or(true, |mut slot| {
-                idle.extend(slot.take_if(|instance| instance.used.elapsed() > IDLE_MAX));
+                idle.extend(slot.take_if(|instance| instance.used.elapsed() >= idle_max));
                 slot.is_some()
             })
         });
@@ -321,19 +326,10 @@ pub(crate) async fn seek_to_end(mut locked: Locked, Parameters(body): Parameters
 }
 
 pub(crate) async fn records(
-    State(users): State<Arc<Users>>,
-    locked: Locked,
+    mut locked: Locked,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response> {
-    // A poll can wait for minutes.
-    tokio::select! {
-        response = poll(locked, query, &headers) => response,
-        error = users.revoked(&headers) => Err(error),
-    }
-}
-
-async fn poll(mut locked: Locked, query: Option<String>, headers: &HeaderMap) -> Result<Response> {
     let parameter = |name: &str| {
         let value = query
             .iter()

@@ -14,9 +14,10 @@ mod record_list;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::extract::{FromRequest, FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use base::config::Properties;
@@ -53,6 +54,7 @@ impl Options {
 
 /// Creates the routes, and spawns background tasks on the current runtime.
 pub fn router(options: Options) -> Router {
+    let users = Users::start(options);
     let instance = Router::new()
         .route("/", delete(consumer_instances::delete))
         .route(
@@ -85,8 +87,18 @@ pub fn router(options: Options) -> Router {
         .route("/v3/clusters/{cluster}/topics/{topic}/records", post(produce_v3::records))
         .route("/v3/clusters/{cluster}/topics/{topic}/records:batch", post(produce_v3::batch))
         .fallback(async || Error::new(404, "HTTP 404 Not Found"))
-        .with_state(Users::start(options));
+        .layer(from_fn_with_state(users.clone(), end_with_login))
+        .with_state(users);
     ignore_trailing_slash(routes)
+}
+
+/// A body can take long to arrive, and a poll can wait for minutes.
+async fn end_with_login(State(users): State<Arc<Users>>, request: Request, next: Next) -> Response {
+    let headers = request.headers().clone();
+    tokio::select! {
+        response = next.run(request) => response,
+        error = users.revoked(&headers) => error.into_response(),
+    }
 }
 
 /// The authenticated user of a request.

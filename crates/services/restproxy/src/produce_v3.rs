@@ -10,12 +10,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use client::{Delivery, Record, RecordHeader};
-use http_body_util::BodyExt;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
-use service::http::{RequestBody, Reservation};
+use service::http::{RequestBody, Reservation, Upload};
 use service::streamed::BodyWriter;
 
 use crate::authentication::{User, Users};
@@ -118,11 +117,9 @@ async fn produce_stream(
     mut body: Body,
     out: &BodyWriter,
 ) -> Result<()> {
-    let (mut splitter, mut buffered, mut is_empty) = (Splitter::default(), Reservation::default(), true);
-    while let Some(Ok(frame)) = body.frame().await {
-        let data = frame.into_data().unwrap_or_default();
+    let (mut splitter, mut upload, mut is_empty) = (Splitter::default(), Upload::default(), true);
+    while let Some(data) = upload.next(&mut body, splitter.object.len()).await? {
         for chunk in data.chunks(CHUNK_MAX) {
-            buffered.resize(splitter.object.len() + chunk.len())?;
             let (objects, error) = splitter.push(chunk);
             let mut sent = Vec::new();
             for object in objects {
@@ -133,8 +130,9 @@ async fn produce_stream(
                 };
                 sent.push(send.await);
             }
-            buffered.shrink_to(splitter.object.len());
-            is_empty &= sent.is_empty();
+            if !sent.is_empty() {
+                (upload, is_empty) = (Upload::default(), false);
+            }
             for one in sent {
                 out.write(format!("{}\r\n", finish(one).await.unwrap_or_else(|error| error.to_json()))).await;
             }

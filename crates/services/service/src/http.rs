@@ -21,7 +21,9 @@ pub use net::http::{
     client, client_for, client_with, describe, encode_segment, proxied_client_for, read_body, system_roots,
 };
 pub use net::transport::{LoginBudget, Transport};
-pub use request_body::{BodyError, RequestBody, Reservation, budget_json_body, check_json_values};
+pub use request_body::{
+    BodyError, RequestBody, Reservation, Upload, budget_json_body, buffer_body, check_json_values,
+};
 pub use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url, header};
 pub use revocation::abort_when;
 pub use security::Settings;

@@ -1,5 +1,6 @@
 //! What Connect, Streams, SQL and the schema registry share: HTTP, topic-backed logs, metrics and supervision.
 
+pub mod blocking;
 pub mod http;
 pub mod metrics;
 pub mod object_stores;

@@ -1,10 +1,15 @@
 //! Reads request bodies within one memory budget for all requests of the process.
 //!
-//! A request reserves the bytes of its body, and then what decoding them takes. Invariant: it waits for each pool at most once
-//! and in this order, so requests cannot deadlock.
+//! A request reserves the bytes of its body as they arrive, and then what decoding them takes.
+//!
+//! Invariants:
+//! - Requests cannot deadlock. One of those that wait for more bytes can always continue beyond the pool, and a request waits
+//!   for the memory to decode at most once, after it has been received.
+//! - An unfinished body keeps its memory from a waiting one only while it arrives fast.
 
 use std::fmt;
 use std::ops::Deref;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
@@ -16,7 +21,13 @@ use http_body_util::BodyExt;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-static RECEIVED: Pool = Pool::new(128 << 20);
+use super::{Caller, Identity};
+
+static RECEIVED: Pool = Pool::new(64 << 20);
+/// Lets one body continue to its end while `RECEIVED` is used up.
+static OVERDRAFT: Semaphore = Semaphore::const_new(1);
+/// The number of bodies that wait for either.
+static WAITING: AtomicUsize = AtomicUsize::new(0);
 static DECODED: Pool = Pool::new(128 << 20);
 
 /// This much needs no reservation, so that small requests never wait for large ones.
@@ -25,6 +36,12 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// After the grace period, a body must arrive at this many bytes per second, because it holds its reservation meanwhile.
 const RATE_MIN: u32 = 32 << 10;
 const GRACE_PERIOD: Duration = Duration::from_secs(20);
+/// The same while other bodies wait for memory.
+const CONTENDED_RATE_MIN: u32 = 8 << 20;
+const CONTENDED_GRACE_PERIOD: Duration = Duration::from_secs(3);
+const RATE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A login is checked again after a body that took longer than this.
+const LOGIN_AGE_MAX: Duration = Duration::from_secs(1);
 /// The most values in a JSON text that is decoded as a whole.
 const JSON_VALUES_MAX: usize = 500_000;
 /// The memory of a decoded JSON value, with its share of a container that has just grown.
@@ -61,6 +78,9 @@ impl BodyError {
 impl fmt::Display for BodyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::TooLarge(limit @ ..0x10_0000) => {
+                write!(f, "The request is larger than {} KiB.", limit >> 10)
+            }
             Self::TooLarge(limit) => write!(f, "The request is larger than {} MiB.", limit >> 20),
             Self::TooManyValues => write!(f, "The request has more than {JSON_VALUES_MAX} JSON values."),
             Self::Incomplete => f.write_str("The request is incomplete."),
@@ -132,21 +152,104 @@ impl Reservation {
             drop(permit.split(permit.num_permits().saturating_sub(bytes.saturating_sub(UNRESERVED))));
         }
     }
+}
 
-    /// Makes a reservation that began as the default cover this many received bytes, without waiting.
+/// Counts a body in [`WAITING`].
+struct Waiting;
+
+impl Waiting {
+    fn start() -> Self {
+        WAITING.fetch_add(1, Ordering::Relaxed);
+        Self
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        WAITING.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The memory of an unfinished body, or of the unfinished item of a streamed one. It is returned when this is dropped.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Upload {
+    reserved: Option<SemaphorePermit<'static>>,
+    overdraft: Option<SemaphorePermit<'static>>,
+    /// How long it has waited for its client.
+    waited: Duration,
+}
+
+impl Upload {
+    /// Returns the next data of a stream, and reserves it beside the `buffered` bytes of the unfinished item. While those are
+    /// few, the stream may be idle for any time.
     ///
     /// # Errors
-    /// [`BodyError::Busy`].
-    pub fn resize(&mut self, bytes: usize) -> Result<(), BodyError> {
-        let (held, needed) =
-            (self.0.as_ref().map_or(0, SemaphorePermit::num_permits) as u32, RECEIVED.permits(bytes));
-        if needed <= held {
-            self.shrink_to(bytes);
+    /// [`BodyError::Incomplete`], [`BodyError::TooSlow`] or [`BodyError::Busy`].
+    pub async fn next(&mut self, body: &mut Body, buffered: usize) -> Result<Option<Bytes>, BodyError> {
+        self.receive(body, buffered, buffered > UNRESERVED).await
+    }
+
+    async fn receive(
+        &mut self,
+        body: &mut Body,
+        buffered: usize,
+        has_deadline: bool,
+    ) -> Result<Option<Bytes>, BodyError> {
+        loop {
+            let started = Instant::now();
+            let frame = tokio::time::timeout(RATE_CHECK_INTERVAL, body.frame()).await;
+            if matches!(frame, Ok(None)) {
+                return Ok(None);
+            }
+            if has_deadline {
+                self.waited += started.elapsed();
+                self.check_rate(buffered)?;
+            }
+            if let Ok(Some(frame)) = frame
+                && let Ok(data) = frame.map_err(|_| BodyError::Incomplete)?.into_data()
+            {
+                return self.reserve(buffered + data.len()).await.map(|()| Some(data));
+            }
+        }
+    }
+
+    fn check_rate(&self, buffered: usize) -> Result<(), BodyError> {
+        let is_below = |grace, rate: u32| self.waited > grace + Duration::from_secs(buffered as u64) / rate;
+        if is_below(GRACE_PERIOD, RATE_MIN) {
+            return Err(BodyError::TooSlow);
+        }
+        let is_in_the_way = buffered > UNRESERVED && WAITING.load(Ordering::Relaxed) > 0;
+        if is_in_the_way && is_below(CONTENDED_GRACE_PERIOD, CONTENDED_RATE_MIN) {
+            return Err(BodyError::Busy);
+        }
+        Ok(())
+    }
+
+    async fn reserve(&mut self, bytes: usize) -> Result<(), BodyError> {
+        let held = self.reserved.as_ref().map_or(0, SemaphorePermit::num_permits);
+        let missing = bytes.saturating_sub(UNRESERVED + held);
+        if missing == 0 || self.overdraft.is_some() {
             return Ok(());
         }
-        let mut more = RECEIVED.free.try_acquire_many(needed - held).map_err(|_| BodyError::Busy)?;
-        self.0.take().into_iter().for_each(|permit| more.merge(permit));
-        self.0 = Some(more);
+        let missing = u32::try_from(missing).unwrap_or(u32::MAX);
+        let mut more = match RECEIVED.free.try_acquire_many(missing) {
+            Ok(more) => more,
+            Err(_) => {
+                let _waiting = Waiting::start();
+                tokio::select! {
+                    biased;
+                    Ok(more) = RECEIVED.free.acquire_many(missing) => more,
+                    Ok(overdraft) = OVERDRAFT.acquire() => {
+                        (self.reserved, self.overdraft) = (None, Some(overdraft));
+                        return Ok(());
+                    }
+                    () = tokio::time::sleep(WAIT_MAX) => return Err(BodyError::Busy),
+                }
+            }
+        };
+        self.reserved.take().into_iter().for_each(|permit| more.merge(permit));
+        self.reserved = Some(more);
         Ok(())
     }
 }
@@ -182,7 +285,7 @@ pub fn check_json_values(json: &[u8]) -> Result<(), BodyError> {
 #[derive(Debug)]
 pub struct RequestBody {
     bytes: Bytes,
-    _received: Reservation,
+    _received: Upload,
     _decoded: Reservation,
 }
 
@@ -197,18 +300,17 @@ impl RequestBody {
             discard(body, limit).await;
             return Err(BodyError::TooLarge(limit));
         }
-        let mut received = RECEIVED.reserve(declared).await?;
-        let (mut bytes, started) = (Vec::with_capacity(declared), Instant::now());
-        loop {
-            let deadline = started + GRACE_PERIOD + Duration::from_secs(bytes.len() as u64) / RATE_MIN;
-            let frame =
-                tokio::time::timeout_at(deadline, body.frame()).await.map_err(|_| BodyError::TooSlow)?;
-            let Some(frame) = frame else { break };
-            let Ok(data) = frame.map_err(|_| BodyError::Incomplete)?.into_data() else { continue };
-            if bytes.len() + data.len() > limit {
+        let (mut bytes, mut received) = (Vec::new(), Upload::default());
+        while let Some(data) = received.receive(&mut body, bytes.len(), true).await? {
+            let size = bytes.len() + data.len();
+            if size > limit {
                 return Err(BodyError::TooLarge(limit));
             }
-            received.resize(declared.max(bytes.len() + data.len()))?;
+            // The declared size is only a claim, so it limits the growth but allocates nothing.
+            if size > bytes.capacity() {
+                let end = if size <= declared { declared } else { limit };
+                bytes.reserve_exact(end.min(2 * size) - bytes.len());
+            }
             bytes.extend_from_slice(&data);
         }
         Ok(Self { bytes: bytes.into(), _received: received, _decoded: Reservation::default() })
@@ -244,16 +346,42 @@ impl Deref for RequestBody {
 /// A middleware that reads each body with [`RequestBody::read_json`] and holds its reservation while the handler runs. Its
 /// state is the limit in bytes.
 pub async fn budget_json_body(State(limit): State<usize>, request: Request, next: Next) -> Response {
-    let (parts, body) = request.into_parts();
-    match RequestBody::read_json(body, limit).await {
-        Ok(body) => next.run(Request::from_parts(parts, body.bytes.clone().into())).await,
-        Err(error) => error.into_response(),
+    match read_request(request, |body| RequestBody::read_json(body, limit)).await {
+        Ok((request, _reserved)) => next.run(request).await,
+        Err(response) => response,
     }
+}
+
+/// Like [`budget_json_body`], for small bodies and handlers that can take long: nothing stays reserved for the handler.
+pub async fn buffer_body(State(limit): State<usize>, request: Request, next: Next) -> Response {
+    match read_request(request, |body| RequestBody::read(body, limit)).await.map(|(request, _)| request) {
+        Ok(request) => next.run(request).await,
+        Err(response) => response,
+    }
+}
+
+async fn read_request<F: Future<Output = Result<RequestBody, BodyError>>>(
+    request: Request,
+    read: impl FnOnce(Body) -> F,
+) -> Result<(Request, RequestBody), Response> {
+    let ((parts, body), started) = (request.into_parts(), Instant::now());
+    let body = read(body).await.map_err(IntoResponse::into_response)?;
+    if started.elapsed() > LOGIN_AGE_MAX
+        && let Some((identity, caller)) =
+            parts.extensions.get::<Identity>().zip(parts.extensions.get::<Caller>())
+        && identity.is_revoked(caller).await
+    {
+        return Err(super::error(
+            StatusCode::UNAUTHORIZED,
+            "The login has ended while the request was sent.",
+        ));
+    }
+    Ok((Request::from_parts(parts, body.bytes.clone().into()), body))
 }
 
 #[cfg(test)]
 mod tests {
-    use futures_util::{FutureExt, stream};
+    use futures_util::{FutureExt, StreamExt, future, stream};
 
     use super::*;
 
@@ -271,14 +399,30 @@ mod tests {
         assert_eq!(read(vec![0; 3 << 20].into()).await.unwrap_err(), BodyError::TooLarge(2 << 20));
         assert_eq!(read(chunked(3 << 20)).await.unwrap_err(), BodyError::TooLarge(2 << 20));
 
-        let mut others = Reservation::default();
-        others.resize(usize::MAX).unwrap();
+        // Together these exceed the pool while each is unfinished.
+        let large = || {
+            let megabyte =
+                async |_| tokio::task::yield_now().map(|()| Ok::<_, BodyError>(vec![0_u8; 1 << 20])).await;
+            RequestBody::read(Body::from_stream(stream::iter(0..40).then(megabyte)), 64 << 20)
+        };
+        let sizes = future::join_all([(); 4].map(|()| large().map(|body| body.map(|body| body.len()))));
+        assert_eq!(sizes.await, [Ok(40 << 20); 4]);
+
+        // Two stalled bodies hold all memory, and lose it only when another waits.
+        let stalled = || {
+            let first = stream::iter([Ok::<_, BodyError>(vec![0_u8; 1 << 20])]);
+            Box::pin(read(Body::from_stream(first.chain(stream::pending()))))
+        };
+        let others = RECEIVED.free.try_acquire_many((RECEIVED.size - (1 << 20)) as u32).unwrap();
+        let (mut first, mut second) = (stalled(), stalled());
         let mut waiting = Box::pin(read(vec![0; 1 << 20].into()));
-        assert!((&mut waiting).now_or_never().is_none());
-        assert_eq!(read(chunked(1 << 20)).await.unwrap_err(), BodyError::Busy);
+        for body in [&mut first, &mut second, &mut waiting] {
+            assert!(body.now_or_never().is_none());
+        }
         assert_eq!(&*read("{}".into()).await.unwrap(), b"{}");
-        others.resize(0).unwrap();
-        assert_eq!(waiting.await.unwrap().len(), 1 << 20);
-        assert_eq!(RECEIVED.free.available_permits(), RECEIVED.size);
+        let (first, waiting) = tokio::join!(first, waiting);
+        assert_eq!((first.unwrap_err(), waiting.unwrap().len()), (BodyError::Busy, 1 << 20));
+        drop((second, others));
+        assert_eq!((RECEIVED.free.available_permits(), OVERDRAFT.available_permits()), (RECEIVED.size, 1));
     }
 }
