@@ -162,6 +162,18 @@ impl RegistryClient {
         self.schema(parse(response?["id"].clone())?)
     }
 
+    /// Returns the subjects that have or had the schema with this id.
+    ///
+    /// # Errors
+    /// An unknown id, or an unavailable registry.
+    pub fn subjects_of(&self, id: i32) -> Result<Vec<String>> {
+        parse(self.transport.request(
+            Method::GET,
+            &format!("/schemas/ids/{id}/subjects?deleted=true"),
+            None,
+        )?)
+    }
+
     /// Soft-deletes a subject if it exists.
     ///
     /// # Errors

@@ -26,3 +26,4 @@ pub use rest::router;
 pub use schema::{Definition, Kind, Reference, Schema};
 pub use schemas_topic::{Options, SchemaRegistry};
 pub use service::topic_log::{Entry, Journal, JournalOptions, Replay, Shared};
+pub use subject_context::topic_of;

@@ -203,6 +203,14 @@ impl Registry {
         Ok(&self.stored(id, "")?.1.definition)
     }
 
+    /// The subjects that have or had the schema of [`Self::schema`].
+    pub fn subjects_of(&self, id: i32) -> Vec<String> {
+        let context = self.stored(id, "").ok().map(|(context, _)| context);
+        let all = self.everything(true).into_iter();
+        let found = all.filter(|one| one.id == id && Some(split(&one.subject).0) == context);
+        found.map(|one| one.subject.clone()).collect()
+    }
+
     /// The schema with this id in the context of `subject`, and that context. An unqualified subject falls back to other contexts.
     pub(crate) fn stored(&self, id: i32, subject: &str) -> Result<(&str, &Stored)> {
         let mut candidates =

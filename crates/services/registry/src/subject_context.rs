@@ -25,3 +25,9 @@ pub(crate) fn has_prefix(subject: &str, prefix: &str) -> bool {
         None => prefix.is_empty() || split(prefix).0 == context && name.starts_with(split(prefix).1),
     }
 }
+
+/// The topic whose ACLs apply to a subject.
+pub fn topic_of(subject: &str) -> &str {
+    let name = split(subject).1;
+    name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name)
+}

@@ -7,12 +7,7 @@ use service::http::Operation;
 use super::request::Call;
 use crate::error::{Error, Result};
 use crate::registry::Registry;
-use crate::subject_context::split;
-
-fn topic_of(subject: &str) -> &str {
-    let name = split(subject).1;
-    name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name)
-}
+use crate::subject_context::{split, topic_of};
 
 impl Call {
     pub(super) fn sees(&self, subject: &str) -> bool {
