@@ -81,8 +81,21 @@ false
     /// # Errors
     /// An invalid group reference, the step limit, or a result above 64 MiB.
     pub fn replace(&self, text: &str, replacement: &str, limit: usize) -> Result<String, RegexError> {
+        self.replace_matches(text, replacement, self.matches(text).take(limit))
+    }
+
+    /// Like [`Self::replace`], for some of the [`Self::matches`] of `text`, in their order.
+    ///
+    /// # Errors
+    /// Those of [`Self::replace`].
+    pub fn replace_matches(
+        &self,
+        text: &str,
+        replacement: &str,
+        matches: impl Iterator<Item = Result<Groups, RegexError>>,
+    ) -> Result<String, RegexError> {
         let (mut output, mut copied) = (String::new(), 0);
-        for groups in self.matches(text).take(limit) {
+        for groups in matches {
             let groups = groups?;
             let whole = groups[0].clone().unwrap_or_default();
             output.push_str(text.get(copied..whole.start).unwrap_or_default());

@@ -26,7 +26,7 @@ pub fn supervise(suspended: BTreeMap<String, String>, tell: fn(Event<'_>)) {
     }
 }
 
-/// Declares that the calling thread runs this work until it exits.
+/// Declares that the calling thread runs this work until it exits or enters another. The empty name stands for none.
 pub fn enter(work: &str) {
     SUPERVISOR.get().iter().for_each(|tell| tell(Event::Entered(work)));
 }

@@ -1,4 +1,5 @@
-//! The memory budget of a row. Every value that its expressions build counts against it, including intermediate ones.
+//! The memory and time budget of a row. Every value that its expressions build counts against it, including intermediate ones.
+//! Every loop whose cost is not linear in its input must [`spend`] its steps.
 //!
 //! Values share their parts, so a value counts with the size that it has when it is written out.
 //!
@@ -9,21 +10,32 @@ use std::cell::Cell;
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use service::blocking::off_workers;
+
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::error::Error;
 use crate::settings::{Properties, limits};
+use crate::syntax::expression::Expression;
 
 /// The cost of a heap allocation, apart from its contents.
 const ALLOCATION: usize = 16;
 /// The cost of one more string in an array or map, apart from its text.
 pub(crate) const ITEM: usize = size_of::<Value>() + ALLOCATION;
-/// How long the loops of one row may run. Their calls are bounded by the memory, but each can scan a large column.
-const LOOP_TIME_MAX: Duration = Duration::from_secs(60);
-/// The clock is read once in so many calls.
-const CALLS_PER_CHECK: u32 = 256;
-/// The limit of an account that has run out of time.
+/// How long the expressions of one row may run.
+const TIME_MAX: Duration = Duration::from_secs(60);
+/// The clock is read once in so many steps. A step is about the work for one byte.
+const STEPS_PER_CHECK: usize = 1 << 16;
+/// The least that a call spends, so that the clock is also read between calls whose cost is unknown.
+pub(crate) const CALL_STEPS: usize = 256;
+/// A constant that the planner evaluates may take one step for so many bytes of its budget. It is limited by steps and not by
+/// time, so that each replay of a statement has the same outcome.
+const BYTES_PER_CONSTANT_STEP: usize = 4;
+/// The limits of an account that has run out of time, and of steps.
 const OUT_OF_TIME: usize = usize::MAX;
+const OUT_OF_STEPS: usize = usize::MAX - 1;
+/// Expressions with more operands than this together are not [brief](is_brief).
+const BRIEF_OPERANDS_MAX: usize = 64;
 
 #[derive(Clone, Copy)]
 struct Account {
@@ -35,8 +47,10 @@ struct Account {
 
 thread_local! {
     static ACCOUNT: Cell<Account> = const { Cell::new(Account { limit: 0, left: Some(usize::MAX) }) };
-    /// The calls of lambdas for this row, and when the clock was first read.
-    static CALLS: Cell<(u32, Option<Instant>)> = const { Cell::new((0, None)) };
+    /// The steps of this row since the clock was last read.
+    static STEPS: Cell<usize> = const { Cell::new(0) };
+    /// When the clock was first read for this row, and the steps that it has left.
+    static CLOCK: Cell<(Option<Instant>, usize)> = const { Cell::new((None, usize::MAX)) };
     static OUTPUT: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -46,10 +60,11 @@ pub(crate) struct Exceeded(usize);
 
 impl fmt::Display for Exceeded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0 == OUT_OF_TIME {
-            return write!(f, "The lambdas of a row run for more than {} s.", LOOP_TIME_MAX.as_secs());
+        match self.0 {
+            OUT_OF_TIME => write!(f, "The expressions of a row run for more than {} s.", TIME_MAX.as_secs()),
+            OUT_OF_STEPS => f.write_str("A constant in the statement is too costly to compute."),
+            limit => write!(f, "A row needs more than {limit} bytes of memory ({}).", limits::ROW_MEMORY.0),
         }
-        write!(f, "A row needs more than {} bytes of memory ({}).", self.0, limits::ROW_MEMORY.0)
     }
 }
 
@@ -91,16 +106,44 @@ impl Budget {
         Self(properties.limit(limits::ROW_MEMORY) as usize)
     }
 
-    /// Runs the work for one row. A nested call starts with what the enclosing one has left, and refunds what it used.
+    /// Also the most that a batch of input records may decompress to.
+    pub(crate) fn bytes(self) -> usize {
+        self.0
+    }
+
+    /// Runs the work for one row. A nested call starts with the memory that the enclosing one has left, and refunds what it
+    /// used. Its time starts anew, because a slow client delays the rows of a join or of EXPLODE.
     #[inline]
     pub(crate) fn run<T>(self, work: impl FnOnce() -> T) -> Result<T, Exceeded> {
         let outer = Restore(ACCOUNT.get());
         if outer.0.limit == 0 {
             ACCOUNT.set(Account { limit: self.0, left: Some(self.0) });
-            CALLS.set((0, None));
         }
+        STEPS.set(0);
+        CLOCK.set((None, usize::MAX));
         let result = work();
         check().map(|()| result)
+    }
+
+    /// Like [`Self::run`], for the planner to evaluate `constant`.
+    pub(crate) fn run_constant<T>(
+        self,
+        constant: &Expression,
+        work: impl FnOnce() -> T,
+    ) -> Result<T, Exceeded> {
+        let run = || {
+            self.run(|| {
+                CLOCK.set((None, self.0 / BYTES_PER_CONSTANT_STEP));
+                work()
+            })
+        };
+        if is_brief([constant]) { run() } else { off_workers(run) }
+    }
+
+    /// Evaluates a literal parameter of a stored statement. Its budget is small, because a statement can have thousands and
+    /// other statements wait while it is replayed.
+    pub(crate) fn run_parameter<T>(parameter: &Expression, work: impl FnOnce() -> T) -> Result<T, Exceeded> {
+        Self(256 << 10).run_constant(parameter, work).map_err(|_| Exceeded(OUT_OF_STEPS))
     }
 
     /// Checks a size that was measured elsewhere.
@@ -135,18 +178,45 @@ pub(crate) fn charge(bytes: usize) -> Result<(), Exceeded> {
     update(|left| left.checked_sub(bytes))
 }
 
-/// Counts a call of a lambda, and returns how many this row has made.
-pub(crate) fn count_call() -> Result<u32, Exceeded> {
-    let (calls, mut since) = CALLS.get();
-    let calls = calls.wrapping_add(1);
-    if calls.is_multiple_of(CALLS_PER_CHECK)
-        && is_open()
-        && since.get_or_insert_with(Instant::now).elapsed() > LOOP_TIME_MAX
-    {
-        ACCOUNT.set(Account { limit: OUT_OF_TIME, left: None });
+/// Announces work of about so many steps. Fails once the row has run out of time.
+#[inline]
+pub(crate) fn spend(steps: usize) -> Result<(), Exceeded> {
+    let steps = STEPS.get().saturating_add(steps);
+    STEPS.set(steps);
+    if steps < STEPS_PER_CHECK { Ok(()) } else { read_clock(steps) }
+}
+
+#[cold]
+fn read_clock(steps: usize) -> Result<(), Exceeded> {
+    let (since, left) = CLOCK.get();
+    let since = since.unwrap_or_else(Instant::now);
+    CLOCK.set((Some(since), left.saturating_sub(steps)));
+    if is_open() && check().is_ok() && (steps > left || since.elapsed() > TIME_MAX) {
+        ACCOUNT.set(Account { limit: if steps > left { OUT_OF_STEPS } else { OUT_OF_TIME }, left: None });
     }
-    CALLS.set((calls, since));
-    check().map(|()| calls)
+    // After a failure, each later call comes here.
+    check().map(|()| STEPS.set(0))
+}
+
+/// Whether the last row of this thread did so much work that its query should check for its client.
+#[inline]
+pub(crate) fn was_costly() -> bool {
+    CLOCK.get().0.is_some()
+}
+
+/// Whether these expressions only copy and compare a few values, so that a worker of the runtime may evaluate them.
+pub(crate) fn is_brief<'a>(expressions: impl IntoIterator<Item = &'a Expression>) -> bool {
+    use Expression::{Arithmetic, Call, Cast, Concat, Like, UserCall};
+    let operands = Cell::new(0);
+    let is_costly = |part: &Expression| {
+        operands.set(operands.get() + part.parts().len());
+        operands.get() > BRIEF_OPERANDS_MAX
+            || matches!(
+                part,
+                Arithmetic(..) | Call { .. } | Cast(..) | Concat(..) | Like { .. } | UserCall(..)
+            )
+    };
+    !expressions.into_iter().any(|expression| expression.any(&is_costly))
 }
 
 pub(crate) fn charge_value(value: &Value, kind: &SqlType) -> Result<(), Exceeded> {

@@ -101,7 +101,7 @@ pub(crate) struct Engine {
     pub(crate) queries: BTreeMap<String, Persistent>,
     pub(crate) next_query: usize,
     /// The principal that created each source, if that is known.
-    pub(crate) source_owners: BTreeMap<String, String>,
+    pub(crate) source_owners: BTreeMap<String, Owner>,
     /// The owner of what the current statement creates or assigns.
     pub(crate) owner: Option<Owner>,
 }
@@ -122,7 +122,7 @@ impl Engine {
                 let is_new = !self.catalog.sources.contains_key(&create.name);
                 let effect = self.create(create, sql)?;
                 if let Some(owner) = self.owner.as_ref().filter(|_| is_new) {
-                    self.source_owners.insert(create.name.clone(), owner.principal.clone());
+                    self.source_owners.insert(create.name.clone(), owner.clone());
                 }
                 Ok(effect)
             }
@@ -260,7 +260,7 @@ impl Engine {
         })?;
         let query = self.queries.get_mut(id).expect("its id was found");
         if query.planned.creates.is_some() {
-            self.source_owners.insert(query.sink.name.clone(), owner.principal.clone());
+            self.source_owners.insert(query.sink.name.clone(), owner.clone());
         }
         query.owner = Some(owner);
         Ok(Effect::Done(format!("The owner of {id} is now {principal}.")))

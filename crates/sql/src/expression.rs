@@ -102,6 +102,15 @@ impl Compiled {
         })
     }
 
+    /// Lets the row's time end at this operator.
+    fn timed(self) -> Self {
+        let run = self.run;
+        let timed = move |env: &Env<'_>| {
+            budget::spend(budget::CALL_STEPS).map_err(String::from).and_then(|()| run(env))
+        };
+        Self { run: Arc::new(timed), ..self }
+    }
+
     /// Evaluates the expression for a row. Outside [`Budget::run`] it has a default budget of its own.
     pub(crate) fn evaluate(&self, row: &[Value]) -> Value {
         if self.operand.is_none() && !budget::is_open() {
@@ -195,6 +204,9 @@ fn builds_value(expression: &Expression) -> bool {
     )
 }
 
+/// In a larger expression, each operator counts for the time of its row.
+const UNTIMED_PARTS_MAX: usize = 64;
+
 type Variables = Vec<(String, Option<SqlType>)>;
 
 struct Compiler<'a> {
@@ -227,6 +239,10 @@ impl<'a> Compiler<'a> {
         if builds_value(expression) {
             compiled.kind.iter().try_for_each(crate::plan_size::check_type)?;
             compiled = compiled.charged();
+        }
+        // Each operator can scan a large column.
+        if self.known.len() > UNTIMED_PARTS_MAX && compiled.operand.is_none() {
+            compiled = compiled.timed();
         }
         if let Some(known) = self.known.get_mut(&part) {
             *known = Some((self.variables.clone(), compiled.clone()));

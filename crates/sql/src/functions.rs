@@ -13,6 +13,7 @@ pub(crate) mod maps;
 mod math;
 pub(crate) mod reference;
 mod regexps;
+mod search;
 pub(crate) mod signature;
 mod strings;
 mod urls;

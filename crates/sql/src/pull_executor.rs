@@ -138,7 +138,7 @@ struct Ticker<'a>(&'a Context<'a>, u32);
 impl Ticker<'_> {
     fn tick(&mut self) -> Outcome {
         self.1 = self.1.wrapping_add(1);
-        if !self.1.is_multiple_of(512) {
+        if !self.1.is_multiple_of(512) && !crate::budget::was_costly() {
             return Ok(());
         }
         let Resources { problems, is_canceled, .. } = self.0.resources;

@@ -28,6 +28,7 @@ mod query_dispatch;
 mod read_only_topics;
 mod rest;
 mod results;
+mod schema_access;
 mod schema_registry;
 mod session;
 mod statement_inputs;
@@ -214,7 +215,10 @@ impl Server {
         let admin = client.clone().admin().await.map_err(unreachable)?;
         let cluster_id = admin.describe_cluster().await.map_err(unreachable)?.cluster_id;
         let producer = client.producer().build().await.map_err(unreachable)?;
+        let owners = Arc::new(Owners::new(admin.clone(), !options.security.properties().is_empty()));
         let mut state = State::new(registry.schemas(), properties.clone());
+        let runtime = tokio::runtime::Handle::current();
+        state.schema_access = Some(schema_access::SchemaAccess { owners: owners.clone(), runtime });
         state
             .engine
             .catalog
@@ -224,15 +228,14 @@ impl Server {
         let statements = Statements::open(&options, state.clone()).await?;
         let directory =
             options.state_dir.join(state_dir::name(&format!("_confluent-ksql-{}tables", options.service_id)));
-        let tables =
-            Tables::open(&client, &directory, properties.limit(limits::TABLE_REPLICAS) as usize).await?;
+        let tables = Tables::open(&client, &directory, &properties).await?;
         let processing_log = ProcessingLog::new(&properties, &options.service_id, producer.clone());
-        let owners = Arc::new(Owners::new(admin.clone(), !options.security.properties().is_empty()));
         let tenants = Arc::new(Tenants::new(admin.clone(), properties.limit(limits::USER_CONCURRENCY)));
         let read_only = ReadOnlyTopics::new(&properties)?;
         let supervision =
             Supervision { owners: owners.clone(), tenants: tenants.clone(), read_only: read_only.clone() };
-        let queries = Queries::start(&options, state.clone(), processing_log.clone(), supervision);
+        let queries =
+            Queries::start(&options, tables.peers.id(), state.clone(), processing_log.clone(), supervision);
         let pull_permits_max = (properties.limit(limits::CONCURRENCY) as usize).min(Semaphore::MAX_PERMITS);
         let inner = Inner {
             options,
@@ -259,6 +262,7 @@ impl Server {
         };
         let server = Self(Arc::new(inner));
         server.spawn(server.0.tables.clone().maintain(server.0.state.clone()));
+        server.spawn(server.0.tables.halts.clone().maintain(server.0.state.clone(), server.0.owners.clone()));
         server.spawn(server.0.tenants.clone().maintain());
         server.clear_abandoned_queries();
         if let Err(error) = server.create_processing_log().await {

@@ -67,35 +67,51 @@ fn no_expression_builds_more_than_its_budget() {
     assert_eq!(evaluate(&format!("LEN(REPLACE({text}, 'x', 'yy'))"), SMALL), Ok(Value::Integer(10_000)));
 }
 
+#[test]
+fn each_kind_of_loop_ends_with_the_time_of_its_row() {
+    let text = "LPAD('a', 3000, 'a')";
+    for sql in [
+        "REDUCE(GENERATE_SERIES(1, 1000), 0, (s, i) => s + i)".to_owned(),
+        "TRANSFORM(ARRAY[1, 2], i => LEN(LPAD('a', 100000, 'a')))".to_owned(),
+        format!("{text} LIKE '%{}b%'", "a_".repeat(50)),
+        format!("REGEXP_REPLACE({text}, 'a', '')"),
+        format!("REGEXP_EXTRACT_ALL('a', {text})"),
+        format!("REGEXP_SPLIT_TO_ARRAY({text}, 'a')"),
+        format!("EXTRACTJSONFIELD(LPAD('', 500, '[') + LPAD('', 500, ']'), '${}')", "[0]".repeat(400)),
+        format!("ARRAY[{}TRUE]", "'a' = 'b', ".repeat(300)),
+    ] {
+        let compiled = compile_constant(&parser::expression(&sql).unwrap()).unwrap();
+        let late = Budget::default().run(|| {
+            CLOCK.set((Instant::now().checked_sub(TIME_MAX + Duration::from_secs(1)), usize::MAX));
+            compiled.evaluate(&[])
+        });
+        assert_eq!(late, Err(Exceeded(OUT_OF_TIME)), "{sql}");
+        assert!(Budget::default().run(|| !compiled.evaluate(&[]).is_null()).unwrap(), "{sql}");
+    }
+}
+
+/// A comparison at each position would take 10^10 steps or more for each of these.
+#[test]
+fn searches_in_long_values_end() {
+    let (text, wanted) = ("LPAD('a', 2000000, 'a')", "LPAD('b', 1000000, 'a')");
+    let (low, high) = ("GENERATE_SERIES(1, 100000)", "GENERATE_SERIES(100000, 200000)");
+    for (sql, expected) in [
+        (format!("{text} LIKE '%' + {wanted}"), Value::Boolean(false)),
+        (format!("{text} LIKE '%' + {wanted} + '%'"), Value::Boolean(false)),
+        (format!("INSTR({text}, {wanted})"), Value::Integer(0)),
+        (
+            format!("ARRAY_LENGTH(SPLIT(TO_BYTES({text}, 'utf8'), TO_BYTES({wanted}, 'utf8')))"),
+            Value::Integer(1),
+        ),
+        (format!("ARRAY_LENGTH(ARRAY_INTERSECT({low}, {high}))"), Value::Integer(1)),
+        (format!("ARRAY_LENGTH(ARRAY_EXCEPT({low}, {high}))"), Value::Integer(99_999)),
+        (format!("ARRAY_CONTAINS(TRANSFORM({low}, i => MAP(0 := i)), AS_MAP({low}, {low}))"), Value::Null),
+    ] {
+        assert_eq!(evaluate(&sql, Budget::default().0), Ok(expected), "{sql}");
+    }
+}
+
 /// Without a reservation, each of these would allocate more than a terabyte.
-#[test]
-fn the_loops_of_a_row_have_a_time_limit() {
-    let sum = parser::expression("REDUCE(GENERATE_SERIES(1, 1000), 0, (s, i) => s + i)").unwrap();
-    let sum = compile_constant(&sum).unwrap();
-    let late = Budget::default().run(|| {
-        CALLS.set((0, Instant::now().checked_sub(LOOP_TIME_MAX + Duration::from_secs(1))));
-        sum.evaluate(&[])
-    });
-    assert_eq!(late.unwrap_err().to_string(), "The lambdas of a row run for more than 60 s.");
-    assert!(Budget::default().run(|| !sum.evaluate(&[]).is_null()).unwrap());
-}
-
-/// The loop occupies the only worker, and ends when another task has run.
-#[test]
-fn a_long_loop_does_not_hold_up_the_runtime() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
-    let sum = parser::expression("REDUCE(GENERATE_SERIES(1, 20000), 0, (s, i) => s + i)").unwrap();
-    let (sum, start) = (compile_constant(&sum).unwrap(), Instant::now());
-    let looping = runtime.spawn(async move {
-        let other = tokio::spawn(async {});
-        while !other.is_finished() {
-            assert!(start.elapsed() < Duration::from_secs(60), "the other task does not run");
-            sum.evaluate(&[]);
-        }
-    });
-    runtime.block_on(looping).unwrap();
-}
-
 #[test]
 fn a_result_is_refused_before_it_is_allocated() {
     let text = "LPAD('x', 2000000, 'x')";
@@ -240,6 +256,17 @@ fn a_short_statement_has_no_huge_plan() {
         (select(nested("TRANSFORM(@, x => x * x)", "ARRAY[9.9]", 60)), "digits"),
         (select("CAST(n AS DECIMAL(2000000000, 1000000000))".to_owned()), "too large"),
         (format!("CREATE STREAM o AS SELECT *{} FROM s;", ", *".repeat(6000)), "columns"),
+        (
+            format!(
+                "CREATE TABLE o AS SELECT k, TOPK(n, CASE WHEN LPAD('a', 30000, 'a') LIKE '%{}b%' THEN 1 ELSE 2 END) FROM s GROUP BY k;",
+                "a_".repeat(500)
+            ),
+            "too costly",
+        ),
+        (
+            "CREATE TABLE o AS SELECT k, TOPK(n, LEN(LPAD('a', 1000000, 'a'))) FROM s GROUP BY k;".to_owned(),
+            "too costly",
+        ),
         ("INSERT INTO s VALUES (wide(1000), 1);".to_owned(), EXCEEDED),
     ] {
         let error = execute(&mut engine(), &sql).err().unwrap_or_else(|| panic!("{sql}"));

@@ -110,6 +110,8 @@ impl Compiler<'_> {
                     None => value,
                 });
             }
+            let steps = |value: &Value| value.as_str().map_or(0, str::len);
+            crate::budget::spend(crate::budget::CALL_STEPS + values.iter().map(steps).sum::<usize>())?;
             let call = Call { arguments: &values, kinds: &kinds, result: &result };
             // A function error yields null, so that COALESCE and IFNULL can handle it.
             Ok((function.evaluate)(&call).unwrap_or_else(|error| {

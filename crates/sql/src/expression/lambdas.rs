@@ -1,7 +1,5 @@
 //! TRANSFORM, FILTER and REDUCE.
 
-use tokio::runtime::{Handle, RuntimeFlavor};
-
 use super::{Compiled, Compiler, Env, Evaluate, bounded};
 use crate::budget;
 use crate::data::cast::cast;
@@ -13,21 +11,14 @@ use crate::syntax::expression::Expression;
 
 /// What a call costs even if it builds nothing, so that nested loops end.
 const CALL_BYTES: usize = 16;
-/// An INSERT or a lookup is evaluated by a worker of the server's runtime. After so many calls, another thread takes over
-/// that worker's other requests.
-const BRIEF_CALLS_MAX: u32 = 1024;
 
 /// Calls the body of a lambda.
 fn apply(body: &Evaluate, env: &Env<'_>, arguments: &[&Value]) -> Result<Value, String> {
     budget::charge(CALL_BYTES)?;
     let mut variables = env.variables.to_vec();
     variables.extend(arguments.iter().map(|one| (*one).clone()));
-    let call = || body(&Env { row: env.row, variables: &variables });
-    let has_workers = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
-    if budget::count_call()? > BRIEF_CALLS_MAX && Handle::try_current().is_ok_and(has_workers) {
-        return tokio::task::block_in_place(call);
-    }
-    call()
+    budget::spend(budget::CALL_STEPS)?;
+    body(&Env { row: env.row, variables: &variables })
 }
 
 impl Compiler<'_> {

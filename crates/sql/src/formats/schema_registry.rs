@@ -36,6 +36,16 @@ pub(crate) trait Schemas: Send + Sync {
 
     /// Registers a schema and returns its id.
     fn register(&self, subject: &str, kind: Kind, text: &str) -> Result<(i32, Arc<Schema>)>;
+
+    /// Returns the subjects that have or had the schema with this id.
+    fn subjects_of(&self, _id: i32) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    /// The registry for the ids in the records of a subject's topic, if that is more restricted.
+    fn for_records(&self, _subject: &str) -> Option<SchemasRef> {
+        None
+    }
 }
 
 /// Used when no registry is configured: rejects the formats that need one.
@@ -171,9 +181,9 @@ impl Registered {
             wrapped,
             encoding: encoding.clone(),
             schemas: schemas.clone(),
+            readers: Readers::new(schemas.0.for_records(&subject).as_ref().unwrap_or(schemas)),
             subject,
             writer: OnceLock::new(),
-            readers: Readers::new(schemas),
         }
     }
 

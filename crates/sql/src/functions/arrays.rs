@@ -1,5 +1,7 @@
 //! Functions of arrays.
 
+use std::collections::BTreeSet;
+
 use super::{Call, Function, array, f, n};
 use crate::budget;
 use crate::data::cast;
@@ -14,22 +16,21 @@ pub(super) const FUNCTIONS: &[Function] = &[
         }
     }),
     n("ARRAY_CONTAINS", "(ARRAY<T>, T) -> BOOLEAN", "Whether the array has the item.", |call| {
+        check_comparable(call)?;
         Ok(Value::Boolean(call.items(0).contains(&call.arguments[1])))
     }),
     f("ARRAY_DISTINCT", "(ARRAY<T>) -> ARRAY<T>", "The array without duplicates.", |call| {
+        check_comparable(call)?;
         Ok(array(distinct(call.items(0))))
     }),
     f(
         "ARRAY_EXCEPT",
         "(ARRAY<T>, ARRAY<T>) -> ARRAY<T>",
         "The items of the first that the second lacks.",
-        |call| {
-            let left = call.items(0).iter().filter(|item| !call.items(1).contains(item));
-            Ok(array(distinct(left)))
-        },
+        |call| filter_by_second(call, false),
     ),
     f("ARRAY_INTERSECT", "(ARRAY<T>, ARRAY<T>) -> ARRAY<T>", "The items that both have.", |call| {
-        Ok(array(distinct(call.items(0).iter().filter(|item| call.items(1).contains(item)))))
+        filter_by_second(call, true)
     }),
     n(
         "ARRAY_JOIN",
@@ -49,15 +50,18 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Integer(call.items(0).len() as i32))
     }),
     f("ARRAY_MAX", "(ARRAY<T>) -> T", "The greatest item.", |call| {
+        check_comparable(call)?;
         Ok(known(call).max().cloned().unwrap_or_default())
     }),
     f("ARRAY_MIN", "(ARRAY<T>) -> T", "The least item.", |call| {
+        check_comparable(call)?;
         Ok(known(call).min().cloned().unwrap_or_default())
     }),
     n("ARRAY_REMOVE", "(ARRAY<T>, T) -> ARRAY<T>", "The array without the item.", |call| {
         if call.arguments[0].is_null() {
             return Ok(Value::Null);
         }
+        check_comparable(call)?;
         let others = call.items(0).iter().filter(|item| **item != call.arguments[1]);
         Ok(array(others.cloned().collect()))
     }),
@@ -66,6 +70,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "(ARRAY<T>) -> ARRAY<T>; (ARRAY<T>, STRING) -> ARRAY<T>",
         "The sorted array, nulls last; 'DESC' sorts descending.",
         |call| {
+            check_comparable(call)?;
             let mut items: Vec<Value> = known(call).cloned().collect();
             items.sort();
             if call.has(1) && call.text(1).to_uppercase().starts_with("DESC") {
@@ -76,6 +81,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         },
     ),
     f("ARRAY_UNION", "(ARRAY<T>, ARRAY<T>) -> ARRAY<T>", "The distinct items of both arrays.", |call| {
+        check_comparable(call)?;
         Ok(array(distinct(call.items(0).iter().chain(call.items(1)))))
     }),
     f(
@@ -119,6 +125,37 @@ fn series(call: &Call<'_>) -> Result<Value, String> {
     Ok(array((0..=count).map(number).collect()))
 }
 
+/// Comparing two maps sorts both, so one large map among many items would take quadratic time.
+fn check_comparable(call: &Call<'_>) -> Result<(), String> {
+    const COMPARED_ENTRIES_MAX: usize = 100_000_000;
+    fn largest_map(values: &[Value]) -> usize {
+        let largest = |value: &Value| match value {
+            Value::Array(items) | Value::Struct(items) => largest_map(items),
+            Value::Map(entries) => {
+                let inner = entries.iter().flat_map(|(key, value)| [key, value]).map(std::slice::from_ref);
+                entries.len() + inner.map(largest_map).max().unwrap_or(0)
+            }
+            _ => 0,
+        };
+        values.iter().map(largest).max().unwrap_or(0)
+    }
+    let count: usize = (0..call.arguments.len()).map(|place| call.items(place).len()).sum();
+    budget::spend(count)?;
+    let has_parts = matches!(&call.kinds[0], Some(SqlType::Array(item))
+        if matches!(**item, SqlType::Array(_) | SqlType::Map(..) | SqlType::Struct(_)));
+    if has_parts && count.saturating_mul(largest_map(call.arguments)) > COMPARED_ENTRIES_MAX {
+        return Err(format!("the number of items times their largest map exceeds {COMPARED_ENTRIES_MAX}"));
+    }
+    Ok(())
+}
+
+/// The distinct items of the first array that the second has, or lacks.
+fn filter_by_second(call: &Call<'_>, has: bool) -> Result<Value, String> {
+    check_comparable(call)?;
+    let second: BTreeSet<&Value> = call.items(1).iter().collect();
+    Ok(array(distinct(call.items(0).iter().filter(|item| second.contains(item) == has))))
+}
+
 fn known<'a>(call: &Call<'a>) -> impl Iterator<Item = &'a Value> {
     let items: &'a [Value] = call.arguments[0].as_array().map_or(&[], |items| items);
     items.iter().filter(|item| !item.is_null())
@@ -126,7 +163,7 @@ fn known<'a>(call: &Call<'a>) -> impl Iterator<Item = &'a Value> {
 
 /// Removes duplicates, keeping the order of first occurrence.
 fn distinct<'a>(items: impl IntoIterator<Item = &'a Value>) -> Vec<Value> {
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     items.into_iter().filter(|item| seen.insert(*item)).cloned().collect()
 }
 

@@ -101,6 +101,7 @@ fn at_path<'a>(mut value: &'a RawValue, path: &str) -> Result<Option<&'a RawValu
     let rest =
         path.strip_prefix('$').ok_or_else(|| format!("Invalid JSON path '{path}': it must begin with $"))?;
     for step in rest.split(['.', '[']).filter(|step| !step.is_empty()) {
+        budget::spend(value.get().len())?;
         let found = match step.strip_suffix(']') {
             Some(index) => match index.trim_matches(['\'', '"']).parse::<usize>() {
                 Ok(index) => item(value, index),

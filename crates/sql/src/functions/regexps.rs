@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use ::formats::regex::Regex;
+use ::formats::regex::{Groups, Regex, RegexError};
 
 use super::{Call, Function, f, text_array};
 use crate::budget;
@@ -28,8 +28,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "(STRING, STRING, STRING) -> STRING",
         "The text with all matches of the pattern replaced.",
         |call| {
-            regex(call.text(1))?
-                .replace(call.text(0), call.text(2), usize::MAX)
+            let (text, regex, replacement) = (call.text(0), regex(call.text(1))?, call.text(2));
+            let matches = matches(&regex, text).take_while(|_| budget::spend(replacement.len()).is_ok());
+            regex
+                .replace_matches(text, replacement, matches)
                 .map(Value::text)
                 .map_err(|error| error.to_string())
         },
@@ -42,18 +44,22 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ),
 ];
 
+/// Each search can scan the rest of the text. The matches end early if the row runs out of time, which fails it.
+fn matches<'a>(regex: &'a Regex, text: &'a str) -> impl Iterator<Item = Result<Groups, RegexError>> + 'a {
+    regex.matches(text).take_while(|_| budget::spend(budget::CALL_STEPS + text.len()).is_ok())
+}
+
 /// A group of each of the first matches; `None` if the pattern has no such group.
 fn extract(call: &Call<'_>, limit: usize) -> Result<Option<Vec<Value>>, String> {
     let (text, group) = (call.text(1), if call.has(2) { call.i64(2) as usize } else { 0 });
     let mut bytes = 0;
-    let mut pick = |groups: ::formats::regex::Groups| -> Result<Option<Value>, String> {
+    let mut pick = |groups: Groups| -> Result<Option<Value>, String> {
         let Some(range) = groups.get(group) else { return Ok(None) };
         bytes += budget::ITEM + range.as_ref().map_or(0, |range| range.len());
         budget::reserve(bytes)?;
         Ok(Some(range.clone().map_or(Value::Null, |range| Value::text(&text[range]))))
     };
-    regex(call.text(0))?
-        .matches(text)
+    matches(&*regex(call.text(0))?, text)
         .take(limit)
         .map(|found| pick(found.map_err(|error| error.to_string())?))
         .collect()
@@ -63,7 +69,7 @@ fn extract(call: &Call<'_>, limit: usize) -> Result<Option<Vec<Value>>, String> 
 fn split(call: &Call<'_>) -> Result<Value, String> {
     let (text, regex) = (call.text(0), regex(call.text(1))?);
     let (mut pieces, mut start) = (Vec::new(), 0);
-    for found in regex.matches(text) {
+    for found in matches(&regex, text) {
         let found = found.map_err(|error| error.to_string())?.swap_remove(0).unwrap_or_default();
         if found.end > 0 {
             pieces.push(text.get(start..found.start).unwrap_or_default());

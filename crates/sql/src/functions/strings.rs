@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 
+use super::search::occurrences;
 use super::{Call, Function, f, n, pieces, text_array};
 use crate::budget;
 use crate::data::value::Value;
@@ -301,22 +302,18 @@ fn instr(call: &Call<'_>) -> Result<Value, String> {
         Some(_) => return Ok(Value::Null),
         None => {}
     }
-    let chars: Vec<char> = call.text(0).chars().collect();
     let wanted: Vec<char> = call.text(1).chars().collect();
     let position = if call.has(2) { call.i64(2) } else { 1 };
-    let mut occurrence = if call.has(3) { call.i64(3).max(1) } else { 1 };
-    let length = chars.len() as i64;
-    let starts: &mut dyn Iterator<Item = i64> =
-        if position < 0 { &mut (0..=length + position).rev() } else { &mut (position.max(1) - 1..length) };
-    for start in starts {
-        if chars[start as usize..].starts_with(&wanted) {
-            occurrence -= 1;
-            if occurrence == 0 {
-                return Ok(Value::Integer(start as i32 + 1));
-            }
-        }
-    }
-    Ok(Value::Integer(0))
+    let skipped = if call.has(3) { call.i64(3).max(1) as usize - 1 } else { 0 };
+    let starts = || occurrences(call.text(0).chars(), &wanted).map(|start| start as i64);
+    let found = if position < 0 {
+        let last = call.text(0).chars().count() as i64 + position;
+        let count = starts().take_while(|start| *start <= last).count();
+        count.checked_sub(skipped + 1).and_then(|index| starts().nth(index))
+    } else {
+        starts().filter(|start| *start >= position - 1).nth(skipped)
+    };
+    Ok(Value::Integer(found.map_or(0, |start| start as i32 + 1)))
 }
 
 /// Far more than a record holds.
@@ -379,15 +376,12 @@ fn split(call: &Call<'_>) -> Result<Value, String> {
         if separator.is_empty() {
             return pieces(bytes.iter().map(|byte| Ok(Value::Bytes(Bytes::copy_from_slice(&[*byte])))));
         }
-        let (mut parts, mut start, mut at) = (Vec::new(), 0, 0);
-        while at + separator.len() <= bytes.len() {
-            if bytes[at..].starts_with(separator) {
+        let (mut parts, mut start) = (Vec::new(), 0);
+        for at in occurrences(bytes.iter().copied(), separator) {
+            if at >= start {
                 parts.push(Value::Bytes(bytes.slice(start..at)));
                 budget::reserve(parts.len() * budget::ITEM)?;
-                at += separator.len();
-                start = at;
-            } else {
-                at += 1;
+                start = at + separator.len();
             }
         }
         parts.push(Value::Bytes(bytes.slice(start..)));

@@ -5,10 +5,11 @@ use std::ops::RangeInclusive;
 
 use super::optimize::is_random;
 use super::{Scan, UNBOUNDED};
+use crate::budget::Budget;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::error::{Error, Result};
-use crate::expression::{compile, compile_as};
+use crate::expression::{Compiled, compile, compile_as};
 use crate::settings::Properties;
 use crate::streaming_query::{Part, Scope};
 use crate::syntax::expression::{Comparison, Expression};
@@ -56,7 +57,9 @@ fn range(slot: usize, condition: &Expression) -> RangeInclusive<i64> {
     let compared = |how: Comparison, other: &Expression, is_mirrored: bool| {
         let constant =
             (other.slots().is_empty() && !is_random(other)).then(|| compile(other, &[]).ok()).flatten();
-        let number = match constant.map(|constant| constant.evaluate(&[])) {
+        let evaluate =
+            |constant: Compiled| Budget::default().run_constant(other, || constant.evaluate(&[])).ok();
+        let number = match constant.and_then(evaluate) {
             Some(Value::Integer(number)) => number.into(),
             Some(Value::Bigint(number)) => number,
             _ => return UNBOUNDED,
@@ -107,7 +110,7 @@ fn key_bounds(scope: &Scope, condition: &Expression) -> Result<Option<Vec<Bound>
             )));
         }
         let value = compile_as(expression, &[], kind)?;
-        let value = crate::budget::Budget::default().run(|| value.evaluate(&[]))?;
+        let value = Budget::default().run_constant(expression, || value.evaluate(&[]))?;
         Ok((!value.is_null()).then(|| Bound::from([(slot, value)])))
     };
     Ok(match condition {

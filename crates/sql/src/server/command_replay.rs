@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::schema_access::SchemaAccess;
 use super::statement_inputs::{Facts, Subjects};
 use super::table_shards::membership::Announcement;
 use crate::engine::{Effect, Engine, Owner};
@@ -61,6 +62,7 @@ pub(super) struct State {
     /// The latest announcement of each server.
     pub(super) servers: BTreeMap<u64, Arc<Announcement>>,
     schemas: SchemasRef,
+    pub(super) schema_access: Option<SchemaAccess>,
     /// The outcomes of recent statements, for the requests that wait for them.
     outcomes: VecDeque<(String, Result<Outcome>)>,
     changed: watch::Sender<u64>,
@@ -77,8 +79,17 @@ impl State {
             set_aside: Vec::new(),
             servers: BTreeMap::new(),
             schemas,
+            schema_access: None,
             outcomes: VecDeque::new(),
             changed: watch::channel(0).0,
+        }
+    }
+
+    /// The registry for the sources that this user declares.
+    pub(super) fn restricted(&self, schemas: SchemasRef, owner: Option<&Owner>) -> SchemasRef {
+        match &self.schema_access {
+            Some(access) => access.restrict(schemas, owner),
+            None => schemas,
         }
     }
 
@@ -99,7 +110,7 @@ impl State {
         let queries_before = entry.plan.as_ref().map_or(engine.next_query, |plan| plan.queries_before);
         engine.next_query = queries_before;
         let facts = Facts::new(&self.schemas, entry.subjects.clone());
-        engine.catalog.schemas = SchemasRef(facts.clone());
+        engine.catalog.schemas = self.restricted(SchemasRef(facts.clone()), entry.owner.as_ref());
         engine.catalog.partitions.extend(entry.partitions.clone());
         engine.properties.overlay(entry.properties.clone());
         engine.catalog.replayed_format = Some(entry.format);

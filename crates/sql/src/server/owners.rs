@@ -1,4 +1,4 @@
-//! Decides whether the owner of a persistent query may still run it.
+//! Decides whether the owner of a persistent query or a source table may still run it.
 //!
 //! A query runs with the server's Kafka login, so its internal topics, group and transactional ids need no ACL. Every server
 //! checks the owner's ACLs for the other topics itself.
@@ -25,7 +25,10 @@ pub(super) fn needs(query: &Persistent) -> impl Iterator<Item = (Operation, &str
     read.chain(written.map(|topic| (Operation::Write, topic)))
 }
 
-/// The result of checking a query.
+/// Operations on topics.
+type Needs<'a> = Vec<(Operation, &'a str)>;
+
+/// The result of checking an owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Allowed,
@@ -75,19 +78,29 @@ impl Owners {
 
     /// Returns a verdict for each query that has an owner, by id.
     pub(super) async fn check(&self, queries: &[Persistent]) -> BTreeMap<String, Verdict> {
-        let owned = || queries.iter().filter_map(|query| Some((query, query.owner.as_ref()?)));
-        let scram_users = match self.has_acls() && owned().any(|(_, owner)| owner.has_scram_password) {
+        let owned = queries
+            .iter()
+            .filter_map(|query| Some((query.id.clone(), query.owner.as_ref()?, needs(query).collect())));
+        self.verdicts(owned.collect()).await
+    }
+
+    /// Returns a verdict for each id of some work, from its owner and the permissions that it needs.
+    pub(super) async fn verdicts<K: Ord>(&self, owned: Vec<(K, &Owner, Needs<'_>)>) -> BTreeMap<K, Verdict> {
+        let scram_users = match self.has_acls() && owned.iter().any(|(_, owner, _)| owner.has_scram_password)
+        {
             true => Some(self.scram_users().await),
             false => None,
         };
         let (mut verdicts, mut callers) = (BTreeMap::new(), BTreeMap::new());
-        for (query, owner) in owned() {
+        for (id, owner, needs) in owned {
             let key = (&owner.principal, owner.address);
             if let std::collections::btree_map::Entry::Vacant(entry) = callers.entry(key) {
                 entry.insert(self.permissions(owner).await);
             }
             let missing = callers[&key].as_ref().map(|caller| {
-                needs(query).find(|(operation, topic)| !caller.allows(*operation, ResourceType::Topic, topic))
+                needs
+                    .into_iter()
+                    .find(|(operation, topic)| !caller.allows(*operation, ResourceType::Topic, topic))
             });
             let principal = &owner.principal;
             let verdict = match (missing, scram_users.as_ref().filter(|_| owner.has_scram_password)) {
@@ -102,7 +115,7 @@ impl Owners {
                 }
                 _ => Verdict::Allowed,
             };
-            verdicts.insert(query.id.clone(), verdict);
+            verdicts.insert(id, verdict);
         }
         verdicts
     }

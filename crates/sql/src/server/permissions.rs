@@ -69,6 +69,30 @@ impl Server {
         self.read(|state| Checker { session, engine: &state.engine }.statement(statement))
     }
 
+    /// Returns the query that a TERMINATE names, if its owner may no longer read an input that the caller may delete. Otherwise a
+    /// former reader could keep that source from being dropped.
+    pub(super) async fn revoked_reader(
+        &self,
+        statement: &Statement,
+        session: &Session,
+    ) -> Result<Option<String>, Error> {
+        let Statement::Terminate(Some(id)) = statement else { return Ok(None) };
+        let query = self.read(|state| state.engine.queries.get(id).cloned());
+        let Some((query, owner)) = query.as_ref().and_then(|query| Some((query, query.owner.as_ref()?)))
+        else {
+            return Ok(None);
+        };
+        if session.owns(query) || session.caller.allows(Delete, ResourceType::Topic, &query.sink.topic) {
+            return Ok(None);
+        }
+        let reader = self.0.owners.permissions(owner).await?;
+        let is_revoked = |topic: &str| {
+            session.caller.allows(Delete, ResourceType::Topic, topic)
+                && !reader.allows(Read, ResourceType::Topic, topic)
+        };
+        Ok(query.planned.reads.iter().any(|source| is_revoked(&source.topic)).then(|| id.clone()))
+    }
+
     /// Like [`Self::authorize`], for one source.
     pub(super) fn authorize_source(
         &self,
@@ -193,6 +217,7 @@ impl Checker<'_> {
             Statement::Print { topic, .. } => caller.topic(Read, topic),
             Statement::Assert { what: Assert::Topic { topic, .. }, .. } => caller.topic(Describe, topic),
             Statement::ExplainQuery(id) => self.running(Describe, id),
+            Statement::Terminate(id @ Some(_)) if *id == self.session.revoked_reader => Ok(()),
             Statement::Terminate(Some(id)) | Statement::Pause(Some(id)) | Statement::Resume(Some(id)) => {
                 self.running(Alter, id)
             }
@@ -239,7 +264,7 @@ impl Checker<'_> {
 
     /// Changing or dropping a source is for its owner, and for users that may alter or delete its topic.
     fn control_source(&self, name: &str) -> Result<(), Denied> {
-        let owner = self.engine.source_owners.get(name);
+        let owner = self.engine.source_owners.get(name).map(|owner| &owner.principal);
         let topic = self.engine.catalog.sources.get(name).map(|source| &source.topic);
         if self.session.user.as_ref().is_some_and(|user| Some(&user.principal) == owner)
             || topic.is_some_and(|topic| self.may_delete(topic))

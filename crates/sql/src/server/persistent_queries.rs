@@ -70,6 +70,7 @@ const END_WITHIN: Duration = Duration::from_secs(20);
 impl Queries {
     pub(super) fn start(
         options: &Secured<Options>,
+        server_id: u64,
         state: Shared<State>,
         processing_log: ProcessingLog,
         supervision: Supervision,
@@ -78,6 +79,7 @@ impl Queries {
         let (ends, ended) = watch::channel(0);
         let runner = Runner {
             options: options.clone(),
+            server_id,
             state,
             processing_log,
             health: health.clone(),
@@ -178,6 +180,8 @@ struct Runner {
     verdicts: BTreeMap<String, Verdict>,
     failures: BTreeMap<String, Failure>,
     options: Secured<Options>,
+    /// Stays the same across restarts.
+    server_id: u64,
     state: Shared<State>,
     processing_log: ProcessingLog,
     health: Arc<RwLock<BTreeMap<String, Health>>>,
@@ -380,7 +384,10 @@ impl Runner {
             return health;
         }
         let pacing = quotas.clone().map(|quotas| (quotas.clone(), quotas.records_per_poll()));
-        match start(&self.options, &id, &self.properties_of(query), &query.planned, quotas.as_ref()).await {
+        let properties = self.properties_of(query);
+        match start(&self.options, &id, &properties, &query.planned, quotas.as_ref(), Some(self.server_id))
+            .await
+        {
             Ok(streams) => {
                 self.running
                     .insert(query.id.clone(), Running { planned: query.planned.clone(), streams, pacing });
@@ -430,13 +437,15 @@ pub(super) async fn skip_history(
     commit.await.map_err(super::unreachable)
 }
 
-/// Starts a topology. Unreadable records are counted and skipped.
+/// Starts a topology. Unreadable records are counted and skipped. With a `server_id`, it takes its tasks back at once after a
+/// crash of this server, instead of waiting for the session timeout.
 pub(super) async fn start(
     options: &Secured<Options>,
     id: &str,
     properties: &Properties,
     planned: &Planned,
     quotas: Option<&Arc<Quotas>>,
+    server_id: Option<u64>,
 ) -> streams::Result<Streams> {
     planned.throttle.attach(quotas);
     let (problems, late) = (planned.problems.clone(), planned.problems.clone());
@@ -444,6 +453,7 @@ pub(super) async fn start(
         .client(super::client_of(options))
         .threads(1)
         .task_colocation(true)
+        .decompression_limit(crate::budget::Budget::of(properties).bytes())
         .output_order(planned.output_order)
         .state_dir(&options.state_dir)
         .state_subdirectory(state_dir::name(id))
@@ -462,6 +472,11 @@ pub(super) async fn start(
 
     for (name, value) in properties.0.iter().filter(|(name, _)| !is_own(name)) {
         builder = builder.set(name.strip_prefix("ksql.streams.").unwrap_or(name), value)?;
+    }
+    if let Some(id) = server_id
+        && properties.0.keys().all(|name| !name.ends_with("group.instance.id"))
+    {
+        builder = builder.set("group.instance.id", &format!("ottla-sql-{id:x}"))?.leave_group_on_close(true);
     }
     // A thread waits for its quota in the middle of a batch, and commits only between batches.
     if let Some(records) = quotas.and_then(|quotas| quotas.records_per_poll()) {

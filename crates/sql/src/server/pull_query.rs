@@ -85,7 +85,14 @@ impl Server {
         let inline = match self.fetch_keys(&plan).await? {
             Some(fetched) => {
                 tenant.quotas.pace(QuotaType::Fetch, fetched.0.iter().map(Bytes::len).sum()).await;
-                run_inline(&plan, &fetched, &problems, Budget::of(properties))?
+                let is_brief =
+                    crate::budget::is_brief(plan.nodes().into_iter().flat_map(|node| match node {
+                        Node::Filter(_, expressions) | Node::Project(_, expressions) => &expressions[..],
+                        _ => &[],
+                    }));
+                tenant
+                    .evaluate(is_brief, || run_inline(&plan, &fetched, &problems, Budget::of(properties)))
+                    .await?
             }
             None => None,
         };
@@ -277,8 +284,8 @@ impl Cluster {
         connected: Option<TopicScan>,
         visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome,
     ) -> Outcome {
-        let mut scan = connected
-            .map_or_else(|| self.wait(TopicScan::connect(&self.server.0.client, &self.quotas)), Ok)?;
+        let mut scan =
+            connected.map_or_else(|| self.wait(TopicScan::connect(&self.server, &self.quotas)), Ok)?;
         scan.add(ranges)?;
         while let Some(records) = self.wait(scan.next())? {
             records.iter().try_for_each(|record| with_raw(record, &mut *visit).unwrap_or(Ok(())))?;
@@ -292,7 +299,7 @@ impl Storage for Cluster {
         if scan.source.kind == Kind::Table {
             return Ok(vec![Box::new(|visit| self.read_table(scan, visit))]);
         }
-        let first = self.wait(TopicScan::connect(&self.server.0.client, &self.quotas))?;
+        let first = self.wait(TopicScan::connect(&self.server, &self.quotas))?;
         let mut ranges =
             self.wait(first.ranges(&scan.source.topic, &scan.partitions, *scan.timestamps.start()))?;
         for range in ranges.values_mut() {

@@ -1,16 +1,18 @@
 //! Push queries, which run until their LIMIT is reached or the client disconnects.
 
+use std::slice::Iter;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use client::ConsumerRecord;
 use tokio::sync::{mpsc, watch};
 
 use super::results::{Found, Results, WAITING};
 use super::tenants::QuerySlot;
 use super::topic_scan::{TopicScan, with_raw};
 use super::{Server, bounded_queue, internal_topics, persistent_queries, topics};
-use crate::budget::Budget;
+use crate::budget::{self, Budget};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::processing_errors::Problems;
@@ -56,7 +58,7 @@ impl Server {
             && let Some(steps) = RowByRow::of(&plan)?
         {
             let topic = plan.scans()[0].source.topic.clone();
-            let mut scan = TopicScan::connect(&self.0.client, &quotas).await?;
+            let mut scan = TopicScan::connect(self, &quotas).await?;
             let ranges = scan.ranges(&topic, &(0..=i64::MAX), 0).await?.into_iter();
             let is_from_start = engine.properties.starts_at_earliest();
             scan.add(
@@ -172,6 +174,7 @@ impl Server {
                 &engine.properties,
                 &planned,
                 Some(quotas),
+                None,
             );
             started.await.map_err(|error| error.to_string())
         };
@@ -231,24 +234,45 @@ impl Follower {
         }
     }
 
+    /// Collects rows with their sizes, until they are large or one has been costly.
+    fn process(
+        &mut self,
+        records: &mut Iter<'_, ConsumerRecord>,
+        rows: &mut Vec<(Found, usize)>,
+    ) -> Result<()> {
+        const COLLECTED_BYTES_MAX: usize = 1 << 20;
+        let mut bytes = 0;
+        for record in records {
+            let values = with_raw(record, |record| self.steps.process(&record, self.budget, &self.problems));
+            if let Some(values) = values.transpose()?.flatten() {
+                let found = Found { values, is_gone: false };
+                let size = found.size();
+                rows.push((found, size));
+                bytes += size;
+            }
+            if bytes > COLLECTED_BYTES_MAX || budget::was_costly() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     async fn follow(&mut self) -> Result<()> {
         let mut checked = Instant::now();
         while !self.steps.is_done()
             && let Some(records) = self.scan.poll().await?
         {
-            for record in &records {
-                let Some(values) =
-                    with_raw(record, |record| self.steps.process(&record, self.budget, &self.problems))
-                        .transpose()?
-                        .flatten()
-                else {
-                    continue;
-                };
-                let found = Found { values, is_gone: false };
-                let size = found.size();
-                if !bounded_queue::send(&self.sender, Ok(found), size).await {
-                    return Ok(());
+            let mut records = records.iter();
+            while records.len() > 0 && !self.sender.is_closed() {
+                let mut rows = Vec::new();
+                let outcome = service::blocking::off_workers(|| self.process(&mut records, &mut rows));
+                for (found, size) in rows {
+                    if !bounded_queue::send(&self.sender, Ok(found), size).await {
+                        return Ok(());
+                    }
                 }
+                outcome?;
+                tokio::task::yield_now().await;
             }
             if checked.elapsed() > PARTITION_CHECK {
                 checked = Instant::now();

@@ -45,7 +45,10 @@ impl Server {
         self.check_properties(session)?;
         let tenant = self.0.tenants.of_session(session).await;
         let mut results = if query.emit.is_none() {
-            let (plan, schema) = plan_pull(query, &engine, session)?;
+            let (plan, schema) = {
+                let _turn = tenant.turn().await;
+                plan_pull(query, &engine, session)?
+            };
             plan.scans()
                 .iter()
                 .try_for_each(|scan| session.caller.topic(Operation::Read, &scan.source.topic))?;
@@ -72,6 +75,8 @@ impl Server {
             .collect::<std::collections::BTreeSet<_>>()
             .into_iter()
             .collect();
+        let tenant = self.0.tenants.of_session(session).await;
+        let _turn = tenant.turn().await;
         let push = || {
             crate::streaming_query::plan(
                 query,

@@ -11,10 +11,13 @@ mod websocket;
 
 use axum::Router;
 use axum::routing::{get, post};
-use service::http::{Caller, Denied, Operation};
+use service::http::{Caller, Denied, Operation, buffer_body};
 
 use super::Server;
 use super::table_shards::membership::{PAGE_PATH, STATUS_PATH};
+
+/// The limit of any request but a stream of inserts.
+const REQUEST_MAX: usize = 2 << 20;
 
 pub(super) fn router(server: Server) -> Router {
     Router::new()
@@ -38,6 +41,7 @@ pub(super) fn router(server: Server) -> Router {
         .route(STATUS_PATH, get(peers::status))
         .route(PAGE_PATH, get(peers::page))
         .route("/close-query", post(queries::close))
+        .layer(axum::middleware::from_fn_with_state(REQUEST_MAX, buffer_body))
         .route("/inserts-stream", post(inserts_stream::insert))
         .fallback(responses::no_such_route)
         .method_not_allowed_fallback(responses::no_such_method)

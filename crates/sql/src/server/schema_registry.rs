@@ -63,6 +63,10 @@ impl Remote {
 }
 
 impl Schemas for Remote {
+    fn subjects_of(&self, id: i32) -> Result<Vec<String>> {
+        self.waiting().subjects_of(id).map_err(failed)
+    }
+
     fn schema(&self, id: i32) -> Result<Arc<Schema>> {
         Ok(self.waiting().schema(id).map_err(failed)?.codec.schema.clone())
     }
@@ -109,15 +113,16 @@ impl Local {
         let wait = || {
             (0..TRIES).take_while(|_| is_near()).for_each(|_| std::thread::sleep(Duration::from_millis(10)))
         };
-        match tokio::runtime::Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-            Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
-            _ => wait(),
-        }
+        service::blocking::off_workers(wait);
         failed().insert(id, Instant::now());
     }
 }
 
 impl Schemas for Local {
+    fn subjects_of(&self, id: i32) -> Result<Vec<String>> {
+        Ok(self.0.read(|registry| registry.subjects_of(id)))
+    }
+
     fn schema(&self, id: i32) -> Result<Arc<Schema>> {
         self.wait_for(id);
         let found = self.0.read(|registry| registry.parse(registry.schema(id)?));

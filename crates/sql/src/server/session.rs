@@ -9,6 +9,7 @@ use service::http::{Caller, Identity, Operation, ResourceType, StatusCode};
 use super::audit::Change;
 use super::command_replay::{Entry, FORMAT, Outcome};
 use super::permissions::Rejection;
+use super::undeclared_topics::named_sources;
 use super::{
     Server, entities, headless, internal_topics, persistent_queries, schema_registry, topics, unreachable,
 };
@@ -36,6 +37,8 @@ pub(super) struct Session {
     pub(super) functions: Vec<Function>,
     /// The server executes its own statements.
     pub(super) is_startup: bool,
+    /// The query of another user that the current statement may terminate. See [`Server::revoked_reader`].
+    pub(super) revoked_reader: Option<String>,
 }
 
 impl Session {
@@ -202,7 +205,9 @@ impl Server {
         {
             return Ok(Some(entities::explained(&self.explain(query, session).await?, text, session)));
         }
+        session.revoked_reader = self.revoked_reader(statement, session).await?;
         self.authorize(statement, session)?;
+        self.check_not_shadowing(&named_sources(statement), session).await?;
         if let Statement::AlterSystem { name, value } = statement {
             warnings.extend(property_validation::session(name, value)?);
         }
@@ -212,16 +217,19 @@ impl Server {
             }
             Statement::Define { name, value } => drop(session.variables.insert(name.clone(), value.clone())),
             Statement::Undefine(name) => drop(session.variables.remove(name)),
-            Statement::InsertValues { target, .. } => {
+            Statement::InsertValues { target, values, .. } => {
                 let mut engine = self.engine(session);
                 let source = crate::insert_values::target(&engine.catalog, target)?;
                 self.authorize_write(&session.caller, &source.topic)?;
                 schema_registry::register(&self.0.registry, source, true).await?;
                 let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
                 let now = now.map_or(0, |now| now.as_millis() as i64);
-                if let Effect::Insert(record) = engine.execute(statement, text, now)? {
+                let tenant = self.0.tenants.of_session(session).await;
+                let effect =
+                    tenant.evaluate(crate::budget::is_brief(values), || engine.execute(statement, text, now));
+                if let Effect::Insert(record) = effect.await? {
                     let size = record_size(record.key.as_ref(), record.value.as_ref());
-                    self.0.tenants.of_session(session).await.quotas.pace(QuotaType::Produce, size).await;
+                    tenant.quotas.pace(QuotaType::Produce, size).await;
                     self.insert(record).await?;
                 }
             }
@@ -258,6 +266,10 @@ impl Server {
             (Statement::AlterQuery { owner, .. }, user) => {
                 let address = user.as_ref().map_or([127, 0, 0, 1].into(), |user| user.address);
                 Owner::new(owner.clone(), address)
+            }
+            // The server follows the topic of a source table for as long as its owner may read it.
+            (Statement::Create(create), Some(user)) if create.is_source && self.0.owners.has_listener() => {
+                user.clone()
             }
             (Statement::Create(create), user) if create.query.is_none() => return Ok(user.clone()),
             // A server that cannot check an owner would never run the query.

@@ -48,6 +48,10 @@ impl Schemas for Facts {
         }
     }
 
+    fn subjects_of(&self, id: i32) -> Result<Vec<String>> {
+        self.inner.0.subjects_of(id)
+    }
+
     fn current(&self, subject: &str) -> Result<Option<(i32, Arc<Schema>)>> {
         self.inner.0.latest(subject)
     }

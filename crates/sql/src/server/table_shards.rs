@@ -7,6 +7,7 @@
 //! opened.
 
 mod follower;
+mod halts;
 pub(super) mod membership;
 mod placement;
 mod replica;
@@ -19,6 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use follower::Followers;
+use halts::Halts;
 use membership::{Peers, Status};
 pub(super) use placement::{SHARDS, key_prefix, shard_of};
 use registry::Shared;
@@ -26,8 +28,10 @@ use replica::Replica;
 use tokio::sync::Notify;
 
 use super::command_replay::State;
+use crate::budget::Budget;
 use crate::catalog::Source;
 use crate::error::{Error, Result};
+use crate::settings::{Properties, limits};
 use crate::table_store::Page;
 
 /// How long a query waits for a shard to be loaded.
@@ -57,6 +61,8 @@ pub(super) enum Miss {
     Absent,
     /// It is still loading; with the cause of the delay, if known.
     Loading(Option<String>),
+    /// It no longer follows the table, for this reason.
+    Halted(String),
 }
 
 pub(super) struct Tables {
@@ -71,6 +77,7 @@ pub(super) struct Tables {
     leases: Mutex<BTreeMap<ShardId, Instant>>,
     status: Mutex<Status>,
     followers: Followers,
+    pub(super) halts: Arc<Halts>,
     wake: Arc<Notify>,
 }
 
@@ -99,7 +106,11 @@ fn claim_directory(parent: &Path) -> io::Result<(PathBuf, File, u64)> {
 }
 
 impl Tables {
-    pub(super) async fn open(client: &client::Secured, parent: &Path, copies: usize) -> Result<Arc<Self>> {
+    pub(super) async fn open(
+        client: &client::Secured,
+        parent: &Path,
+        properties: &Properties,
+    ) -> Result<Arc<Self>> {
         let claimed = claim_directory(parent).or_else(|error| {
             let fallback =
                 std::env::temp_dir().join(format!("ottla-sql-tables-{:x}", crate::clock_and_random::bits()));
@@ -113,16 +124,17 @@ impl Tables {
         let (directory, file, id) = claimed.map_err(|error| {
             Error::server(format!("cannot use {}: {error}; set state.dir", parent.display()))
         })?;
-        let wake = Arc::new(Notify::new());
+        let (wake, halts) = (Arc::new(Notify::new()), Arc::<Halts>::default());
         Ok(Arc::new(Self {
             directory,
             _lock: file,
             peers: Peers::new(id),
-            copies,
+            copies: properties.limit(limits::TABLE_REPLICAS) as usize,
             replicas: Mutex::default(),
             leases: Mutex::default(),
             status: Mutex::default(),
-            followers: Followers::start(client, wake.clone()).await?,
+            followers: Followers::start(client, Budget::of(properties), halts.clone(), wake.clone()).await?,
+            halts,
             wake,
         }))
     }
@@ -168,6 +180,7 @@ impl Tables {
     }
 
     fn reconcile(&self, sources: &[Arc<Source>]) {
+        halts::resume_dropped(sources);
         let members = self.peers.members();
         lock(&self.leases).retain(|_, until| *until > Instant::now());
         let leased: BTreeSet<ShardId> = lock(&self.leases).keys().copied().collect();
@@ -210,7 +223,8 @@ impl Tables {
                 crate::state_dir::remove_own(&entry.path());
             }
         }
-        let is_settled = lock(&self.replicas).values().all(|replica| replica.is_ready());
+        let is_settled =
+            lock(&self.replicas).values().all(|replica| replica.is_ready() || replica.halt().is_some());
         *lock(&self.status) = Status { view, is_settled };
     }
 
@@ -221,6 +235,9 @@ impl Tables {
     pub(super) fn local_page(&self, request: &PageRequest) -> Result<Page, Miss> {
         let replica =
             lock(&self.replicas).get(&(request.table, request.shard)).cloned().ok_or(Miss::Absent)?;
+        if let Some(reason) = replica.halt() {
+            return Err(Miss::Halted(reason));
+        }
         if !replica.is_ready() {
             return Err(Miss::Loading(replica.problem()));
         }
@@ -253,6 +270,9 @@ impl Tables {
                     Ok(page) => return Ok(page),
                     Err(miss) => misses.push(miss),
                 }
+            }
+            if let Some(Miss::Halted(reason)) = misses.iter().find(|miss| !matches!(miss, Miss::Absent)) {
+                return Err(Error::server(format!("The table {} cannot be read. {reason}", source.name)));
             }
             if started.elapsed() > TAKEOVER_DELAY && misses.iter().all(|miss| matches!(miss, Miss::Absent)) {
                 self.lease(id);

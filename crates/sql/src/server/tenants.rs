@@ -8,7 +8,7 @@ use client::Admin;
 use client::admin::QuotaEntity;
 use security::quota::{CLIENT_ID, QuotaType, USER};
 use service::http::Operation;
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::session::Session;
 use crate::engine::Owner;
@@ -22,6 +22,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a query waits for another one of its user to end.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The lookups, inserts and plans of one user that may each occupy a thread.
+const TURNS: usize = 8;
+
 type QuotaTable = BTreeMap<QuotaEntity, BTreeMap<String, f64>>;
 
 #[derive(Default)]
@@ -29,7 +32,7 @@ struct Known {
     table: QuotaTable,
     /// Whether the last attempt to read the table failed.
     has_failed: bool,
-    users: BTreeMap<String, (Arc<Quotas>, Arc<Semaphore>)>,
+    users: BTreeMap<String, Tenant>,
 }
 
 pub(super) struct Tenants {
@@ -44,12 +47,27 @@ pub(super) struct Tenants {
 pub(super) struct Tenant {
     pub(super) quotas: Arc<Quotas>,
     slots: Option<(Arc<Semaphore>, usize)>,
+    turns: Option<Arc<Semaphore>>,
 }
 
 /// Counts a running query until it is dropped.
 pub(super) type QuerySlot = Option<OwnedSemaphorePermit>;
 
 impl Tenant {
+    /// Waits until the user has few requests that evaluate expressions outside a query.
+    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        self.turns.as_ref()?.acquire().await.ok()
+    }
+
+    /// Runs work that evaluates expressions, without holding up other requests.
+    pub(super) async fn evaluate<T>(&self, is_brief: bool, work: impl FnOnce() -> T) -> T {
+        if is_brief {
+            return work();
+        }
+        let _turn = self.turn().await;
+        service::blocking::off_workers(work)
+    }
+
     pub(super) async fn slot(&self) -> Result<QuerySlot> {
         let Some((slots, limit)) = &self.slots else { return Ok(None) };
         match tokio::time::timeout(SLOT_TIMEOUT, slots.clone().acquire_owned()).await {
@@ -85,12 +103,13 @@ impl Tenants {
     pub(super) async fn of(&self, user: &Owner) -> Tenant {
         self.loaded.get_or_init(|| self.refresh()).await;
         let Known { table, users, .. } = &mut *self.known();
-        let (quotas, slots) = users.entry(user.name().to_owned()).or_insert_with(|| {
-            let quotas = Quotas::default();
+        let tenant = users.entry(user.name().to_owned()).or_insert_with(|| {
+            let quotas = Arc::<Quotas>::default();
             quotas.set(&rates(table, user.name()));
-            (Arc::new(quotas), Arc::new(Semaphore::new(self.concurrency)))
+            let slots = Some((Arc::new(Semaphore::new(self.concurrency)), self.concurrency));
+            Tenant { quotas, slots, turns: Some(Arc::new(Semaphore::new(TURNS))) }
         });
-        Tenant { quotas: quotas.clone(), slots: Some((slots.clone(), self.concurrency)) }
+        tenant.clone()
     }
 
     /// Follows the cluster's quotas, from the first user on.
@@ -110,7 +129,7 @@ impl Tenants {
         match described.and_then(|described| described.map_err(|error| error.to_string())) {
             Ok(described) => {
                 (*table, *has_failed) = (described, false);
-                users.iter().for_each(|(name, (quotas, _))| quotas.set(&rates(table, name)));
+                users.iter().for_each(|(name, tenant)| tenant.quotas.set(&rates(table, name)));
             }
             Err(error) if !std::mem::replace(has_failed, true) => {
                 tracing::warn!(error, "cannot read the quotas, so queries keep those that are known");

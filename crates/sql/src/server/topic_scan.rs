@@ -9,7 +9,8 @@ use base::ids::Offset;
 use client::{AutoOffsetReset, Consumer, ConsumerRecord, IsolationLevel, TopicPartition};
 use security::quota::QuotaType;
 
-use super::unreachable;
+use super::{Server, unreachable};
+use crate::budget::Budget;
 use crate::error::{Error, Result};
 use crate::pull_executor::RawRecord;
 use crate::streaming_query::Place;
@@ -29,17 +30,15 @@ pub(super) struct TopicScan {
 }
 
 impl TopicScan {
-    pub(super) async fn connect(client: &client::Secured, quotas: &Arc<Quotas>) -> Result<Self> {
-        let mut options = client.consumer();
+    pub(super) async fn connect(server: &Server, quotas: &Arc<Quotas>) -> Result<Self> {
+        let mut options = server.0.client.consumer();
         (options.isolation_level, options.auto_offset_reset) =
             (IsolationLevel::ReadCommitted, AutoOffsetReset::Earliest);
         (options.max_poll_records, options.fetch_max_bytes) =
             (quotas.records_per_poll().unwrap_or(2000), 8 << 20);
-        Ok(Self {
-            consumer: options.build().await.map_err(unreachable)?,
-            open: Ranges::new(),
-            quotas: quotas.clone(),
-        })
+        let consumer = options.build().await.map_err(unreachable)?;
+        consumer.limit_decompression(Budget::of(&server.0.properties).bytes());
+        Ok(Self { consumer, open: Ranges::new(), quotas: quotas.clone() })
     }
 
     /// What these partitions of a topic hold now, from the first record whose timestamp is not before `since`.

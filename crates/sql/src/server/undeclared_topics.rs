@@ -19,7 +19,7 @@ use crate::formats::Format;
 use crate::formats::schema_registry::subject;
 use crate::json_column_inference;
 use crate::schema::is_pseudo;
-use crate::syntax::statement::{Constraint, Create, Element, Kind, Query, Setting};
+use crate::syntax::statement::{Constraint, Create, Element, Kind, Query, Setting, Statement};
 
 /// This many of the oldest and of the newest records are sampled, spread over the partitions.
 const SAMPLE_RECORDS: i64 = 1000;
@@ -37,6 +37,36 @@ fn names_topic(name: &str, topic: &str) -> bool {
     topic == name || (topic.eq_ignore_ascii_case(name) && topic.to_uppercase() == name)
 }
 
+/// The existing sources that a statement reads, writes, describes or takes for its own. DROP is the remedy for an ambiguous one.
+pub(super) fn named_sources(statement: &Statement) -> Vec<&str> {
+    match statement {
+        Statement::Create(create) => {
+            let kept = create.if_not_exists.then_some(&*create.name);
+            create.query.iter().flat_map(|query| query.sources()).chain(kept).collect()
+        }
+        Statement::InsertSelect { target, query, .. } => {
+            query.sources().into_iter().chain([&**target]).collect()
+        }
+        Statement::InsertValues { target: name, .. }
+        | Statement::Alter { name, .. }
+        | Statement::Describe { name, .. } => {
+            vec![name]
+        }
+        Statement::Explain(inner) => named_sources(inner),
+        _ => Vec::new(),
+    }
+}
+
+/// The sources of these names that the caller sees and another user has named differently from their topics, with that user.
+fn foreign_sources(names: &[&str], engine: &Engine, session: &Session) -> Vec<(Arc<Source>, Owner)> {
+    let foreign = |name: &&str| {
+        let (source, owner) = (engine.catalog.sources.get(*name)?, engine.source_owners.get(*name)?);
+        let is_foreign = session.user.as_ref()?.principal != owner.principal && source.topic != *name;
+        (is_foreign && session.caller.sees_topic(&source.topic)).then(|| (source.clone(), owner.clone()))
+    };
+    names.iter().filter_map(foreign).collect()
+}
+
 impl Server {
     async fn recent_topics(&self) -> Result<Names> {
         let mut recent = self.0.recent_topics.0.lock().await;
@@ -48,28 +78,30 @@ impl Server {
     }
 
     /// Refuses another user's source that has the name of a topic which that user may not read. Otherwise any user could
-    /// supply the rows of a query that means the topic.
-    async fn check_not_shadowing(&self, source: &Source, owner: &str, session: &Session) -> Result<()> {
-        let name = &source.name;
-        let Some(user) = session.user.as_ref().filter(|user| user.principal != owner) else { return Ok(()) };
-        if !self.0.owners.has_acls() || source.topic == *name {
+    /// supply the rows of a statement that means the topic, or receive them.
+    pub(super) async fn check_not_shadowing(&self, names: &[&str], session: &Session) -> Result<()> {
+        if names.is_empty() || !self.0.owners.has_acls() {
             return Ok(());
         }
-        let topics = self.recent_topics().await?;
-        for topic in topics.iter().filter(|topic| names_topic(name, topic) && ***topic != *source.topic) {
-            // The address of a source's owner is not stored.
-            let owner = Owner::new(owner.to_owned(), user.address);
-            if session.caller.sees_topic(topic)
-                && !self.0.owners.permissions(&owner).await?.allows(
-                    Operation::Read,
-                    ResourceType::Topic,
-                    topic,
-                )
-            {
-                return Err(Error::statement(format!(
-                    "{name} could be the topic {topic}, or the source that {} has declared over the topic {}. Drop that source, or declare the topic under another name.",
-                    owner.principal, source.topic
-                )));
+        self.check_sources(self.read(|state| foreign_sources(names, &state.engine, session)), session).await
+    }
+
+    async fn check_sources(&self, foreign: Vec<(Arc<Source>, Owner)>, session: &Session) -> Result<()> {
+        for (source, owner) in foreign {
+            let (name, topics) = (&source.name, self.recent_topics().await?);
+            for topic in topics.iter().filter(|topic| names_topic(name, topic) && ***topic != *source.topic) {
+                if session.caller.sees_topic(topic)
+                    && !self.0.owners.permissions(&owner).await?.allows(
+                        Operation::Read,
+                        ResourceType::Topic,
+                        topic,
+                    )
+                {
+                    return Err(Error::statement(format!(
+                        "{name} could be the topic {topic}, or the source that {} has declared over the topic {}. Drop that source, or declare the topic under another name.",
+                        owner.principal, source.topic
+                    )));
+                }
             }
         }
         Ok(())
@@ -85,10 +117,8 @@ impl Server {
         let (mut names, caller) = (query.sources(), &session.caller);
         let visible =
             |name: &str| engine.catalog.sources.get(name).filter(|source| caller.sees_topic(&source.topic));
-        for source in names.iter().filter_map(|name| visible(name)) {
-            if let Some(owner) = engine.source_owners.get(&source.name) {
-                self.check_not_shadowing(source, owner, session).await?;
-            }
+        if self.0.owners.has_acls() {
+            self.check_sources(foreign_sources(&names, engine, session), session).await?;
         }
         names.retain(|name| visible(name).is_none());
         if names.is_empty() {
@@ -96,6 +126,8 @@ impl Server {
         }
         let mut topics = self.0.admin.list_topics(false).await.map_err(unreachable)?;
         topics.retain(|topic| caller.sees_topic(topic) && topic.as_ref() != self.0.options.command_topic());
+        let schemas = engine.catalog.schemas.clone();
+        engine.catalog.schemas = self.read(|state| state.restricted(schemas, session.user.as_ref()));
         names.sort_unstable();
         names.dedup();
         for name in names {
@@ -123,7 +155,7 @@ impl Server {
     async fn sample(&self, topic: &str, session: &Session) -> Result<Vec<ConsumerRecord>> {
         let tenant = self.0.tenants.of_session(session).await;
         let _slot = tenant.slot().await?;
-        let mut scan = TopicScan::connect(&self.0.client, &tenant.quotas).await?;
+        let mut scan = TopicScan::connect(self, &tenant.quotas).await?;
         let mut all = scan.ranges(topic, &(0..=i64::MAX), 0).await?;
         all.retain(|_, range| !range.is_empty());
         let count = (SAMPLE_RECORDS / all.len().max(1) as i64).max(10);

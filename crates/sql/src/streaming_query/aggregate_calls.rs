@@ -43,7 +43,7 @@ impl Used {
                 ))
                 .at(at.0));
             }
-            literals.push(Budget::of(properties).run(|| compiled[place].evaluate(&[]))?);
+            literals.push(Budget::run_parameter(one, || compiled[place].evaluate(&[]))?);
         }
         let limit =
             properties.number(&format!("ksql.functions.{}.limit", name.to_lowercase()), 1000).max(0) as usize;

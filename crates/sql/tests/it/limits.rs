@@ -92,3 +92,40 @@ async fn the_operator_limits_threads_and_queries_for_each_user() {
     )
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_expands_stops_only_the_readers_of_its_topic() {
+    let Some(node) = SecuredNode::start(&format!("{BUDGET}=200000")).await else { return };
+    let sources = |name: &str, topic: &str| {
+        format!(
+            "{} CREATE SOURCE TABLE {name}_t (k STRING PRIMARY KEY, v STRING) WITH (kafka_topic='{topic}', value_format='JSON');
+            INSERT INTO {name} VALUES ('k', '1');",
+            stream(name, topic)
+        )
+    };
+    let count = "CREATE TABLE n WITH (kafka_topic='alice.n') AS SELECT k, COUNT(*) AS n FROM a GROUP BY k;";
+    node.execute("alice", &(sources("a", "alice.a") + count)).await;
+    node.execute("bob", &sources("b", "bob.b")).await;
+    node.expect_rows("SELECT n FROM n;", &[json!([1])]).await;
+    let mut options = node.client().producer();
+    options.set("compression.type", "zstd").unwrap();
+    let producer = options.build().await.unwrap();
+    for topic in ["alice.a", "alice.n"] {
+        let record = client::Record::new(topic).key("k").value(json!({"V": "x".repeat(500_000)}).to_string());
+        producer.send(record).await.unwrap().await.unwrap();
+    }
+    for select in ["SELECT LEN(v) FROM a_t;", "SELECT n FROM n WHERE k = 'k';", "SELECT LEN(v) FROM a;"] {
+        let response = async || node.sql("alice", select).await.1;
+        eventually_async(select, PATIENCE, response, |response| response.contains("200000")).await;
+    }
+    node.explain_until("CTAS_N_1", |query| query["state"] == "ERROR" && query.to_string().contains("200000"))
+        .await;
+    node.execute("bob", "INSERT INTO b VALUES ('k', '2');").await;
+    node.expect_rows("SELECT v FROM b_t;", &[json!(["2"])]).await;
+
+    let (admin, consumer) = (node.admin().await, node.client().consumer().build().await.unwrap());
+    let ends = consumer.end_offsets(&consumer.partitions_of("alice.a").await.unwrap()).await.unwrap();
+    admin.delete_records(&ends.into_iter().collect()).await.unwrap();
+    node.execute("alice", "INSERT INTO a VALUES ('k', '3');").await;
+    node.expect_rows("SELECT v FROM a_t;", &[json!(["3"])]).await;
+}

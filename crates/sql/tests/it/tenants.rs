@@ -192,6 +192,21 @@ async fn names_and_settings_do_not_reach_the_topics_of_others() {
         node.expect_refusal("admin", select, 400, "could be the topic bob.raw").await;
         assert!(node.sql("alice", select).await.1.contains("forged"));
     }
+    for sql in [
+        "CREATE STREAM copy WITH (kafka_topic='copy') AS SELECT * FROM `bob.raw`;",
+        "EXPLAIN CREATE STREAM copy AS SELECT * FROM `bob.raw`;",
+        "INSERT INTO b SELECT * FROM `bob.raw`;",
+        "INSERT INTO `bob.raw` SELECT * FROM b;",
+        &insert("`bob.raw`", "secret"),
+        &stream("IF NOT EXISTS `bob.raw`", "bob.raw"),
+        "ALTER STREAM `bob.raw` ADD COLUMN n INT;",
+        "DESCRIBE `bob.raw`;",
+    ] {
+        node.expect_refusal("admin", sql, 400, "could be the topic bob.raw").await;
+    }
+    let rows = "{\"target\": \"`bob.raw`\"}\n{\"V\": \"secret\"}\n".to_owned();
+    assert!(node.post("admin", "/inserts-stream", rows).await.1.contains("could be the topic bob.raw"));
+    node.execute("admin", "DROP STREAM `BOB.RAW`;").await;
     assert_eq!(node.rows("SELECT v FROM a;").await.len(), 3);
 
     node.allow("alice", Operation::Write, "new.").await;
@@ -210,6 +225,90 @@ async fn names_and_settings_do_not_reach_the_topics_of_others() {
             eventually_async(&format!("{sql} is refused"), PATIENCE, post, is_refused).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_reader_does_not_keep_a_source_from_being_dropped() {
+    let Some(node) = SecuredNode::start("").await else { return };
+    node.execute("bob", &stream("b", "bob.public")).await;
+    node.allow("alice", Operation::Read, "bob.public").await;
+    let copy = "CREATE STREAM a WITH (kafka_topic='alice.a') AS SELECT * FROM b;";
+    eventually_async(
+        "she may read it",
+        PATIENCE,
+        async || node.sql("alice", copy).await,
+        |(status, _)| *status == 200,
+    )
+    .await;
+    node.execute("alice", "PAUSE CSAS_A_1;").await;
+    let terminate = async |user| node.sql(user, "TERMINATE CSAS_A_1;").await.0;
+    assert_eq!(terminate("bob").await, 403);
+    node.revoke("alice", "bob.public").await;
+    assert_eq!(terminate("guest").await, 403);
+    eventually_async(
+        "he may terminate it",
+        PATIENCE,
+        async || terminate("bob").await,
+        |status| *status == 200,
+    )
+    .await;
+    node.execute("bob", "DROP STREAM b;").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_is_not_decoded_with_the_schema_of_another_user() {
+    let Some(node) = SecuredNode::start("").await else { return };
+    let avro = |name: &str, column: &str, topic: &str, more: &str| {
+        format!(
+            "CREATE STREAM {name} ({column} STRING) WITH (kafka_topic='{topic}', value_format='AVRO', partitions=1{more});"
+        )
+    };
+    // The schemas have the ids 1, 2 and 3.
+    node.execute("bob", &avro("b", "classified", "bob.s", "")).await;
+    node.execute("alice", &avro("own", "hers", "alice.own", "")).await;
+    node.execute("alice", &avro("peek", "x", "alice.peek", ", wrap_single_value=false")).await;
+    node.execute("admin", &avro("trusted", "x", "alice.peek", ", wrap_single_value=false")).await;
+    let producer = node.client().producer().build().await.unwrap();
+    for id in [1, 2] {
+        let record = client::Record::new("alice.peek").value(vec![0, 0, 0, 0, id, 2, 2, b'x']);
+        producer.send(record).await.unwrap().await.unwrap();
+    }
+    assert!(node.sql("admin", "SELECT * FROM trusted;").await.1.contains("CLASSIFIED"));
+    for select in
+        ["SELECT * FROM peek;", "SELECT * FROM `alice.peek`;", "SELECT * FROM peek EMIT CHANGES LIMIT 1;"]
+    {
+        let rows = node.sql("alice", select).await.1;
+        assert!(!rows.contains("CLASSIFIED"), "{select}: {rows}");
+        assert_eq!(rows.matches("{\"row\":").count(), 1, "{select}: {rows}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_table_is_followed_only_while_its_owner_may_read_it() {
+    let Some(node) = SecuredNode::start("").await else { return };
+    let table = |name: &str| {
+        format!(
+            "CREATE SOURCE TABLE {name} (k STRING PRIMARY KEY, v STRING) WITH (kafka_topic='alice.s', value_format='JSON');"
+        )
+    };
+    node.execute("alice", &(stream("s", "alice.s") + &table("hers") + "INSERT INTO s VALUES ('k', '1');"))
+        .await;
+    node.execute("admin", &table("other")).await;
+    let select = "SELECT v FROM hers WHERE k = 'k';";
+    let expect_halt = async |reason: &str| {
+        let response = async || node.sql("admin", select).await.1;
+        eventually_async(reason, PATIENCE, response, |response| response.contains(reason)).await;
+    };
+    node.expect_rows(select, &[json!(["1"])]).await;
+    node.set_password("alice", false).await;
+    expect_halt("The password of its owner User:alice has been deleted").await;
+    node.revoke("alice", "alice.").await;
+    node.execute("admin", "INSERT INTO s VALUES ('k', '2');").await;
+    node.expect_rows("SELECT v FROM other WHERE k = 'k';", &[json!(["2"])]).await;
+    expect_halt("User:alice lacks READ on topic alice.s").await;
+    node.set_password("alice", true).await;
+    node.allow("alice", Operation::Read, "alice.").await;
+    node.expect_rows(select, &[json!(["2"])]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

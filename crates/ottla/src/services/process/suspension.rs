@@ -40,7 +40,7 @@ impl Suspensions {
 /// What is known about the threads of one process.
 pub struct Evidence {
     process: u32,
-    /// By thread id: the work, and the thread's page faults at the baseline.
+    /// By thread id: the work (empty for none), and the thread's page faults at the baseline.
     threads: BTreeMap<u32, (String, u64)>,
     /// The page faults of the process when it last used little memory.
     baseline: u64,
@@ -57,9 +57,14 @@ impl Evidence {
 
     pub fn record(&mut self, thread: u32, event: Event<'_>) {
         match event {
-            Event::Entered(work) if thread != 0 => drop(self.threads.insert(thread, (work.to_owned(), 0))),
+            Event::Entered(work) if thread != 0 => {
+                work.clone_into(&mut self.threads.entry(thread).or_default().0)
+            }
             Event::Refused(bytes) => self.refused = Some((thread, bytes)),
-            Event::Aborted => self.culprit = self.threads.get(&thread).map(|(work, _)| work.clone()),
+            Event::Aborted => {
+                self.culprit =
+                    self.threads.get(&thread).map(|(work, _)| work.clone()).filter(|work| !work.is_empty())
+            }
             Event::Entered(_) | Event::Resumed(_) => {}
         }
     }
@@ -84,7 +89,7 @@ impl Evidence {
             (faults * rustix::param::page_size() as u64).saturating_add(refused.map_or(0, |(_, bytes)| bytes))
         };
         let mut by_work = BTreeMap::<&str, u64>::new();
-        for (thread, (work, baseline)) in &self.threads {
+        for (thread, (work, baseline)) in self.threads.iter().filter(|(_, (work, _))| !work.is_empty()) {
             *by_work.entry(work).or_default() += bytes(Some(*thread), *baseline);
         }
         let total = bytes(None, self.baseline);

@@ -75,7 +75,7 @@ async fn described(server: &Server, source: &Arc<Source>, extended: bool, caller
         topic.as_ref().and_then(|topic| topic.partitions.first()).map_or(0, |one| one.replicas.len());
     Ok(json!({
         "name": name,
-        "owner": server.read(|state| state.engine.source_owners.get(name).cloned()),
+        "owner": server.read(|state| state.engine.source_owners.get(name).map(|owner| owner.principal.clone())),
         "windowType": source.windowing.map(|windowing| windowing.word()),
         "readQueries": reads,
         "writeQueries": writes,

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use bytes::BytesMut;
-use http_body_util::BodyExt;
 use security::quota::QuotaType;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
+use service::http::{BodyError, Upload};
 use tokio::sync::mpsc;
 
 use super::super::session::Session;
@@ -28,9 +28,12 @@ type Sent = Result<client::Delivery, String>;
 const UNANSWERED_MAX: usize = 1024;
 
 /// Splits a streamed request body into lines.
+#[derive(Default)]
 struct Lines {
     body: Body,
     rest: BytesMut,
+    /// The memory of `rest`.
+    upload: Upload,
     /// This much of `rest` has no line break.
     searched: usize,
     is_over: bool,
@@ -45,6 +48,7 @@ impl Lines {
         loop {
             if let Some(end) = self.rest[self.searched..].iter().position(|byte| *byte == b'\n') {
                 let line = self.rest.split_to(std::mem::take(&mut self.searched) + end + 1);
+                self.upload = Upload::default();
                 if line.iter().all(u8::is_ascii_whitespace) {
                     continue;
                 }
@@ -52,7 +56,7 @@ impl Lines {
             }
             if self.is_over || self.rest.len() > LINE_MAX {
                 let last = std::mem::take(&mut self.rest);
-                (self.is_over, self.searched) = (true, 0);
+                (self.is_over, self.searched, self.upload) = (true, 0, Upload::default());
                 if last.len() > LINE_MAX {
                     return Some(Err(format!(
                         "A line can have at most {LINE_MAX} bytes. The rest of the request is not read."
@@ -61,9 +65,13 @@ impl Lines {
                 return (!last.iter().all(u8::is_ascii_whitespace)).then(|| Ok(last.freeze()));
             }
             self.searched = self.rest.len();
-            match self.body.frame().await {
-                Some(Ok(frame)) => self.rest.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                _ => self.is_over = true,
+            match self.upload.next(&mut self.body, self.rest.len()).await {
+                Ok(Some(data)) => self.rest.extend_from_slice(&data),
+                Ok(None) | Err(BodyError::Incomplete) => self.is_over = true,
+                Err(error) => {
+                    *self = Self { is_over: true, ..Self::default() };
+                    return Some(Err(format!("{error} The rest of the request is not read.")));
+                }
             }
         }
     }
@@ -79,7 +87,7 @@ pub(super) async fn insert(
     struct Target {
         target: String,
     }
-    let mut lines = Lines { body, rest: BytesMut::new(), searched: 0, is_over: false };
+    let mut lines = Lines { body, ..Lines::default() };
     let first =
         lines.next().await.transpose().map_err(|error| Failure::generic(413, error))?.unwrap_or_default();
     let Target { target } = read(&first)?;
@@ -88,6 +96,7 @@ pub(super) async fn insert(
     let known = server.read(|state| insert_values::target(&state.engine.catalog, &name).cloned());
     let refused = |error| Failure::statement(&error, &target, Vec::new());
     let source = known.map_err(refused)?;
+    server.check_not_shadowing(&[&name], &session).await.map_err(refused)?;
     let authorized = server.authorize_write(&session.caller, &source.topic);
     authorized.map_err(|rejection| Failure::rejected(rejection, &target, Vec::new()))?;
     let tenant = server.0.tenants.of_session(&session).await;

@@ -32,6 +32,7 @@ pub(super) async fn page(
             Some(Err(Miss::Loading(problem))) => {
                 (StatusCode::SERVICE_UNAVAILABLE, problem.unwrap_or_default().into_bytes())
             }
+            Some(Err(Miss::Halted(reason))) => (StatusCode::CONFLICT, reason.into_bytes()),
             Some(Err(Miss::Absent)) => (StatusCode::NOT_FOUND, Vec::new()),
             None => (StatusCode::BAD_REQUEST, Vec::new()),
         }

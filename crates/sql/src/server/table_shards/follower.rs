@@ -1,5 +1,7 @@
 //! The threads that fill replicas from their topics. One loads new replicas and hands them to the other, so that loading a
 //! large table does not delay the updates of any other. A third merges their files.
+//!
+//! Invariant: a record that cannot be stored halts the tables of its topic, and no other.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -8,18 +10,23 @@ use std::time::{Duration, Instant};
 use base::ids::Offset;
 use client::admin::TopicDescription;
 use client::{Admin, AutoOffsetReset, Consumer, ConsumerRecord, IsolationLevel, TopicPartition};
+use service::suspension;
 use streams::SerdeRef;
 use tokio::sync::{Notify, mpsc, watch};
 
+use super::halts::{self, Halts};
 use super::replica::Replica;
 use super::{SHARDS, key_prefix, shard_of};
+use crate::budget::Budget;
 use crate::catalog::Source;
 use crate::data::sort_key;
 use crate::data::value::Key;
 use crate::error::{Error, Result};
 use crate::server::{topics, unreachable};
+use crate::settings::limits;
 use crate::streaming_query::{Place, key_serde};
 use crate::table_store::{Checkpoint, Entry, row};
+use crate::throttle::record_size;
 
 /// For all memtables of one thread.
 const MEMTABLE_BYTES: isize = 24 << 20;
@@ -29,6 +36,8 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often topics are checked for new partitions, deletion and retention.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// If the service ends while a thread has this many bytes of one topic's records, its tables can be blamed.
+const BLAMED_BYTES: usize = 4 << 20;
 /// Starts the stored key of a record whose key cannot be deserialized, so that scans report it.
 const UNREADABLE: u8 = 0xff;
 
@@ -41,20 +50,28 @@ pub(super) struct Followers {
 
 impl Followers {
     /// `wake` is notified when a replica becomes ready or must be replaced.
-    pub(super) async fn start(client: &client::Secured, wake: Arc<Notify>) -> Result<Self> {
+    pub(super) async fn start(
+        client: &client::Secured,
+        budget: Budget,
+        halts: Arc<Halts>,
+        wake: Arc<Notify>,
+    ) -> Result<Self> {
         let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
             let spawned = std::thread::Builder::new()
                 .name(name.to_owned())
                 .stack_size(crate::STACK_BYTES)
                 .spawn(move || {
                     service::panics::unwind_on_this_thread();
+                    suspension::enter("");
                     run();
                 });
             spawned.map(drop).map_err(|error| Error::server(format!("cannot start a thread: {error}")))
         };
         let (merges, due) = std::sync::mpsc::channel::<Arc<Replica>>();
         let merge = |replica: Arc<Replica>| {
-            replica.store.compact().unwrap_or_else(|error| replica.discard(&error.to_string()))
+            suspension::enter(&halts::work(&replica.source.topic));
+            replica.store.compact().unwrap_or_else(|error| replica.discard(&error.to_string()));
+            suspension::enter("");
         };
         spawn("sql-table-merge", Box::new(move || due.into_iter().for_each(merge)))?;
         let (mut next, stop) = (None, watch::channel(false).0);
@@ -64,6 +81,7 @@ impl Followers {
                 (IsolationLevel::ReadCommitted, AutoOffsetReset::Earliest);
             (options.max_poll_records, options.fetch_max_bytes) = (2000, 8 << 20);
             let consumer = options.build().await.map_err(unreachable)?;
+            consumer.limit_decompression(budget.bytes());
             let (sender, inbox) = mpsc::unbounded_channel();
             let follower = Follower {
                 admin: Admin::of(consumer.cluster().clone()),
@@ -72,6 +90,9 @@ impl Followers {
                 live: next.replace(sender),
                 merges: merges.clone(),
                 wake: wake.clone(),
+                budget,
+                halts: halts.clone(),
+                blamed: None,
                 memtable_bytes: 0,
                 refresh_at: Instant::now(),
             };
@@ -132,6 +153,9 @@ struct Table {
     shards: BTreeMap<usize, Held>,
     /// The partitions that the consumer reads for all of its shards; none while it has yet to seek.
     partitions: Vec<TopicPartition>,
+    /// The record that it cannot get past. Its replicas are rebuilt once the topic no longer has that.
+    failure: Option<String>,
+    is_halted: bool,
 }
 
 struct Follower {
@@ -142,6 +166,10 @@ struct Follower {
     live: Option<mpsc::UnboundedSender<Vec<Held>>>,
     merges: std::sync::mpsc::Sender<Arc<Replica>>,
     wake: Arc<Notify>,
+    budget: Budget,
+    halts: Arc<Halts>,
+    /// The topic whose large records came with the last poll.
+    blamed: Option<Arc<str>>,
     memtable_bytes: isize,
     refresh_at: Instant,
 }
@@ -159,7 +187,8 @@ impl Follower {
     async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<Vec<Held>>) {
         loop {
             let is_idle = self.tables.is_empty();
-            let wait = Duration::from_millis(if self.live.is_some() { 10 } else { 500 });
+            let is_loading = self.live.is_some() && self.tables.values().any(|table| !table.is_halted);
+            let wait = Duration::from_millis(if is_loading { 10 } else { 500 });
             let polled = tokio::select! {
                 biased;
                 added = inbox.recv() => {
@@ -169,6 +198,7 @@ impl Follower {
                 }
                 polled = self.consumer.poll(wait), if !is_idle => polled.map(|records| self.apply(&records)),
             };
+            let polled = polled.or_else(|error| self.fail_tables().then_some(()).ok_or(error));
             if let Err(error) = self.maintain(polled).await {
                 tracing::warn!(%error, "cannot read the topics of tables");
                 self.held().for_each(|held| held.replica.set_problem(Some(error.to_string())));
@@ -192,7 +222,10 @@ impl Follower {
                 keys,
                 shards: BTreeMap::new(),
                 partitions: Vec::new(),
+                failure: None,
+                is_halted: false,
             });
+            table.failure = None;
             table.partitions.clear();
             table.shards.insert(held.replica.shard, held);
         }
@@ -200,14 +233,54 @@ impl Follower {
     }
 
     fn apply(&mut self, records: &[ConsumerRecord]) {
-        for records in records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic) {
-            let reads = |table: &&mut Table| {
-                *table.source.topic == *records[0].topic
-                    && table.partitions.len() > records[0].partition.0 as usize
-            };
-            self.memtable_bytes +=
-                self.tables.values_mut().filter(reads).map(|table| table.apply(records)).sum::<isize>();
+        let chunks = || records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic);
+        let size = |record: &ConsumerRecord| record_size(record.key.as_ref(), record.value.as_ref());
+        let large = chunks().find(|records| records.iter().map(size).sum::<usize>() >= BLAMED_BYTES);
+        let blamed = large.map(|records| records[0].topic.clone());
+        if blamed != self.blamed {
+            suspension::enter(&blamed.as_deref().map(halts::work).unwrap_or_default());
+            self.blamed = blamed;
         }
+        for records in chunks() {
+            let (topic, partition) = (&records[0].topic, records[0].partition.0 as usize);
+            let headers = |record: &ConsumerRecord| record.headers.len() * size_of::<client::RecordHeader>();
+            if let Some(record) = records.iter().find(|record| self.budget.admit(headers(record)).is_err()) {
+                self.fail(
+                    topic,
+                    &format!("offset {} of partition {partition} has too many headers", record.offset),
+                );
+            }
+            let readers = self
+                .tables
+                .iter()
+                .filter(|(_, table)| *table.source.topic == **topic && table.partitions.len() > partition);
+            for id in readers.map(|(id, _)| *id).collect::<Vec<_>>() {
+                self.memtable_bytes += self.tables.get_mut(&id).map_or(0, |table| table.apply(records));
+                // Any number of tables can each keep a copy of the records.
+                if self.memtable_bytes > MEMTABLE_BYTES {
+                    self.flush();
+                }
+            }
+        }
+    }
+
+    /// Halts the tables whose next batch is too large or corrupt. Returns whether there are any.
+    fn fail_tables(&mut self) -> bool {
+        let mut failures = self.consumer.failures();
+        failures.retain(|(_, _, error)| matches!(error, client::Error::Corrupt(_)));
+        failures.iter().for_each(|(partition, _, error)| self.fail(&partition.topic, &error.to_string()));
+        !failures.is_empty()
+    }
+
+    fn fail(&mut self, topic: &str, cause: &str) {
+        for table in self.tables.values_mut().filter(|table| table.source.topic == topic) {
+            table.failure = Some(format!(
+                "It stops at a batch of the topic {topic}: {cause}. Delete those records, or if they are too large, raise {}.",
+                limits::ROW_MEMORY.0
+            ));
+            table.partitions.clear();
+        }
+        self.refresh_at = Instant::now();
     }
 
     async fn maintain(&mut self, polled: client::error::Result<()>) -> client::error::Result<()> {
@@ -233,6 +306,8 @@ impl Follower {
             if names.is_empty() { Vec::new() } else { self.admin.describe_topics(&names).await? };
         let topics: HashMap<_, _> = described.iter().flatten().map(|topic| (&*topic.name, topic)).collect();
         for table in self.tables.values_mut() {
+            let halt = table.failure.clone().or_else(|| self.halts.reason(&table.source));
+            table.prepare_halt(halt.as_deref(), self.live.is_none());
             let refreshed = match topics.get(&*table.source.topic) {
                 Some(topic) => {
                     table.refresh(topic, &self.consumer, &self.admin).await.map_err(|error| error.to_string())
@@ -242,8 +317,13 @@ impl Follower {
                     table.source.topic
                 )),
             };
-            table.shards.values().for_each(|held| held.replica.set_problem(refreshed.clone().err()));
-            if refreshed.is_err()
+            for held in table.shards.values() {
+                held.replica.set_problem(refreshed.clone().err().or(halt.clone()));
+                held.replica.set_halt(halt.clone());
+            }
+            if halt.is_some() {
+                table.partitions.clear();
+            } else if refreshed.is_err()
                 && (self.live.is_some()
                     || table.partitions.is_empty()
                     || !topics.contains_key(&*table.source.topic))
@@ -332,6 +412,20 @@ impl Follower {
 }
 
 impl Table {
+    /// While it is halted and when that ends, its replicas are checked like new ones: the topic may lose what they still need.
+    fn prepare_halt(&mut self, reason: Option<&str>, is_live: bool) {
+        let was_halted = std::mem::replace(&mut self.is_halted, reason.is_some());
+        if reason.is_some() && !was_halted {
+            tracing::warn!(table = self.source.name, reason, "no longer following the topic of a table");
+        }
+        for held in self.shards.values_mut().filter(|_| was_halted || reason.is_some()) {
+            if is_live && !was_halted && held.replica.problem().is_none() {
+                held.checkpoint.current_at = crate::clock_and_random::now();
+            }
+            held.ends = None;
+        }
+    }
+
     /// Stores records of one partition. Returns by how many bytes the memtables grew.
     fn apply(&mut self, records: &[ConsumerRecord]) -> isize {
         let (mut entries, mut scratch): ([Vec<Entry>; SHARDS], _) = Default::default();

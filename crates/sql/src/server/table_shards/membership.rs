@@ -98,7 +98,7 @@ impl Peers {
         Self { id, own: OnceLock::new(), others: Mutex::default() }
     }
 
-    pub(super) fn id(&self) -> u64 {
+    pub(in crate::server) fn id(&self) -> u64 {
         self.id
     }
 
@@ -210,6 +210,9 @@ impl Peers {
             Some((StatusCode::SERVICE_UNAVAILABLE, problem)) => Err(Miss::Loading(
                 (!problem.is_empty()).then(|| String::from_utf8_lossy(&problem).into_owned()),
             )),
+            Some((StatusCode::CONFLICT, reason)) => {
+                Err(Miss::Halted(String::from_utf8_lossy(&reason).into_owned()))
+            }
             Some(_) => Err(Miss::Absent),
             None => {
                 lock(&self.others).entry(peer.id).and_modify(|peer| peer.status = None);

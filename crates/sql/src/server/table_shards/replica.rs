@@ -16,6 +16,8 @@ pub(super) struct Replica {
     is_closed: AtomicBool,
     /// What keeps it from loading.
     problem: Mutex<Option<String>>,
+    /// Why its topic is not followed.
+    halt: Mutex<Option<String>>,
 }
 
 impl Replica {
@@ -28,6 +30,7 @@ impl Replica {
             is_loaded: false.into(),
             is_closed: false.into(),
             problem: Mutex::default(),
+            halt: Mutex::default(),
         }
     }
 
@@ -57,6 +60,14 @@ impl Replica {
         );
         self.set_problem(Some(reason.to_owned()));
         self.close();
+    }
+
+    pub(super) fn halt(&self) -> Option<String> {
+        lock(&self.halt).clone()
+    }
+
+    pub(super) fn set_halt(&self, reason: Option<String>) {
+        *lock(&self.halt) = reason;
     }
 
     pub(super) fn problem(&self) -> Option<String> {
