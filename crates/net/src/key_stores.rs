@@ -50,6 +50,19 @@ pub fn published() -> Option<Arc<[Published]>> {
     lock(&PUBLISHED).clone()
 }
 
+/// The files that settings of any listener name for a key or its certificate, and not also for trusted certificates.
+pub fn key_store_paths(settings: &Settings) -> Vec<&str> {
+    let named = |suffixes: &[&str]| -> Vec<&str> {
+        let all = settings.properties().iter();
+        let matching = all.filter(|(name, _)| suffixes.iter().any(|suffix| name.ends_with(suffix)));
+        matching.map(|(_, path)| path.as_str()).collect()
+    };
+    let trusted = named(&["ssl.truststore.location", "ssl.ca.location"]);
+    let mut paths = named(&["ssl.keystore.location", "ssl.certificate.location", "ssl.key.location"]);
+    paths.retain(|path| !trusted.contains(path));
+    paths
+}
+
 /// The side of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -140,7 +153,7 @@ pub trait FromStores: Clone {
     fn check_renewal(current: (&Self, &Stores), next: (&Self, &Stores), now: WallTime) -> Result<()>;
 }
 
-/// A value that is built again when its stores change. After a faulty renewal the previous value stays in use.
+/// A value that is built again when its stores change. After a faulty renewal the previous key store stays in use.
 #[derive(Debug)]
 pub struct Renewing<T> {
     configured: Settings,
@@ -188,13 +201,27 @@ impl<T: FromStores> Renewing<T> {
                 match self.successor(&state, &stores) {
                     Ok(value) => (state.value, state.in_use) = (value, stores.clone()),
                     Err(error) => {
-                        tracing::error!(side = ?T::SIDE, "keeping the previous certificates: {error}")
+                        tracing::error!(side = ?T::SIDE, "keeping the previous certificates: {error}");
+                        self.renew_trust(&mut state, stores.clone());
                     }
                 }
                 state.seen = stores;
             }
         }
         state
+    }
+
+    /// A refused key store must not keep a new CA out, or a removed one in.
+    fn renew_trust(&self, state: &mut State<T>, mut stores: Stores) {
+        for path in key_store_paths(&state.in_use.settings) {
+            stores.files.extend(state.in_use.files.get(path).map(|file| (path.to_owned(), file.clone())));
+        }
+        if stores != state.in_use
+            && let Ok(value) = self.successor(state, &stores)
+        {
+            (state.value, state.in_use) = (value, stores);
+            tracing::info!(side = ?T::SIDE, "reloaded the trust store with the previous key store");
+        }
     }
 
     fn successor(&self, state: &State<T>, stores: &Stores) -> Result<T> {

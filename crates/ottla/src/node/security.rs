@@ -1,6 +1,6 @@
 //! The TLS and SASL state of a running node, reloaded when its files or dynamic configs change.
 //!
-//! Invariant: a reload applies completely or not at all, and open connections are not affected.
+//! Invariant: a reload applies completely, with the previous key stores, or not at all. Open connections are not affected.
 
 mod audit_log;
 mod credentials;
@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 
 use audit_log::AuditLog;
 pub use credentials::Loaded;
-use files::{ALLOWED_PATHS, Files};
+use files::{ALLOWED_PATHS, Contents, Files};
 pub use http_users::client_settings;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +38,8 @@ pub struct NodeSecurity {
     allowed_paths: Vec<PathBuf>,
     /// The inputs of the last attempt to load.
     attempted: Mutex<(Settings, Files)>,
+    /// The inputs of `current`.
+    accepted: Mutex<(Settings, Contents)>,
     audit_log: AuditLog,
     clock: SystemClock,
 }
@@ -63,12 +65,14 @@ impl NodeSecurity {
             .into_iter()
             .chain(all.list(ALLOWED_PATHS).into_iter().map(PathBuf::from))
             .collect();
+        let accepted = Mutex::new((settings.clone(), files.contents()));
         let (current, attempted) = (RwLock::new(Arc::new(loaded)), Mutex::new((settings, files)));
         let security = Arc::new(Self {
             config: config.clone(),
             current,
             allowed_paths,
             attempted,
+            accepted,
             audit_log: AuditLog::open(&all)?,
             clock,
         });
@@ -134,11 +138,36 @@ impl NodeSecurity {
         *attempted = (settings, Files::within(self.allowed_paths.clone()));
         match self.load_successor(layers, &attempted.1) {
             Ok(next) => {
-                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
-                self.publish_stores(&attempted);
+                self.accept(next, &attempted);
                 tracing::info!("reloaded the TLS and SASL settings");
             }
-            Err(error) => tracing::error!("keeping the previous TLS and SASL settings: {error}"),
+            Err(error) => {
+                tracing::error!("keeping the previous TLS and SASL settings: {error}");
+                self.reload_with_previous_keys(layers, &attempted);
+            }
+        }
+    }
+
+    fn accept(&self, next: Loaded, inputs: &(Settings, Files)) {
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
+        *lock(&self.accepted) = (inputs.0.clone(), inputs.1.contents());
+        self.publish_stores(inputs);
+    }
+
+    /// A refused key store must not keep a new CA out, or a removed one in.
+    fn reload_with_previous_keys(&self, layers: &Layers, (settings, attempted): &(Settings, Files)) {
+        let (accepted, paths) = (lock(&self.accepted).clone(), key_stores::key_store_paths(settings));
+        let mut keys = accepted.1.clone();
+        keys.retain(|path, _| paths.contains(&path.as_str()));
+        let files = Files::within(self.allowed_paths.clone()).with(keys);
+        let next = self.load_successor(layers, &files);
+        // The refused attempt may have ended before it read the trust store.
+        attempted.watch_also(&files);
+        if let Ok(next) = next
+            && accepted != (settings.clone(), files.contents())
+        {
+            self.accept(next, &(settings.clone(), files));
+            tracing::info!("reloaded the TLS and SASL settings with the previous key stores");
         }
     }
 

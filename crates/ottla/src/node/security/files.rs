@@ -13,17 +13,38 @@ use super::lock;
 /// More directories in which a dynamic config may name files.
 pub(super) const ALLOWED_PATHS: &str = "ottla.security.allowed.paths";
 
+/// By path. `None`: it cannot be read.
+pub(super) type Contents = BTreeMap<String, Option<Vec<u8>>>;
+
 #[derive(Default)]
 pub(super) struct Files {
     /// `None`: any file may be read.
     allowed: Option<Vec<PathBuf>>,
     /// Contents are compared, because a replaced file may keep its size and time.
-    seen: Mutex<BTreeMap<String, Option<Vec<u8>>>>,
+    seen: Mutex<Contents>,
 }
 
 impl Files {
     pub(super) fn within(directories: Vec<PathBuf>) -> Self {
         Self { allowed: Some(directories), ..Self::default() }
+    }
+
+    /// The contents of all files that have been read.
+    pub(super) fn contents(&self) -> Contents {
+        lock(&self.seen).clone()
+    }
+
+    /// Reads these contents in place of their files.
+    pub(super) fn with(self, contents: Contents) -> Self {
+        Self { seen: Mutex::new(contents), ..self }
+    }
+
+    /// Also notices changes of the files that `other` has read.
+    pub(super) fn watch_also(&self, other: &Self) {
+        let mut contents = other.contents();
+        let mut seen = lock(&self.seen);
+        contents.append(&mut seen);
+        *seen = contents;
     }
 
     pub(super) fn directories(&self) -> Vec<PathBuf> {

@@ -84,3 +84,31 @@ fn three_hosts_with_all_services_pass_a_renewal_and_a_change_of_ca() {
     let output = run_isolated(tempfile::tempdir().unwrap().path(), include_str!("three_hosts.sh"));
     assert!(output.as_deref().is_none_or(|output| output.ends_with("finished\n")), "{output:?}");
 }
+
+/// The registry checks renewals itself, as above.
+#[test]
+fn a_trust_store_is_renewed_beside_a_refused_key_store() {
+    let Some(()) = crate::require_program("openssl") else { return };
+    let registry = address();
+    let site = Site::start(&format!(
+        "listener.name.client.ssl.client.auth=requested\nottla.services=registry\n\
+         ottla.registry.listeners=https://{registry}\nottla.registry.ssl.client.authentication=REQUESTED\n\
+         ottla.registry.ssl.keystore.location=./keys/node-1.pem\nottla.registry.ssl.truststore.location=./keys/ca.pem"
+    ));
+    site.wait_for_log("Schema registry");
+    let first = serial(&site, &registry);
+    site.sh("cp keys/ca.pem first.pem; echo broken >keys/node-1.pem");
+    site.wait_for_log("keeping the previous TLS");
+    site.sh("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ca.key -out ca.pem -subj /CN=second-ca");
+    for (authorities, is_trusted) in [("first.pem ca.pem", true), ("first.pem", false)] {
+        site.sh(&format!("cat {authorities} >new.pem; mv new.pem keys/ca.pem"));
+        for port in [&site.client, &registry] {
+            // A server lists the CAs that it trusts when it asks for the client's certificate.
+            let handshake = || site.sh(&format!("timeout 60 openssl s_client -connect {port} || true"));
+            let lists =
+                |text: &String| text.contains("Acceptable") && text.contains("second-ca") == is_trusted;
+            eventually(&format!("{port} trusts {authorities}"), TIMEOUT, handshake, lists);
+            assert_eq!(serial(&site, port), first);
+        }
+    }
+}
