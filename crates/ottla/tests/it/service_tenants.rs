@@ -339,6 +339,55 @@ async fn a_streaming_produce_request_ends_with_its_login() {
 }
 
 #[tokio::test]
+async fn unfinished_uploads_do_not_keep_out_others_and_end_with_their_login() {
+    let node = Node::start("");
+    node.add_alice();
+    let unfinished = |address: &str, path: &str, declared: usize, sent: usize| {
+        let (mut socket, login) = (TcpStream::connect(address).unwrap(), basic("alice"));
+        socket.set_read_timeout(Some(TIMEOUT)).and(socket.set_write_timeout(Some(TIMEOUT))).unwrap();
+        let head = format!("POST {path} HTTP/1.1\r\nhost: localhost\r\nauthorization: {login}");
+        write!(socket, "{head}\r\ncontent-length: {declared}\r\n\r\n{{\"a\":\"{}", "x".repeat(sent)).unwrap();
+        socket
+    };
+    let status = |socket: &TcpStream| BufReader::new(socket).lines().next().unwrap().unwrap();
+    let v3 = format!("/v3/clusters/{}/topics/alice/records", node.cluster_id().await);
+    let records = json!({"records": [{"value": "x".repeat(600_000)}]}).to_string();
+    let v2 = [(); 3].map(|()| unfinished(&node.proxy, "/topics/alice", 64 << 20, 3 << 20));
+    let _stream = unfinished(&node.proxy, &v3, 64 << 20, 3 << 20);
+    assert_eq!(node.proxy("POST /topics/alice", records).await.0, 200);
+    assert_refused(node.console("", "login", " ".repeat(20_000)).await, 400, "larger than 16 KiB");
+
+    let mut schema = unfinished(&node.registry, "/subjects/alice-value/versions", 8, 0);
+    node.sh("ottla user delete alice --yes @admin");
+    assert!(v2.iter().all(|socket| status(socket).contains("401")));
+    let subjects = async || node.registry("alice", "GET /subjects", Value::Null).await.0;
+    eventually_async("the registry refuses her", TIMEOUT, subjects, |status| *status == 401).await;
+    // A login is not checked twice for a body that arrives within a second.
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    schema.write_all(b"\"}").unwrap();
+    assert!(status(&schema).contains("401"));
+}
+
+#[tokio::test]
+async fn a_consumer_of_the_proxy_leaves_its_group_when_its_password_changes() {
+    let node = Node::start("");
+    node.add_alice();
+    node.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --group g");
+    let alice = async |request: &str, body: Value| {
+        call(&node.proxy, request, &[("authorization", &basic("alice"))], body.to_string()).await.0
+    };
+    assert_eq!(alice("POST /consumers/g", json!({"name": "i"})).await, 200);
+    assert_eq!(alice("POST /consumers/g/instances/i/subscription", json!({"topics": ["alice"]})).await, 204);
+    let state =
+        || node.try_sh("ottla kafka-consumer-groups @admin --describe --group g --state").unwrap_or_default();
+    let poll =
+        async || (alice("GET /consumers/g/instances/i/records?timeout=100", Value::Null).await, state());
+    eventually_async("she has joined", TIMEOUT, poll, |(_, state)| state.contains("Stable")).await;
+    node.sh("echo another | ottla user set alice @admin");
+    eventually("she has left", TIMEOUT, state, |state| state.contains("Empty"));
+}
+
+#[tokio::test]
 async fn a_connector_with_an_ignored_login_or_a_control_character_is_refused() {
     let node = Node::start("");
     let mut config = json!({"connector.class": "FileStreamSink", "file": "out", "topics": "t"});
@@ -383,7 +432,7 @@ async fn ordinary_commands_do_not_change_internal_topics() {
     let params = json!({"name": "_schemas", "topic": "_schemas", "target": "_schemas", "count": 2, "file": "a.txt", "key": "1"});
     let query = service::http::encode_segment(&params.to_string());
     for operation in
-        "topics.delete topics.configure topics.set_partitions records.produce records.import records.replay"
+        "topics.create topics.delete topics.configure topics.set_partitions records.produce records.import records.replay"
             .split(' ')
     {
         assert_refused(

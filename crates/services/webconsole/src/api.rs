@@ -2,6 +2,8 @@
 //!
 //! Invariant: only [`change`] changes the cluster, and a read-only console never calls it. SQL statements are checked one by one.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
@@ -22,6 +24,8 @@ use crate::upload::{self, UPLOAD_MAX};
 use crate::{Console, paging, streamed_responses};
 
 const PARAMS_MAX: usize = 32 << 20;
+/// Too small to need any of the memory that requests share.
+const LOGIN_PARAMS_MAX: usize = 16 << 10;
 
 pub(crate) async fn handle(console: &Console, operation: &str, request: Request) -> Response {
     let headers = request.headers().clone();
@@ -72,14 +76,15 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
             in_query.as_bytes()
         }
         None => {
-            let limit = if user.is_some() { PARAMS_MAX } else { 1 << 20 };
-            in_body = RequestBody::read(std::mem::take(&mut body), limit).await.map_err(body_error)?;
+            let limit = if user.is_some() { PARAMS_MAX } else { LOGIN_PARAMS_MAX };
+            let read = RequestBody::read(std::mem::take(&mut body), limit);
+            in_body = while_logged_in(console, user.as_ref(), read).await?.map_err(body_error)?;
             &in_body
         }
     };
     // An upload reserves the memory for its file later, and must not hold a reservation while it waits for that.
     let _decoded = Some(Reservation::for_json(text).await.map_err(body_error)?)
-        .filter(|_| operation != "records.import");
+        .filter(|_| operation != "records.import" && user.is_some());
     let params = serde_json::from_slice(text);
     let params =
         Params(params.map_err(|error| Error::invalid(format!("The parameters are not JSON: {error}")))?);
@@ -109,7 +114,10 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
             Some(found) => Ok(reply(found)),
             None if options.read_only => Err(read_only()),
             None => {
-                let result = change(&user.session, operation, &params, body).await;
+                let uploader = Some(&user).filter(|_| operation == "records.import");
+                let result =
+                    while_logged_in(console, uploader, change(&user.session, operation, &params, body));
+                let result = result.await.flatten();
                 let name = params.optional("name").or(params.optional("topic"));
                 tracing::info!(operation, name = ?name, user = ?user.name, succeeded = result.is_ok(), "a change in the console");
                 result.map(reply)
@@ -117,6 +125,20 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
         },
     };
     Ok(abort_when(response?, console.logins.clone().ended(user)))
+}
+
+/// Ends an upload with the login of its user.
+async fn while_logged_in<T>(
+    console: &Console,
+    user: Option<&Arc<User>>,
+    work: impl Future<Output = T>,
+) -> Result<T> {
+    let Some(user) = user else { return Ok(work.await) };
+    tokio::select! {
+        biased;
+        output = work => Ok(output),
+        () = console.logins.clone().ended(user.clone()) => Err(Error::new(ErrorKind::Unauthenticated, "Log in first.")),
+    }
 }
 
 pub(crate) fn body_error(error: BodyError) -> Error {
@@ -218,7 +240,7 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
                 params.map("configs").into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
             topics::create(
                 session,
-                name()?,
+                ordinary(name()?)?,
                 params.number("partitions")?,
                 params.number("replication_factor")?,
                 configs,

@@ -9,10 +9,13 @@ use client::{
     AutoOffsetReset, Consumer, ConsumerOptions, ConsumerRecord, IsolationLevel, Offset, Secured,
     TopicPartition,
 };
+use service::blocking::off_workers;
 
 use crate::{Error, ErrorKind, Result, Session};
 
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_millis(20);
+/// A reader can be canceled between two records that take this long.
+const TIME_SLICE: Duration = Duration::from_millis(100);
 /// The end of a span that follows the log.
 pub(super) const UNBOUNDED: i64 = i64::MAX;
 
@@ -102,16 +105,14 @@ impl Reader {
         let asked = Instant::now();
         let records = self.consumer.poll(POLL_TIMEOUT).await?;
         let mut has_moved = !records.is_empty();
-        for record in records {
-            let Some(span) = self.open.get_mut(&record.partition.0).filter(|span| record.offset.0 < span.to)
-            else {
-                continue;
-            };
-            span.from = record.offset.0 + 1;
-            if take(record).is_break() {
+        let mut records = records.into_iter();
+        while records.len() > 0 {
+            // `take` can evaluate a user's filter.
+            if off_workers(|| self.pass(&mut records, &mut take)).is_break() {
                 self.open.retain(|_, span| span.len() > 0);
                 return Ok(());
             }
+            tokio::task::yield_now().await;
         }
         // The position also moves past markers, aborted transactions and compacted records.
         for span in self.open.values_mut() {
@@ -143,6 +144,27 @@ impl Reader {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Passes records to `take` for one time slice.
+    fn pass(
+        &mut self,
+        records: &mut impl Iterator<Item = ConsumerRecord>,
+        take: &mut impl FnMut(ConsumerRecord) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let started = Instant::now();
+        for record in records {
+            let Some(span) = self.open.get_mut(&record.partition.0).filter(|span| record.offset.0 < span.to)
+            else {
+                continue;
+            };
+            span.from = record.offset.0 + 1;
+            take(record)?;
+            if started.elapsed() > TIME_SLICE {
+                break;
+            }
+        }
+        ControlFlow::Continue(())
     }
 
     /// Removes from `spans`, which are of different partitions, the parts that hold the `count` newest or oldest records, and returns them.
