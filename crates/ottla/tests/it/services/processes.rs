@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use client::{Producer, Record};
@@ -64,7 +65,12 @@ fn signal(pid: u32, signal: Signal) {
 
 #[tokio::test]
 async fn a_killed_or_stuck_service_restarts_while_the_broker_goes_on() {
-    let (mut platform, node) = start(&["ottla.services.stall.timeout.ms=5000"]).await;
+    let (mut platform, node) = start(&[
+        "ottla.services.stall.timeout.ms=5000",
+        // The query must not wait for the session of the killed process to expire.
+        "ottla.sql.ksql.streams.session.timeout.ms=1800000",
+    ])
+    .await;
     let producer = Producer::builder(&platform.kafka).build().await.unwrap();
     assert_eq!(children(&platform), [0; 0], "an unused service has no process");
     platform
@@ -240,4 +246,70 @@ fn an_invalid_limit_stops_the_start() {
             crate::node::refusal(crate::node::command(directory.path(), testkit::free_port(), &[&setting]));
         assert!(error.contains(expected), "{error}");
     }
+}
+
+/// Each of these takes the time limit of its row, and there are more of each kind than the service has workers.
+#[tokio::test]
+async fn costly_expressions_do_not_hold_up_other_requests() {
+    let console = format!("127.0.0.1:{}", testkit::free_port());
+    let (platform, node) = start(&[&format!("ottla.console.listeners={console}")]).await;
+    platform
+        .execute(
+            "CREATE STREAM s (k STRING KEY, v STRING) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='JSON', PARTITIONS=1);
+            CREATE SOURCE TABLE t (k STRING PRIMARY KEY, v STRING) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='JSON');
+            INSERT INTO s VALUES ('k', 'a');",
+        )
+        .await;
+    until("[\"a\"]", async || platform.row("SELECT v FROM t WHERE k = 'k';").await).await;
+    let costly =
+        |text| format!("CAST(LPAD({text}, 400000, 'a') LIKE '%' + LPAD('b%', 200000, 'a_') AS STRING)");
+    let mut running = Vec::new();
+    for (path, sql) in [
+        ("ksql", format!("INSERT INTO s VALUES ('k', {});", costly("'a'"))),
+        ("query", format!("SELECT {} FROM t WHERE k = 'k';", costly("v"))),
+        ("query", format!("SELECT v FROM s WHERE ROWTIME > LEN({});", costly("'a'"))),
+        ("query", format!("SELECT {} FROM s EMIT CHANGES;", costly("v"))),
+    ] {
+        let body = json!({"ksql": sql, "streamsProperties": {"auto.offset.reset": "earliest"}});
+        for _ in 0..2 {
+            let (url, body) = (format!("{}/{path}", platform.sql), body.clone());
+            running.push(tokio::spawn(async move { request("POST", &url, &[], body).await }));
+        }
+    }
+    let in_console = |operation: &str, params: Value| {
+        let url = format!("http://{console}/api/{operation}");
+        async move { request("POST", &url, &[("x-ottla-console", "1")], params).await }
+    };
+    until(200, async || in_console("topics.list", json!({})).await.0).await;
+    let scan = json!({"topic": "s", "filter": format!("{} = 'true'", costly("ROWKEY"))});
+    running.extend([(); 2].map(|()| tokio::spawn(in_console("records.scan", scan.clone()))));
+    for _ in 0..20 {
+        assert_eq!(in_console("topics.list", json!({})).await.0, 200);
+        assert_eq!(platform.row("SELECT v FROM t WHERE k = 'k';").await, "[\"a\"]");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert_eq!(restarts(&node, "sql", "stall").await, 0);
+    assert!(running.iter().all(|request| !request.is_finished()));
+}
+
+#[tokio::test]
+async fn a_table_that_keeps_ending_its_service_is_suspended_and_others_go_on() {
+    // The record can be decompressed within this limit, but not stored.
+    let (platform, node) = start(&["ottla.services.memory.bytes=184549376"]).await;
+    for name in ["small", "huge"] {
+        platform.tool(&format!("topic create {name} -p 1"), "").unwrap();
+        let columns = "(k STRING PRIMARY KEY, v STRING)";
+        platform
+            .execute(&format!(
+                "CREATE SOURCE TABLE {name} {columns} WITH (KAFKA_TOPIC='{name}', FORMAT='KAFKA');"
+            ))
+            .await;
+    }
+    until(ErrorCode::NONE, async || produce_zeros(&platform.kafka, "huge", 60 << 20)).await;
+    let (url, lookup) =
+        (format!("{}/query", platform.sql), json!({"ksql": "SELECT k FROM huge WHERE k = 'other';"}));
+    until(true, async || request("POST", &url, &[], lookup.clone()).await.1.contains(SUSPENDED)).await;
+    platform.tool("produce small 1 --key k", "").unwrap();
+    until("[\"1\"]", async || platform.row("SELECT v FROM small;").await).await;
+    assert_eq!(restarts(&node, "sql", "memory").await, 3);
 }
