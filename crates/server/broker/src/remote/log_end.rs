@@ -184,6 +184,11 @@ impl Context {
                 let mut start = RemoteStart::after(&self.download_indexes(newest).await?, newest.start);
                 let first = remote.spans(&start.history(), ends.log_start).next();
                 start.log_start = first.map_or(start.offset, |span| span.start);
+                if ends.log_start < ends.log_end {
+                    // This log knows its start. What is missing after it, and was not deleted, is reported as lost.
+                    let deleted_end = self.tiers.deleted_end(replica.shared().replica(), start.log_start);
+                    start.log_start = start.log_start.min(deleted_end.max(ends.log_start));
+                }
                 Some(start)
             }
             None if expired_end > ends.log_end && remote.after(ends.log_end).next().is_none() => None,

@@ -60,7 +60,7 @@ impl Comparison {
 
 /// What the store has beyond the log end.
 struct Later {
-    /// The segments that `__remote_log_metadata` does not list.
+    /// All segments that `__remote_log_metadata` does not list, if one of them ends after the log.
     segments: Vec<Arc<RemoteSegment>>,
     /// The end offset in the backup.
     saved_end: Offset,
@@ -143,7 +143,10 @@ impl Context {
                 });
             }
         }
-        segments.retain(|segment| segment.end > ends.log_end);
+        // Continuing after the store discards the local log, so the earlier segments are needed too.
+        if records_end <= Some(ends.log_end) {
+            segments.clear();
+        }
         if !segments.is_empty() || saved_end > ends.log_end {
             comparison.set_behind();
         }
