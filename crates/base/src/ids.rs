@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use crate::time::WallTime;
 use crate::uuid::Uuid;
 
 macro_rules! number {
@@ -82,6 +83,13 @@ impl NodeId {
 impl ProducerId {
     /// The batch has no producer id: it is not idempotent.
     pub const NONE: Self = Self(-1);
+
+    /// Returns an id above all that were issued before `time`: the time in microseconds. No cluster issues a
+    /// million ids a second for long.
+    #[must_use]
+    pub const fn unused_at(time: WallTime) -> Self {
+        Self(time.0.saturating_mul(1000))
+    }
 }
 
 impl ProducerEpoch {

@@ -3,7 +3,8 @@
 //! Invariant: [`ProducerIds::take`] never returns the same producer id twice in one cluster.
 //! AllocateProducerIds returns disjoint blocks, and a block is kept only in memory, so a restart abandons its
 //! unused ids. `producer_ids_come_in_blocks_and_never_twice` tests the blocks, and the single-node simulator
-//! checks that no pair of producer id and epoch is issued twice.
+//! checks that no pair of producer id and epoch is issued twice. If the metadata log was rolled back, the
+//! blocks are disjoint only if the controller's clock was not set back too.
 //!
 //! Calls that find no free id wait in FIFO order for the next block. If AllocateProducerIds fails, they all
 //! get its error.

@@ -203,10 +203,11 @@ impl Controller {
         &self,
         view: &View<'_, State>,
         request: &AllocateProducerIdsRequest,
+        now: Now,
     ) -> Decision<Self> {
         let brokers = self.brokers(view);
         let checked = brokers.check_epoch(NodeId(request.broker_id), BrokerEpoch(request.broker_epoch));
-        match checked.and_then(|_| producer_ids::allocate(view.hard.image(), request)) {
+        match checked.and_then(|_| producer_ids::allocate(view.hard.image(), request, view.epoch, now.wall)) {
             Ok((record, response)) => {
                 Decision::write(vec![record], ControllerReply::AllocateProducerIds(response))
             }
@@ -383,7 +384,7 @@ impl Soft for Controller {
             ControllerVerb::RegisterBroker(body) => self.register(&view, body),
             ControllerVerb::RegisterController(body) => controller_registration::register(&view, body),
             ControllerVerb::Heartbeat(body) => self.heartbeat(&view, body),
-            ControllerVerb::AllocateProducerIds(body) => self.allocate_producer_ids(&view, body),
+            ControllerVerb::AllocateProducerIds(body) => self.allocate_producer_ids(&view, body, now),
             ControllerVerb::AssignReplicasToDirs(body) => self.assign_replicas(&view, body),
             ControllerVerb::AlterPartition(body) => {
                 let (records, response) = self.brokers(&view).alter_partitions(body);

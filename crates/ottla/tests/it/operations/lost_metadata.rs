@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use client::{Producer, Record};
 use testkit::eventually;
 
 use super::rig::{CONTROLLER, Rig, TIMEOUT, ottla};
@@ -153,4 +154,27 @@ fn accepting_an_old_copy_keeps_the_replicas_that_it_does_not_know() {
     rig.start(&[CONTROLLER, 2]);
     let strays = rig.files(2, "", "-stray");
     assert!(strays.iter().any(|path| path.to_string_lossy().contains("/t-0.")), "{strays:?}");
+}
+
+#[test]
+fn an_old_copy_does_not_issue_a_producer_id_again() {
+    let write_as_new_producer = |rig: &Rig| {
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let producer = Producer::builder(&rig.address(1)).build().await.unwrap();
+            producer.send(Record::new("t").value("v")).await.unwrap().await.unwrap();
+        });
+    };
+    let mut rig = Rig::new(1, 1, "").started();
+    rig.create("t", "1");
+    let (own, copy) = (rig.dir(CONTROLLER), rig.home.path().join("copy"));
+    assert!(Command::new("cp").arg("-a").args([&own, &copy]).status().unwrap().success());
+    write_as_new_producer(&rig);
+    [1, CONTROLLER].into_iter().for_each(|id| rig.end(id, "-TERM"));
+    fs::remove_dir_all(&own).unwrap();
+    fs::rename(&copy, &own).unwrap();
+    documented(&rig, 1, "reset-metadata --config server.properties --execute");
+    rig.start(&[CONTROLLER, 1]);
+    // With the first producer's id, this batch would be acknowledged as a duplicate.
+    write_as_new_producer(&rig);
+    rig.await_records(&[1], 2);
 }

@@ -1,7 +1,14 @@
 //! AllocateProducerIds (67): gives a broker a block of producer ids, which it then assigns locally.
+//!
+//! The metadata log alone does not prove that an id is unused: it may have been restored from an old copy, or
+//! rebuilt from a lagging node. A partition that knows a reused id drops the new producer's batches as
+//! duplicates, and acknowledges them. Each such recovery starts a new quorum epoch, so after the first epoch
+//! a block also starts above the wall clock.
 
 use base::error_code::ErrorCode;
+use base::ids::{LeaderEpoch, ProducerId};
 use base::refusal::Refusal;
+use base::time::WallTime;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
 use protocol::metadata_record::MetadataRecord;
@@ -16,8 +23,11 @@ const BLOCK_SIZE: i32 = 1000;
 pub(crate) fn allocate(
     image: &Image,
     request: &AllocateProducerIdsRequest,
+    quorum_epoch: LeaderEpoch,
+    now: WallTime,
 ) -> Result<(MetadataRecord, AllocateProducerIdsResponse), Refusal> {
-    let first = image.next_producer_id().0;
+    let floor = if quorum_epoch > LeaderEpoch(1) { ProducerId::unused_at(now) } else { ProducerId(0) };
+    let first = image.next_producer_id().max(floor).0;
     let Some(next) = first.checked_add(BLOCK_SIZE.into()) else {
         let message =
             "Exhausted all producerIds as the next block's end producerId has exceeded the int64 type limit";

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use base::config::remote::{self, RESTORE, RemoteSettings};
 use base::ids::{ProducerId, TopicId};
+use base::time::WallTime;
 use client::TopicPartition;
 use client::admin::{ConfigChange, ConfigEntry, NewTopic, TopicDescription};
 use serde_json::Value as Json;
@@ -29,8 +30,6 @@ use super::journal::{Journal, JournalWriter};
 use super::takeover::{OtherBackup, Takeover};
 use crate::{Error, Result, Session, access};
 
-/// Producer ids continue at the time in microseconds, which is above every id of an earlier cluster.
-const PRODUCER_IDS_PER_MS: i64 = 1000;
 const POLL_INTERVAL_MS: i64 = 200;
 /// How long a partition may keep failing before the restore gives up on its topic.
 const FAILURE_PATIENCE_MS: i64 = 60_000;
@@ -220,7 +219,7 @@ impl Restore {
         outcome: &mut Outcome,
     ) -> Result<Vec<TopicDescription>> {
         let (present, brokers) = (cluster.topics().await?, cluster.brokers().await?.1.len());
-        let producer_id = ProducerId(cluster.now_ms() * PRODUCER_IDS_PER_MS);
+        let producer_id = ProducerId::unused_at(WallTime(cluster.now_ms()));
         let mut names = Vec::new();
         for (name, topic) in &self.saved.topics {
             let exists = present.iter().any(|other| *other.name == **name);
