@@ -17,8 +17,8 @@
 //!   directory's changes become durable in order. A swap that recovery completes can leave the old segments
 //!   that start above the new segment's last batch, so removed records can reappear.
 //! - A job advances the first dirty offset only after its renames are durable. Otherwise a crash could
-//!   restore old segments that count as clean. [`CleanRound::finish`] fsyncs the directory; no assertion or
-//!   test checks this order directly.
+//!   restore old segments that count as clean. [`CleanRound::finish`] fsyncs the directory, so the caller
+//!   must call it after the last swap. No assertion or test checks this order directly.
 //! - Once a log is closed, or a truncation has removed records, the log accepts no further segment from the
 //!   running job (`a_swap_is_rejected_after_the_log_changed`, `a_closed_log_ends_its_compaction`).
 

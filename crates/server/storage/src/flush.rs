@@ -8,9 +8,8 @@
 //! created, and only after their segment files and those files' directory entries are fsynced. Checked by
 //! `crashes_leave_a_prefix_and_all_that_was_durable` and `a_new_segments_directory_entry_is_synced`.
 //!
-//! [`Log::close`] runs a closing job on the calling thread, without waiting for a job in flight or learning
-//! whether it failed. The closing job fsyncs all unflushed files again. It fsyncs the partition directory
-//! only if the directory has changed since the previous job was created.
+//! [`Log::close`] runs a closing job on the calling thread, without waiting for a job in flight, and repeats
+//! that job's fsyncs. `close` fails if any job has failed by then, because a second fsync can hide the error.
 //!
 //! `durable_end` also changes without a job:
 //! - Loading sets it to the log end offset after a clean shutdown. After a crash, it is the recovery point,

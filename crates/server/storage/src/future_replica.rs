@@ -17,6 +17,11 @@
 //! A failed rename or directory fsync can also leave both logs while the broker keeps running. The unused one
 //! then goes stale. If the live log is later truncated below the stale one's end offset, startup may keep the
 //! stale one.
+//!
+//! If the source is truncated during the move, the next copy step truncates the future replica to the end of
+//! its latest leader epoch in the source (`a_future_replica_follows_a_truncation`). That is not far enough if
+//! the source has lost that whole epoch and refetched records of an older one: the future replica then keeps
+//! divergent records at those offsets.
 
 use std::path::Path;
 

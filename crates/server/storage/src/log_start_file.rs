@@ -2,8 +2,13 @@
 //!
 //! `log-start-offset-checkpoint` is written only periodically, so a crash would bring deleted records back.
 //!
-//! Invariant: the file never has an offset above the log start offset for longer than one operation. A
-//! truncation lowers it before the log accepts new records there (`an_acknowledged_deletion_survives_a_crash`).
+//! Invariant: [`Log::advance_log_start`] fsyncs the new log start offset to this file before readers see it.
+//! A truncation below the file's offset lowers it before the log accepts new records there, or recovery would
+//! delete them. `an_acknowledged_deletion_survives_a_crash` tests both across a restart, but not the fsync.
+//!
+//! Retention and the metadata log do not write the file, so it can be missing or below the log start offset.
+//! It is above it if `advance_log_start` fails after the write. Loading applies it only after an unclean
+//! shutdown, and ignores a corrupt one.
 
 use std::path::Path;
 

@@ -12,7 +12,8 @@
 //! (Kafka's `mapEndOffset`) is the offset after the last batch applied.
 //! `duplicates_get_their_original_offsets` tests that a staged batch counts for the sequence check.
 //!
-//! Idle producers expire from the state. After a restart or a truncation, it can also be incomplete:
+//! Idle producers without an open transaction expire from the state. After a restart or a truncation, it can
+//! also be incomplete:
 //! - A snapshot has only each producer's last batch. A retry of one of the four before it is detected by
 //!   scanning the local log, up to 1,000,000 offsets back. Beyond that, it fails with
 //!   OUT_OF_ORDER_SEQUENCE_NUMBER.

@@ -14,7 +14,7 @@
 //! Invariants:
 //! - After a power loss, the segment that contains the recovery point and all later ones are recovered in
 //!   full (`recovery_starts_at_the_recovery_point`). Earlier segments were fsynced before the recovery point
-//!   was checkpointed.
+//!   was checkpointed, provided that the caller rewrote the checkpoint after each truncation.
 //! - Full recovery leaves a segment with only complete batches that have valid CRCs and increasing offsets
 //!   (`a_torn_tail_is_truncated_at_every_byte`, `a_damaged_segment_ends_the_log`).
 //!

@@ -6,8 +6,9 @@
 //!     |───── remote only ─────|──── both tiers ────|───────── local only ───────────|
 //! ```
 //! Invariants:
-//! - A segment is uploaded only if it is not the active one and lies entirely below the last stable offset
-//!   (`an_abort_is_found_in_a_later_segment_of_either_tier`).
+//! - A segment is uploaded only if it is not the active one and lies entirely below the last stable offset.
+//!   `pending_uploads` selects such segments, and the upload does not check that offset again.
+//!   `an_abort_is_found_in_a_later_segment_of_either_tier` checks that an open transaction holds them back.
 //! - Local retention (`local.retention.*`) deletes a segment only if its records from the log start offset on
 //!   are in remote segments of this log's leader epoch lineage.
 //!   `records_and_timestamps_are_found_in_both_tiers` checks that it waits for the upload;

@@ -15,7 +15,7 @@
 //! Invariants:
 //! - Data is backed up before it is overwritten or removed (`every_planted_corruption_is_repaired` checks
 //!   only the corrupted file's backup). That includes the valid batches after a corrupt one, which the
-//!   truncation also removes.
+//!   truncation also removes. A power loss can still lose a backup: see `disk::backup`.
 //! - The clean shutdown marker is absent while a repair changes files, so an interrupted repair is followed
 //!   by log recovery. A repair that completes restores the marker if it found one. No test checks that.
 //! - After an interrupted repair, verifying and repairing again fixes what `verify` still reports as
@@ -23,8 +23,9 @@
 //!   broker does not always fix that, because recovery trusts the segments below the recovery point.
 //!
 //! With the marker gone, some corruption passes as crash residue, such as a CRC failure in the log's last
-//! batch. If the second repair recovers that log for another fault, it truncates the batch, with a backup.
-//! Otherwise log recovery at startup truncates it, and quarantines it unless it takes it for a torn write.
+//! batch, unless that is below the recovery point (`a_resumed_repair_still_finds_a_corrupt_last_batch`). If
+//! the second repair recovers that log for another fault, it truncates the batch, with a backup. Otherwise
+//! log recovery at startup truncates it, and quarantines it unless it takes it for a torn write.
 
 mod identity;
 mod run;

@@ -7,15 +7,17 @@
 //! verify::indexes    the index entries, compared with the batches during the same scan
 //! ```
 //! Invariant: an invalid batch is reported as a harmless torn write only if the log directory has no clean
-//! shutdown marker and the batch is in the active segment. Any other is reported as corruption. Tested by
-//! `crash_residue_is_not_corruption` and `every_planted_corruption_is_found`.
+//! shutdown marker, and the batch is in the active segment and not below the checkpointed recovery point. Any
+//! other is reported as corruption. `crash_residue_is_not_corruption` tests torn writes, and
+//! `every_planted_corruption_is_found` tests a directory that has the marker.
 //!
 //! Those conditions are necessary, not sufficient. The batch must also look like the end of an interrupted
 //! append: incomplete or failing its CRC at the end of the file, or only zeros. `severity_of` has the rule.
 //!
-//! It can err both ways. After a crash, real corruption that makes the last batch fail its CRC passes as a torn
-//! write. So does an earlier batch of the active segment whose corrupt length field reaches the end of the
-//! file. Unflushed data that a power loss damaged in any other way is reported as corruption.
+//! It can err both ways. After a crash, real corruption that makes the last batch fail its CRC passes as a
+//! torn write, if the batch meets those conditions. So does an earlier such batch whose corrupt length field
+//! reaches the end of the file. Unflushed data that a power loss damaged in any other way is reported as
+//! corruption.
 //!
 //! A segment's scan stops at the first batch with an invalid length, header, CRC or offset, so later invalid
 //! batches in that segment are not reported.
