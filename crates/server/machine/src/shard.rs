@@ -17,9 +17,10 @@
 //! - Uncommitted writes are in offset order and do not overlap. Asserted in `push_write`.
 //! - [`Shard::committed`] is the state before the first uncommitted write. Tested by
 //!   `a_loaded_state_is_committed_only_up_to_the_high_watermark` and by the test of the next invariant.
-//! - A successful reply is released only when the write of its decision and all earlier writes are committed.
-//!   A decision that writes nothing waits too, because it may have read uncommitted state. Successful replies
-//!   therefore leave in decision order, but failures may overtake them. Tested by
+//! - A successful reply (`Ok`, even if it carries the state machine's error code) is released only when the
+//!   write of its decision and all earlier writes are committed. A decision that writes nothing waits too,
+//!   because it may have read uncommitted state. Successful replies therefore leave in decision order, but a
+//!   [`Failure`] may overtake them. Tested by
 //!   `replies_wait_for_a_lagging_high_watermark_in_the_order_of_decisions`.
 //! - [`Shard::committed_to`] and [`Shard::append_failed`] ignore a call for another leader epoch. Tested by
 //!   `other_epochs_have_no_effect`.

@@ -13,16 +13,17 @@
 //! - A new epoch or vote is persisted before any request or response depends on it, if the caller executes
 //!   [`Effect::WriteState`] first. `the_first_start_bumps_the_epoch_and_writes_the_voters` and
 //!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected` test the effects, not the caller.
-//! - The epoch never decreases, unless the `quorum-state` file is lost. `advance_epoch` asserts it, and
-//!   `start_election` adds one.
+//! - The epoch never decreases, unless the `quorum-state` file is lost or replaced by an older copy.
+//!   `advance_epoch` asserts it, and `start_election` adds one.
 //! - This replica's high watermark never decreases while the process runs. It is unknown after a restart, and
 //!   a new leader's may be lower than the old leader's until it commits a record of its own epoch.
 //!   `advance_high_watermark` and [`Quorum::follow_to`] ignore a lower offset. No assertion checks it.
 //! - The leader counts each voter's log, including its own, only up to the fsynced offset. Apache Kafka's
 //!   leader counts its own log before the fsync, so Kafka can lose acknowledged records with a single voter.
 //!   `nothing_is_committed_before_it_is_durable` tests a sole voter.
-//! - An epoch has at most one leader, and committed records are never lost, unless a voter loses fsynced
-//!   data. Tested by `node::simulation_tests`, without snapshots.
+//! - An epoch has at most one leader, and committed records are never lost, unless a voter loses fsynced data
+//!   or the operator forces a new quorum (`ottla storage recover-quorum`). Tested by
+//!   `node::simulation_tests`, without snapshots.
 //!
 //! Usage: call [`Quorum::start`] once. Then call [`Quorum::tick`] at [`Quorum::next_timeout`], call
 //! [`Quorum::next_question`] until it returns `None`, and pass each response to [`Quorum::on_answer`] and

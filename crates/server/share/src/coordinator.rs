@@ -4,8 +4,9 @@
 //! pruned up to the oldest snapshot that is still needed.
 //!
 //! Invariant: WriteShareGroupState never lowers a share partition's stored start offset. A write that timed
-//! out may arrive after its successor, so a write with a lower start offset succeeds but keeps the stored
-//! one. The test `late_duplicates_do_not_undo_progress` checks this.
+//! out may arrive after its successor, so a lower start offset is not an error: the stored one is kept, and
+//! the write's batches from there on still apply. A stale leader epoch or state epoch does fail the write.
+//! `late_duplicates_do_not_undo_progress` tests the start offset.
 //!
 //! InitializeShareGroupState can lower the start offset, as in an offset reset. DeleteShareGroupState removes
 //! it.

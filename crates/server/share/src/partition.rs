@@ -17,6 +17,9 @@
 //!   record holds it back.
 //! - Up to the log start offset, in [`SharePartition::truncate_below`]. This drops the records that retention
 //!   or DeleteRecords removed, complete or not (`records_that_retention_removed_are_counted`).
+//!
+//! It never decreases in one [`SharePartition`]. The next load can start lower, for example if the last
+//! update was not stored, or after an offset reset.
 
 mod acknowledge;
 mod acquire;

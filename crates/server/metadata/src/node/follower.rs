@@ -2,13 +2,15 @@
 //! snapshots. Committed records are published as on the leader.
 //!
 //! Invariants:
-//! - If a fetched record or snapshot cannot be decoded, the node halts without storing it. So the log stays
+//! - If a fetched record or snapshot cannot be decoded, the node stops without storing it. So the log stays
 //!   readable, and an upgraded binary fetches it again. Tested by `an_undecodable_record_is_not_appended` and
 //!   `an_undecodable_snapshot_is_not_stored`. A record that decodes but fails to replay is already in the log
-//!   when the node halts.
+//!   when the node stops.
 //! - The node halts rather than truncate below its high watermark, or install a snapshot that ends below it.
-//!   That also holds after a restart, as does the halt: see `committed`. Tested by
-//!   `committed_records_are_never_discarded`.
+//!   It then refuses to restart. Tested by `committed_records_are_never_discarded`. After a restart, the
+//!   check uses the `committed-offset` file, which can lag, so committed records above its offset can be
+//!   truncated. Until the high watermark is known again, a truncation quarantines its records (see
+//!   `committed`).
 //! - While the process runs, the offset of the published image never decreases. `Hosting::publish` asserts it
 //!   on a broker, and `no_topic_seems_deleted_during_truncation_or_voter_changes` checks that no delta
 //!   deletes a topic.

@@ -4,8 +4,11 @@
 //!  rebuild  surviving log ─copy─► staging folder ─new epoch, voters─► replaces the controller's log
 //!  reset    a node's log ─► quarantine; the node fetches the quorum's log at its next start
 //! ```
-//! Invariant: neither deletes a record. The replaced log stays beside the new one, in a `-stray` folder. The
-//! caller holds the locks of the log directories.
+//! Invariant: neither deletes the log that it replaces, which stays in the log directory as a `-stray`
+//! folder. But `rebuild` first loads the surviving log, and `reset` the node's own, as a startup does. That
+//! can truncate a torn tail, or discard a log that its latest snapshot supersedes.
+//!
+//! The caller must hold the locks of the log directories.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

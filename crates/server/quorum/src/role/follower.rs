@@ -11,8 +11,9 @@
 //!   voter's fetch offset toward the high watermark. A broker-only node does not wait. Asserted in
 //!   `next_fetch`.
 //! - A diverging epoch that ends below this replica's high watermark is a fatal error and causes no
-//!   truncation, because the leader then lacks committed records. `node::simulation_tests` checks that
-//!   committed records are kept.
+//!   truncation, because the leader then lacks committed records. After a restart, this check does nothing
+//!   until the high watermark is known. `node::simulation_tests` checks that committed records are kept, not
+//!   the error.
 //!
 //! The truncation offset can be lower than the end of the diverging epoch, so the caller must also check it
 //! against the high watermark when it executes [`Effect::Cut`].

@@ -2,7 +2,8 @@
 //! disrupt the quorum (KIP-996).
 //!
 //! Invariant: becoming prospective and sending pre-votes changes neither the epoch nor the persisted vote.
-//! `a_pre_vote_changes_no_persistent_state` tests it.
+//! `a_pre_vote_changes_no_persistent_state` tests it. A prospective replica can still adopt a peer's higher
+//! epoch or grant a vote, and then leaves this role.
 //!
 //! The replica becomes a candidate, which does increment the epoch, when a majority grants its pre-vote. It
 //! does so without that majority if another voter does not support pre-vote. A sole voter skips this role.

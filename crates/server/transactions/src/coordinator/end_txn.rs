@@ -4,9 +4,9 @@
 //! does not bump it again.
 //!
 //! Invariant: with transaction version 2 (EndTxn version 5 and later), a delayed duplicate of the EndTxn that
-//! ended a transaction cannot end a later one, because its epoch is stale. The test
-//! `the_next_transaction_waits_until_the_previous_one_completes` checks this. With an older EndTxn version
-//! the epoch stays the same, so a duplicate can end the next transaction.
+//! ended a transaction cannot end a later one, because its epoch is stale, or its producer id once the epochs
+//! are exhausted. `the_next_transaction_waits_until_the_previous_one_completes` tests the stale epoch. With
+//! an older EndTxn version the epoch stays the same, so a duplicate can end the next transaction.
 
 use base::error_code::ErrorCode;
 use base::ids::ProducerId;

@@ -6,7 +6,8 @@
 //!
 //! Invariant: a successful request from a new instance gets a higher epoch than the transactional id's
 //! current one, or a newly allocated producer id. It therefore never shares an id and epoch with an earlier
-//! instance. `init_producer_id` asserts that the pair differs from the current one.
+//! instance, unless `__transaction_state` loses committed records. `init_producer_id` asserts that the pair
+//! differs from the current one.
 //!
 //! If a transaction is ongoing, the request aborts it, and fails with CONCURRENT_TRANSACTIONS until the abort
 //! has completed.
