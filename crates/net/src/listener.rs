@@ -9,7 +9,9 @@
 //!
 //! At either `max.connections`, the accept loop holds one connection unserved until there is room, and later
 //! ones wait in the listen backlog. At the per-IP limit, it closes the connection without reading from it.
-//! Lowering a limit closes no connection.
+//! Lowering one of these limits closes no connection. A connection within them still waits if the file
+//! descriptor budget is used up, and the longest idle of the older connections is evicted to make room for
+//! it.
 //!
 //! The tests check the admission decisions, not the accept loop: `admission_waits_until_a_connection_closes`,
 //! `listeners_have_own_limits_and_the_protected_one_may_exceed_the_nodes` and

@@ -1,9 +1,12 @@
 //! The memory pool from which a large, partly read frame reserves its size before the rest is read.
 //!
-//! Invariant: the reserved bytes exceed the budget only by a single frame that is larger than the whole budget, and
-//! by the quarter that small frames can always use (test `the_budget_holds_and_waiters_are_woken`). So a frame that
-//! takes the whole budget does not stop ordinary producers. For requests, `queued.max.request.bytes` sets the budget
-//! if it is positive.
+//! Invariant: a reservation takes the pool over its budget only in these two cases (test
+//! `the_budget_holds_and_waiters_are_woken`):
+//! - Nothing else is reserved. A frame larger than the whole budget can therefore be read.
+//! - The frame is small, at most 1/16 of the budget, and small frames then hold at most a quarter of the
+//!   budget together. A frame that takes the whole budget therefore does not stop ordinary producers.
+//!
+//! For requests, `queued.max.request.bytes` sets the budget if it is positive.
 //!
 //! The pool does not bound all request memory. A frame takes a permit only if it is larger than [`FREE`]
 //! bytes, follows authentication, and is still incomplete when the connection examines its size prefix. One

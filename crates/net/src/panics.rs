@@ -5,9 +5,10 @@
 //! broker's request or replication threads therefore aborts, so that half-updated state is not served. The
 //! test `a_thread_that_has_not_opted_in_aborts_the_process` checks the default, not which threads opt in.
 //!
-//! Threads that do not own broker state opt in: for example those of services, stream tasks and tiered
-//! storage I/O. A thread that they spawn does not inherit that. Connect installs a second hook, which handles
-//! panics on connector and task threads without calling this one, so those do not abort either.
+//! Each thread must opt in itself, as those of service runtimes, stream tasks and tiered storage I/O do,
+//! because they own no broker state. A spawned thread does not inherit the opt-in, and [`catch`] does not
+//! cover tasks that its future spawns. Connect installs a second hook, which handles panics on connector and
+//! task threads without calling this one, so those do not abort either.
 #![expect(clippy::disallowed_methods, reason = "failpoints are files, and the test starts a process")]
 
 use std::cell::RefCell;

@@ -61,8 +61,9 @@ pub enum ClassicTimer {
 pub struct ClassicGroups {
     groups: BTreeMap<GroupId, ClassicGroup>,
     /// The last generation of each group that was recently deleted or converted, and when the entry expires.
-    /// If that write is rolled back, the group continues from here: like Kafka, a coordinator never issues a
-    /// generation twice.
+    /// If that write is rolled back, the group continues from here, so that the rollback does not reissue a
+    /// generation. Generations can still repeat after a coordinator change, or when a deleted group is
+    /// created again.
     removed: BTreeMap<GroupId, (i32, Option<MonoTime>)>,
 }
 

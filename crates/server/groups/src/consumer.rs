@@ -16,7 +16,7 @@
 //!   member's epoch never decreases until it leaves or rejoins.
 //!
 //! The test `a_partition_belongs_to_one_member_whatever_fails` checks both, without static or classic
-//! members.
+//! members. It takes ownership and member epochs from the responses that its model consumers receive.
 //!
 //! Migration bypasses reconciliation. An upgrade copies the classic group's assignments unchecked, and a
 //! downgrade gives each member its target assignment, even if a revocation is pending.

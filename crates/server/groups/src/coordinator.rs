@@ -6,8 +6,9 @@
 //! Invariant: no request makes a group id belong to two group types (classic, consumer, share, streams) at
 //! once. A request for another type either fails, is served by the existing group, or converts it. A
 //! conversion writes the old group's tombstones and the new group's records in one batch. The test
-//! `a_downgraded_group_rebalances_after_a_failover` and the `groups/migration` scenarios check conversions.
-//! Replay does not assert the invariant, because a bad record in the log must not cause a panic.
+//! `a_downgraded_group_rebalances_after_a_failover` and the `groups/migration` scenarios check only
+//! conversions between classic and consumer groups. Replay does not assert the invariant, because a bad
+//! record in the log must not cause a panic.
 
 use base::time::{MonoTime, Now};
 use machine::{InTransaction, Soft, Ticket, TimerChange, View};

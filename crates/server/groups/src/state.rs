@@ -7,7 +7,7 @@
 //! The simulator's test `groups_keep_their_promises_through_crashes_and_failed_appends` compares each
 //! coordinator's state with a second run of this replay over the log. After compaction it compares only
 //! consumer groups and committed offsets. It finds divergence between the two, but not a mistake in the
-//! replay itself.
+//! replay itself. It has no transactional offsets, share groups or streams groups.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -10,8 +10,8 @@
 //!
 //! Both describe the coordinator's state, not the clients. The tasks of a member that is removed after a
 //! timeout are free at once, although it may still run them. The test
-//! `no_task_is_ever_active_twice_and_the_group_converges` checks both across joins, leaves and failovers, but
-//! not timeouts or failed appends.
+//! `no_task_is_ever_active_twice_and_the_group_converges` checks both only through the tasks that its model
+//! clients own, across joins, leaves and failovers, but not timeouts or failed appends.
 
 mod assign;
 mod configured_topology;
