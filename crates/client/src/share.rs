@@ -8,12 +8,13 @@
 //! Invariants:
 //! - A ShareFetch is sent only on behalf of a poll that found no buffered records, because fetching starts
 //!   the records' acquisition locks. Records can still be acquired between polls: the request may be sent or
-//!   answered after that poll has returned. They are buffered for a later poll.
+//!   answered after that poll has returned. They are buffered for a later poll, and dropped if their locks
+//!   expire or their share session is lost first.
 //! - `commit` and `acknowledgement_results` report success only after the partition leader has confirmed the
 //!   acknowledgement. After a failure, the record may be delivered again.
 //!
-//! The test `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch` checks both, but not a
-//! poll that times out or is cancelled.
+//! The test `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch` checks both in the
+//! request manager, without calling these methods. It has no poll that times out or is cancelled.
 //!
 //! ```no_run
 //! use client::share::{AcknowledgeType, AcknowledgementMode, ShareConsumer};

@@ -20,11 +20,11 @@
 //! `transaction.version` 2, the default in new clusters since Apache Kafka 4.0.
 //!
 //! Invariant: EndTxn commits a transaction only after every record that `send` accepted for it has been
-//! acknowledged, so `read_committed` consumers never see a partial transaction. A commit first flushes the
-//! producer, and fails if a delivery failed or the producer rejected a record. A `send` that is cancelled, or
-//! refused because an earlier `send_offsets` or `commit` did not complete, adds no record and does not
-//! prevent the commit. The `streams` test `only_complete_transactions_commit` covers a record that the
-//! producer rejects, not one whose delivery fails later.
+//! acknowledged, so a committed transaction lacks none of them. A commit first flushes the producer, and
+//! fails if a delivery failed or the producer rejected a record. A `send` that is cancelled, or refused
+//! because an earlier `send_offsets` or `commit` did not complete, adds no record and does not prevent the
+//! commit. The `streams` test `only_complete_transactions_commit` covers a record that the producer rejects,
+//! not one whose delivery fails later.
 
 mod offsets;
 mod state;

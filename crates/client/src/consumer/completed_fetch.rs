@@ -3,8 +3,9 @@
 //! Invariants:
 //! - Records are returned in offset order, and never below the position (test
 //!   `reading_starts_at_the_position_and_ends_before_a_torn_batch`).
-//! - Control records are skipped, as are aborted records under `read_committed` (test
-//!   `aborted_transactions_are_seen_only_when_uncommitted`).
+//! - Control records are skipped. Under `read_committed`, so are the records of the transactions that the
+//!   response lists as aborted (test `aborted_transactions_are_seen_only_when_uncommitted`). Records of open
+//!   transactions are not filtered here: the broker stops at the last stable offset.
 
 use std::collections::{HashSet, VecDeque};
 

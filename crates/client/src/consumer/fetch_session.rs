@@ -11,9 +11,11 @@
 //!   partitions that were not passed, such as paused ones, so they are listed again when they return (test
 //!   `incremental_fetches_send_only_changes`).
 //! - After a failed request or a top-level error code, the next Fetch is a full one (epoch 0), because the
-//!   broker's session state is unknown (test `a_session_that_is_gone_begins_anew`). A partition-level error
-//!   does not itself reset the session. But the fetcher resets it to fetch a partition of the session whose
-//!   high watermark is unknown, as it is when the partition has returned only errors.
+//!   broker's session state is unknown. For a failed request, the fetcher must call `reset_to_full_fetch`.
+//!   The test `a_session_that_is_gone_begins_anew` covers that method and FETCH_SESSION_ID_NOT_FOUND, not the
+//!   fetcher. A partition-level error does not itself reset the session. But the fetcher resets it to fetch a
+//!   partition of the session whose high watermark is unknown, as it is when the partition has returned only
+//!   errors.
 
 use std::collections::BTreeMap;
 

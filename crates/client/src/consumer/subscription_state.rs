@@ -6,9 +6,9 @@
 //! ──────────────▼────────────────────▼──────────► offsets
 //! ```
 //! Invariant: after a seek, `poll` returns that partition's records only from Fetch requests sent after the
-//! seek. A seek discards the partition's buffered records and changes its `version` (asserted in `seek`; test
-//! `a_seek_drops_what_was_fetched_ahead`). The fetcher ignores the partition in the response to a Fetch that
-//! was sent under an older version, which that test does not cover.
+//! seek. A seek discards the partition's buffered records and raises its `version` (test
+//! `a_seek_drops_what_was_fetched_ahead`; `seek` asserts only the version). The fetcher ignores the partition
+//! in the response to a Fetch that was sent under an older version, which that test does not cover.
 
 mod added_partitions;
 mod records_before_errors;

@@ -8,12 +8,15 @@
 //!        poll timeout
 //! ```
 //! Invariant: under the eager protocol, a member owns no partitions when it sends JoinGroup. It first waits
-//! until `poll` has revoked them all or reported them lost, so that the rebalance cannot reassign a partition
-//! that it still consumes (test `an_eager_member_gives_up_everything_before_it_joins_again`).
+//! until `poll` has revoked them all or reported them lost, because the rebalance may reassign any of them
+//! (test `an_eager_member_gives_up_everything_before_it_joins_again`). The coordinator waits only until the
+//! rebalance timeout, so it can still reassign the partitions of a member that is slow to poll.
 //!
-//! Under the cooperative protocol (KIP-429), a member keeps its partitions while it rejoins (test
-//! `a_cooperative_member_keeps_what_it_has_until_others_need_it`). It revokes those of unsubscribed topics
-//! before the first JoinGroup of a rebalance, but does not check again before a retry.
+//! The protocol is cooperative (KIP-429) only if `cooperative-sticky` is the member's sole assignor. The
+//! member then keeps its partitions while it rejoins (test
+//! `a_cooperative_member_keeps_what_it_has_until_others_need_it`), with two exceptions. It loses all of them
+//! after UNKNOWN_MEMBER_ID, ILLEGAL_GENERATION, a poll timeout or a fatal error. It revokes those of
+//! unsubscribed topics before the first JoinGroup of a rebalance, but does not check again before a retry.
 
 mod responses;
 

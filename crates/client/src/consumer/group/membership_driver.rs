@@ -3,8 +3,9 @@
 //! Invariant: the driver awaits at most one JoinGroup, SyncGroup, heartbeat or LeaveGroup response at a time,
 //! because `run` performs one action at a time. No assertion checks this. Offset commits use another task.
 //!
-//! The coordinator can still have two of these requests in progress. A leaving member abandons its current
-//! request instead of awaiting it, because a JoinGroup response can take minutes.
+//! The coordinator can still have several of these requests in progress. A request that timed out is no
+//! longer awaited, and a leaving member abandons its current request, because a JoinGroup response can take
+//! minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

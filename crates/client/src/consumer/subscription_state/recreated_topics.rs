@@ -12,8 +12,8 @@
 //! ones or any topic in the request has no known ID. The consumer then checks the ID in refreshed metadata,
 //! which can lag behind a re-creation.
 //!
-//! A newly assigned topic has no ID until the next metadata update or successful fetch, because the cached
-//! metadata may describe a topic that was deleted before the assignment.
+//! A topic that is new to the consumer has no ID until the next metadata update or successful fetch, because
+//! the cached metadata may describe a topic that has since been deleted. A rebalance keeps the known IDs.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
