@@ -2,14 +2,17 @@
 //! so that brokers stop choosing a segment for reads before its objects disappear.
 //!
 //! Invariants:
-//! - `delete_expired` deletes a segment only if it is wholly below the log start offset, or if intact finished
-//!   segments have all its offsets from there on. An unfinished upload is otherwise kept, because it may have
-//!   finished on a former leader, and replicas may have deleted their local copies.
-//! - Objects are removed no sooner than a grace period after DELETE_SEGMENT_STARTED. So the store still has the
-//!   records of a recent backup, and an upload in flight cannot leave objects behind.
+//! - `delete_expired` deletes a segment only if it is wholly below the log start offset, or if finished
+//!   segments that are not known to be damaged have all its offsets from there on. An unfinished upload is
+//!   otherwise kept, because it may have finished on a former leader, and replicas may have deleted their
+//!   local copies.
+//! - Objects are removed no sooner than a grace period after DELETE_SEGMENT_STARTED: [`GRACE_MS`], or
+//!   `orphan.grace.ms` if that is shorter. So the store still has the records of a backup younger than that,
+//!   and an upload in flight has time to end. One that takes longer can leave orphaned objects.
 //!
-//! `clean_up` deletes in the same way after tiering was disabled with `remote.log.delete.on.disable=true`. The modules
-//! `deleted_topics` and `reconcile` delete objects that `__remote_log_metadata` need not list.
+//! After tiering was disabled with `remote.log.delete.on.disable=true`, `clean_up` deletes all the topic's
+//! segments, with the same grace period. The modules `deleted_topics` and `reconcile` have their own rules,
+//! and delete objects that `__remote_log_metadata` need not list.
 //!
 //! The simulator test `tiered_topics_keep_their_records` checks that the store has every record between the
 //! log start offset and a replica's local log.

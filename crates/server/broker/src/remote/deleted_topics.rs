@@ -1,11 +1,12 @@
 //! Deletes the objects of deleted topics.
 //!
-//! Invariant: a topic's folder is deleted only if the store has a record of the topic's deletion that is older than
-//! `orphan.grace.ms`. Checked by the `ottla` test `the_objects_of_an_unknown_topic_are_kept_and_reported`.
+//! Invariant: the segments in a topic's folder are deleted here only if this broker's metadata lacks the
+//! topic, and the store has a record of its deletion that is at least `orphan.grace.ms` old. The `ottla` test
+//! `the_objects_of_an_unknown_topic_are_kept_and_reported` checks that the record is needed, but not its age.
 //!
-//! A broker that sees a tiered or compacted topic disappear from its metadata queues that record in memory, and writes
-//! it in the background. If no broker gets that far, or if the controllers were rolled back to before the topic, its folder is
-//! kept and reported.
+//! A broker that sees a tiered topic, or a compacted one that the backup may have, disappear from its
+//! metadata queues that record in memory, and writes it in the background. If no broker gets that far, or if
+//! the controllers were rolled back to before the topic, its folder is kept and reported.
 
 use std::collections::BTreeSet;
 

@@ -2,10 +2,17 @@
 //! offset is used twice. That happens in a restore, after a lost disk or a power loss, and after an unclean election.
 //! [`super::rollback`] covers a log that has records, when `__remote_log_metadata` is as old as the log.
 //!
-//! Invariant: a replica of a tiered partition that becomes the leader without having been an in-sync follower accepts
-//! no append before [`Context::check_log_end`] has succeeded. An in-sync follower has every record below the high
-//! watermark, and so every uploaded one. Checked by the `ottla` test
-//! `a_replica_on_a_new_disk_continues_after_its_stored_segments`.
+//! Invariant: while its [`LogEndCheck`] is pending, a leader rejects appends with NOT_LEADER_OR_FOLLOWER.
+//! Only transaction markers are admitted earlier, once the log end is right.
+//!
+//! On a broker with tiered storage, the check of a tiered replica becomes pending when its log is opened
+//! (unless the partition was just created), when it is outside the ISR, and when it wins an unclean election.
+//! Enabling tiering on an existing topic does not make it pending. [`Context::check_log_end`] clears it, even
+//! if it had to postpone the comparison in [`super::rollback`]. So does being an in-sync follower, which has
+//! every record below the high watermark, and so every uploaded one.
+//!
+//! The `ottla` test `a_replica_on_a_new_disk_continues_after_its_stored_segments` checks only a sole replica
+//! that has lost its disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};

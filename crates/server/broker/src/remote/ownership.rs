@@ -1,8 +1,11 @@
 //! Decides whether this cluster may change the store, by the markers of [`storage::remote::Owner`].
 //!
-//! Invariant: every task calls [`Context::check_owner`] before it writes or deletes an object, or deletes a local
-//! segment because the store has it. The result is reused for [`LEASE_MS`]. Checked by the `ottla` tests in
-//! `tiering::ownership`.
+//! Invariant: a tiering task writes or deletes objects, or applies local retention, only after
+//! [`Context::check_owner`] has succeeded. The marker of a claim is the exception. This is not atomic
+//! fencing: the result is reused for [`LEASE_MS`], and one check covers several requests. An upload checks at
+//! its start and before its manifest, so a former owner can still change the store for a while after a
+//! takeover. The `ottla` tests in `tiering::ownership` check a takeover, an unmounted store and another
+//! cluster's store.
 //!
 //! A store without a marker is claimed in two cases:
 //! - It has objects of this cluster, as after an upgrade.

@@ -1,10 +1,14 @@
 //! Applies retention to a tiered replica.
 //!
-//! Invariant: local retention deletes a segment only after this broker has just read its copy's manifest and indexes
-//! from the store. The leader also verifies the checksum of every chunk, and a follower reads the last byte.
-//! `__remote_log_metadata` alone is not enough: the store may be unmounted, rolled back or corrupt. Checked by the
-//! `ottla` tests `a_store_that_lost_objects_gets_them_again_from_the_local_log` and
-//! `local_retention_keeps_a_segment_whose_copy_is_corrupt`.
+//! Invariant: local retention deletes a segment with records at or above the log start offset only after this
+//! broker has just read its copy's manifest and indexes from the store. The leader also verifies the checksum
+//! of every chunk, while a follower reads only the last byte. `__remote_log_metadata` alone is not enough:
+//! the store may be unmounted, rolled back or corrupt. The `ottla` tests
+//! `a_store_that_lost_objects_gets_them_again_from_the_local_log` and
+//! `local_retention_keeps_a_segment_whose_copy_is_corrupt` check only the leader.
+//!
+//! A segment wholly below the log start offset, as after total retention or DeleteRecords, is deleted whether
+//! or not it has a copy.
 
 use base::ids::Offset;
 use storage::remote::{ObjectKind, RemoteSegment, StoreError};

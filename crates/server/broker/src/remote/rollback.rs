@@ -1,15 +1,23 @@
 //! Compares a log that has records with the store itself. A cluster that is put back from copies of its disks has a
 //! `__remote_log_metadata` that is as old as its logs, so only a listing and the backup show that offsets were used.
 //!
-//! A leader compares after each start and after each time that it was outside the ISR. It waits only briefly for the
-//! store before it takes records, so that an outage does not stop producers.
+//! A comparison is due whenever the check in [`super::log_end`] has become pending, as after a restart. A
+//! leader with that check pending waits at most [`PATIENCE_MS`] for the store before it takes records, so
+//! that an outage does not stop producers. One that was an in-sync follower does not wait. Either may reuse
+//! offsets until it has compared.
 //!
 //! Invariants:
-//! - A leader uploads nothing until the comparison has succeeded, so the store never has two histories of one epoch.
-//! - A leader that is known to be behind the store takes no records until it has continued after it. If it has other
-//!   records at the stored offsets, it stays closed.
+//! - A leader uploads no log segment while a comparison is due, so that it does not add a second history of a
+//!   leader epoch to the store.
+//! - Once a comparison finds the leader behind the store, it takes no records until it has continued after
+//!   it. If the comparison finds other records at the stored offsets, it stays closed. That result is only in
+//!   memory: after a restart, the leader takes records again if the store is unavailable.
 //!
-//! Checked by the `ottla` tests in `tiering::rollback`.
+//! The comparison can miss a divergence. Of each readable segment that `__remote_log_metadata` does not list,
+//! it compares only the last batch that the local log shares. It ignores a segment whose last leader epoch is
+//! below the log's at that offset, as it must after an unclean election.
+//!
+//! The `ottla` tests in `tiering::rollback` check a sole replica that is behind, and one that has diverged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
