@@ -1,7 +1,13 @@
 //! The health model of a node. `/readyz`, the metrics, `ottla status` and the console all show its [`findings`].
 //!
-//! Invariant: only a fault of this node has the [`Scope::Node`], which makes it unready. One that all nodes share, such as a
-//! stale backup or a store outage, would take the whole cluster out of service.
+//! Invariant: only a finding with [`Scope::Node`] makes the node unready. Those are about its contact with
+//! the controller, fencing, its log directories, the ISRs that it has not rejoined, and a stalled high
+//! watermark that waits for no other replica. A stale backup or a store outage has another scope: all nodes
+//! share it, so it would take the whole cluster out of service.
+//!
+//! Losing the controller quorum does make every node unready, because a node cannot tell that from being cut
+//! off. A broker stays ready until `broker.session.timeout.ms` after its last successful heartbeat. A
+//! controller-only node is unready whenever it knows no active controller.
 
 mod backup;
 mod moves;

@@ -4,8 +4,8 @@
 //! ```text
 //!  controller's response ─► DescribeQuorum for its high watermark ─► local image reaches it ─► client
 //! ```
-//! Invariant: the delay never changes, drops or repeats a response, and ends after [`DELAY_MS_MAX`] at the
-//! latest. If the node stops first, the response is lost. Tested by
+//! Invariant: the delay never changes, drops or repeats a response. It ends at the latest in the first run of
+//! the metadata loop after [`DELAY_MS_MAX`]. If the node stops first, the response is lost. Tested by
 //! `a_response_is_sent_once_when_the_metadata_catches_up_or_at_the_deadline`.
 //!
 //! Read-your-writes is best effort. The response can be sent before the metadata has caught up: at the

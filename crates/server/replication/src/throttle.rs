@@ -2,7 +2,8 @@
 //! tiered storage and the scrubber. Each transfer incurs a debt, which is paid off at the configured rate.
 //!
 //! Invariant: the throttle allows a transfer only when all bytes recorded by [`Throttle::take`] are paid off.
-//! Removing the rate cancels the debt. `the_debt_is_paid_off_before_the_next_transfer` tests the arithmetic.
+//! Passing no rate to [`Throttle::set_rate`] or [`Throttle::next_check`] cancels the debt.
+//! `the_debt_is_paid_off_before_the_next_transfer` tests the arithmetic.
 //!
 //! This limits the average rate, not bursts:
 //! - An allowed transfer may have any size.

@@ -1,7 +1,8 @@
 //! Tracks the ISRs that a broker has not rejoined since it was last unfenced.
 //!
-//! Invariant: a broker waits only for partitions that have a leader. Replication does not depend on readiness, so the brokers
-//! of a cluster that restarts as a whole never wait for each other.
+//! Invariant: a partition whose ISR this broker has not rejoined keeps it unready only while that partition
+//! has a leader. Replication does not depend on readiness, so a restart of the whole cluster cannot deadlock.
+//! A replica that a reassignment is adding, or that leaves the ISR later, does not count.
 
 use base::ids::{BrokerEpoch, NodeId};
 use metadata::image::{Image, Partition};

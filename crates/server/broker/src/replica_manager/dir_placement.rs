@@ -1,7 +1,7 @@
 //! Chooses the log directory for a new log.
 //!
-//! Invariant: while any log directory is offline, `choose_dir` returns a directory only if the current
-//! metadata update assigns the partition to this broker, and it is not the first update since startup.
+//! Invariant: while any log directory is offline, `choose_dir` returns a directory only for a partition that
+//! the previous image did not assign to this broker, and never in the first update since startup.
 //!
 //! Any other partition may have its log in the offline directory, and a new, empty log would hide that data.
 //! Tested by `only_new_partitions_are_created_while_a_directory_is_offline`.

@@ -8,9 +8,11 @@
 //! - If no share-partition start offset is stored, no record is delivered until the one that
 //!   `share.auto.offset.reset` chose is written. Otherwise the next leader would choose again, and could skip
 //!   records. `Delivery::deliverable` enforces it. Later moves of that offset do not hold up delivery.
-//! - State for offsets that the log has lost is discarded before any record is delivered, because new records
-//!   reuse those offsets. The stored leader epoch shows where the log has diverged since, as it does for a
-//!   follower. Tested by `a_share_group_follows_a_log_that_was_truncated`.
+//! - If the stored leader epoch is older than this leader's, state at or beyond that epoch's end offset in
+//!   this log is discarded before any record is delivered. The log has lost those records, and new ones reuse
+//!   their offsets. Tested by `a_share_group_follows_a_log_that_was_truncated`. ReadShareGroupState replaces
+//!   the stored epoch first, so if the `Delivery` ends before it has stored the truncated state, the next one
+//!   misses the divergence and can skip records.
 //!
 //! If `group.share.persister.class.name` disables persistence, a write succeeds without storing anything. The
 //! simulator test `share_groups_keep_their_promises` checks only the resulting deliveries.

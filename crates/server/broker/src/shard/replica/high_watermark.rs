@@ -7,7 +7,9 @@
 //! a member of either ISR can be elected. The request is pending until it is rejected or the leader sees a
 //! higher partition epoch.
 //!
-//! Only fetches of the current leader epoch are recorded.
+//! Only fetches of the current leader epoch are recorded. The high watermark is also never below the log
+//! start offset, so a tiered leader that restarts its log (`remote::log_end`) can raise it without its
+//! followers.
 //!
 //! The test `lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed` checks a pending
 //! shrink.
