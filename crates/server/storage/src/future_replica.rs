@@ -17,11 +17,6 @@
 //! A failed rename or directory fsync can also leave both logs while the broker keeps running. The unused one
 //! then goes stale. If the live log is later truncated below the stale one's end offset, startup may keep the
 //! stale one.
-//!
-//! If the source is truncated during the move, the next copy step truncates the future replica to the end of
-//! its latest leader epoch in the source (`a_future_replica_follows_a_truncation`). That is not far enough if
-//! the source has lost that whole epoch and refetched records of an older one: the future replica then keeps
-//! divergent records at those offsets.
 
 use std::path::Path;
 
@@ -134,12 +129,33 @@ impl Log {
     /// Truncates this replica to where it diverges from the source, which may have been truncated since the
     /// last copy.
     fn truncate_to_source(&mut self, source: &LogReader, now: Now) -> Result<(), MoveError> {
-        let common = self.reader.latest_epoch().and_then(|epoch| source.end_offset_for_epoch(epoch));
-        let end = common.map_or(self.ends.log_end, |(_, end)| end).min(source.ends().log_end);
-        if end < self.ends.log_end {
-            self.truncate_to(end, now).map_err(MoveError::Target)?;
+        loop {
+            let end = self.common_end_bound(source).min(source.ends().log_end);
+            let before = self.ends.log_end;
+            if end < before {
+                self.truncate_to(end, now).map_err(MoveError::Target)?;
+            }
+            if self.ends.log_end >= before {
+                return Ok(());
+            }
         }
-        Ok(())
+    }
+
+    /// Returns an offset from which this replica's latest leader epoch is not in the source (KIP-279). Earlier
+    /// epochs may diverge too.
+    fn common_end_bound(&self, source: &LogReader) -> Offset {
+        let Some(latest) = self.reader.latest_epoch() else { return self.ends.log_end };
+        if let Some((_, end)) = source.end_offset_for_epoch(latest).filter(|(epoch, _)| *epoch == latest) {
+            return end;
+        }
+        // The source's epoch cache may be incomplete. Truncating a batch that it has would copy it forever.
+        let start = self.reader.start_of_epoch(latest).unwrap_or(self.ends.log_end);
+        let read = source.read(start, source.ends().log_end, 1, true).ok();
+        let bytes = read.and_then(|read| read.records?.to_bytes().ok()).unwrap_or_default();
+        match Batches::new(&bytes).next() {
+            Some(Ok(batch)) if batch.partition_leader_epoch() == latest => self.ends.log_end,
+            _ => start,
+        }
     }
 
     /// Reads the source's next batches; `None` if there are none.

@@ -99,3 +99,27 @@ fn a_log_that_reused_offsets_during_an_outage_is_closed_and_not_uploaded() {
         rig.start(&[1]);
     }
 }
+
+#[test]
+fn a_topic_that_is_tiered_again_after_a_rollback_uploads_no_second_history() {
+    let store = tempfile::tempdir().unwrap();
+    let mut rig = start(store.path());
+    fill(&rig, "other", 50);
+    rig.tool(
+        &format!("kafka-topics --create --topic t {TIERED}")
+            .replace("storage.enable=true", "storage.enable=false"),
+    );
+    let enable = "kafka-configs --alter --topic t --add-config remote.storage.enable=true";
+    stop_and(&mut rig, copy);
+    rig.start(&[CONTROLLER, 1]);
+    rig.tool(enable);
+    put(&rig.address(1), "t", large(60, "w"));
+    eventually("the upload", TIMEOUT, || files(store.path(), "/t-"), |found| found.len() > 6);
+    stop_and(&mut rig, |dir, saved| copy(saved, dir));
+    let objects = files(store.path(), "/t-");
+    rig.start(&[CONTROLLER, 1]);
+    put(&rig.address(1), "t", large(30, "x"));
+    rig.tool(enable);
+    rig.await_status(false, "has records that this log never had");
+    assert_eq!(files(store.path(), "/t-"), objects);
+}

@@ -7,9 +7,9 @@
 //!
 //! On a broker with tiered storage, the check of a tiered replica becomes pending when its log is opened
 //! (unless the partition was just created), when it is outside the ISR, and when it wins an unclean election.
-//! Enabling tiering on an existing topic does not make it pending. [`Context::check_log_end`] clears it, even
-//! if it had to postpone the comparison in [`super::rollback`]. So does being an in-sync follower, which has
-//! every record below the high watermark, and so every uploaded one.
+//! Enabling tiering on an existing topic makes only the comparison due. [`Context::check_log_end`] clears the
+//! check, even if it had to postpone the comparison in [`super::rollback`]. So does being an in-sync
+//! follower, which has every record below the high watermark, and so every uploaded one.
 //!
 //! The `ottla` test `a_replica_on_a_new_disk_continues_after_its_stored_segments` checks only a sole replica
 //! that has lost its disk.
@@ -60,6 +60,11 @@ impl LogEndCheck {
             self.comparison.set_due();
         }
         self.state.store(if is_pending { UNCHECKED } else { CHECKED }, Ordering::Release);
+    }
+
+    /// Makes the next upload wait for a comparison with the store, without closing the partition.
+    pub(crate) fn require_comparison(&self) {
+        self.comparison.set_due();
     }
 
     pub(crate) fn is_pending(&self) -> bool {

@@ -1,10 +1,10 @@
 //! Compares a log that has records with the store itself. A cluster that is put back from copies of its disks has a
 //! `__remote_log_metadata` that is as old as its logs, so only a listing and the backup show that offsets were used.
 //!
-//! A comparison is due whenever the check in [`super::log_end`] has become pending, as after a restart. A
-//! leader with that check pending waits at most [`PATIENCE_MS`] for the store before it takes records, so
-//! that an outage does not stop producers. One that was an in-sync follower does not wait. Either may reuse
-//! offsets until it has compared.
+//! A comparison is due whenever the check in [`super::log_end`] has become pending, as after a restart, and
+//! when tiering is enabled. A leader with that check pending waits at most [`PATIENCE_MS`] for the store
+//! before it takes records, so that an outage does not stop producers. Any other leader does not wait. Either
+//! may reuse offsets until it has compared.
 //!
 //! Invariants:
 //! - A leader uploads no log segment while a comparison is due, so that it does not add a second history of a

@@ -37,7 +37,11 @@ impl Hosting {
             if let Some(handle) = self.broker.hosted(topic.id, *index) {
                 let standing = self.publish_leader_state(&handle.shared, partition, config.min_in_sync);
                 match (handle.shared.reader().set_tiering(config.tiering), config.tiering) {
-                    (None, Some(_)) => self.begin_tiering(topic),
+                    (None, Some(_)) => {
+                        // The cluster may have been rolled back to a time before the topic was tiered.
+                        handle.shared.log_end_check.require_comparison();
+                        self.begin_tiering(topic);
+                    }
                     (Some(_), None) => {
                         handle.shared.log_end_check.set_pending(false);
                         handle

@@ -10,9 +10,9 @@
 //!   records. `Delivery::deliverable` enforces it. Later moves of that offset do not hold up delivery.
 //! - If the stored leader epoch is older than this leader's, state at or beyond that epoch's end offset in
 //!   this log is discarded before any record is delivered. The log has lost those records, and new ones reuse
-//!   their offsets. Tested by `a_share_group_follows_a_log_that_was_truncated`. ReadShareGroupState replaces
-//!   the stored epoch first, so if the `Delivery` ends before it has stored the truncated state, the next one
-//!   misses the divergence and can skip records.
+//!   their offsets. Tested by `a_share_group_follows_a_log_that_was_truncated`. The stored epoch is the only
+//!   evidence of the divergence, and a ReadShareGroupState in a newer epoch replaces it. The state is therefore
+//!   first read and truncated in the stored epoch.
 //!
 //! If `group.share.persister.class.name` disables persistence, a write succeeds without storing anything. The
 //! simulator test `share_groups_keep_their_promises` checks only the resulting deliveries.
@@ -52,6 +52,8 @@ const WARNING_INTERVAL_MS: i64 = 60_000;
 /// The completion of an asynchronous operation that a [`Delivery`] started.
 pub(super) enum Completion {
     Summarized(Outcome),
+    /// The state was read in the stored leader epoch, which changes nothing.
+    Inspected(Outcome),
     Loaded(Outcome),
     Lowered(Outcome),
     Written(Outcome),
@@ -223,22 +225,41 @@ impl Delivery {
                     let end = reader.ends().log_end;
                     (summary.state_epoch, reader.start_of_epoch(LeaderEpoch(previous + 1)).unwrap_or(end).0)
                 });
-                self.call(services.state_client, Operation::Read(self.leader_epoch.0), Completion::Loaded);
+                match self.common_end {
+                    Some(_) => {
+                        self.call(services.state_client, Operation::Read(previous), Completion::Inspected)
+                    }
+                    None => self.read_as_leader(services.state_client),
+                }
             }
-            Completion::Summarized(Err(refusal)) if is_retriable(refusal.code) => {
+            Completion::Summarized(Err(refusal)) | Completion::Inspected(Err(refusal))
+                if is_retriable(refusal.code) =>
+            {
                 self.warn(now, "cannot read the state of a share partition; retrying", &refusal.to_string());
                 self.call(services.state_client, Operation::ReadSummary, Completion::Summarized);
             }
-            Completion::Loaded(Ok(state)) => {
-                let common_end = self.common_end.filter(|(state_epoch, _)| *state_epoch == state.state_epoch);
-                self.lowered = common_end.and_then(|(_, end)| state.truncated_to(end));
-                match self.lowered {
-                    Some(_) => self.store_lowered(services.state_client),
-                    None => self.load(&state, now),
-                }
+            // A leader between the stored epoch and this one has read the state since the summary.
+            Completion::Inspected(Err(refusal)) if refusal.code == ErrorCode::FENCED_LEADER_EPOCH => {
+                self.call(services.state_client, Operation::ReadSummary, Completion::Summarized);
             }
-            Completion::Lowered(Ok(_)) => {
-                let Some(state) = self.lowered.take() else { return Vec::new() };
+            // The previous leader can write until it is fenced, so the second read is checked too.
+            Completion::Inspected(Ok(state)) | Completion::Loaded(Ok(state))
+                if let Some(lowered) = self.without_lost_offsets(&state) =>
+            {
+                self.lowered = Some(lowered);
+                self.store_lowered(services.state_client);
+            }
+            Completion::Inspected(Ok(_)) | Completion::Lowered(Ok(_)) => {
+                self.read_as_leader(services.state_client)
+            }
+            Completion::Loaded(Ok(stored)) => {
+                let Some(lowered) =
+                    self.lowered.take().filter(|lowered| lowered.state_epoch == stored.state_epoch)
+                else {
+                    self.load(&stored, now);
+                    return Vec::new();
+                };
+                let state = State { leader_epoch: stored.leader_epoch, ..lowered };
                 let detail = format!("it continues at offset {}", state.start_offset);
                 self.warn(now, "the log has lost records that a share group had received", &detail);
                 self.load(&state, now);
@@ -250,9 +271,10 @@ impl Delivery {
             }
             Completion::Loaded(Err(refusal)) if is_retriable(refusal.code) => {
                 self.warn(now, "cannot read the state of a share partition; retrying", &refusal.to_string());
-                self.call(services.state_client, Operation::Read(self.leader_epoch.0), Completion::Loaded);
+                self.read_as_leader(services.state_client);
             }
             Completion::Summarized(Err(refusal))
+            | Completion::Inspected(Err(refusal))
             | Completion::Loaded(Err(refusal))
             | Completion::Lowered(Err(refusal)) => self.failure = Some(for_client(refusal)),
             Completion::Written(outcome) => return self.written(outcome, now),
@@ -369,6 +391,17 @@ impl Delivery {
             CALL_TIMEOUT_MS,
             Box::new(move |outcome| address.send(completion(outcome))),
         ));
+    }
+
+    /// Reads the state in this leader's epoch, which fences earlier leaders.
+    fn read_as_leader(&self, state_client: &mut StateClient) {
+        self.call(state_client, Operation::Read(self.leader_epoch.0), Completion::Loaded);
+    }
+
+    /// Returns `state` without the offsets that the log has lost; `None` if it has none of them.
+    fn without_lost_offsets(&self, state: &State) -> Option<State> {
+        let (_, end) = self.common_end.filter(|(state_epoch, _)| *state_epoch == state.state_epoch)?;
+        state.truncated_to(end)
     }
 
     /// Stores the lowered start offset. A WriteShareGroupState cannot lower it.

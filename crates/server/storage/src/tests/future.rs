@@ -112,6 +112,31 @@ fn a_future_replica_follows_a_truncation() {
 }
 
 #[test]
+fn a_future_replica_drops_an_epoch_that_the_source_has_lost() {
+    // The source truncates to offset 2, and then fetches batches of these epochs.
+    for refetched in [&[1, 1, 1][..], &[1, 4], &[1, 1, 2, 2, 4]] {
+        let disk = MemoryDisk::new().shared();
+        let _dirs = open_both(&disk);
+        let mut log = Log::create(spec_in(&disk, DIRS[0], DirKind::Current), now(0)).unwrap();
+        let write = |log: &mut Log, epochs: &[i32], value: &str| {
+            for epoch in epochs {
+                let batch = idempotent(log.ends().log_end.0, 0, 0, &[(0, value)]);
+                log.stage(now(0), LeaderEpoch(*epoch), batch, Origin::Client).unwrap();
+                log.write_staged(now(0)).unwrap();
+            }
+        };
+        write(&mut log, &[1, 1, 3, 3, 3, 3], "old");
+        let spec = spec_in(&disk, DIRS[1], DirKind::Future);
+        let mut future = Log::create_future(spec, &log.reader(), now(0)).unwrap();
+        while future.copy_from(&log.reader(), 1000, now(0)).unwrap() > 0 {}
+        log.truncate_to(Offset(2), now(0)).unwrap();
+        write(&mut log, refetched, "new");
+        while future.copy_from(&log.reader(), 1000, now(0)).unwrap() > 0 {}
+        assert_eq!(read_all(&future.reader(), 1000), read_all(&log.reader(), 1000), "{refetched:?}");
+    }
+}
+
+#[test]
 fn a_move_that_fails_leaves_the_log_as_it_was() {
     let operations = {
         let disk = MemoryDisk::new();
