@@ -1,0 +1,185 @@
+#!/usr/bin/env python3
+"""Latency against throughput of three nodes under Java clients, at a ladder of fixed rates.
+
+    OTTLA_ORACLE=SCRIPT tests/speed/ladder/run.py [--tls] [--rates N,N…] [--chart FILE.svg]
+
+The load has 100 partitions with three replicas, acks=all, two producers, two consumers and records of 1 KiB. Both brokers get
+the same settings, and run one after the other. Each is warmed up until its CPU time in three passes agrees within 10 %.
+"""
+import argparse
+import json
+import math
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+sys.path.append(str(HERE.parent.parent / "lib"))
+from local import end_all, free_port, jars, listens, program, start, until
+
+NODES = (1, 2, 3)
+CLUSTER_ID = "bGFkZGVyLWJlbmNobWFyaw"
+WARM_UP_PASSES_MAX = 30
+# A broker whose median latency is above this does not sustain the rate, so its ladder ends.
+OVERLOADED_MS = 1000
+COLORS = ("#0072b2", "#d55e00")
+
+
+@dataclass
+class Pass:
+    """Latencies are p50, p99 and p99.9 in ms."""
+    produce: list[float]
+    end_to_end: list[float]
+    broker_cores: float
+    idle_percent: float
+
+
+Results = dict[str, dict[int, list[Pass]]]
+
+
+def tls_settings(home: Path) -> list[str]:
+    """One self-signed certificate serves all nodes, and is the clients' trust store."""
+    store = home / "keys.p12"
+    subprocess.run(["keytool", "-genkeypair", "-keyalg", "EC", "-dname", "CN=localhost", "-ext", "SAN=ip:127.0.0.1", "-keystore", store,
+                    "-storepass", "password"], check=True, capture_output=True)
+    return [f"ssl.{kind}.{setting}" for kind in ("keystore", "truststore")
+            for setting in (f"location={store}", "password=password", "type=PKCS12")]
+
+
+@contextmanager
+def cluster(server: list[str], storage: list[str], home: Path, tls: bool) -> Iterator[list[int]]:
+    """Gives the process ids of three combined nodes, and writes client.properties."""
+    protocol, security = ("SSL", tls_settings(home)) if tls else ("PLAINTEXT", [])
+    ports = {node: (free_port(), free_port()) for node in NODES}
+    voters = ",".join(f"{node}@127.0.0.1:{ports[node][1]}" for node in NODES)
+    bootstrap = ",".join(f"127.0.0.1:{ports[node][0]}" for node in NODES)
+    (home / "client.properties").write_text("\n".join([f"bootstrap.servers={bootstrap}", f"security.protocol={protocol}", *security]))
+    pids = []
+    try:
+        for node, (port, controller_port) in ports.items():
+            file = home / f"{node}.properties"
+            file.write_text("\n".join([
+                "process.roles=broker,controller", f"node.id={node}", f"controller.quorum.voters={voters}", f"log.dirs={home}/{node}",
+                f"listeners={protocol}://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}", "controller.listener.names=CONTROLLER",
+                f"inter.broker.listener.name={protocol}", f"listener.security.protocol.map={protocol}:{protocol},CONTROLLER:PLAINTEXT",
+                "offsets.topic.num.partitions=3", "ottla.http.address=127.0.0.1:0", *security]))
+            subprocess.run([*storage, "format", "-t", CLUSTER_ID, "-c", file], check=True, capture_output=True)
+            pids.append(start([*server, str(file)], home / f"{node}.log").pid)
+        until("the start of the nodes", lambda: all(listens(port) for port, _ in ports.values()))
+        yield pids
+    finally:
+        end_all()
+
+
+def ticks(pids: list[int]) -> tuple[int, int, int]:
+    """The CPU time of the processes, the machine's idle time, and its total time."""
+    used = sum(int(field) for pid in pids for field in Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13])
+    machine = [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
+    return used, machine[3] + machine[4], sum(machine)
+
+
+def run_pass(load: subprocess.Popen[str], pids: list[int], rate: int, seconds: float) -> Pass:
+    assert load.stdin and load.stdout
+    os.sync()
+    before = ticks(pids)
+    print(rate, seconds, file=load.stdin, flush=True)
+    latencies = json.loads(load.stdout.readline() or sys.exit("the clients failed"))
+    used, idle, total = (after - first for after, first in zip(ticks(pids), before))
+    return Pass(latencies["produce"], latencies["end_to_end"], used / total * (os.cpu_count() or 1), 100 * idle / total)
+
+
+def is_warm(costs: list[float]) -> bool:
+    return len(costs) >= 3 and max(costs[-3:]) <= 1.1 * min(costs[-3:])
+
+
+def climb(name: str, home: Path, pids: list[int], options: argparse.Namespace) -> dict[int, list[Pass]]:
+    """Warms the cluster up, and then runs the passes of each rate."""
+    command = ["java", "-Xmx1g", "-cp", jars(), HERE / "Load.java", home / "client.properties", str(options.partitions), str(options.segment_bytes)]
+    found: dict[int, list[Pass]] = {}
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:
+        assert load.stdout
+        if load.stdout.readline() != "ready\n":
+            sys.exit("the clients failed to start")
+        costs: list[float] = []
+        while not is_warm(costs):
+            if len(costs) == WARM_UP_PASSES_MAX:
+                sys.exit(f"{name} is not warm after {len(costs)} passes; is the machine idle?")
+            warming = run_pass(load, pids, options.warm_up_rate, options.seconds)
+            costs.append(warming.broker_cores)
+            print(f"{name} warm-up: {warming}", file=sys.stderr)
+        for rate in options.rates:
+            found[rate] = [run_pass(load, pids, rate, options.seconds) for _ in range(options.rounds)]
+            print(f"{name} at {rate}: {found[rate]}", file=sys.stderr)
+            if statistics.median(one.end_to_end[0] for one in found[rate]) > OVERLOADED_MS:
+                break
+    return found
+
+
+def cell(values: list[float]) -> str:
+    def text(value: float) -> str:
+        return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"
+    return f"{text(statistics.median(values))} ({text(min(values))} to {text(max(values))})"
+
+
+def table(results: Results) -> str:
+    lines = ["| Records/s | Broker | Produce p99.9, ms | End-to-end p50 | p99 | p99.9 | Brokers' cores | Machine idle, % |", "|--:|---|" + "--:|" * 6]
+    for rate, name in sorted((rate, name) for name, rates in results.items() for rate in rates):
+        columns = zip(*([one.produce[2], *one.end_to_end, one.broker_cores, one.idle_percent] for one in results[name][rate]))
+        lines.append(f"| {rate:,} | {name} | " + " | ".join(cell(list(column)) for column in columns) + " |")
+    return "\n".join(lines)
+
+
+def chart(results: Results) -> str:
+    """The median end-to-end p99 and p99.9 against the rate, on a logarithmic scale of 1 ms to 10 s."""
+    rates = sorted({rate for found in results.values() for rate in found})
+
+    def x(rate: int) -> float:
+        return 70 + 540 * rate / rates[-1]
+
+    def y(ms: float) -> float:
+        return 340 - 72 * min(max(math.log10(ms), 0), 4)
+
+    parts = ['<rect width="640" height="390" fill="white"/>', '<text x="70" y="22">End-to-end latency: p99 (solid) and p99.9 (dashed)</text>',
+             '<text x="340" y="380" text-anchor="middle">Records of 1 KiB per second</text>']
+    for ms in (1, 10, 100, 1000, 10_000):
+        parts.append(f'<path d="M70 {y(ms)}h540" stroke="#ddd"/><text x="64" y="{y(ms) + 4}" text-anchor="end">{ms:,} ms</text>')
+    parts += [f'<text x="{x(rate):.0f}" y="358" text-anchor="middle">{rate / 1000:g}k</text>' for rate in rates]
+    for place, ((name, found), color) in enumerate(zip(results.items(), COLORS)):
+        parts.append(f'<text x="{440 + 70 * place}" y="22" fill="{color}">{name}</text>')
+        for percentile, dashes in ((1, "none"), (2, "5 4")):
+            medians = {rate: statistics.median(one.end_to_end[percentile] for one in passes) for rate, passes in found.items()}
+            points = " ".join(f"{x(rate):.0f},{y(ms):.0f}" for rate, ms in medians.items())
+            parts.append(f'<polyline points="{points}" fill="none" stroke="{color}" stroke-width="2" stroke-dasharray="{dashes}"/>')
+    return '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 640 390" font-family="sans-serif" font-size="12">\n' + "\n".join(parts) + "\n</svg>\n"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rates", type=lambda text: sorted(map(int, text.split(","))), default=[2000, 5000, 10_000, 20_000, 40_000])
+    parser.add_argument("--warm-up-rate", type=int, default=10_000)
+    parser.add_argument("--seconds", type=float, default=5, help="of one pass")
+    parser.add_argument("--rounds", type=int, default=3, help="passes at each rate")
+    parser.add_argument("--partitions", type=int, default=100)
+    parser.add_argument("--segment-bytes", type=int, default=1 << 30, help="a small size makes all partitions roll")
+    parser.add_argument("--tls", action="store_true", help="for clients and between brokers")
+    parser.add_argument("--only-ottla", action="store_true")
+    parser.add_argument("--chart", type=Path, default=Path("ladder.svg"))
+    options = parser.parse_args()
+    ottla, java = str(Path(program()).resolve()), ["java", "-Xmx1g", "-cp", jars()]
+    brokers = {"Ottla": ([ottla, "server"], [ottla, "storage"]), "Apache Kafka": ([*java, "kafka.Kafka"], [*java, "kafka.tools.StorageTool"])}
+    results: Results = {}
+    for name in ["Ottla"] if options.only_ottla else brokers:
+        with tempfile.TemporaryDirectory() as folder, cluster(*brokers[name], Path(folder), options.tls) as pids:
+            results[name] = climb(name, Path(folder), pids, options)
+    print(table(results))
+    options.chart.write_text(chart(results))
+
+
+if __name__ == "__main__":
+    main()
