@@ -1,9 +1,10 @@
 //! The health model of a node. `/readyz`, the metrics, `ottla status` and the console all show its [`findings`].
 //!
-//! Invariant: only a finding with [`Scope::Node`] makes the node unready. Those are about its contact with
-//! the controller, fencing, its log directories, the ISRs that it has not rejoined, and a stalled high
-//! watermark that waits for no other replica. A stale backup or a store outage has another scope: all nodes
-//! share it, so it would take the whole cluster out of service.
+//! Invariant: of the findings, only those with [`Scope::Node`] make the node unready. They are about its
+//! contact with the controller, fencing, its log directories, the ISRs that it has not rejoined, and a
+//! stalled high watermark that waits for no other replica. A stale backup or a store outage has another
+//! scope: all nodes share it, so it would take the whole cluster out of service. `readiness` in `ottla`'s
+//! `node/http.rs` applies this rule, and also fails while the node shuts down.
 //!
 //! Losing the controller quorum does make every node unready, because a node cannot tell that from being cut
 //! off. A broker stays ready until `broker.session.timeout.ms` after its last successful heartbeat. A
@@ -162,7 +163,7 @@ pub fn findings(broker: &Broker, now: Now) -> Vec<Finding> {
     all
 }
 
-/// Returns the faults of this node, one sentence each. The node is ready if there are none.
+/// Returns the faults of this node, one sentence each. Each makes it unready.
 pub fn node_problems(broker: &Broker, now: Now) -> Vec<String> {
     texts(node_findings(broker, now), &[Scope::Node])
 }

@@ -10,9 +10,10 @@
 //! - The group is deleted, or its offsets are reset or deleted.
 //! - The leader epoch changes before the Archiving state is stored, so the record may be delivered again. If
 //!   `group.share.persister.class.name` disables persistence, the state is never stored.
+//! - A new leader's log has lost the record, as after an unclean election. Its stored state is then discarded.
 //!
-//! The simulator test `share_groups_keep_their_promises` checks that every record ends accepted or in the
-//! dead-letter topic.
+//! `Delivery::complete` archives the records of a successful write. The simulator test
+//! `share_groups_keep_their_promises` checks that every record ends accepted or in the dead-letter topic.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -253,13 +253,12 @@ impl Delivery {
                 self.read_as_leader(services.state_client)
             }
             Completion::Loaded(Ok(stored)) => {
-                let Some(lowered) =
+                let Some(state) =
                     self.lowered.take().filter(|lowered| lowered.state_epoch == stored.state_epoch)
                 else {
                     self.load(&stored, now);
                     return Vec::new();
                 };
-                let state = State { leader_epoch: stored.leader_epoch, ..lowered };
                 let detail = format!("it continues at offset {}", state.start_offset);
                 self.warn(now, "the log has lost records that a share group had received", &detail);
                 self.load(&state, now);
