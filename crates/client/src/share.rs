@@ -9,7 +9,7 @@
 //! - A ShareFetch is sent only on behalf of a poll that found no buffered records, because fetching starts
 //!   the records' acquisition locks. Records can still be acquired between polls: the request may be sent or
 //!   answered after that poll has returned. They are buffered for a later poll, and dropped if their locks
-//!   expire or their share session is lost first.
+//!   expire or their share session is lost or closed first.
 //! - `commit` and `acknowledgement_results` report success only after the partition leader has confirmed the
 //!   acknowledgement. After a failure, the record may be delivered again.
 //!

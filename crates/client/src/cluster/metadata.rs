@@ -6,7 +6,8 @@
 //!
 //! After a topic-level error, a response is compared with the topic's last error-free metadata, if the topic
 //! has an ID (test `leader_epochs_outlast_a_topic_error`). A partition's epoch is forgotten when the topic ID
-//! changes, or when an error-free response lists the topic without that partition.
+//! changes, when an error-free response lists the topic without that partition, or after an error for a topic
+//! that has no ID.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -13,9 +13,11 @@
 //! - After a failed request or a top-level error code, the next Fetch is a full one (epoch 0), because the
 //!   broker's session state is unknown. For a failed request, the fetcher must call `reset_to_full_fetch`.
 //!   The test `a_session_that_is_gone_begins_anew` covers that method and FETCH_SESSION_ID_NOT_FOUND, not the
-//!   fetcher. A partition-level error does not itself reset the session. But the fetcher resets it to fetch a
-//!   partition of the session whose high watermark is unknown, as it is when the partition has returned only
-//!   errors.
+//!   fetcher.
+//!
+//! A partition-level error does not itself reset the session. The fetcher also sends a full Fetch on a new
+//! connection, and to fetch a partition of the session whose high watermark is unknown, for example because
+//! it has returned only errors or was unassigned and assigned again.
 
 use std::collections::BTreeMap;
 

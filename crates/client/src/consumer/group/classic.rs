@@ -12,8 +12,8 @@
 //! (test `an_eager_member_gives_up_everything_before_it_joins_again`). The coordinator waits only until the
 //! rebalance timeout, so it can still reassign the partitions of a member that is slow to poll.
 //!
-//! The protocol is cooperative (KIP-429) only if `cooperative-sticky` is the member's sole assignor. The
-//! member then keeps its partitions while it rejoins (test
+//! The protocol is cooperative (KIP-429) only if `cooperative-sticky` is the member's sole assignor. A member
+//! that stays subscribed then keeps its partitions until SyncGroup returns an assignment without them (test
 //! `a_cooperative_member_keeps_what_it_has_until_others_need_it`), with two exceptions. It loses all of them
 //! after UNKNOWN_MEMBER_ID, ILLEGAL_GENERATION, a poll timeout or a fatal error. It revokes those of
 //! unsubscribed topics before the first JoinGroup of a rebalance, but does not check again before a retry.

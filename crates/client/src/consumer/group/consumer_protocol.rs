@@ -16,8 +16,10 @@
 //! - After the target assignment changes, the next heartbeat lists the owned partitions even if they are
 //!   unchanged, unless it leaves the group (test `a_target_is_answered_even_when_it_changes_nothing`).
 //!
-//! The coordinator does not wait for a member that was fenced, or whose session or poll timer has expired. It
-//! reassigns the partitions, and the application learns of the loss in a later `poll`.
+//! The coordinator does not wait for the revocation once it has fenced or removed the member, for example
+//! after the session or rebalance timeout. It reassigns the partitions, and the application learns of the
+//! loss in a later `poll`. A member whose poll timer expires leaves the group itself. If it is static, the
+//! coordinator keeps its partitions for it until the session times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

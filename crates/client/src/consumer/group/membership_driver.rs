@@ -4,8 +4,9 @@
 //! because `run` performs one action at a time. No assertion checks this. Offset commits use another task.
 //!
 //! The coordinator can still have several of these requests in progress. A request that timed out is no
-//! longer awaited, and a leaving member abandons its current request, because a JoinGroup response can take
-//! minutes.
+//! longer awaited, and a member that has a leave request to send abandons its current request, because a
+//! JoinGroup response can take minutes. A member that leaves without one, such as a static classic member by
+//! default, still awaits the response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

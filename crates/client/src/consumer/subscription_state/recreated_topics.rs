@@ -2,18 +2,19 @@
 //!
 //! Invariant: once the cached metadata shows a different ID for a topic, the consumer discards the positions
 //! and buffered records that it had under the old ID, because they belong to another log (tests in
-//! `tests/it/recreated_topic.rs`). A partition that had a position restarts as `auto.offset.reset` specifies,
-//! except that `latest` acts as `earliest`. One that was awaiting its committed offset or the log start
-//! offset repeats that lookup. A lagging broker can report the previous ID again, which restores that ID's
-//! positions.
+//! `tests/it/recreated_topic.rs`). A partition that was awaiting its committed offset or the log start offset
+//! repeats that lookup. Any other restarts as `auto.offset.reset` specifies, except that `latest` acts as
+//! `earliest`. A lagging broker can report the previous ID again, which restores that ID's positions.
 //!
 //! While the cached metadata is stale, Fetch and OffsetCommit carry the old ID, which a broker that knows of
 //! the deletion rejects. Their older versions carry only the name, and are used if the broker lacks the newer
 //! ones or any topic in the request has no known ID. The consumer then checks the ID in refreshed metadata,
-//! which can lag behind a re-creation.
+//! which can lag behind a re-creation. TxnOffsetCommit carries no ID: `TransactionalProducer::process` makes
+//! that check, but `Transaction::send_offsets` does not.
 //!
 //! A topic that is new to the consumer has no ID until the next metadata update or successful fetch, because
 //! the cached metadata may describe a topic that has since been deleted. A rebalance keeps the known IDs.
+//! `Consumer::assign` and `Consumer::unsubscribe` forget those of the topics that they leave unassigned.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
