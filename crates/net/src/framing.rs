@@ -3,13 +3,14 @@
 //! ```text
 //! | size: i32 | header and body: size bytes | size: i32 | …
 //! ```
-//! Invariant: no allocation is sized by a frame's size prefix until [`Framing::next`] has checked that the
-//! size is neither negative nor above the limit. The test
+//! Invariant: a [`Framing`] sizes no allocation by a frame's size prefix until [`Framing::next`] has checked
+//! that the size is neither negative nor above the limit. The test
 //! `impossible_sizes_are_refused_before_memory_is_taken` checks the errors, not the allocations.
 //!
 //! Once a frame's size is known, `read` makes room for all of it, so that it is not reallocated again. A
-//! caller with a memory pool therefore takes a large frame's permit before that call. Before authentication,
-//! `read_incrementally` grows the buffer only as bytes arrive.
+//! caller with a memory pool therefore takes a large frame's permit before that call. Until its first SASL
+//! authentication completes, an accepted connection uses `read_incrementally`, which grows the buffer only as
+//! bytes arrive.
 
 use std::cell::Cell;
 

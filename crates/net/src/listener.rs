@@ -1,11 +1,14 @@
 //! Listening sockets: the accept loop, connection limits and eviction of idle connections.
 //!
-//! Invariant: a connection is served only if, when it is admitted, these three counts are below their limits:
+//! Invariant: the accept loop serves a connection only if, at admission, these counts are below their limits:
 //! - The listener's connections, against the listener's `max.connections`.
 //! - The connections of all listeners that share a [`Connections`], against the node's `max.connections`. The
 //!   inter-broker listener is exempt from this check if the broker has other listeners.
 //! - The connections from the client's address to those listeners, against its per-IP limit. An IPv4 client
 //!   has a separate count on dual-stack listeners, which see it under its IPv4-mapped IPv6 address.
+//!
+//! A node counts its broker listeners and its controller listeners in separate [`Connections`]. HTTP and
+//! PostgreSQL listeners do not use this module's limits. The caller enforces connection rate quotas.
 //!
 //! At either `max.connections`, the accept loop holds one connection unserved until there is room, and later
 //! ones wait in the listen backlog. At the per-IP limit, it closes the connection without reading from it.

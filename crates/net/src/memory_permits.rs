@@ -6,12 +6,14 @@
 //! - The frame is small, at most 1/16 of the budget, and small frames then hold at most a quarter of the
 //!   budget together. A frame that takes the whole budget therefore does not stop ordinary producers.
 //!
-//! For requests, `queued.max.request.bytes` sets the budget if it is positive.
+//! For requests, `queued.max.request.bytes` sets the budget if it is positive. Otherwise the node uses a
+//! default budget, so the pool is never disabled.
 //!
 //! The pool does not bound all request memory. A frame takes a permit only if it is larger than [`FREE`]
 //! bytes, follows authentication, and is still incomplete when the connection examines its size prefix. One
 //! read can fill the read buffer, which holds 64 KiB, or up to 1 MiB if it is reused. Frames that are
-//! complete in that buffer take no permit.
+//! complete in that buffer take no permit. Only a Produce request keeps its permit after its handler has
+//! returned.
 //!
 //! The pool is not fair. A release wakes all waiters and each tries again, so smaller frames can overtake a
 //! large one indefinitely.

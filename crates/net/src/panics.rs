@@ -7,8 +7,9 @@
 //!
 //! Each thread must opt in itself, as those of service runtimes, stream tasks and tiered storage I/O do,
 //! because they own no broker state. A spawned thread does not inherit the opt-in, and [`catch`] does not
-//! cover tasks that its future spawns. Connect installs a second hook, which handles panics on connector and
-//! task threads without calling this one, so those do not abort either.
+//! cover tasks that its future spawns. `catch_unwind` alone is no opt-in, because the hook runs before
+//! unwinding. Connect installs a second hook, which handles panics on connector and task threads without
+//! calling this one, so those do not abort either.
 #![expect(clippy::disallowed_methods, reason = "failpoints are files, and the test starts a process")]
 
 use std::cell::RefCell;

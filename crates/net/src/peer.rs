@@ -12,9 +12,9 @@
 //! - A [`Peer`] has at most one connection (asserted in [`Peer::connected`]). Separate `Peer`s for the same
 //!   node have separate connections.
 //! - A call's callback runs at most once, since it is an `FnOnce`.
-//! - A call's request is never resent. If its connection closes or times out while it is in flight, it fails
-//!   with [`PeerError::Lost`], and the other node may have processed it (test
-//!   `an_in_flight_request_fails_as_lost`).
+//! - A [`Peer`] never resends a request, although the caller may retry with a new call. If the request's
+//!   connection closes or times out while it is in flight, it fails with [`PeerError::Lost`], and the other
+//!   node may have processed it (test `an_in_flight_request_fails_as_lost`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -8,16 +8,17 @@
 //!  file   … | sent | chunk | prefetched, up to WINDOW_MAX |        for sequential readers
 //!                                                         ^ until
 //! ```
-//! Invariant: a write from a queued file range starts only inside a chunk that `is_ready` has approved. It
-//! approves a chunk after loading it, or after finding sampled pages of it, at least the first and the last,
-//! in the page cache (test `a_cold_range_is_cached_once_it_is_ready`, which sends nothing). Recently written
-//! data is cached, so it costs one check per chunk and no prefetch window (test
+//! Invariant: the send queue starts a write from a file range only inside a chunk that `is_ready` has
+//! approved. `is_ready` approves a chunk after loading it, or after finding sampled pages of it, at least the
+//! first and the last, in the page cache (test `a_cold_range_is_cached_once_it_is_ready`, which sends
+//! nothing). Recently written data is cached, so it costs one check per chunk and no prefetch window (test
 //! `cached_data_is_ready_without_a_window`).
 //!
 //! This makes disk waits on the network thread rare, not impossible. A write is not cut off at the end of its
 //! chunk, so after a partial write the next can extend into an unchecked chunk. A write also waits if a page
 //! that was not sampled is cold, a page is evicted after the check, or the file system cannot tell what is
-//! cached.
+//! cached. `Sending::push` bypasses `is_ready`: it copies small cached ranges, and any range of a file
+//! without a descriptor, into memory on the network thread.
 
 use std::io::IoSliceMut;
 use std::os::fd::BorrowedFd;

@@ -5,8 +5,9 @@
 //! permits. Without a free permit, its read waits. Only a few such connections per listener can therefore
 //! hold much memory. `Socket::poll_read` enforces this, with or without TLS.
 //!
-//! On a Kafka listener, that period covers the TLS handshake and the SASL exchange. On an HTTP or PostgreSQL
-//! listener it covers only the TLS handshake, and not the authentication that follows.
+//! On a Kafka listener, that period covers the TLS handshake and the first SASL exchange, but not a
+//! re-authentication. On an HTTP or PostgreSQL listener it covers only the TLS handshake, and not the
+//! authentication that follows.
 //!
 //! With a permit, this module sets no limit: rustls bounds the memory of the handshake, and the caller's
 //! frame limit bounds the rest. The `ottla` test `ten_thousand_stalled_logins_cost_little_and_time_out`
