@@ -1,13 +1,14 @@
 //! Authentication and authorization: the principal behind a request, and the operations it may perform.
 //!
-//! Invariant: with an authorizer, a node serves only super users until [`AccessControl::mark_loaded`] is
-//! called, because an incomplete set of ACLs could lack a DENY. ApiVersions, SaslHandshake and
-//! SaslAuthenticate are exempt. For any other request, `BrokerSession::admit` closes the connection, and the
-//! Envelope handler refuses a forwarded one with NOT_CONTROLLER. [`Rights::allows`] also returns false. No
-//! unit test covers it.
+//! Invariant: with an authorizer, a node serves Kafka requests only from super users until
+//! [`AccessControl::mark_loaded`] is called, because an incomplete set of ACLs could lack a DENY.
+//! ApiVersions, SaslHandshake and SaslAuthenticate are exempt. For any other request, `BrokerSession::admit`
+//! closes the connection, and the Envelope handler refuses a forwarded one with NOT_CONTROLLER.
+//! [`Rights::allows`] also returns false for other users. No unit test covers it.
 //!
-//! This guards only the initial load, which ends when the node's metadata first catches up with the quorum.
-//! Afterwards the node authorizes with the ACLs that it has, even if they lag behind the controller's.
+//! This guards only the initial load, which ends once the node has a metadata image and either leads the
+//! quorum or has reached the high watermark that the leader last reported. Afterwards the node authorizes
+//! with the ACLs that it has, even if they lag behind the controller's.
 
 mod acl_checks;
 pub(crate) mod audit;

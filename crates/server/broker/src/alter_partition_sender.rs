@@ -6,12 +6,14 @@
 //! ```
 //! Invariant: an ISR change is sent again if AlterPartition gets no response or a top-level error, or if its
 //! partition gets NOT_CONTROLLER. After no response or a top-level error, the change may have been committed,
-//! so the leader cannot treat it as rejected. A partition's NOT_CONTROLLER means that a stale controller refused
-//! it, and it is resent to reach the active one. A newer change for the same partition replaces the retry.
+//! so the leader cannot treat it as rejected. A partition's NOT_CONTROLLER means that a stale controller
+//! refused it, and it is resent to reach the active one. A newer change for the same partition replaces the
+//! retry.
 //!
-//! No other partition error is retried: `notify_rejected` reports a definite rejection to the shard, and
-//! otherwise the leader waits for new metadata. The test `only_a_stale_controller_causes_a_retry` covers only
-//! partition errors.
+//! No other partition error is retried here. `notify_rejected` lets the shard propose again after
+//! INELIGIBLE_REPLICA, OPERATION_NOT_ATTEMPTED, INVALID_REQUEST, or a success that changed nothing. After any
+//! other result, such as FENCED_LEADER_EPOCH, the leader waits for new metadata. The test
+//! `only_a_stale_controller_causes_a_retry` covers only partition errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -5,6 +5,9 @@
 //! metadata image or adds and removes hosted partitions. The image and the partition table have separate
 //! locks, so a request can find a partition in one and not in the other. [`crate::replica_manager`] describes
 //! the order of the changes. No assertion or test checks that there is only one writer.
+//!
+//! A partition in the table need not have an open log: it stays there after its log directory has failed, and
+//! after shutdown has released its log.
 
 mod directories;
 mod endpoints;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the completion runs once, when every part has been completed or dropped, and gets one result
 //! per part. A dropped part (for example, because its partition is gone) yields the fallback that was passed
-//! to `gather`. There is no timeout. Checked by the test
+//! to `gather`. `gather` has no timeout; any deadline is up to the holder of a part. Checked by the test
 //! `last_part_runs_the_completion_and_a_dropped_part_uses_its_fallback`.
 
 use std::sync::{Arc, Mutex, PoisonError};

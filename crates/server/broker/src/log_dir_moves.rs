@@ -10,13 +10,16 @@
 //! Invariants:
 //! - The swap starts only after AssignReplicasToDirs for the target directory has succeeded once. Asserted in
 //!   [`ReplicaMove::turn`]. The controller needs the assignment to take the replica offline if that directory
-//!   fails. A retried request for the source directory can overwrite it, until `Hosting::review` corrects that.
+//!   fails. The assignment is not checked again, and the requests from `Hosting::review` can overwrite it:
+//!   with a retry for the source directory, until a later review corrects that, or by reporting the replica
+//!   as lost or its directory as full.
 //! - The swap and a cancellation both hold the `outcome` lock, and only the first of them takes effect. A
 //!   move that is cancelled first is not swapped, and a later cancellation does not undo a swap. No test
 //!   checks this.
 //!
-//! A cancelled move's future replica is kept if the source directory has failed, because it may be the only
-//! copy left. After a restart, `Hosting::promote` can make it the current replica, even if it is incomplete.
+//! After a cancelled or failed move, `Hosting::clean_up_move` keeps the future replica if the source
+//! directory has failed, because it may be the only copy left. After a restart with no current replica and no
+//! offline directory, `Hosting::promote` can make it the current replica, even if it is incomplete.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

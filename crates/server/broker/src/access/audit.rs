@@ -2,8 +2,9 @@
 //!
 //! Invariant: the copy of a Kafka request in a `change` event hides SCRAM salts and salted passwords,
 //! delegation token HMACs, and the values of sensitive or unknown configs. `redact` finds them by field name,
-//! and all other fields are recorded. The `ottla` test
-//! `failures_are_logged_with_their_fix_and_no_log_or_response_has_a_secret` checks a password config.
+//! and all other fields are recorded. Of a request larger than `REQUEST_MAX`, only the size is recorded. The
+//! `ottla` test `failures_are_logged_with_their_fix_and_no_log_or_response_has_a_secret` checks a password
+//! config.
 
 use std::sync::Arc;
 

@@ -3,8 +3,8 @@
 //! Invariant: an ApiVersions request of an unsupported version gets a version 0 response with
 //! UNSUPPORTED_VERSION and the supported range of ApiVersions, so that a newer client can parse it and retry
 //! (KIP-511). The connection's SASL state is checked first: during an exchange, for example, any ApiVersions
-//! request closes it. For any other API, an unsupported version closes the connection. The test
-//! `other_keys_and_versions_close_the_connection` checks only the routing.
+//! request closes it. For any other API, `dispatch::route` closes the connection on an unsupported version.
+//! Its test `other_keys_and_versions_close_the_connection` checks only the routing.
 //!
 //! The response header is version 0 for every version of the request.
 

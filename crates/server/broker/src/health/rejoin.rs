@@ -2,7 +2,9 @@
 //!
 //! Invariant: a partition whose ISR this broker has not rejoined keeps it unready only while that partition
 //! has a leader. Replication does not depend on readiness, so a restart of the whole cluster cannot deadlock.
-//! A replica that a reassignment is adding, or that leaves the ISR later, does not count.
+//! A replica that a reassignment is adding does not count. One that leaves the ISR while the broker is
+//! unfenced does not count until the broker is next unfenced. [`crate::health`] has the other readiness
+//! checks.
 
 use base::ids::{BrokerEpoch, NodeId};
 use metadata::image::{Image, Partition};
