@@ -6,9 +6,8 @@
 //! closes the connection, and the Envelope handler refuses a forwarded one with NOT_CONTROLLER.
 //! [`Rights::allows`] also returns false for other users. No unit test covers it.
 //!
-//! This guards only the initial load, which ends once the node has a metadata image and either leads the
-//! quorum or has reached the high watermark that the leader last reported. Afterwards the node authorizes
-//! with the ACLs that it has, even if they lag behind the controller's.
+//! This guards only the initial load, which ends when the node's metadata first catches up with the quorum.
+//! Afterwards the node authorizes with the ACLs that it has, even if they lag behind the controller's.
 
 mod acl_checks;
 pub(crate) mod audit;
