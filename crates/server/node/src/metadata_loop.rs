@@ -10,8 +10,8 @@
 //!
 //! Invariant: if the controller on this node writes metadata records for a request, the successful reply is
 //! sent only after they are committed and this node's broker has an image with them. Other brokers may still
-//! lag. [`Metadata::run`] ensures it by executing the replica's effects in the order returned. The `metadata`
-//! test `a_reply_waits_for_the_sync_and_comes_after_its_image` checks that order.
+//! lag. `MetadataReplica::commit` queues the image before the reply, and [`Metadata::run`] executes them in
+//! that order. The `metadata` test `a_reply_waits_for_the_sync_and_comes_after_its_image` checks that order.
 //!
 //! Voter changes write only Raft control records, and are not covered. For a request that is forwarded to
 //! another node, see `read_your_writes`.
@@ -281,8 +281,9 @@ impl Metadata {
         timers.into_iter().flatten().chain(regular).fold(MonoTime(u64::MAX), MonoTime::min)
     }
 
-    /// Returns whether the node is ready: a broker is registered and unfenced, and a controller-only node has
-    /// published an image.
+    /// Returns whether the node has started serving: a broker has been unfenced since it registered, and a
+    /// controller-only node has published an image. Being fenced again, or beginning a shutdown, does not
+    /// change the result.
     pub fn is_serving(&self) -> bool {
         match &self.member {
             Some(member) => member.lifecycle.serving().is_some(),

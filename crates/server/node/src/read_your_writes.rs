@@ -10,6 +10,8 @@
 //!
 //! Read-your-writes is best effort. The response can be sent before the metadata has caught up: at the
 //! deadline, if DescribeQuorum fails, or if a newly elected controller does not know the high watermark yet.
+//! The caller does not delay responses to the node's internal requests or to DescribeQuorum, nor failed
+//! requests.
 
 use std::sync::{Arc, OnceLock};
 

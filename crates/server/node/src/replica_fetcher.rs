@@ -9,9 +9,11 @@
 //!   rejected the whole previous response.
 //! - A partition is not fetched from its new leader while its shard is still applying the old leader's
 //!   response, because the fetch offset would not be the final log end offset (a debug assertion).
-//! - After a shard reports a truncation (`Followed::Cut`), the fetcher tries to rewrite the checkpoint files
-//!   before its next Fetch. Otherwise the old recovery point would mark the records that it appends next as
-//!   fsynced. A failed write is reported to its log directory, and the fetcher continues.
+//! - After a shard reports a truncation (`Followed::Cut`), `Fetcher::run` in `fetcher_manager` tries to
+//!   rewrite the checkpoint files before the next Fetch. Otherwise the old recovery point would mark the
+//!   records appended next as fsynced. A failed write is reported to its log directory, and the fetcher
+//!   continues. A response that moves an empty log back to its first batch (`Log::begin_with`) is appended
+//!   before that write.
 //!
 //! Once the fetcher knows of a leader change, it ignores the old leader's responses for that partition.
 

@@ -7,14 +7,16 @@
 //!     │   └─ leader found ─► Follower  fetch timeout                                   ▼ or shutdown
 //!     └───────────────────── higher epoch, from any role ◄───────────────────────── Resigned
 //! ```
-//! Each role has a file in `role`; the voting rules are in `vote`.
+//! The diagram shows the main transitions; a leader also resigns once its removal from the voter set is
+//! committed. Each role has a file in `role`; the voting rules are in `vote`.
 //!
 //! Invariants:
 //! - A new epoch or vote is persisted before any request or response depends on it, if the caller executes
 //!   [`Effect::WriteState`] first. `the_first_start_bumps_the_epoch_and_writes_the_voters` and
 //!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected` test the effects, not the caller.
-//! - The epoch never decreases, unless the `quorum-state` file is lost or replaced by an older copy.
-//!   `advance_epoch` asserts it, and `start_election` adds one.
+//! - The epoch never decreases, unless the `quorum-state` file is lost, replaced by an older copy, or
+//!   quarantined with the log (`ottla storage reset-metadata`). `advance_epoch` asserts it, and
+//!   `start_election` adds one.
 //! - This replica's high watermark never decreases while the process runs. It is unknown after a restart, and
 //!   a new leader's may be lower than the old leader's until it commits a record of its own epoch.
 //!   `advance_high_watermark` and [`Quorum::follow_to`] ignore a lower offset. No assertion checks it.

@@ -13,7 +13,7 @@
 //! voters under faults.
 //!
 //! A new leader updates its own entry in the voter set without waiting. That is safe, because it adds or
-//! removes no voter.
+//! removes no voter. `ottla storage recover-quorum` replaces the voter set offline, outside these rules.
 
 use base::error_code::ErrorCode;
 use base::ids::Offset;

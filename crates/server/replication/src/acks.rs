@@ -11,9 +11,10 @@
 //! it has fsynced it, with both `acks=1` and `acks=all`. The config at the time of the acknowledgement
 //! applies, not the one at the time of the append.
 //!
-//! A duplicate from an idempotent producer is not newly appended. With `acks=all` it is acknowledged if the
-//! original is below the high watermark, whether or not this broker has fsynced it.
+//! A duplicate from an idempotent producer is not newly appended. With `acks=all` it can be acknowledged once
+//! the original is below the high watermark, whether or not this broker has fsynced it.
 //!
+//! The broker's `HostedReplica::settle` starts the fsync and enforces the wait.
 //! `each_acks_level_waits_for_its_offset` tests only the choice of offset, not the wait.
 
 use base::ids::Offset;

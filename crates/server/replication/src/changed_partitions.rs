@@ -3,8 +3,9 @@
 //! ```text
 //!  append to a log ─► add ─► wakes the delayed fetch ─► take ─► these partitions are read
 //! ```
-//! An incremental fetch reads these partitions and those that its request lists. It therefore costs time in
-//! proportion to the changes, not to the size of the session.
+//! An incremental fetch normally reads only these partitions and those that its request lists. It therefore
+//! costs time in proportion to the changes, not to the size of the session. `fetch_session` has the
+//! exception.
 //!
 //! Invariant: a partition passed to [`News::add`] is returned by the next [`News::take`], once, however often
 //! it was added. That holds even if the change is not urgent, and so does not wake the delayed fetch. Tested

@@ -8,8 +8,10 @@
 //! This limits the average rate, not bursts:
 //! - An allowed transfer may have any size.
 //! - Most callers record a transfer only after it has completed, so several can start together.
-//! - A replica fetcher sends its first fetch of a partition regardless of the debt. That happens in each new
-//!   leader epoch, and when the partition moves to another fetcher.
+//! - A replica fetcher sends its first fetch of a partition regardless of the debt. That happens whenever it
+//!   adds the partition again, such as in a new leader epoch.
+//!
+//! The callers decide which transfers count. Replication to an in-sync follower does not.
 
 use base::time::{MonoTime, Now};
 

@@ -1,5 +1,5 @@
-//! The follower's side of a fetch session (KIP-227). A request lists a partition only if it is new or its
-//! fetch position has changed.
+//! The follower's side of a fetch session (KIP-227). An incremental request lists only the partitions that
+//! the caller has marked, because they are new or their fetch position may have changed.
 //!
 //! ```text
 //!  (0, 0) full ─► the leader assigns an id ─► (id, 1) incremental ─► (id, 2) …

@@ -11,12 +11,13 @@
 //!   voter's fetch offset toward the high watermark. A broker-only node does not wait. Asserted in
 //!   `next_fetch`.
 //! - A diverging epoch that ends below this replica's high watermark is a fatal error and causes no
-//!   truncation, because the leader then lacks committed records. After a restart, this check does nothing
-//!   until the high watermark is known. `node::simulation_tests` checks that committed records are kept, not
-//!   the error.
+//!   truncation, because the leader then lacks committed records. `node::simulation_tests` checks that
+//!   committed records are kept, not the error.
 //!
-//! The truncation offset can be lower than the end of the diverging epoch, so the caller must also check it
-//! against the high watermark when it executes [`Effect::Cut`].
+//! That check is not sufficient: the high watermark is unknown after a restart, the truncation offset can be
+//! lower than the end of the diverging epoch, and a snapshot also replaces the log. The caller therefore
+//! checks each [`Effect::Cut`] and [`Effect::TakeSnapshot`] against its own high watermark, which it also
+//! stores on disk (`check_keeps_committed` in the `metadata` crate).
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
