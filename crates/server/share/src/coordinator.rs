@@ -8,8 +8,9 @@
 //! the write's batches from there on still apply. A stale leader epoch or state epoch does fail the write.
 //! `late_duplicates_do_not_undo_progress` tests the start offset.
 //!
-//! InitializeShareGroupState can lower the start offset, as in an offset reset. DeleteShareGroupState removes
-//! it.
+//! InitializeShareGroupState can lower the start offset: in an offset reset, or when a new partition leader
+//! finds that its log has lost records that the group had received. DeleteShareGroupState removes the whole
+//! state, and so does the coordinator itself after the topic is deleted.
 
 mod store;
 #[cfg(test)]

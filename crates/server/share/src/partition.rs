@@ -7,7 +7,7 @@
 //! ```
 //! Locks and delays are not stored. Every other transition is part of the next
 //! [`SharePartition::take_update`], and the caller confirms an acknowledgement only after that update is
-//! committed.
+//! committed. With the no-op persister (`group.share.persister.class.name`), nothing is stored.
 //!
 //! A record is complete when it is Acknowledged or Archived. Offsets with nothing to deliver (compacted
 //! records, transaction markers and, with `read_committed`, aborted records) are archived without a delivery.
@@ -19,7 +19,7 @@
 //!   or DeleteRecords removed, complete or not (`records_that_retention_removed_are_counted`).
 //!
 //! It never decreases in one [`SharePartition`]. The next load can start lower, for example if the last
-//! update was not stored, or after an offset reset.
+//! update was not stored, after an offset reset, or if a new leader's log has lost records below it.
 
 mod acknowledge;
 mod acquire;

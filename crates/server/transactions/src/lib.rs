@@ -24,6 +24,9 @@
 //!   new election or a rollback resends its markers.
 //! - The result of a marker write counts only in the coordinator epoch that sent it
 //!   (`a_marker_result_of_an_earlier_coordinator_epoch_is_ignored`).
+//!
+//! These cover only the coordinator's markers. A partition can also get an abort marker without it: from an
+//! operator's WriteTxnMarkers, or from the leader of a tiered log that has lost the original marker.
 
 pub mod coordinator;
 pub mod record;

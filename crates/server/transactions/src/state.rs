@@ -5,6 +5,9 @@
 //!    ▲         ▲  └──► PrepareAbort ──► CompleteAbort ──┤
 //!    └─────────┴────────────────────────────────────────┘
 //! ```
+//! The diagram shows the main transitions. With transaction version 2, aborting an empty transaction also
+//! leads from Empty or a Complete state to PrepareAbort. Expiry removes an id that is in one of those states.
+//!
 //! Invariant: an id's replayed metadata depends only on its last record, not on earlier records, the node's
 //! settings or the feature level. Compaction and coordinator failover therefore do not change it. No test
 //! compares two replays.

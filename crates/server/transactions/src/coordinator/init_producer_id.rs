@@ -10,7 +10,8 @@
 //! differs from the current one.
 //!
 //! If a transaction is ongoing, the request aborts it, and fails with CONCURRENT_TRANSACTIONS until the abort
-//! has completed.
+//! has completed. The request's epoch is checked only afterwards, so a fenced producer that still has the
+//! current producer id also causes that abort.
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId};
