@@ -6,7 +6,7 @@
 //!                                                                    └─┴── once per group, pipelined ──────┘
 //!                                                        round.finish ─► log.cleaned ─► cleaner checkpoint
 //! ```
-//! A job works on a snapshot of the segment list; these segments are closed, fsynced and immutable. Each
+//! A job works on a snapshot of the segment list; it cleans only segments that are closed and fsynced. Each
 //! group of them is rewritten into one `.cleaned` segment, which is fsynced before the log's owner swaps it
 //! in by renames.
 //!
@@ -19,8 +19,9 @@
 //! - A job advances the first dirty offset only after its renames are durable. Otherwise a crash could
 //!   restore old segments that count as clean. [`CleanRound::finish`] fsyncs the directory, so the caller
 //!   must call it after the last swap. No assertion or test checks this order directly.
-//! - Once a log is closed, or a truncation has removed records, the log accepts no further segment from the
-//!   running job (`a_swap_is_rejected_after_the_log_changed`, `a_closed_log_ends_its_compaction`).
+//! - A log accepts no segment from a cancelled job. Closing the log, taking it offline, moving it to another
+//!   log directory, a truncation that removes records and a new job all cancel the running one
+//!   (`a_swap_is_rejected_after_the_log_changed`, `a_closed_log_ends_its_compaction`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -11,10 +11,12 @@
 //! [`Log::close`] runs a closing job on the calling thread, without waiting for a job in flight, and repeats
 //! that job's fsyncs. `close` fails if any job has failed by then, because a second fsync can hide the error.
 //!
-//! `durable_end` also changes without a job:
+//! `durable_end` also changes in these ways:
 //! - Loading sets it to the log end offset after a clean shutdown. After a crash, it is the recovery point,
-//!   clamped to the log start and log end offsets.
+//!   clamped to the log start and log end offsets. It is the log start offset if the recovery point is not
+//!   used: for the metadata log, a promoted future replica, or a log with a corrupt leader epoch checkpoint.
 //! - A truncation caps it at the new log end offset. A full truncation sets it to the empty log's end offset.
+//! - A move to another log directory fsyncs the whole copy, which raises it to the log end offset.
 
 use std::io;
 use std::path::PathBuf;

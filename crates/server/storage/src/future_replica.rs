@@ -9,14 +9,19 @@
 //! Invariants:
 //! - A move changes neither the records' offsets, the high watermark nor the producer state, and existing
 //!   readers stay valid (`a_move_preserves_offsets_producers_and_readers`).
-//! - A crash during a move loses no fsynced record: the future replica is fsynced and renamed before the
-//!   source is renamed for deletion (`every_crash_state_has_the_replica_with_all_that_was_durable`). A crash
-//!   between the renames leaves the partition in both log directories, and startup keeps the log with the
-//!   higher log end offset.
+//! - A crash during a move leaves every fsynced record on disk: the future replica is fsynced and renamed
+//!   before the source is renamed for deletion
+//!   (`every_crash_state_has_the_replica_with_all_that_was_durable`). A crash between the renames leaves the
+//!   partition in both log directories, and the broker's `claim_startup_log` keeps the log with the higher
+//!   log end offset.
 //!
 //! A failed rename or directory fsync can also leave both logs while the broker keeps running. The unused one
 //! then goes stale. If the live log is later truncated below the stale one's end offset, startup may keep the
 //! stale one.
+//!
+//! The move writes no checkpoint; the broker does that afterwards. Until then, recovery after a power loss
+//! does not know that the moved log is compacted, and truncates it at the first offset gap between two
+//! segments (see `recover`).
 
 use std::path::Path;
 

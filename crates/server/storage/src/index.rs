@@ -8,9 +8,9 @@
 //! so entries are written in blocks. A lookup holds the lock only to search the tail, not the file.
 //!
 //! Invariant: an index's keys (offsets, or timestamps in the time index) strictly increase through the file
-//! and then the tail, so that lookups can use binary search. Callers of `append` must keep this order. It is
-//! not asserted, because a corrupt file can break it. `a_healthy_directory_has_no_finding` checks it for the
-//! files only.
+//! and then the tail, so that lookups can use binary search. Callers of `append` and `replace` must keep this
+//! order. It is not asserted, because a corrupt file can break it. `a_healthy_directory_has_no_finding`
+//! checks it for the files only.
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -20,8 +20,9 @@
 //! - Once [`Log::write_staged`] fails or [`Log::synced`] receives a failed fsync, the log is offline and
 //!   accepts no appends until it is reopened. The kernel may have dropped the dirty pages, and a retry would
 //!   hide that (`a_failed_write_or_sync_is_final`). `synced` ignores an fsync from before a move to another
-//!   log directory. Some other I/O errors are returned without taking the log offline, such as those of
-//!   [`Log::advance_log_start`], of writing a compacted segment, and of overwriting a corrupt batch.
+//!   log directory. Other failures take the log offline too, such as that of a roll or a truncation, but not
+//!   all: [`Log::advance_log_start`], for example, only returns its error. The broker may then still take the
+//!   partition or its log directory offline.
 
 use std::path::Path;
 use std::path::PathBuf;

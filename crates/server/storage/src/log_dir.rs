@@ -11,7 +11,8 @@
 //! Invariant: the clean shutdown marker is durably removed before any current replica's log is opened, which
 //! `open_log` asserts. `stop` writes it again, and the caller must first close all those logs, because
 //! closing fsyncs a log and its producer state. A startup that finds the marker can therefore skip their
-//! recovery. `every_crash_state_opens_with_all_that_was_durable` checks that this order is crash-safe.
+//! recovery. `every_crash_state_opens_with_all_that_was_durable` checks that this order is crash-safe. An
+//! offline `repair` also removes the marker, and restores it when it completes.
 //!
 //! The marker does not cover future replicas or the metadata log. Whenever the node reopens one of those, it
 //! recovers it in full.

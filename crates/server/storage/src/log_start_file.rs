@@ -6,9 +6,10 @@
 //! A truncation below the file's offset lowers it before the log accepts new records there, or recovery would
 //! delete them. `an_acknowledged_deletion_survives_a_crash` tests both across a restart, but not the fsync.
 //!
-//! Retention and the metadata log do not write the file, so it can be missing or below the log start offset.
-//! It is above it if `advance_log_start` fails after the write. Loading applies it only after an unclean
-//! shutdown, and ignores a corrupt one.
+//! Nothing else raises the file's offset, and the metadata log has no such file. So it can be missing or
+//! below the log start offset, for example after retention or a full truncation. It is above it if
+//! `advance_log_start` fails after the write. Loading applies it only after an unclean shutdown, ignores a
+//! corrupt one, and lowers it to the loaded log start offset.
 
 use std::path::Path;
 

@@ -21,6 +21,8 @@
 //!   (`unreplicated`). After a reload, those no longer hold back the last stable offset.
 //! - Without a snapshot, the log is replayed, which misses batches that retention or compaction deleted.
 //!   After a clean shutdown, a log without any snapshot is assumed to have no producers.
+//! - A full truncation discards the state. [`Log::start_after_remote`](crate::log::Log::start_after_remote)
+//!   replaces it with the snapshot that it is given.
 //!
 //! `buffered_index_entries_are_rebuilt` and `periodic_snapshots_bound_the_replay` compare the recovered state
 //! with the live one. They do not cover transactions.

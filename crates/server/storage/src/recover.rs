@@ -11,6 +11,10 @@
 //! 4  derived state    truncate leader epochs and snapshots to the log end offset; load the latest
 //!                     producer snapshot and replay the batches after it
 //! ```
+//! The caller says which case applies ([`Recovery`]). It treats a process crash as a power loss unless it
+//! knows that the log's page cache has survived. If the loaded log ends below its log start offset, all its
+//! segments are deleted.
+//!
 //! Invariants:
 //! - After a power loss, the segment that contains the recovery point and all later ones are recovered in
 //!   full (`recovery_starts_at_the_recovery_point`). Earlier segments were fsynced before the recovery point
@@ -22,7 +26,8 @@
 //! log, because that segment may have lost its last batches (`a_hole_between_segments_ends_the_log`).
 //! Compaction leaves such gaps too, so the rule skips a log that has a cleaner checkpoint entry or is opened
 //! with `cleanup.policy=compact`. At startup the broker does not know the topic configs yet, so only the
-//! entry counts. A follower has none until its own cleaner has started on the log.
+//! entry counts. A follower has none until its own cleaner has started on the log, a moved log has none until
+//! its new directory's checkpoints are written, and a promoted future replica is opened without one.
 //!
 //! Other segments are not scanned in full, so corruption in them can go unnoticed. Loading falls back to full
 //! recovery for a segment whose indexes fail the sanity check, for an active segment whose tail cannot be

@@ -15,7 +15,8 @@
 //!   `records_that_an_unclean_election_removed_are_not_read` checks the lineage only for reads.
 //!
 //! Total retention (`retention.*`) and DeleteRecords do not wait for uploads. They advance the log start
-//! offset, and segments below it are deleted even if they were never uploaded.
+//! offset, and segments below it are deleted even if they were never uploaded. A truncation does not wait for
+//! uploads either.
 
 mod indexes;
 mod lineage;

@@ -1,7 +1,8 @@
 //! Retention: deleting segments by time, by size and below the log start offset.
 //!
 //! A segment is removed from the readers' view, then renamed with `.deleted`, and unlinked after
-//! `file.delete.delay.ms`, so that in-flight reads can finish.
+//! `file.delete.delay.ms`, so that in-flight reads can finish. It is unlinked earlier if the log is closed or
+//! reopened, or its log directory is full.
 //!
 //! Invariant: retention deletes a segment only if all its records are below the high watermark. It does not
 //! wait for the last stable offset. `delete_segments` asserts the bound; for a tiered log,

@@ -9,6 +9,9 @@
 //!
 //! The bytes below `size` are not always valid batches. A closed segment that recovery does not scan takes
 //! `size` from its file's length, so readers must expect a corrupt or partial batch.
+//!
+//! Nor are those bytes immutable. A truncation lowers `size`, and later appends reuse the positions.
+//! `Log::patch` overwrites corrupt batches in place, also in a closed segment.
 
 use std::io;
 use std::path::PathBuf;

@@ -7,6 +7,7 @@
 //! ```
 //! Invariant: before a file's original bytes are overwritten or removed, a backup of them is written, and it
 //! and its directory are fsynced. Appends and files created through this wrapper need no backup.
+//! [`KeepingDisk::set_aside`] renames a symbolic link into the backup directory, without an fsync.
 //! `every_planted_corruption_is_repaired` checks the corrupted file's backup; no test checks durability.
 //!
 //! The guarantee has three limits:

@@ -5,15 +5,15 @@
 //! only that checkpoint, the log would reopen with offsets that neither tier has.
 //!
 //! Invariant: a tiered log fsyncs its log start offset to this file before retention deletes a local segment.
-//! A missing file stands for offset 0. When retention or DeleteRecords raises that offset, the new value is
-//! fsynced before readers see it. The test
+//! A missing file stands for offset 0. When retention or [`Log::advance_log_start`] raises that offset, the
+//! new value is fsynced before readers see it. The test
 //! `a_crash_does_not_reopen_a_log_below_records_that_were_deleted_without_an_upload` covers local deletion.
 //!
 //! Recovery uses the file only if its offset is below the first local segment. A DeleteRecords within the local
 //! segments is kept by `log_start_file`.
 //!
 //! [`Log::start_after_remote`] and a move to another log directory also write the file. Other truncations do
-//! not, and neither does enabling tiering, so the file can be stale or missing after those.
+//! not, and neither does enabling or disabling tiering, so the file can be stale or missing after those.
 
 use base::ids::Offset;
 
