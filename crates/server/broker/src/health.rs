@@ -247,9 +247,14 @@ fn replica_findings(broker: &Broker) -> Vec<Finding> {
             !one.tier_failures().is_empty()
         })
     });
+    let closed = "takes no records until `ottla restore` has finished";
+    let closed = finding(&partitions, closed, |one| {
+        one.reader().tiering().is_some_and(|tiering| tiering.is_restoring)
+    });
     let store = broker.tiered_storage().map(|tiers| tiers.store_problems()).unwrap_or_default();
     label(Check::Integrity, Scope::Replica, damage.into_iter().flatten())
         .chain(label(Check::Store, Scope::Replica, tiers.into_iter().chain(store.into_iter().take(EXAMPLES))))
+        .chain(label(Check::Backup, Scope::Replica, closed))
         .chain(label(Check::Moves, Scope::Replica, stuck_moves(broker)))
         .collect()
 }

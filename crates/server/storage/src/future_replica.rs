@@ -18,10 +18,6 @@
 //! A failed rename or directory fsync can also leave both logs while the broker keeps running. The unused one
 //! then goes stale. If the live log is later truncated below the stale one's end offset, startup may keep the
 //! stale one.
-//!
-//! The move writes no checkpoint; the broker does that afterwards. Until then, recovery after a power loss
-//! does not know that the moved log is compacted, and truncates it at the first offset gap between two
-//! segments (see `recover`).
 
 use std::path::Path;
 

@@ -26,8 +26,9 @@
 //! log, because that segment may have lost its last batches (`a_hole_between_segments_ends_the_log`).
 //! Compaction leaves such gaps too, so the rule skips a log that has a cleaner checkpoint entry or is opened
 //! with `cleanup.policy=compact`. At startup the broker does not know the topic configs yet, so only the
-//! entry counts. A follower has none until its own cleaner has started on the log, a moved log has none until
-//! its new directory's checkpoints are written, and a promoted future replica is opened without one.
+//! entry counts. A follower or a future replica may have none, so it rolls at its log end offset, and a gap
+//! in what it copies falls inside a segment unless it exceeds 2^31 offsets
+//! (`a_copy_of_a_compacted_log_survives_recovery`).
 //!
 //! Other segments are not scanned in full, so corruption in them can go unnoticed. Loading falls back to full
 //! recovery for a segment whose indexes fail the sanity check, for an active segment whose tail cannot be

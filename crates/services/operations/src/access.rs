@@ -1,5 +1,7 @@
 //! SCRAM users, ACLs and quotas.
 
+use std::collections::BTreeMap;
+
 use client::admin::acl::{self, Acl, AclFilter, Operation, PatternType, PermissionType, ResourceType};
 use client::admin::{QuotaEntity, ScramMechanism};
 use serde_json::{Value as Json, json};
@@ -66,9 +68,9 @@ pub(crate) fn acl_row(acl: Acl) -> Json {
 }
 
 /// Reads one exact ACL. `ANY` and `MATCH` are refused, so that deleting it deletes no other.
-fn parse_acl(row: &Json) -> Result<Acl> {
+fn parse_acl(row: &Json, clean: fn(&str) -> &str) -> Result<Acl> {
     let text = |field: &str, default: &'static str| {
-        row[field].as_str().map(str::trim).filter(|text| !text.is_empty()).unwrap_or(default)
+        row[field].as_str().map(clean).filter(|text| !text.is_empty()).unwrap_or(default)
     };
     fn code<T>(field: &str, text: &str, parse: fn(&str) -> Option<T>) -> Result<T> {
         let is_filter = ["any", "match"].contains(&&*text.to_lowercase());
@@ -100,7 +102,16 @@ fn parse_acl(row: &Json) -> Result<Acl> {
 /// # Errors
 /// An invalid ACL, or the cluster's reason to refuse it.
 pub async fn create_acls(session: &Session, rows: &[Json]) -> Result<()> {
-    let acls = rows.iter().map(parse_acl).collect::<Result<Vec<_>>>()?;
+    create_cleaned_acls(session, rows, str::trim).await
+}
+
+/// Creates the ACLs that [`acls`] listed. Spaces around a name are part of it.
+pub(crate) async fn create_listed_acls(session: &Session, rows: &[Json]) -> Result<()> {
+    create_cleaned_acls(session, rows, |text| text).await
+}
+
+async fn create_cleaned_acls(session: &Session, rows: &[Json], clean: fn(&str) -> &str) -> Result<()> {
+    let acls = rows.iter().map(|row| parse_acl(row, clean)).collect::<Result<Vec<_>>>()?;
     Ok(session.admin().await?.create_acls(&acls).await?)
 }
 
@@ -110,7 +121,7 @@ pub async fn create_acls(session: &Session, rows: &[Json]) -> Result<()> {
 /// An invalid ACL, none that exists, or the cluster's reason to refuse it.
 pub async fn delete_acls(session: &Session, rows: &[Json]) -> Result<usize> {
     let filter = |row| {
-        parse_acl(row).map(|acl| {
+        parse_acl(row, |text| text).map(|acl| {
             AclFilter::new(
                 (acl.resource_type, Some(acl.name), acl.pattern),
                 (Some(acl.principal), Some(acl.host), acl.operation, acl.permission),
@@ -133,8 +144,17 @@ const ENTITIES: [(&str, &str); 3] = [("user", "user"), ("client_id", "client-id"
 /// # Errors
 /// The principal may not describe the cluster's configuration.
 pub async fn quotas(session: &Session) -> Result<Vec<Json>> {
+    Ok(quota_rows(session.admin().await?.describe_client_quotas().await?))
+}
+
+/// Returns whether [`set_quota`] would take the entity's row for that of another entity.
+pub(crate) fn is_ambiguous(entity: &QuotaEntity) -> bool {
+    entity.values().flatten().any(|name| ["", DEFAULT].contains(&name.as_str()))
+}
+
+pub(crate) fn quota_rows(entities: BTreeMap<QuotaEntity, BTreeMap<String, f64>>) -> Vec<Json> {
     let mut rows = Vec::new();
-    for (entity, quotas) in session.admin().await?.describe_client_quotas().await? {
+    for (entity, quotas) in entities {
         for (quota, value) in quotas {
             let mut row = json!({"quota": quota, "value": value});
             for (field, kind) in ENTITIES {
@@ -143,7 +163,7 @@ pub async fn quotas(session: &Session) -> Result<Vec<Json>> {
             rows.push(row);
         }
     }
-    Ok(rows)
+    rows
 }
 
 /// Sets the quota that a row of [`quotas`] names, or removes it if there is no value.

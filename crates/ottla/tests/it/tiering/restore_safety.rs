@@ -6,7 +6,7 @@ use client::share::{AcknowledgeType, AcknowledgementMode};
 
 use super::restore::{all, await_backup, put, restore, restore_code};
 use super::*;
-use crate::operations::rig::ottla;
+use crate::operations::rig::{ottla, program};
 
 pub(super) fn start(store: &Path) -> Rig {
     let quick = "ottla.backup.interval.ms=100 log.cleaner.backoff.ms=100 log.initial.task.delay.ms=100";
@@ -324,4 +324,85 @@ fn excluded_records_are_not_stored_and_repeated_jobs_are_counted() {
     let saved: String =
         files(store.path(), ".jsonl").iter().filter_map(|file| fs::read_to_string(file).ok()).collect();
     assert!(saved.contains("value of secretary.") && saved.matches("value of").count() == 1, "{saved}");
+}
+
+#[test]
+fn rules_are_restored_exactly_or_reported() {
+    let store = tempfile::tempdir().unwrap();
+    let secured = |store: &Path| {
+        let mut rig = start(store);
+        for id in [1, CONTROLLER] {
+            rig.end(id, "-TERM");
+            rig.set(id, "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer super.users=User:ANONYMOUS");
+        }
+        rig.start(&[CONTROLLER, 1]);
+        rig
+    };
+    let old = secured(store.path());
+    fill(&old, "t", 50);
+    old.tool("group reset billing --topic t --to 7 --yes");
+    old.tool("kafka-configs --alter --entity-type brokers --entity-default --add-config min.insync.replicas=2,log.retention.ms=86400001");
+    old.tool(
+        "kafka-configs --alter --entity-type client-metrics --entity-name cm --add-config interval.ms=5000",
+    );
+    old.tool(
+        "kafka-configs --alter --entity-type users --entity-default --add-config producer_byte_rate=11111",
+    );
+    old.tool("kafka-configs --alter --entity-type users --entity-name <default> --add-config producer_byte_rate=22222");
+    let acl = [
+        "kafka-acls",
+        "--bootstrap-server",
+        &old.address(1),
+        "--add",
+        "--allow-principal",
+        "User:bob",
+        "--operation",
+        "Read",
+        "--group",
+        "team ",
+        "--resource-pattern-type",
+        "prefixed",
+    ];
+    assert!(std::process::Command::new(program()).args(acl).output().unwrap().status.success());
+    let acls = old.tool("kafka-acls --list");
+    assert!(acls.contains("name=team ,"), "{acls}");
+    await_backup(store.path());
+    drop(old);
+
+    let new = secured(store.path());
+    new.tool(
+        "kafka-configs --alter --entity-type brokers --entity-default --add-config log.retention.ms=86400002",
+    );
+    let (code, output) = restore_code(&new, "--yes");
+    assert_eq!(code, 3, "{output}");
+    for difference in [
+        "subscriptions are not restored: cm",
+        "quotas of user '<default>'",
+        "keep log.retention.ms=86400002 in place of 86400001",
+    ] {
+        assert!(output.contains(difference), "{difference}: {output}");
+    }
+    assert_eq!(new.tool("kafka-acls --list"), acls);
+    let quotas = new.tool("kafka-configs --describe --entity-type users");
+    assert!(quotas.contains("11111") && !quotas.contains("22222"), "{quotas}");
+    let configs = new.tool("kafka-configs --describe --entity-type brokers --entity-default");
+    assert!(configs.contains("min.insync.replicas=2 "), "{configs}");
+}
+
+#[test]
+fn an_offline_coordinator_does_not_erase_its_groups_from_the_backup() {
+    let store = tempfile::tempdir().unwrap();
+    let settings = format!(
+        "{SETTINGS} {ONE_REPLICA} ottla.backup.interval.ms=100 rsm.config.storage.root={}",
+        store.path().display()
+    );
+    let mut rig = Rig::new(1, 2, &settings).started();
+    rig.tool("kafka-topics --create --topic __consumer_offsets --replica-assignment 2 --config cleanup.policy=compact");
+    fill(&rig, "t", 50);
+    rig.tool("group reset billing --topic t --to 7 --yes");
+    await_backup(store.path());
+    rig.end(2, "-TERM");
+    rig.await_status(false, "__consumer_offsets-0 has no leader");
+    let (_, output) = verify(store.path());
+    assert!(output.contains("Groups: 1"), "{output}");
 }

@@ -151,7 +151,9 @@ impl Log {
         let (base, last, size) = (view.base_offset(), view.last_offset(), view.size());
         if self.must_roll(now, size, view.max_timestamp(), last) {
             self.write_staged(now)?;
-            self.roll_at(base, now)?;
+            // A gap between segments would look like a lost tail to recovery, so it goes inside the new one.
+            let fits = last.0 - self.next_offset.0 <= i64::from(i32::MAX);
+            self.roll_at(if fits { self.next_offset } else { base }, now)?;
         }
         Ok(())
     }

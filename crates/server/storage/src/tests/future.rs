@@ -137,6 +137,24 @@ fn a_future_replica_drops_an_epoch_that_the_source_has_lost() {
 }
 
 #[test]
+fn a_copy_of_a_compacted_log_survives_recovery() {
+    let disk = MemoryDisk::new().shared();
+    let _dirs = open_both(&disk);
+    let spec = || spec_in(&disk, DIRS[0], DirKind::Current);
+    let mut log = Log::create(spec(), now(0)).unwrap();
+    for offset in (0..200).step_by(5) {
+        let mut batch = BatchBuilder::new(Compression::None).base_offset(Offset(offset));
+        batch.append(0, Some(b"key"), Some(&[b'x'; 60]), &[]);
+        log.stage_replicated(now(0), LeaderEpoch(0), batch.finish()).unwrap();
+    }
+    log.write_staged(now(0)).unwrap();
+    assert!(log.reader().segment_count() > 2);
+    drop(log);
+    let log = Log::open(spec(), Recovery { clean: false, ..Recovery::NEW }, now(0)).unwrap();
+    assert_eq!(read_all(&log.reader(), 1000).len(), 40);
+}
+
+#[test]
 fn a_move_that_fails_leaves_the_log_as_it_was() {
     let operations = {
         let disk = MemoryDisk::new();

@@ -20,7 +20,7 @@ use super::compacted::{Continuity, Place};
 use super::store::ObjectStorage;
 use super::{incarnation, journal, takeover, value};
 use crate::{Error, Result, Session};
-use groups_and_rules::{save_groups, save_rules};
+use groups_and_rules::{check_coordinators, save_groups, save_rules};
 
 /// A piece that no backup names is deleted after this long. Another broker may be about to name it.
 const UNUSED_MS: i64 = 600_000;
@@ -88,6 +88,7 @@ impl Backup {
         let (folder, own) =
             (Folder::of(&self.prefix, incarnation), takeover::identity(cluster_id.clone(), &topics));
         self.check_owner(&own).await?;
+        check_coordinators(&topics)?;
         let journal = journal::Journal::read(api, &topics).await?;
         let mut cluster = Cluster {
             cluster_id,
@@ -106,15 +107,15 @@ impl Backup {
             };
             topic.is_compacted &= !self.excluded.iter().any(matches);
         }
-        // Offsets come before records, so that none is ahead of what is saved of a compacted topic.
-        if let Some(session) = api.session() {
-            save_groups(session.admin().await?, &mut cluster).await?;
-            save_rules(session, &mut cluster).await?;
-        }
         let previous = match folder.read(&*self.store).await {
             Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => Cluster::default(),
             read => read?.0,
         };
+        // Offsets come before records, so that none is ahead of what is saved of a compacted topic.
+        if let Some(session) = api.session() {
+            save_groups(session.admin().await?, &mut cluster, &previous).await?;
+            save_rules(session, &mut cluster).await?;
+        }
         let objects = self.store.list(&folder.0).await?;
         let mut left_out = save_offsets(api, &mut cluster, &previous).await?;
         left_out.extend(cluster.is_restore_unfinished.then(|| {

@@ -146,7 +146,7 @@ impl Restore {
         if let Some(session) = cluster.session().filter(|_| !self.saved.acls.is_empty()) {
             self.once(
                 "ACLs".to_owned(),
-                access::create_acls(session, &self.saved.acls),
+                access::create_listed_acls(session, &self.saved.acls),
                 &journal,
                 &mut outcome,
             )

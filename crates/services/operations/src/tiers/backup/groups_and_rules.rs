@@ -1,8 +1,10 @@
 //! Saves the offsets and configs of groups, the brokers' default configs, quotas and ACLs.
 
+use std::collections::BTreeMap;
+
 use base::error_code::ErrorCode;
 use client::admin::acl::AclFilter;
-use client::admin::{ConfigSource, GroupType, ResourceType};
+use client::admin::{ConfigSource, GroupType, ResourceType, TopicDescription};
 use client::{Admin, TopicPartition};
 
 use super::overrides;
@@ -10,14 +12,29 @@ use crate::tiers::backup_format::{Cluster, Group};
 use crate::tiers::configs;
 use crate::{Error, ErrorKind, Result, Session, access};
 
-pub(super) async fn save_groups(admin: &Admin, cluster: &mut Cluster) -> Result<()> {
-    let groups = admin.list_groups(&[], &[]).await?;
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// Fails if a group coordinator is offline. ListGroups would omit its groups without an error.
+pub(super) fn check_coordinators(topics: &[TopicDescription]) -> Result<()> {
+    let mut partitions =
+        topics.iter().filter(|topic| *topic.name == *OFFSETS_TOPIC).flat_map(|topic| &topic.partitions);
+    match partitions.find(|partition| partition.leader.is_none()) {
+        Some(offline) => Err(Error::invalid(format!(
+            "the groups cannot be listed: {OFFSETS_TOPIC}-{} has no leader",
+            offline.index
+        ))),
+        None => Ok(()),
+    }
+}
+
+pub(super) async fn save_groups(admin: &Admin, cluster: &mut Cluster, previous: &Cluster) -> Result<()> {
+    // A listing during a coordinator failover can omit a group, so only its coordinator can tell that it is gone.
+    let saved = previous.groups.iter().map(|(id, group)| (id.clone(), group.is_share));
+    let listed = admin.list_groups(&[], &[]).await?.into_iter();
+    let listed = listed.map(|group| (group.group_id, group.group_type == Some(GroupType::Share)));
+    let groups: BTreeMap<String, bool> = saved.chain(listed).collect();
     let named = |is_share: bool| {
-        groups
-            .iter()
-            .filter(|group| (group.group_type == Some(GroupType::Share)) == is_share)
-            .map(|group| group.group_id.as_str())
-            .collect::<Vec<_>>()
+        groups.iter().filter(|(_, kind)| **kind == is_share).map(|(id, _)| id.as_str()).collect::<Vec<_>>()
     };
     let row = |partition: TopicPartition, offset: client::Offset| {
         (partition.topic.to_string(), partition.partition.0, offset.0)
@@ -110,7 +127,18 @@ pub(super) async fn save_rules(session: &Session, cluster: &mut Cluster) -> Resu
                 .then(|| format!("The dynamic configs of broker {} are not restored: {names}.", broker.id)),
         );
     }
-    cluster.quotas = access::quotas(session).await?;
+    let subscriptions = admin.list_config_resources(ResourceType::ClientMetrics).await?.join(", ");
+    cluster.not_saved.extend(
+        (!subscriptions.is_empty())
+            .then(|| format!("The client metrics subscriptions are not restored: {subscriptions}.")),
+    );
+    let mut quotas = admin.describe_client_quotas().await?;
+    let ambiguous = quotas.extract_if(.., |entity, _| access::is_ambiguous(entity));
+    cluster.not_saved.extend(ambiguous.map(|(entity, _)| {
+        let parts = entity.iter().filter_map(|(kind, name)| Some(format!("{kind} '{}'", name.as_ref()?)));
+        format!("The quotas of {} are not restored.", parts.collect::<Vec<_>>().join(" and "))
+    }));
+    cluster.quotas = access::quota_rows(quotas);
     cluster.acls = match admin.describe_acls(AclFilter::any()).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Vec::new(),
         acls => acls?.into_iter().map(access::acl_row).collect(),

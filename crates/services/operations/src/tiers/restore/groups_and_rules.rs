@@ -1,4 +1,5 @@
-//! Restores group offsets, dynamic configs and quotas. What the cluster has set already is kept.
+//! Restores group offsets, dynamic configs and quotas. What the cluster has set already is kept, and reported
+//! if it differs.
 
 use std::collections::BTreeMap;
 
@@ -37,9 +38,11 @@ impl Restore {
     ) {
         for (name, value) in &self.saved.broker_configs {
             let one = Configs::from([(name.clone(), value.clone())]);
-            let set =
-                set_missing(admin, (ResourceType::Broker, "", ConfigSource::DynamicDefaultBroker), &one);
+            let (resource, mut kept) =
+                ((ResourceType::Broker, "", ConfigSource::DynamicDefaultBroker), Vec::new());
+            let set = set_missing(admin, resource, &one, &mut kept);
             self.once(format!("broker config {name}"), set, journal, outcome).await;
+            outcome.differences.extend(kept.iter().map(|kept| format!("The brokers keep {kept}.")));
         }
     }
 
@@ -50,8 +53,11 @@ impl Restore {
         outcome: &mut Outcome,
     ) {
         for (id, configs) in &self.saved.group_configs {
-            let set = set_missing(admin, (ResourceType::Group, id, ConfigSource::DynamicGroup), configs);
+            let (resource, mut kept) =
+                ((ResourceType::Group, id.as_str(), ConfigSource::DynamicGroup), Vec::new());
+            let set = set_missing(admin, resource, configs, &mut kept);
             self.once(format!("configs of group {id}"), set, journal, outcome).await;
+            outcome.differences.extend(kept.iter().map(|kept| format!("Group {id} keeps {kept}.")));
         }
         for (id, group) in &self.saved.groups {
             let step = format!("offsets of group {id}");
@@ -66,7 +72,7 @@ impl Restore {
             };
             let missing = group.offsets.iter().find(lacks);
             let committed = async {
-                commit(admin, id, group, &outcome.partitions).await?;
+                outcome.differences.extend(commit(admin, id, group, &outcome.partitions).await?);
                 match missing {
                     Some((topic, index, _)) => {
                         Err(Error::invalid(format!("{topic}-{index} was not restored")))
@@ -90,9 +96,16 @@ impl Restore {
             row["value"].take();
             row
         };
-        let present: Vec<_> = access::quotas(session).await?.into_iter().map(without_value).collect();
+        let present = access::quotas(session).await?;
         for quota in &self.saved.quotas {
-            let is_present = present.contains(&without_value(quota.clone()));
+            let (step, key) = (format!("quota {quota}"), without_value(quota.clone()));
+            let kept = present.iter().find(|row| without_value((*row).clone()) == key);
+            let is_present = kept.is_some();
+            if let Some(kept) = kept.filter(|kept| kept["value"] != quota["value"] && !self.is_done(&step)) {
+                outcome
+                    .differences
+                    .push(format!("The cluster keeps {} in place of the {step}.", kept["value"]));
+            }
             let set = async {
                 if is_present {
                     Ok(())
@@ -100,40 +113,47 @@ impl Restore {
                     access::set_quota(session, quota, quota["value"].as_f64()).await
                 }
             };
-            self.once(format!("quota {quota}"), set, journal, outcome).await;
+            self.once(step, set, journal, outcome).await;
         }
         Ok(())
     }
 }
 
-/// Sets the configs that a resource does not have from `source` yet.
+/// Sets the configs that a resource does not have from `source` yet. Adds those with another value to `kept`.
 async fn set_missing(
     admin: &Admin,
     (kind, name, source): (ResourceType, &str, ConfigSource),
     configs: &Configs,
+    kept: &mut Vec<String>,
 ) -> Result<()> {
-    let present = admin.describe_config(kind, name, false).await?;
-    let is_missing = |(name, _): &(&String, &String)| {
-        !present.iter().any(|entry| entry.name == **name && entry.source == source)
-    };
-    let changes: Vec<_> = configs
-        .iter()
-        .filter(is_missing)
-        .map(|(name, value)| (name.clone(), ConfigChange::Set(value.clone())))
-        .collect();
+    let (present, mut changes) = (admin.describe_config(kind, name, false).await?, Vec::new());
+    for (name, saved) in configs {
+        let entry = present.iter().find(|entry| entry.name == *name && entry.source == source);
+        match entry.map(|entry| entry.value.as_deref().unwrap_or_default()) {
+            Some(value) if value == saved => {}
+            // A new cluster's controller sets this one by itself (KIP-966).
+            Some(value)
+                if name != "min.insync.replicas" || value.parse::<i32>().ok() > saved.parse().ok() =>
+            {
+                kept.push(format!("{name}={value} in place of {saved}"));
+            }
+            _ => changes.push((name.clone(), ConfigChange::Set(saved.clone()))),
+        }
+    }
     if !changes.is_empty() {
         admin.alter_config(kind, name, &changes).await?;
     }
     Ok(())
 }
 
-/// Commits a group's former offsets, lowered to what was restored, where it has none yet.
+/// Commits a group's former offsets, lowered to what was restored, where it has none yet. Describes the
+/// other offsets that it has and keeps.
 async fn commit(
     admin: &Admin,
     id: &str,
     group: &Group,
     partitions: &BTreeMap<(String, usize), Offsets>,
-) -> Result<()> {
+) -> Result<Option<String>> {
     let translated = group.offsets.iter().filter_map(|(topic, index, offset)| {
         let offset = match partitions.get(&(topic.clone(), *index as usize))? {
             Offsets::Same(offsets) => (*offset).clamp(offsets.start, offsets.end),
@@ -142,25 +162,39 @@ async fn commit(
         Some((TopicPartition::new(topic.as_str(), *index), Offset(offset)))
     });
     let mut offsets: BTreeMap<_, _> = translated.collect();
-    let present: Result<Vec<TopicPartition>, client::Error> = match group.is_share {
+    let present: Result<Vec<(TopicPartition, Offset)>, client::Error> = match group.is_share {
         true => {
             let rows = admin.list_share_group_offsets(&[id]).await.into_values().next();
-            rows.transpose().map(|rows| rows.into_iter().flatten().map(|(partition, ..)| partition).collect())
+            rows.transpose().map(|rows| {
+                rows.into_iter().flatten().map(|(partition, start, _)| (partition, start)).collect()
+            })
         }
         false => {
             let rows = admin.list_consumer_group_offsets(&[id]).await.into_values().next();
-            rows.transpose().map(|rows| rows.into_iter().flatten().map(|(partition, _)| partition).collect())
+            rows.transpose().map(|rows| {
+                rows.into_iter()
+                    .flatten()
+                    .map(|(partition, committed)| (partition, committed.offset))
+                    .collect()
+            })
         }
     };
     let present = match present.map_err(Error::from) {
         Err(error) if error.kind == ErrorKind::NotFound => Vec::new(),
         present => present?,
     };
-    offsets.retain(|partition, _| !present.contains(partition));
+    let kept = present.into_iter().filter_map(|(partition, offset)| {
+        let saved = offsets.remove(&partition).filter(|saved| *saved != offset)?;
+        Some(format!("{partition} at {offset} in place of {saved}"))
+    });
+    let kept = kept.collect::<Vec<_>>().join(", ");
+    let difference =
+        (!kept.is_empty()).then(|| format!("Group {id} has committed meanwhile, and stays on {kept}."));
     let results = match group.is_share {
-        _ if offsets.is_empty() => return Ok(()),
+        _ if offsets.is_empty() => return Ok(difference),
         true => admin.alter_share_group_offsets(id, &offsets).await?,
         false => admin.alter_consumer_group_offsets(id, &offsets).await?,
     };
-    Ok(results.into_values().collect::<Result<(), client::Error>>()?)
+    results.into_values().collect::<Result<(), client::Error>>()?;
+    Ok(difference)
 }

@@ -63,6 +63,9 @@ pub(super) fn reset(arguments: &Arguments, config: &NodeConfig, console: &mut Co
     }
     if !arguments.has("execute") {
         console.line(format_args!("Nothing was changed. With --execute, this log is quarantined."));
+        console.line(format_args!(
+            "If it is newer than the quorum's, run recover-quorum first: stale ISRs lose records."
+        ));
         return Ok(());
     }
     report_quarantine(own.reset(now()).map_err(failure)?, console);
