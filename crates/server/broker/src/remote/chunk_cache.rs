@@ -5,8 +5,9 @@
 //!
 //! A read that waits for a download pins the parts that it needs, because it needs them all at once. Pins are
 //! not counted per read: a pin ends when any read is done with the part, or [`PIN_MS`] after it was last set.
-//! The test `the_least_recently_used_part_is_evicted_unless_a_read_waits_for_it` checks a pin and its expiry,
-//! but not pinned parts that exceed the limit.
+//! A pin prevents only eviction: `remove_segment` drops pinned parts too. The test
+//! `the_least_recently_used_part_is_evicted_unless_a_read_waits_for_it` checks a pin and its expiry, but not
+//! pinned parts that exceed the limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -11,8 +11,8 @@
 //!   and an upload in flight has time to end. One that takes longer can leave orphaned objects.
 //!
 //! After tiering was disabled with `remote.log.delete.on.disable=true`, `clean_up` deletes all the topic's
-//! segments, with the same grace period. The modules `deleted_topics` and `reconcile` have their own rules,
-//! and delete objects that `__remote_log_metadata` need not list.
+//! segments, with the same grace period. The modules `deleted_topics` and `reconcile`, and `ottla restore`,
+//! have their own rules, and delete objects that `__remote_log_metadata` need not list.
 //!
 //! The simulator test `tiered_topics_keep_their_records` checks that the store has every record between the
 //! log start offset and a replica's local log.

@@ -2,14 +2,15 @@
 //! offset is used twice. That happens in a restore, after a lost disk or a power loss, and after an unclean election.
 //! [`super::rollback`] covers a log that has records, when `__remote_log_metadata` is as old as the log.
 //!
-//! Invariant: while its [`LogEndCheck`] is pending, a leader rejects appends with NOT_LEADER_OR_FOLLOWER.
-//! Only transaction markers are admitted earlier, once the log end is right.
+//! Invariant: while its [`LogEndCheck`] is pending, a leader rejects appends with NOT_LEADER_OR_FOLLOWER, in
+//! `HostedReplica::stage`. Only transaction markers are admitted earlier, once the log end is right.
 //!
 //! On a broker with tiered storage, the check of a tiered replica becomes pending when its log is opened
-//! (unless the partition was just created), when it is outside the ISR, and when it wins an unclean election.
-//! Enabling tiering on an existing topic makes only the comparison due. [`Context::check_log_end`] clears the
-//! check, even if it had to postpone the comparison in [`super::rollback`]. So does being an in-sync
-//! follower, which has every record below the high watermark, and so every uploaded one.
+//! (unless the partition was just created), when it is outside the ISR, when it wins an unclean election, and
+//! when a later comparison in [`super::rollback`] finds it behind the store or diverged. Enabling tiering on
+//! an existing topic makes only the comparison due. [`Context::check_log_end`] clears the check, even if it
+//! had to postpone the comparison. `Hosting` clears it when tiering is disabled, and for an in-sync follower
+//! of another broker, which has every record below the high watermark, and so every uploaded one.
 //!
 //! The `ottla` test `a_replica_on_a_new_disk_continues_after_its_stored_segments` checks only a sole replica
 //! that has lost its disk.

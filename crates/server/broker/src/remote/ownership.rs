@@ -7,10 +7,13 @@
 //! takeover. The `ottla` tests in `tiering::ownership` check a takeover, an unmounted store and another
 //! cluster's store.
 //!
-//! A store without a marker is claimed in two cases:
+//! The backup checks the marker itself, and `ottla restore` claims a store by its own rules.
+//!
+//! A broker claims a store without a marker in two cases:
 //! - It has objects of this cluster, as after an upgrade.
-//! - It has no objects, and `__remote_log_metadata` is empty. Only one broker claims then, and it writes a record to
-//!   that topic. So a broker that sees another directory at the same path cannot claim that one too.
+//! - It has no segments, and `__remote_log_metadata` is empty. Only one broker claims then, and it writes a
+//!   record to that topic. So a broker that sees another directory at the same path cannot claim that one
+//!   too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,12 +3,14 @@
 //! at an operator's request, and deletes orphaned objects.
 //!
 //! Invariants:
-//! - `sweep` deletes a complete segment that the catalog does not list only if the whole segment is below the log
-//!   start offset, because it may be the only copy of its records. It deletes one that lacks an object only if no
-//!   offset is lost, and the segment starts below the log end. In both cases, all its objects must be older than the
-//!   orphan grace period. A segment whose manifest or indexes cannot be read is kept.
+//! - `sweep` deletes a complete segment that the catalog does not list only if the whole segment is below the
+//!   log start offset, because it may be the only copy of its records. It deletes one that lacks an object
+//!   only if no offset is lost, and the segment starts below the log end. In both cases, all its objects must
+//!   be older than the orphan grace period. A complete segment whose manifest or indexes cannot be read is
+//!   kept.
 //! - `reconcile` advances the log start offset past missing segments only as far as the end of a deletion
-//!   that `__remote_log_metadata` records. Retention and DeleteRecords can still move it past lost offsets.
+//!   that `__remote_log_metadata` records. Other code can still move it past lost offsets, such as retention,
+//!   DeleteRecords, and [`super::log_end`] for an empty log.
 //!
 //! The `ottla` test `a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept` covers only
 //! segments that return to the catalog and an incomplete orphan.

@@ -8,7 +8,8 @@
 //! `local_retention_keeps_a_segment_whose_copy_is_corrupt` check only the leader.
 //!
 //! A segment wholly below the log start offset, as after total retention or DeleteRecords, is deleted whether
-//! or not it has a copy.
+//! or not it has a copy. The invariant does not cover a truncation, or a log that restarts after its remote
+//! segments.
 
 use base::ids::Offset;
 use storage::remote::{ObjectKind, RemoteSegment, StoreError};

@@ -2,16 +2,17 @@
 //! `__remote_log_metadata` that is as old as its logs, so only a listing and the backup show that offsets were used.
 //!
 //! A comparison is due whenever the check in [`super::log_end`] has become pending, as after a restart, and
-//! when tiering is enabled. A leader with that check pending waits at most [`PATIENCE_MS`] for the store
-//! before it takes records, so that an outage does not stop producers. Any other leader does not wait. Either
-//! may reuse offsets until it has compared.
+//! when tiering is enabled. A leader with that check pending postpones the comparison after [`PATIENCE_MS`],
+//! so that an outage does not stop producers; the rest of that check has no such limit. Any other leader does
+//! not wait. Either may reuse offsets until it has compared.
 //!
 //! Invariants:
-//! - A leader uploads no log segment while a comparison is due, so that it does not add a second history of a
-//!   leader epoch to the store.
+//! - A leader starts no upload of a log segment while a comparison is due, so that it does not add a second
+//!   history of a leader epoch to the store. `upload_next` compares first.
 //! - Once a comparison finds the leader behind the store, it takes no records until it has continued after
-//!   it. If the comparison finds other records at the stored offsets, it stays closed. That result is only in
-//!   memory: after a restart, the leader takes records again if the store is unavailable.
+//!   it. If the comparison finds other records at the stored offsets, it stays closed. Disabling tiering, or
+//!   becoming an in-sync follower, reopens it in both cases. The result is only in memory: after a restart,
+//!   the leader takes records again if the store is unavailable.
 //!
 //! The comparison can miss a divergence. Of each readable segment that `__remote_log_metadata` does not list,
 //! it compares only the last batch that the local log shares. It ignores a segment whose last leader epoch is
