@@ -3,11 +3,13 @@
 //!
 //! Invariants, for a consumer's request (replica id -1):
 //! - The latest offset is the high watermark, or the last stable offset with `read_committed`. A search by
-//!   timestamp or for the maximum timestamp returns only an offset below that. The other special offsets
-//!   ignore the isolation level.
+//!   timestamp or for the maximum timestamp returns only an offset below that: a later match counts as none.
+//!   For a search in tiered storage, the caller must apply [`OffsetQuery::visible`]. The other special
+//!   offsets ignore the isolation level.
 //! - A request for the latest offset gets OFFSET_NOT_AVAILABLE while the high watermark is below the start
 //!   offset of the current leader epoch, because the previous leader may have returned a higher one
-//!   (KIP-207). After an unclean election, the latest offset can still decrease.
+//!   (KIP-207). So does a search whose match is not readable yet. After an unclean election, the latest
+//!   offset can still decrease.
 //!
 //! The test `new_leader_returns_offset_not_available_until_its_high_watermark_catches_up` checks the high
 //! watermark bound and the leader change, but not `read_committed`.

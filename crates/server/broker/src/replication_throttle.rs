@@ -2,7 +2,8 @@
 //!
 //! Invariant: the leader and follower throttles apply only to a follower that is outside the partition's ISR
 //! in this broker's metadata. An in-sync follower's traffic does not count toward the rate either. A fetch
-//! delay that began before the follower joined the ISR still runs to its end.
+//! delay that began before the follower joined the ISR still runs to its end. This module only decides who is
+//! throttled: `fetch::read` applies it on the leader, and `node::replica_fetcher` on the follower.
 //!
 //! The `ottla` test `an_in_sync_follower_is_not_throttled` checks the follower side; no test checks the
 //! leader side.

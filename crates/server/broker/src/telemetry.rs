@@ -2,8 +2,8 @@
 //!
 //! Invariant: a broker keeps at most `INSTANCES_MAX` client instances, and at most `PAYLOAD_BYTES_MAX` bytes
 //! of their metrics in total. `Telemetry::push` asserts both, and fails a PushTelemetry that would exceed
-//! either with THROTTLING_QUOTA_EXCEEDED. Compressed payloads are rejected, so none can expand past the
-//! limit.
+//! either with THROTTLING_QUOTA_EXCEEDED. `apis::telemetry` rejects compressed payloads, so none can expand
+//! past the limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

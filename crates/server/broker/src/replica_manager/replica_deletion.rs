@@ -1,14 +1,15 @@
 //! Removes replicas from this node: releases the log, renames its directory immediately, and deletes the
 //! files later.
 //!
-//! Invariant: the offset checkpoint files are rewritten between the rename
-//! of a removed replica's directory and the creation of a log with the same name. The files are keyed by
-//! topic name, so after a crash the new log would otherwise inherit the old log start offset and recovery
-//! point. A failed rewrite is reported as an error of that log directory, and does not itself stop the
-//! creation.
+//! Invariant: the offset checkpoint files are rewritten between the rename of a removed replica's directory
+//! and the creation of a log with the same name. The files are keyed by topic name, so after a crash the new
+//! log would otherwise inherit the old log start offset and recovery point. A failed rewrite is reported as
+//! an error of that log directory, and does not itself stop the creation.
 //!
-//! In the first update, the rewrite waits until every log found at startup is claimed. It also drops the entries
-//! of logs that were renamed just before a crash.
+//! In the first update, the rewrite waits until every log found at startup is claimed. Future replicas are
+//! promoted before it. A crash between a rename and the rewrite leaves the old entries: `LogDirs::audit`
+//! treats that log as lost if its checkpointed offset is above 0, and `Hosting::follow_audit` then makes the
+//! rewrite due.
 
 use std::path::PathBuf;
 

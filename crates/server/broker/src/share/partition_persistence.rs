@@ -11,8 +11,11 @@
 //! - If the stored leader epoch is older than this leader's, state at or beyond that epoch's end offset in
 //!   this log is discarded before any record is delivered. The log has lost those records, and new ones reuse
 //!   their offsets. Tested by `a_share_group_follows_a_log_that_was_truncated`. The stored epoch is the only
-//!   evidence of the divergence, and a ReadShareGroupState in a newer epoch replaces it. The state is therefore
-//!   first read and truncated in the stored epoch.
+//!   evidence of the divergence, and a ReadShareGroupState in a newer epoch replaces it. The state is
+//!   therefore first read and truncated in the stored epoch. State that is initialized again meanwhile is not
+//!   truncated.
+//!
+//! Apart from that, `Delivery::advance` discards the state below the log start offset.
 //!
 //! If `group.share.persister.class.name` disables persistence, a write succeeds without storing anything. The
 //! simulator test `share_groups_keep_their_promises` checks only the resulting deliveries.

@@ -1,15 +1,15 @@
 //! Advances a leader's high watermark. It does not advance while the ISR in the metadata is smaller than
 //! `min.insync.replicas`, which is capped at the number of replicas.
 //!
-//! Invariant: the high watermark advances only to an offset that the leader's log and the last recorded fetch
-//! offset of every follower in the maximal ISR have reached. The maximal ISR is the ISR in the metadata, plus
-//! the followers that a pending AlterPartition adds. The controller may commit that request at any time, and
-//! a member of either ISR can be elected. The request is pending until it is rejected or the leader sees a
-//! higher partition epoch.
+//! Invariant: a leader advances the high watermark only to an offset that its own log and the last recorded
+//! fetch offset of every follower in the maximal ISR have reached. The maximal ISR is the ISR in the
+//! metadata, plus the followers that a pending AlterPartition adds. The controller may commit that request at
+//! any time, and a member of either ISR can be elected. The request is pending until the leader sees a higher
+//! partition epoch, or `alter_partition_sender` reports that it was definitely rejected or changed nothing.
 //!
-//! Only fetches of the current leader epoch are recorded. The high watermark is also never below the log
-//! start offset, so a tiered leader that restarts its log (`remote::log_end`) can raise it without its
-//! followers.
+//! Only fetches of the current leader epoch are recorded. A new leader starts with the high watermark that it
+//! had as a follower. The high watermark is also never below the log start offset, so a tiered leader that
+//! restarts its log (`remote::log_end`) can raise it without its followers.
 //!
 //! The test `lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed` checks a pending
 //! shrink.

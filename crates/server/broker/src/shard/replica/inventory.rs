@@ -5,10 +5,11 @@
 //!
 //! Invariants:
 //! - `HostedReplica::settle` writes the new log end offset to the entry, without an fsync, before it
-//!   acknowledges an append. A partition with a single replica is exempt: its entry stays empty.
+//!   acknowledges an append. A partition with a single replica is exempt: its entry is empty while it leads.
 //! - Retention, compaction and truncation lower the entry before they shrink the log, and write it again
 //!   afterwards, so that a crash in between does not look like data loss. The exception is an empty follower
-//!   log that restarts at a lower offset (`Log::begin_with`): its entry is lowered only afterwards.
+//!   log that restarts at a lower offset (`Log::begin_with`): its entry is lowered only afterwards. When a
+//!   replica is deleted, `Hosting::delete_log` empties its entry first.
 //!
 //! The `ottla` test `a_leader_with_a_shortened_segment_is_not_elected` checks only that a loss is detected.
 

@@ -4,9 +4,10 @@
 //!  check the session ─► apply acknowledgements ─► wait until they are stored ─► wait for records ─► respond
 //! ```
 //! Invariant: the response reports success for an accept, release or reject of acquired records only after
-//! WriteShareGroupState has succeeded for it, so that it survives a leader change. An error does not mean
-//! that it had no effect: after a timeout the write may still commit. The simulator test
-//! `share_groups_keep_their_promises` checks that later deliveries respect the successful acknowledgements.
+//! WriteShareGroupState has succeeded for it, so that it survives a leader change, unless the new leader's
+//! log has lost those records (see `partition_persistence`). An error does not mean that it had no effect:
+//! after a timeout the write may still commit. The simulator test `share_groups_keep_their_promises` checks
+//! that later deliveries respect the successful acknowledgements.
 //!
 //! Nothing is written for a lock renewal, for offsets below the share partition's start offset, or if
 //! `group.share.persister.class.name` disables persistence.
