@@ -6,8 +6,8 @@
 //!
 //! Invariant: on the active coordinator, every classic group that has members is in [`ClassicGroups`], so a
 //! handler may treat any other classic group as Empty. `ClassicGroups::load` ensures it after an election,
-//! and `ClassicGroups::restore` after a failed append. Nothing asserts it; `tests/recovery.rs` checks the
-//! responses in both cases.
+//! `ClassicGroups::restore` after a failed append, and `ClassicGroups::adopt` when a consumer group is
+//! downgraded. Nothing asserts it; `tests/recovery.rs` checks the responses in the first two cases.
 
 mod group;
 mod join_group;

@@ -11,7 +11,7 @@
 //! Invariants:
 //! - Reconciliation never gives a member a partition that another member of the group is assigned or is still
 //!   revoking. The partitions of a removed member are free at once, although its process may still consume
-//!   them.
+//!   them. So are those that a static member is revoking when it leaves temporarily.
 //! - In the committed records, the group epoch never decreases while the consumer group exists, and a
 //!   member's epoch never decreases until it leaves or rejoins.
 //!

@@ -3,9 +3,10 @@
 //! Requests must have passed [`crate::admit()`]. Classic groups are kept in [`ClassicGroups`], because most
 //! of their state is never persisted; the other types are defined by their records ([`Groups`]).
 //!
-//! Invariant: no request makes a group id belong to two group types (classic, consumer, share, streams) at
-//! once. A request for another type either fails, is served by the existing group, or converts it. A
-//! conversion writes the old group's tombstones and the new group's records in one batch. The test
+//! Invariant: no request or timer makes a group id belong to two group types (classic, consumer, share,
+//! streams) at once. A request for another type either fails, is served by the existing group, or converts
+//! it; each type's handler checks this, not the dispatch here. A timeout can also downgrade a consumer group.
+//! A conversion writes the old group's tombstones and the new group's records in one batch. The test
 //! `a_downgraded_group_rebalances_after_a_failover` and the `groups/migration` scenarios check only
 //! conversions between classic and consumer groups. Replay does not assert the invariant, because a bad
 //! record in the log must not cause a panic.

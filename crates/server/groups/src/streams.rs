@@ -8,8 +8,8 @@
 //! - At most one member holds a task as active.
 //! - A member is not given a task, active or standby, while another member with the same process id holds it.
 //!
-//! Both describe the coordinator's state, not the clients. The tasks of a member that is removed after a
-//! timeout are free at once, although it may still run them. The test
+//! `StreamsGroup::reconcile` enforces both. They describe the coordinator's state, not the clients. The tasks
+//! of a member that leaves or times out are free at once, although it may still run them. The test
 //! `no_task_is_ever_active_twice_and_the_group_converges` checks both only through the tasks that its model
 //! clients own, across joins, leaves and failovers, but not timeouts or failed appends.
 

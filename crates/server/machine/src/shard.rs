@@ -17,6 +17,7 @@
 //! - Uncommitted writes are in offset order and do not overlap. Asserted in `push_write`.
 //! - [`Shard::committed`] is the state before the first uncommitted write. Tested by
 //!   `a_loaded_state_is_committed_only_up_to_the_high_watermark` and by the test of the next invariant.
+//!   [`Shard::amend`] also changes that state, at once and without a write.
 //! - A successful reply (`Ok`, even if it carries the state machine's error code) is released only when the
 //!   write of its decision and all earlier writes are committed. A decision that writes nothing waits too,
 //!   because it may have read uncommitted state. Successful replies therefore leave in decision order, but a

@@ -9,8 +9,9 @@
 //!
 //! Invariants:
 //! - If a request writes metadata records, its successful reply comes after they are committed, and after the
-//!   [`NodeEffect::Publish`] of an image that has them. Voter changes write only Raft control records, and
-//!   are not covered. Tested by `a_reply_waits_for_the_sync_and_comes_after_its_image`.
+//!   [`NodeEffect::Publish`] of an image that has them on this node. Other nodes may publish it later. Voter
+//!   changes and an upgrade of `kraft.version` write only Raft control records, and are not covered. Tested
+//!   by `a_reply_waits_for_the_sync_and_comes_after_its_image`.
 //! - A published image has only committed metadata records, and none of an open metadata transaction. Its
 //!   `kraft.version` comes from a control record, which may be uncommitted. Tested by
 //!   `uncommitted_records_are_never_published`.

@@ -7,10 +7,14 @@
 //!    └────────┘   └─────────────────┴──────────────────┘
 //!  no member left    a member joins, leaves or changes its metadata
 //! ```
+//! These are the usual transitions. A rebalance has other causes too, such as the leader's JoinGroup or a
+//! failed append, and a group with members that is loaded or downgraded starts in Stable.
+//!
 //! Invariant: at the moment when a group enters CompletingRebalance, its leader is a member with a pending
 //! JoinGroup. Only the leader's JoinGroup response has the member list, so otherwise no member could compute
 //! the assignment. Other members need not have rejoined: a static member stays in the group without doing so.
-//! `next_generation` asserts it in debug builds.
+//! In `rebalance_and_timeouts`, `complete_join_phase` ensures it by replacing a leader that has not rejoined,
+//! and `next_generation` asserts it in debug builds.
 
 use std::collections::BTreeSet;
 

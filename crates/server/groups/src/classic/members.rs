@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - A group with members has at least one protocol (assignor) that all of them support, so `select_protocol`
-//!   finds one. The caller ensures it: a JoinGroup that would break it gets INCONSISTENT_GROUP_PROTOCOL.
+//!   finds one. A JoinGroup that would break it gets INCONSISTENT_GROUP_PROTOCOL: `ClassicGroup::supports`
+//!   checks that, and `consumer::classic_members` does for the members that a downgrade brings.
 //!   `every_state_has_its_responses` tests this for new members only.
 //! - The counters `Members::protocols` and `Members::joining` equal a recount of the members. They save a
 //!   scan per request. `take_joins` asserts it in debug builds.

@@ -15,8 +15,8 @@
 //!   may consume them until then. A heartbeat that omits the list confirms nothing. That test does not check
 //!   this.
 //!
-//! Leaving is not a step. It frees the partitions that the member is revoking without a confirmation, even
-//! when a static member leaves temporarily (member epoch -2).
+//! Leaving, removal after a timeout and a downgrade to a classic group are not steps. Each ends a revocation
+//! without a confirmation, even when a static member leaves temporarily (member epoch -2).
 
 use base::uuid::Uuid;
 use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;

@@ -2,9 +2,11 @@
 //!
 //! Invariant: an AlterPartition entry is accepted only from the partition's leader, and only if its leader
 //! epoch and partition epoch equal the controller's from before the request. So a deposed leader, or one that
-//! has missed an ISR change, cannot change the ISR. If a request lists a partition twice, both entries can be
-//! accepted. `alter_partition_requires_the_current_leader_and_partition_epochs` tests the epoch checks, but
-//! not a sender that is not the leader.
+//! has missed an ISR change, cannot change the ISR with this request. The controller also changes an ISR
+//! without its leader, for example when it fences a broker or handles AssignReplicasToDirs. If a request
+//! lists a partition twice, both entries can be accepted.
+//! `alter_partition_requires_the_current_leader_and_partition_epochs` tests the epoch checks, but not a
+//! sender that is not the leader.
 
 use std::collections::BTreeSet;
 

@@ -3,8 +3,9 @@
 //!
 //! Invariant: UpdateFeatures finalizes a level only if it is supported by this controller, and by every
 //! broker and controller that is registered at that time, fenced brokers included. A voter that has not sent
-//! ControllerRegistration is not checked here. Only the case of a broker is tested, by
-//! `a_feature_level_is_finalized_only_if_every_broker_supports_it`.
+//! ControllerRegistration is not checked here. An upgrade of `kraft.version` is only validated here:
+//! `node::voter_changes` has Raft write it, before the request's other levels. Only the case of a broker is
+//! tested, by `a_feature_level_is_finalized_only_if_every_broker_supports_it`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,10 +7,11 @@
 //!   `an_undecodable_snapshot_is_not_stored`. A record that decodes but fails to replay is already in the log
 //!   when the node stops.
 //! - The node halts rather than truncate below its high watermark, or install a snapshot that ends below it.
-//!   It then refuses to restart. Tested by `committed_records_are_never_discarded`. After a restart, the
-//!   check uses the `committed-offset` file, which can lag, so committed records above its offset can be
-//!   truncated. Until the high watermark is known again, a truncation quarantines its records (see
-//!   `committed`).
+//!   It then refuses to restart until an operator has run a command of [`super::recovery`]. Tested by
+//!   `committed_records_are_never_discarded`. After a restart, the check uses the `committed-offset` file,
+//!   which can lag, so committed records above its offset can be truncated. Until the high watermark is known
+//!   again, a truncation quarantines its records (see `committed`, which also halts the node for other
+//!   conflicts).
 //! - While the process runs, the offset of the published image never decreases. `Hosting::publish` asserts it
 //!   on a broker, and `no_topic_seems_deleted_during_truncation_or_voter_changes` checks that no delta
 //!   deletes a topic.
