@@ -1,8 +1,9 @@
 //! Runs each load on two brokers and the machine's limit in turn: A B L A B L …
 //!
-//! All three stay up throughout and share one disk, but only one is under load at a time. The first rounds
-//! warm up, and the rest are counted. Before timing starts, the topic is created and the disk is synced. For
-//! a cold read, the page cache is dropped too. Each workload defines its own limit.
+//! All three stay up throughout and share one disk, but only one is under load at a time. The baseline first
+//! runs alone until it is warm. Then the first rounds warm all three up, and the rest are counted. Before
+//! timing starts, the topic is created and the disk is synced. For a cold read, the page cache is dropped
+//! too. Each workload defines its own limit.
 
 pub mod goals;
 pub mod pass;
@@ -18,6 +19,7 @@ use crate::args::CompareArguments;
 use crate::broker::{Broker, Contender};
 use crate::error::{Error, Result};
 use crate::load::{Site, Topic};
+use crate::warm_up::WarmUp;
 
 const MIB: f64 = (1 << 20) as f64;
 
@@ -101,22 +103,30 @@ impl Field {
     /// Runs a load on each broker in turn and returns the counted passes.
     fn rounds(&self, workload: &Workload, arguments: &CompareArguments) -> Result<Passes> {
         let mut passes = Passes { of: vec![Vec::new(); self.brokers.len()], raw: Vec::new() };
+        if let Some(baseline) =
+            self.b_place().filter(|_| arguments.warm > 0).map(|place| &self.brokers[place])
+        {
+            let mut warm_up = WarmUp::default();
+            while !warm_up.is_over() {
+                let topic = format!("{}-baseline-{}", workload.name, warm_up.passes());
+                let pass = run_on_new_topic(workload, baseline, &topic, "warm", |_, _| Ok(()))?;
+                warm_up.add(&baseline.name, pass.cpu_per_thousand.unwrap_or_default());
+            }
+        }
         for round in 0..arguments.warm + arguments.rounds {
             let counted = round >= arguments.warm;
             for (place, broker) in self.brokers.iter().enumerate() {
                 if self.limit_place() == Some(place) && workload.limit != Limit::BareLoop {
                     continue;
                 }
-                let topic = workload.load.prepare(broker.address, &format!("{}-{round}", workload.name))?;
-                let pass = run(workload, broker, &topic)?;
-                let warm = if counted { "counted" } else { "warm" };
-                eprintln!("{} {} {warm}: {pass}", workload.name, broker.name);
-                if place == 0 && counted && !arguments.no_limit {
-                    passes.raw.extend(raw::measure(workload, broker, &topic, &pass)?);
-                }
-                workload.load.clean(broker.address, &topic)?;
-                broker.await_deletion(&topic.name);
-                broker.quiet_disk()?;
+                let (topic, label) =
+                    (format!("{}-{round}", workload.name), if counted { "counted" } else { "warm" });
+                let pass = run_on_new_topic(workload, broker, &topic, label, |topic, pass| {
+                    if place == 0 && counted && !arguments.no_limit {
+                        passes.raw.extend(raw::measure(workload, broker, topic, pass)?);
+                    }
+                    Ok(())
+                })?;
                 if counted {
                     passes.of[place].push(pass);
                 }
@@ -179,13 +189,26 @@ impl Passes {
     }
 }
 
-/// One run of a load on one broker.
-fn run(workload: &Workload, broker: &Broker, topic: &Topic) -> Result<Pass> {
+/// Runs a load on one broker, and calls `inspect` before the topic is deleted.
+fn run_on_new_topic(
+    workload: &Workload,
+    broker: &Broker,
+    name: &str,
+    label: &str,
+    inspect: impl FnOnce(&Topic, &Pass) -> Result<()>,
+) -> Result<Pass> {
+    let topic = workload.load.prepare(broker.address, name)?;
     broker.quiet_disk()?;
     if workload.load.is_cold() {
         broker.drop_pages()?;
     }
-    Pass::measure(&workload.load, &Site::from(broker), topic)
+    let pass = Pass::measure(&workload.load, &Site::from(broker), &topic)?;
+    eprintln!("{} {} {label}: {pass}", workload.name, broker.name);
+    inspect(&topic, &pass)?;
+    workload.load.clean(broker.address, &topic)?;
+    broker.await_deletion(&topic.name);
+    broker.quiet_disk()?;
+    Ok(pass)
 }
 
 /// Starts the broker under test on an empty directory, and returns the milliseconds to each first ack. The

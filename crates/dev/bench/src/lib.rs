@@ -27,3 +27,4 @@ pub mod replication;
 pub mod rolling;
 pub mod starts;
 pub mod transactions;
+mod warm_up;

@@ -1,6 +1,6 @@
 //! Three nodes at replication factor 3 with acks=all: CPU time per gigabyte, small records per second, and end-to-end latency.
 //!
-//! Each load is repeated until its result stops improving, so that a JVM is measured warm. Every pass has a new topic.
+//! Each load is repeated until three passes agree, so that a JVM is measured warm. Every pass has a new topic.
 
 mod bare;
 
@@ -25,11 +25,11 @@ use crate::compare::report::{Line, Report, Series};
 use crate::error::{Error, Result, Tried};
 use crate::load::replicated::Replicated;
 use crate::load::{EndToEnd, Topic, VALUE_SIZE};
+use crate::warm_up::WarmUp;
 
 const PARTITIONS: i32 = 6;
 /// Three nodes share one disk.
 const PASS_BYTES: u64 = 250_000_000;
-const WARM_UP_PASSES_MAX: usize = 15;
 /// Records and value size of a batch: 128 KiB, 16 KiB, and 16 KiB of small records.
 const BATCHES: [(u32, usize); 3] = [(128, VALUE_SIZE), (16, VALUE_SIZE), (150, 100)];
 const LATENCY_RATE: u32 = 10_000;
@@ -124,13 +124,6 @@ fn figure(load: Replicated, bytes: u64, elapsed: Duration, cpu: Duration) -> f64
     }
 }
 
-/// Whether the last three costs are no longer 5 % below the best earlier one.
-fn is_warm(costs: &[f64]) -> bool {
-    let best = |costs: &[f64]| costs.iter().copied().fold(f64::INFINITY, f64::min);
-    let (earlier, last) = costs.split_at(costs.len().saturating_sub(3));
-    !earlier.is_empty() && best(last) > 0.95 * best(earlier)
-}
-
 struct Bench<'a> {
     name: &'a str,
     dir: &'a Path,
@@ -168,17 +161,17 @@ impl Bench<'_> {
         partitions: i32,
         pass: impl Fn(&[SocketAddr], &Topic) -> Result<(f64, f64)>,
     ) -> Result<Series> {
-        let (mut costs, mut counted) = (Vec::new(), Series::default());
+        let (mut warm_up, mut counted) = (WarmUp::default(), Series::default());
         while counted.0.len() < self.rounds as usize {
-            let name = format!("{load}-{}", costs.len() + counted.0.len());
+            let name = format!("{load}-{}", warm_up.passes() + counted.0.len());
             let (topic, leaders) = self.runtime.block_on(self.prepare(name, partitions))?;
             prepare_machine(self.dir)?;
             let (cost, figure) = pass(&leaders, &topic)?;
             eprintln!("{} {}: {figure:.2}", self.name, topic.name);
-            if is_warm(&costs) || costs.len() == WARM_UP_PASSES_MAX {
+            if warm_up.is_over() {
                 counted.0.push(figure)
             } else {
-                costs.push(cost)
+                warm_up.add(self.name, cost)
             }
             self.runtime
                 .block_on(self.admin.delete_topics(&[TopicName::Id(TopicId(topic.id))]))?
@@ -205,17 +198,5 @@ impl Bench<'_> {
             .collect::<Option<_>>()
             .ok_or_else(|| Error::Answer(format!("a partition of {name} has no leader")))?;
         Ok((Topic { name, id: id.0, log_end: 1 }, leaders))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_warm;
-
-    #[test]
-    fn warm_up_ends_after_three_passes_without_progress() {
-        assert!(!is_warm(&[9.0, 9.0, 9.0]));
-        assert!(!is_warm(&[9.0, 9.0, 8.0, 9.0]));
-        assert!(is_warm(&[9.0, 8.0, 7.9, 8.5, 8.0]));
     }
 }
