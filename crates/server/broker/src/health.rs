@@ -274,6 +274,9 @@ pub fn cluster_problems(image: &Image) -> Vec<String> {
 pub fn notices(broker: &Broker) -> Vec<String> {
     let mut notices = broker.tiered_storage().map_or_else(Vec::new, |tiers| tiers.backup_problems());
     notices.truncate(EXAMPLES);
+    let lost = "every replica has lost files, and the partition continues without their records";
+    notices
+        .extend(finding(&broker.partitions(), lost, |one| one.serves_incomplete_log.load(Ordering::Relaxed)));
     notices.extend(broker.health().dead_letters.losses().into_iter().map(|(_, sentence)| sentence));
     for dir in broker.log_dirs().iter().filter(|dir| dir.is_online() && dir.disk().is_some()) {
         let (path, facts) = (dir.path().display(), broker.log_dir_facts(dir.path()));

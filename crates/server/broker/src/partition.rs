@@ -161,6 +161,8 @@ pub struct PartitionShared {
     suspect: AtomicI64,
     /// A closed segment's file was removed under the running broker.
     pub(crate) has_removed_segment: AtomicBool,
+    /// The replica had lost records, and was elected because no other replica had them.
+    pub(crate) serves_incomplete_log: AtomicBool,
     /// Since when the leader's high watermark has been behind its log end without moving; `u64::MAX` if it is
     /// not.
     waiting_since: AtomicU64,
@@ -223,6 +225,7 @@ impl PartitionShared {
             repair: Mutex::default(),
             suspect: AtomicI64::new(-1),
             has_removed_segment: AtomicBool::new(false),
+            serves_incomplete_log: AtomicBool::new(false),
             waiting_since: AtomicU64::new(u64::MAX),
             inventory: OnceLock::new(),
         }

@@ -90,6 +90,7 @@ fn a_partition_removed_from_all_brokers_comes_back_empty_with_an_error() {
     rig.await_log(1, "no complete replica is available");
     rig.write(1, 10);
     rig.await_records(&ALL, 1);
+    rig.await_status(true, "every replica has lost files");
 }
 
 #[test]

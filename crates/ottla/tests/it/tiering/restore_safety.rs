@@ -2,11 +2,13 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use client::admin::acl::{Acl, Operation, PatternType, PermissionType, ResourceType};
 use client::share::{AcknowledgeType, AcknowledgementMode};
+use client::{Admin, ClientOptions};
 
 use super::restore::{all, await_backup, put, restore, restore_code};
 use super::*;
-use crate::operations::rig::{ottla, program};
+use crate::operations::rig::ottla;
 
 pub(super) fn start(store: &Path) -> Rig {
     let quick = "ottla.backup.interval.ms=100 log.cleaner.backoff.ms=100 log.initial.task.delay.ms=100";
@@ -349,23 +351,14 @@ fn rules_are_restored_exactly_or_reported() {
         "kafka-configs --alter --entity-type users --entity-default --add-config producer_byte_rate=11111",
     );
     old.tool("kafka-configs --alter --entity-type users --entity-name <default> --add-config producer_byte_rate=22222");
-    let acl = [
-        "kafka-acls",
-        "--bootstrap-server",
-        &old.address(1),
-        "--add",
-        "--allow-principal",
-        "User:bob",
-        "--operation",
-        "Read",
-        "--group",
-        "team ",
-        "--resource-pattern-type",
-        "prefixed",
-    ];
-    assert!(std::process::Command::new(program()).args(acl).output().unwrap().status.success());
-    let acls = old.tool("kafka-acls --list");
-    assert!(acls.contains("name=team ,"), "{acls}");
+    let resource = (ResourceType::Group, "team ".to_owned(), PatternType::Prefixed);
+    let entry = ("User:bob".to_owned(), "*".to_owned(), Operation::Read, PermissionType::Allow);
+    block_on(async {
+        let admin = Admin::connect(ClientOptions::new(&old.address(1))).await.unwrap();
+        admin.create_acls(&[Acl::new(resource, entry)]).await.unwrap();
+    });
+    let acls =
+        eventually("the ACL", TIMEOUT, || old.tool("kafka-acls --list"), |acls| acls.contains("name=team ,"));
     await_backup(store.path());
     drop(old);
 
@@ -382,7 +375,7 @@ fn rules_are_restored_exactly_or_reported() {
     ] {
         assert!(output.contains(difference), "{difference}: {output}");
     }
-    assert_eq!(new.tool("kafka-acls --list"), acls);
+    eventually("the same ACL", TIMEOUT, || new.tool("kafka-acls --list"), |restored| *restored == acls);
     let quotas = new.tool("kafka-configs --describe --entity-type users");
     assert!(quotas.contains("11111") && !quotas.contains("22222"), "{quotas}");
     let configs = new.tool("kafka-configs --describe --entity-type brokers --entity-default");

@@ -12,6 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::ids::{DirectoryId, NodeId, Offset};
 use metadata::image::{Image, METADATA_VERSION, Partition};
@@ -211,6 +212,7 @@ fn advance(shared: &PartitionShared, partition: &Partition, node: NodeId, can_re
         _ if !can_report => Repair::Intact,
         _ if is_last_resort(partition, node) => {
             tracing::error!(partition = %shared.name(), "no complete replica is available: serving what is left of this one");
+            shared.serves_incomplete_log.store(true, Ordering::Relaxed);
             Repair::Intact
         }
         Repair::Incomplete(from) | Repair::Resigning(from) if partition.is_lost(node) => {
