@@ -39,6 +39,7 @@ mod source_and_sink;
 mod store;
 mod task;
 mod test_driver;
+mod topic_limits;
 mod topology;
 mod window_definitions;
 
@@ -65,8 +66,8 @@ pub use self::dsl::time_windows::{IntoWindowed, TimeWindowedKStream};
 pub use self::error::{BoxError, Error, RecordPlace, Result};
 pub use self::error_handler::{Failed, OnError, Stage};
 pub use self::runtime::{
-    DefaultStore, Metric, OutputOrder, Owner, ReadOnlyKeyValueStore, ReadOnlyWindowStore, Streams,
-    StreamsOptions, StreamsState,
+    DefaultStore, Metric, MisplacedKeys, OutputOrder, Owner, ReadOnlyKeyValueStore, ReadOnlyWindowStore,
+    Streams, StreamsOptions, StreamsState,
 };
 pub use self::serdes::{
     DefaultSerde, Json, Plain, Serde, SerdeRef, session_windowed_serde, time_windowed_serde,

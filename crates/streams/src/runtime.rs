@@ -22,6 +22,7 @@ mod interactive_queries;
 mod key_owner;
 mod membership;
 mod metrics;
+mod placement_check;
 mod process_id;
 mod producer;
 mod repartition_in_flight;
@@ -48,7 +49,7 @@ use crate::error::{Error, Result};
 use crate::task::TaskId;
 use crate::topology::Topology;
 use config::Guarantee;
-pub use config::{DefaultStore, OutputOrder, StreamsOptions};
+pub use config::{DefaultStore, MisplacedKeys, OutputOrder, StreamsOptions};
 use global_tables::GlobalReader;
 use interactive_queries::Instance;
 pub use interactive_queries::{ReadOnlyKeyValueStore, ReadOnlyWindowStore};
@@ -84,6 +85,7 @@ pub(crate) struct Shared {
     /// The topics that tasks read.
     pub(crate) sources: Vec<String>,
     pub(crate) cluster_id: Option<String>,
+    topic_limits: crate::topic_limits::TopicLimits,
     /// The tasks and topics as last described. It signals a change of the tasks' partitions.
     pub(crate) layout: watch::Sender<Arc<task_and_topic_layout::Layout>>,
     /// The ids of the topics when the instance started.
@@ -196,6 +198,7 @@ impl Streams {
             options.errors.dead_letter_limit =
                 Some(topic_creation::record_limit(&admin, &options, topic).await?);
         }
+        let topic_limits = topic_creation::limits(&admin, &options, &layout).await?;
         let globals = global_tables::stores(&topology, &options).await?;
         let (stop, _) = watch::channel(false);
         let groups = layout.subtopologies.iter().filter(|group| !group.is_global);
@@ -204,6 +207,7 @@ impl Streams {
         let shared = Arc::new(Shared {
             metrics: Metrics::new(&topology, threads),
             process,
+            topic_limits,
             sources: sources.collect(),
             admin,
             globals,

@@ -54,6 +54,10 @@ impl<K: 'static, V: 'static> Source for TopicSource<K, V> {
         })
     }
 
+    fn partitioned_by<'a>(&self, key: &'a [u8]) -> &'a [u8] {
+        self.keys.partitioned_by(key)
+    }
+
     fn reserialize(&self, input: &Input) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
         let (key, value) = self.decode(input)?;
         Ok((
@@ -118,7 +122,10 @@ impl<K: 'static, V: 'static> Node for TopicSink<K, V> {
         let value = to_bytes(&*self.values, &topic, value)?;
         let record = outgoing(topic, partition, (key_bytes, value), flow.timestamp, flow.headers);
         // Checked here, where the error handler still knows the input record and the transaction is intact.
-        client::producer::checked_size(&record, context.state.max_record_size)?;
+        let size = client::producer::checked_size(&record, context.state.max_record_size)?;
+        if let Some(limits) = context.state.topic_limits.get(&*record.topic) {
+            limits.check(&record, size, context.state.now)?;
+        }
         context.state.outbox.push(record);
         Ok(())
     }

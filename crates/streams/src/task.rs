@@ -25,9 +25,10 @@ use self::pipeline::Pipeline;
 pub(crate) use self::pipeline::{Limits, Order, Step};
 use crate::dsl::stream_stream_join::OldestUnmatched;
 use crate::error::{BoxError, Error, Result};
-use crate::error_handler::Errors;
+use crate::error_handler::{Errors, Stage};
 use crate::processor_node::{Context, Flow, Node};
 use crate::store::StateStore;
+use crate::topic_limits::{TopicLimits, check_input};
 
 /// Identifies a task by its sub-topology and partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -64,6 +65,11 @@ pub(crate) trait Source: Send + Sync {
     fn timestamp(&self, input: &Input, partition_time: i64, now: i64) -> Result<i64, BoxError>;
 
     fn read(&self, context: &mut Context<'_>, input: &Input, timestamp: i64) -> Result<(), BoxError>;
+
+    /// Returns the part of a key that determines its partition.
+    fn partitioned_by<'a>(&self, key: &'a [u8]) -> &'a [u8] {
+        key
+    }
 
     /// Returns the record's key and value as a table's store would hold them.
     fn reserialize(&self, input: &Input) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
@@ -166,6 +172,9 @@ pub(crate) struct State {
     pub(crate) partition_count: PartitionCount,
     /// The producer's `max.request.size`.
     pub(crate) max_record_size: usize,
+    pub(crate) topic_limits: TopicLimits,
+    /// Whether an input record with an invalid timestamp goes to the error handler.
+    pub(crate) validates_timestamps: bool,
     /// Records dropped from closed windows since the last report.
     pub(crate) late: u64,
     /// The time up to which final results were emitted, by store. It is committed with the offsets.
@@ -194,6 +203,8 @@ impl State {
             errors: Errors::default(),
             partition_count: Arc::new(|_| Ok(1)),
             max_record_size: usize::MAX,
+            topic_limits: TopicLimits::default(),
+            validates_timestamps: false,
             late: 0,
             closed: BTreeMap::new(),
             joins: BTreeMap::new(),
@@ -299,6 +310,13 @@ impl Task {
         self.queues.iter().any(|queue| &*queue.topic == topic && queue.partition == partition)
     }
 
+    /// Returns the partition that Kafka's default partitioner gives the key of an input record.
+    pub(crate) fn default_partition(&self, topic: &str, key: &[u8], partitions: i32) -> Option<i32> {
+        let queue = self.queues.iter().find(|queue| &*queue.topic == topic)?;
+        let key = self.plan.sources[queue.source].as_ref()?.partitioned_by(key);
+        Some(client::producer::partition_of_key(key, partitions as usize).0)
+    }
+
     /// Appends a record to its partition's queue.
     pub(crate) fn add(&mut self, input: Input) -> Result<()> {
         let place = self
@@ -340,6 +358,14 @@ impl Task {
                     return Err(fatal);
                 }
             };
+            if self.state.validates_timestamps
+                && let Err(violation) = check_input(&self.state.topic_limits, timestamp, self.state.now)
+            {
+                self.state.record = current(&input, timestamp);
+                let decided = self.context(node).decide(Stage::Processing, violation.into(), &input.headers);
+                decided.map_err(|error| self.fatal(error))?;
+                continue;
+            }
             if timestamp < 0 {
                 self.state.record = current(&input, timestamp);
                 self.context(node).drop_record("its timestamp is negative");

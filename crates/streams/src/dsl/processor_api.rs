@@ -15,7 +15,7 @@ use super::stream::KStream;
 use crate::error::{BoxError, Error};
 use crate::processor_node::{Context, Flow, Node, erase};
 use crate::serdes::{DefaultSerde, from_bytes, to_bytes};
-use crate::store::engine::Order;
+use crate::store::engine::{Order, after_prefix};
 use crate::store::{Kind, Layout, StoreSpec, WindowShape};
 use crate::task::{PunctuationType, Schedule};
 use crate::topology::Make;
@@ -302,6 +302,22 @@ impl<K: DefaultSerde, V: DefaultSerde> KeyValueStore<'_, K, V> {
         let (key, state) = (self.key(key)?, &mut *self.context.state);
         let timestamp = state.record.timestamp;
         state.stores[self.store].key_value().put(&mut state.outbox, &key, value, timestamp)
+    }
+
+    /// Returns the first entry whose serialized key starts with that of `prefix`.
+    ///
+    /// # Errors
+    /// Fails on a storage or serde error.
+    pub fn first_with_prefix(&mut self, prefix: &K) -> Result<Option<(K, V)>, BoxError> {
+        let (prefix, mut first) = (self.key(prefix)?, None);
+        let store = self.context.state.stores[self.store].key_value();
+        store.scan(&prefix, after_prefix(&prefix).as_deref(), Order::Ascending, &mut |key, value| {
+            first = Some((key.clone(), value.clone()));
+            false
+        })?;
+        let Some((key, value)) = first else { return Ok(None) };
+        let key = K::default_serde().deserialize(&self.topic, &key)?;
+        Ok(Some((key, V::default_serde().deserialize(&self.topic, &value)?)))
     }
 
     /// Returns all entries, ordered by serialized key.

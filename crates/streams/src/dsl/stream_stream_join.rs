@@ -28,6 +28,9 @@ use crate::window_definitions::JoinWindows;
 
 type Join<L, R, J> = Arc<dyn Fn(Option<&L>, Option<&R>) -> J + Send + Sync>;
 
+/// A further condition for a pair with equal keys.
+type Matches<L, R> = Option<Arc<dyn Fn(&L, &R) -> bool + Send + Sync>>;
+
 impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
     /// Windowed inner join: emits a result for each pair of records with equal keys within the join window.
     pub fn join<R: DefaultSerde, J: 'static>(
@@ -40,7 +43,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
             (Some(left), Some(right)) => join(left, right),
             _ => unreachable!("an inner join has both sides"),
         };
-        self.join_as((false, false), other, windows, Arc::new(join))
+        self.join_as((false, false), other, windows, None, Arc::new(join))
     }
 
     /// Windowed left join: also emits each unmatched record of this stream when its window closes.
@@ -53,7 +56,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let join = move |left: Option<&V>, right: Option<&R>| {
             join(left.expect("a left join has its left side"), right)
         };
-        self.join_as((true, false), other, windows, Arc::new(join))
+        self.join_as((true, false), other, windows, None, Arc::new(join))
     }
 
     /// Windowed outer join: also emits each unmatched record of either stream when its window closes.
@@ -63,7 +66,20 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         windows: JoinWindows,
         join: impl Fn(Option<&V>, Option<&R>) -> J + Send + Sync + 'static,
     ) -> KStream<K, J> {
-        self.join_as((true, true), other, windows, Arc::new(join))
+        self.join_as((true, true), other, windows, None, Arc::new(join))
+    }
+
+    /// A left join, or with `is_outer` an outer join, in which a pair must also satisfy `matches`. The streams must differ.
+    #[doc(hidden)]
+    pub fn outer_join_where<R: DefaultSerde, J: 'static>(
+        &self,
+        other: &KStream<K, R>,
+        windows: JoinWindows,
+        is_outer: bool,
+        matches: impl Fn(&V, &R) -> bool + Send + Sync + 'static,
+        join: impl Fn(Option<&V>, Option<&R>) -> J + Send + Sync + 'static,
+    ) -> KStream<K, J> {
+        self.join_as((true, is_outer), other, windows, Some(Arc::new(matches)), Arc::new(join))
     }
 
     /// `keeps` selects the sides (left, right) whose unmatched records are emitted.
@@ -72,6 +88,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         keeps: (bool, bool),
         other: &KStream<K, R>,
         windows: JoinWindows,
+        matches: Matches<V, R>,
         join: Join<V, R, J>,
     ) -> KStream<K, J> {
         let next = &self.place.next;
@@ -126,10 +143,13 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
             let join = join.clone();
             Arc::new(move |right, left| join(left, right))
         };
+        let matches_reversed: Matches<R, V> =
+            matches.clone().map(|matches| Arc::new(move |right: &R, left: &V| matches(left, right)) as _);
         let this = Side {
             windows,
             is_left: true,
             keeps: keeps.0,
+            matches,
             join: join.clone(),
             own: left_spec.store.name.clone(),
             other: right_spec.clone(),
@@ -140,6 +160,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
             windows,
             is_left: false,
             keeps: keeps.1,
+            matches: matches_reversed,
             join: reversed,
             own: right_spec.store.name.clone(),
             other: left_spec.clone(),
@@ -251,6 +272,7 @@ struct Side<K, T, O, J, L, R> {
     windows: JoinWindows,
     is_left: bool,
     keeps: bool,
+    matches: Matches<T, O>,
     join: Join<T, O, J>,
     /// The name of the store with this side's records.
     own: String,
@@ -313,13 +335,16 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         }
         let bytes = self.other.key(key)?;
         let (from, to) = (time.saturating_sub(self.before).max(0), time.saturating_add(self.after).max(0));
-        let partners = self.other.fetch(context, &bytes, from..=to, Order::Ascending)?;
+        let mut partners = self.other.fetch(context, &bytes, from..=to, Order::Ascending)?;
+        if let Some(matches) = &self.side.matches {
+            partners.retain(|(_, other, _)| matches(value, other));
+        }
         let found = !partners.is_empty();
         let is_closed = to.saturating_add(self.side.windows.grace) < stream_time;
         // Count it as late: its matches may have expired.
         context.state.late += u64::from(!found && is_closed);
         for (start, other, _) in partners {
-            self.no_longer_waits(context, &bytes, start, time)?;
+            self.no_longer_waits(context, &bytes, (&other, start), time)?;
             let joined = (self.side.join)(Some(value), Some(&other));
             context.forward(&flow.with_value(Some(&joined)).at(time.max(start)))?;
         }
@@ -340,27 +365,35 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         &self,
         context: &mut Context<'_>,
         key: &[u8],
-        start: i64,
+        (other, start): (&O, i64),
         now: i64,
     ) -> Result<(), BoxError> {
-        let Some((store, _)) = self.waiting else { return Ok(()) };
+        let Some((store, topic)) = &self.waiting else { return Ok(()) };
         let place = place(start, !self.side.is_left, key);
-        let store = context.state.stores[store].key_value();
-        if store.get(&place)?.is_some() {
-            store.put(&mut context.state.outbox, &place, None, now)?;
+        let store = context.state.stores[*store].key_value();
+        let Some((values, _)) = store.get(&place)? else { return Ok(()) };
+        store.put(&mut context.state.outbox, &place, None, now)?;
+        if self.side.matches.is_none() {
+            return Ok(());
         }
-        Ok(())
+        // Other records with this key and timestamp may not have matched.
+        let matched = self.serialize(topic, !self.side.is_left, other)?;
+        let mut unmatched = list(&values)?.into_iter().filter(|value| *value != matched);
+        unmatched.try_for_each(|value| push(store, &mut context.state.outbox, &place, &value, start))
+    }
+
+    fn serialize(&self, topic: &str, is_left: bool, value: &dyn std::any::Any) -> Result<Bytes, BoxError> {
+        let waiting = self.side.waiting.as_ref().expect("a left or outer join has an outer-join store");
+        if is_left {
+            waiting.left_values.serialize(topic, value.downcast_ref().expect("it is the left value"))
+        } else {
+            waiting.right_values.serialize(topic, value.downcast_ref().expect("it is the right value"))
+        }
     }
 
     fn wait(&self, context: &mut Context<'_>, key: &[u8], value: &T, time: i64) -> Result<(), BoxError> {
         let Some((store, topic)) = &self.waiting else { return Ok(()) };
-        let waiting = self.side.waiting.as_ref().expect("a left or outer join has an outer-join store");
-        let value: &dyn std::any::Any = value;
-        let bytes = if self.side.is_left {
-            waiting.left_values.serialize(topic, value.downcast_ref().expect("it is the left value"))?
-        } else {
-            waiting.right_values.serialize(topic, value.downcast_ref().expect("it is the right value"))?
-        };
+        let bytes = self.serialize(topic, self.side.is_left, value)?;
         let store = context.state.stores[*store].key_value();
         push(store, &mut context.state.outbox, &place(time, self.side.is_left, key), &bytes, time)
     }

@@ -94,7 +94,15 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     where
         V: Clone,
     {
-        let keep = move |key: &K, value: &V| keep(key, value).then(|| value.clone());
+        self.try_filter(move |key, value| Ok(keep(key, value)))
+    }
+
+    /// Like [`filter`](Self::filter), with a fallible function. Errors go to the application's error handler.
+    pub fn try_filter(&self, keep: impl Fn(&K, &V) -> Result<bool, BoxError> + Send + Sync + 'static) -> Self
+    where
+        V: Clone,
+    {
+        let keep = move |key: &K, value: &V| Ok(keep(key, value)?.then(|| value.clone()));
         self.transform("KTABLE-FILTER-", self.values.clone(), true, keep)
     }
 
@@ -116,7 +124,16 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         &self,
         map: impl Fn(&K, &V) -> R + Send + Sync + 'static,
     ) -> KTable<K, R> {
-        let map = move |key: &K, value: &V| Some(map(key, value));
+        self.try_map_values_with_key(move |key, value| Ok(map(key, value)))
+    }
+
+    /// Like [`map_values_with_key`](Self::map_values_with_key), with a fallible function. Errors go to the application's error
+    /// handler.
+    pub fn try_map_values_with_key<R: DefaultSerde>(
+        &self,
+        map: impl Fn(&K, &V) -> Result<R, BoxError> + Send + Sync + 'static,
+    ) -> KTable<K, R> {
+        let map = move |key: &K, value: &V| map(key, value).map(Some);
         self.transform("KTABLE-MAPVALUES-", R::default_serde(), false, map)
     }
 
@@ -125,7 +142,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         prefix: &str,
         values: SerdeRef<R>,
         filters: bool,
-        map: impl Fn(&K, &V) -> Option<R> + Send + Sync + 'static,
+        map: impl Fn(&K, &V) -> Result<Option<R>, BoxError> + Send + Sync + 'static,
     ) -> KTable<K, R> {
         let next = &self.place.next;
         let mut graph = self.place.graph.lock();
@@ -184,7 +201,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     }
 }
 
-type Map<K, V, R> = Arc<dyn Fn(&K, &V) -> Option<R> + Send + Sync>;
+type Map<K, V, R> = Arc<dyn Fn(&K, &V) -> Result<Option<R>, BoxError> + Send + Sync>;
 
 /// A table derived row by row from a parent table, by a filter or a value mapper.
 struct Transformed<K, V, R> {
@@ -212,12 +229,12 @@ impl<K: 'static, V: 'static, R: 'static> Transformed<K, V, R> {
                     context.drop_record("it has no key");
                     return Ok(());
                 };
-                let new = flow.value::<V>().and_then(|value| map(key, value));
+                let new = flow.value::<V>().map_or(Ok(None), |value| map(key, value))?;
                 let bytes = store.as_ref().map(|store| store.key(key)).transpose()?;
                 let old = match (&store, &bytes) {
                     _ if !sends_old_values => None,
                     (Some(store), Some(bytes)) => store.get(context, bytes, None)?.map(|(old, _)| old),
-                    _ => flow.old::<V>().and_then(|value| map(key, value)),
+                    _ => flow.old::<V>().map_or(Ok(None), |value| map(key, value))?,
                 };
                 if skips_nothing && old.is_none() && new.is_none() {
                     return Ok(());
@@ -252,8 +269,8 @@ impl<K: 'static, V: 'static, R: 'static> TableNode<K, R> for Transformed<K, V, R
         let open: OpenView<K, R> = Arc::new(move |setup| {
             let (mut parent, map) = (open(setup)?, map.clone());
             let getter: Getter<K, R> = Box::new(move |context, key, as_of| {
-                let found = parent(context, key, as_of)?;
-                Ok(found.and_then(|(value, timestamp)| Some((map(key, &value)?, timestamp))))
+                let Some((value, timestamp)) = parent(context, key, as_of)? else { return Ok(None) };
+                Ok(map(key, &value)?.map(|mapped| (mapped, timestamp)))
             });
             Ok(getter)
         });

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ClientOptions, ConsumerOptions, IsolationLevel, ProducerOptions, Secured};
+use client::{ClientOptions, ConsumerOptions, IsolationLevel, ProducerOptions, Secured, TopicPartition};
 #[cfg(feature = "http")]
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -42,6 +43,20 @@ pub enum OutputOrder {
     Application,
 }
 
+/// What happens at an input key that is not in the partition of Kafka's default partitioner, if state depends on its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum MisplacedKeys {
+    /// The application stops if the topic is joined with a repartition topic, in which the key has another partition. Otherwise
+    /// like [`Self::Warn`], because the result is right if all producers use the same partitioner.
+    #[default]
+    Fail,
+    /// The key is counted in the metric `misplaced-keys-total` and logged.
+    Warn,
+}
+
+type OnLost = Arc<dyn Fn(&TopicPartition, Range<i64>) -> Result<()> + Send + Sync>;
+
 /// The processing guarantee (`processing.guarantee`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) enum Guarantee {
@@ -74,6 +89,11 @@ pub struct StreamsOptions {
     /// How long work may be aborted and repeated without a commit (`task.timeout.ms`).
     pub(crate) task_timeout: Duration,
     pub(crate) on_late: Arc<dyn Fn(u64) + Send + Sync>,
+    pub(crate) on_lost: OnLost,
+    pub(crate) misplaced_keys: MisplacedKeys,
+    pub(crate) validates_timestamps: bool,
+    /// How long a committed change may be missing from the local files.
+    pub(crate) checkpoint_interval: Duration,
     pub(crate) buffered_records: usize,
     pub(crate) purge_interval: Duration,
     /// The total size of all record caches.
@@ -112,6 +132,35 @@ impl StreamsOptions {
         self
     }
 
+    /// Calls `decide` when the next offset of an input is out of range, with that offset and the first that remains. The range
+    /// is empty if the partition has become shorter. An error stops the application; by default it continues.
+    pub fn on_lost_records(
+        mut self,
+        decide: impl Fn(&TopicPartition, Range<i64>) -> Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.on_lost = Arc::new(decide);
+        self
+    }
+
+    /// Sets what happens at an input key in an unexpected partition (`misplaced.keys`).
+    pub fn misplaced_keys(mut self, action: MisplacedKeys) -> Self {
+        self.misplaced_keys = action;
+        self
+    }
+
+    /// Passes an input record to the error handler if its timestamp is negative, or if any topic that the application writes
+    /// would reject it. Otherwise such a record stops the application when it changes a store with a changelog.
+    pub fn validate_timestamps(mut self, is_enabled: bool) -> Self {
+        self.validates_timestamps = is_enabled;
+        self
+    }
+
+    /// Writes the files of stores with a changelog at most this often, and not at every commit. A restart restores the rest.
+    pub fn checkpoint_interval(mut self, interval: Duration) -> Self {
+        self.checkpoint_interval = interval;
+        self
+    }
+
     pub(crate) fn new(application_id: &str, bootstrap_servers: &str) -> Self {
         Self {
             application_id: application_id.to_owned(),
@@ -131,6 +180,10 @@ impl StreamsOptions {
             async_timeout: None,
             task_timeout: Duration::from_secs(300),
             on_late: Arc::new(drop),
+            on_lost: Arc::new(|_, _| Ok(())),
+            misplaced_keys: MisplacedKeys::default(),
+            validates_timestamps: false,
+            checkpoint_interval: Duration::ZERO,
             buffered_records: 1000,
             purge_interval: Duration::from_secs(30),
             cache_bytes: 0,
@@ -340,6 +393,13 @@ impl StreamsOptions {
             }
             "task.colocation" => {
                 self.task_colocation = value.to_ascii_lowercase().parse().map_err(|_| invalid())?
+            }
+            "misplaced.keys" => {
+                self.misplaced_keys = match value.to_ascii_lowercase().as_str() {
+                    "fail" => MisplacedKeys::Fail,
+                    "warn" => MisplacedKeys::Warn,
+                    _ => return Err(invalid()),
+                }
             }
             "state.dir" => self.state_dir = value.into(),
             "application.server" => self.server = Some(value.to_owned()),

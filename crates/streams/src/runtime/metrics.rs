@@ -27,6 +27,7 @@ pub(crate) struct Metrics {
     /// The changelog records that remain to be restored.
     pub(crate) to_restore: AtomicI64,
     pub(crate) restored: AtomicU64,
+    pub(crate) misplaced_keys: AtomicU64,
     /// Whether each thread is processing.
     running: Vec<AtomicBool>,
     dropped: Vec<(String, AtomicU64)>,
@@ -43,6 +44,7 @@ impl Metrics {
             tasks_closed: AtomicU64::new(0),
             to_restore: AtomicI64::new(0),
             restored: AtomicU64::new(0),
+            misplaced_keys: AtomicU64::new(0),
             running: (0..threads).map(|_| AtomicBool::new(false)).collect(),
             dropped: dropped.collect(),
         }
@@ -72,6 +74,7 @@ impl Metrics {
             ("poll-total", thread, count(&self.polls)),
             ("task-created-total", thread, count(&self.tasks_created)),
             ("task-closed-total", thread, count(&self.tasks_closed)),
+            ("misplaced-keys-total", thread, count(&self.misplaced_keys)),
             ("alive-stream-threads", "stream-metrics", self.running_threads() as i64),
             ("restore-total", "stream-state-updater-metrics", count(&self.restored)),
             (

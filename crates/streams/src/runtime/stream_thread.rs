@@ -12,6 +12,7 @@
 mod async_steps;
 mod commit_and_purge;
 mod offset_reset;
+mod placement;
 mod scheduler;
 mod sending;
 mod task_startup;
@@ -34,6 +35,7 @@ use super::global_tables::input;
 use super::held_changelogs::HeldChangelogs;
 use super::interactive_queries::{Question, Questions};
 use super::membership::{Membership, Standing};
+use super::placement_check::{self, Reliance};
 use super::producer::{Output, is_transient, is_unavailable};
 use super::repartition_in_flight::InFlight;
 use super::restore::Restorer;
@@ -71,6 +73,8 @@ struct Running {
     dropped: Vec<u64>,
     /// Whether the task needs a commit.
     changed: bool,
+    /// When the first commit was that the files of its stores lack.
+    unsaved_since: Option<Instant>,
     changelog_cache: RecordCache,
 }
 
@@ -82,6 +86,8 @@ pub(crate) struct Worker {
     output: Output,
     restorer: Restorer,
     layout: Arc<Layout>,
+    /// The input topics whose keys are checked.
+    relied_on: BTreeMap<String, Reliance>,
     layout_changes: watch::Receiver<Arc<Layout>>,
     standby_times_read: Instant,
     held: HeldChangelogs<dyn BatchObserver>,
@@ -129,6 +135,7 @@ impl Worker {
             output,
             restorer: Restorer::new(shared.clone()).await?,
             layout: Arc::default(),
+            relied_on: BTreeMap::new(),
             layout_changes: shared.layout.subscribe(),
             standby_times_read: Instant::now(),
             held: HeldChangelogs::default(),
@@ -232,6 +239,7 @@ impl Worker {
             Standing::Member => self.work().await,
             Standing::Rebalancing => {
                 self.commit().await?;
+                self.checkpoint(Duration::ZERO)?;
                 self.share().await
             }
             Standing::Lost => {
@@ -307,6 +315,8 @@ impl Worker {
             self.restorer.add(*id, &layout).await?;
             self.membership.came_back();
         }
+        self.relied_on =
+            placement_check::relied_on(&self.shared.topology, self.shared.application_id(), &layout);
         self.layout = layout;
         let committed = self.committed_offsets(&new).await?;
         let ends = self.restorer.begin(&new, &self.layout, &committed).await?;
@@ -407,7 +417,9 @@ impl Worker {
             if let Some(sent) = self.own.get_mut(&*last.topic) {
                 sent.mark_read(last.partition.0, last.offset);
             }
+            self.check_placement(of_one)?;
         }
+        let received_at = now();
         let mut last: Option<(TopicPartition, TaskId)> = None;
         for record in records {
             let same = last.as_ref().is_some_and(|(last, _)| {
@@ -419,6 +431,8 @@ impl Worker {
             }
             let running = last.as_ref().and_then(|(_, id)| self.tasks.get_mut(id));
             if let Some(running) = running {
+                // Its timestamp is checked against the clock.
+                running.task.state.now = received_at;
                 running.task.add(input(record))?;
             }
         }
@@ -428,6 +442,7 @@ impl Worker {
     async fn stop(&mut self) -> Result<()> {
         let committed =
             if self.membership.standing() == Standing::Lost { Ok(()) } else { self.commit().await };
+        let committed = committed.and_then(|()| self.checkpoint(Duration::ZERO));
         self.drop_tasks();
         if let Err(error) = self.output.give_up().await {
             tracing::debug!(%error, "cannot abort the transaction; it will time out");

@@ -9,9 +9,10 @@ use base::ids::TopicId;
 use client::Admin;
 use client::admin::{NewTopic, ResourceType};
 
-use super::config::StreamsOptions;
+use super::config::{Guarantee, StreamsOptions};
 use super::task_and_topic_layout::{InternalTopic, Layout, plan};
 use crate::error::{Error, Result};
+use crate::topic_limits::{Limits, TopicLimits};
 use crate::topology::{Kind, Topics, Topology, matches};
 
 /// The partition count and the id of each existing source topic and internal topic.
@@ -125,6 +126,30 @@ pub(crate) async fn report_orphans(admin: &Admin, topology: &Topology, applicati
         }
     }
     Ok(())
+}
+
+/// Reads the limits of the topics that the application writes. A topic that is missing, or whose configs it may not read, has none.
+pub(crate) async fn limits(admin: &Admin, options: &StreamsOptions, layout: &Layout) -> Result<TopicLimits> {
+    let sinks = layout.subtopologies.iter().flat_map(|group| &group.sinks);
+    let names: BTreeSet<&str> =
+        sinks.chain(layout.internal.iter().map(|topic| &topic.name)).map(String::as_str).collect();
+    if names.is_empty() {
+        return Ok(TopicLimits::default());
+    }
+    // Outside a transaction the broker's own decision can be handled. It applies to the compressed size.
+    let checks_size = options.guarantee == Guarantee::ExactlyOnce
+        && options.producer()?.compression == client::Compression::None;
+    let names = Vec::from_iter(names);
+    let described = admin.describe_configs(ResourceType::Topic, &names).await?;
+    let limits = names.into_iter().zip(described).filter_map(|(name, entries)| {
+        let entries = entries.ok()?;
+        let mut limits = Limits::of(|name| entries.iter().find(|entry| entry.name == name)?.value.as_deref());
+        if !checks_size {
+            limits.max_bytes = usize::MAX;
+        }
+        Some((name.to_owned(), limits))
+    });
+    Ok(Arc::new(limits.collect()))
 }
 
 /// Returns the size of the largest record that the producer and this topic accept.

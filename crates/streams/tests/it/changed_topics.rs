@@ -22,6 +22,23 @@ async fn deleted_unread_records_are_an_error_without_a_reset_policy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_a_join_would_miss_stops_the_application() {
+    let Some(app) = App::new(&["in", "rows"]).await else { return };
+    app.send((0..4).map(|partition| at(0, "rows", "a", "row").partition(partition))).await;
+    let join = topology(|builder| {
+        let rekeyed = text(builder, "in").select_key(|_, value| value.clone());
+        rekeyed.join_table(&builder.table::<String, String>("rows"), |_, row| row.clone()).to("out");
+    });
+    let error = failure(&app.start(&[], &join).await).await;
+    assert!(error.contains("a join would miss a key") && error.contains("murmur2_random"), "{error}");
+    let streams = app.start(&[("misplaced.keys", "warn")], &join).await;
+    app.catch_up(&["rows"]).await;
+    let metrics = streams.metrics();
+    assert_eq!(metrics.iter().find(|metric| metric.name == "misplaced-keys-total").unwrap().value, 3);
+    streams.close().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_input_with_fewer_partitions_than_its_state_is_refused() {
     let Some(app) = App::new(&["in"]).await else { return };
     app.run(&[], &counting("n"), &["in"]).await;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base::ids::Offset;
 use client::OffsetAndMetadata;
@@ -23,8 +23,19 @@ impl Worker {
         if !changed.is_empty() {
             self.commit_tasks(&changed).await?;
         }
+        self.checkpoint(self.shared.options.checkpoint_interval)?;
         // The interval starts now, so that slow commits leave time for processing.
         self.committed = Instant::now();
+        Ok(())
+    }
+
+    /// Persists the stores of the tasks that have no uncommitted work, and whose files have been behind for this long.
+    pub(super) fn checkpoint(&mut self, interval: Duration) -> Result<()> {
+        for running in self.tasks.values_mut().filter(|running| !running.changed) {
+            if running.unsaved_since.is_some_and(|since| since.elapsed() >= interval) {
+                running.checkpoint()?;
+            }
+        }
         Ok(())
     }
 
@@ -87,7 +98,10 @@ impl Worker {
             };
         }
         for id in changed {
-            self.tasks.get_mut(id).expect("the task runs").checkpoint(&offsets)?;
+            self.tasks
+                .get_mut(id)
+                .expect("the task runs")
+                .mark_committed(&offsets, self.shared.options.checkpoint_interval)?;
         }
         if has_advanced && self.stalled.take().is_some() {
             self.publish_state(self.restoring.tasks.is_empty());
@@ -162,12 +176,20 @@ impl Running {
         !moved.is_empty()
     }
 
-    /// Persists the stores after these offsets were committed.
-    fn checkpoint(&mut self, offsets: &Committed) -> Result<()> {
+    fn mark_committed(&mut self, offsets: &Committed, checkpoint_interval: Duration) -> Result<()> {
         (self.changed, self.awaits_first_commit) = (false, false);
         for (input, committed) in self.inputs.iter().zip(&mut self.committed) {
             *committed = offsets.get(input).map_or(*committed, |next| (next.offset.0, true));
         }
+        self.unsaved_since.get_or_insert_with(Instant::now);
+        let can_wait =
+            !checkpoint_interval.is_zero() && self.task.state.stores.iter().all(|store| store.log().enabled);
+        if can_wait { Ok(()) } else { self.checkpoint() }
+    }
+
+    /// Persists the stores, which must reflect exactly the committed offsets.
+    fn checkpoint(&mut self) -> Result<()> {
+        self.unsaved_since = None;
         let progress = progress(
             self.committed.iter().filter(|(_, is_committed)| *is_committed).map(|(offset, _)| *offset),
         );

@@ -82,6 +82,7 @@ impl Worker {
             if self.reset_policy(&input)? == AutoOffsetReset::None {
                 return Err(Error::Config(format!("{problem}, and auto.offset.reset is none")));
             }
+            (self.shared.options.on_lost)(&input, offset.0..first.0)?;
             tracing::warn!(application = self.shared.application_id(), "{problem}; continuing at {first}");
             self.consumer.seek(&input, first)?;
         }

@@ -109,6 +109,8 @@ impl Worker {
         task.state.errors = shared.options.errors.clone();
         task.state.partition_count = self.output.partition_count();
         task.state.max_record_size = shared.options.producer()?.max_request_size;
+        task.state.topic_limits = shared.topic_limits.clone();
+        task.state.validates_timestamps = shared.options.validates_timestamps;
         task.state.executor = Executor {
             runtime: Some(tokio::runtime::Handle::current()),
             completed: self.completed_calls.clone(),
@@ -179,6 +181,7 @@ impl Worker {
             inputs,
             dropped: vec![0; task.nodes.len()],
             changed: false,
+            unsaved_since: None,
             changelog_cache: RecordCache::default(),
             task,
         })
