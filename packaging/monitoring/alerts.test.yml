@@ -174,6 +174,16 @@ tests:
             exp_annotations: {summary: "A persistent SQL query has failed."}
   - interval: 1m
     input_series:
+      - {series: 'ksql_query_skipped_records_total{job="ottla",instance="a"}', values: 0+0x24 1+0x15}
+    alert_rule_test:
+      - {alertname: OttlaQuerySkipsRecords, eval_time: 19m}
+      - alertname: OttlaQuerySkipsRecords
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla}
+            exp_annotations: {summary: "A persistent SQL query leaves out records or values; EXPLAIN shows why."}
+  - interval: 1m
+    input_series:
       - {series: 'ottla_service_restarts_total{job="ottla",instance="a",service="sql",reason="memory"}', values: 0+0x9 1+0x9 2+1x20}
     alert_rule_test:
       - {alertname: OttlaServiceRestarting, eval_time: 15m}

@@ -91,3 +91,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "A persistent SQL query has failed."}
+      - alert: OttlaQuerySkipsRecords
+        expr: sum by (job, query) (increase(ksql_query_skipped_records_total[15m])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "A persistent SQL query leaves out records or values; EXPLAIN shows why."}

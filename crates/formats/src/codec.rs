@@ -9,6 +9,7 @@ pub mod json_schema;
 pub(crate) mod json_validation;
 pub mod protobuf;
 pub(crate) mod protobuf_json;
+pub mod resolution;
 pub mod wire_format;
 
 // Earlier names of public modules.

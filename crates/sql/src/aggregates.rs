@@ -36,6 +36,11 @@ pub(crate) trait Aggregate: Send + Sync {
     /// Merges the states of two sessions.
     fn merge(&self, earlier: Value, later: Value) -> Value;
 
+    /// Whether the result of a state is in the range of its type.
+    fn fits(&self, _state: &Value) -> bool {
+        true
+    }
+
     fn result(&self, state: &Value) -> Value {
         state.clone()
     }
@@ -50,6 +55,10 @@ pub(crate) struct Made<'a> {
     pub(crate) literals: &'a [Value],
     /// The maximum length of a collected list.
     pub(crate) limit: usize,
+    /// Whether `undo` will be called.
+    pub(crate) retracts: bool,
+    /// In a plan of version 1, STDDEV_SAMP is the variance, and statistics of too few values are 0.
+    pub(crate) is_version_1: bool,
 }
 
 pub(crate) struct Definition {
@@ -115,7 +124,14 @@ mod tests {
             Some(if matches!(literal, Value::Boolean(_)) { SqlType::Boolean } else { SqlType::Integer })
         }));
         let (kinds, result) = resolved(name, &kinds).unwrap();
-        let made = Made { kinds: &kinds[..1], result: &result, literals, limit: 3 };
+        let made = Made {
+            kinds: &kinds[..1],
+            result: &result,
+            literals,
+            limit: 3,
+            retracts: true,
+            is_version_1: false,
+        };
         let aggregate = (find(name).unwrap().make)(&made);
         let show = |state: &Value| crate::data::cast::text(&aggregate.result(state), &result);
         let (mut state, mut shown) = (aggregate.initial(), Vec::new());
@@ -136,8 +152,9 @@ mod tests {
         check("COUNT", "INT", &[], &[int(5), Value::Null, int(5)], "1 1 2 1");
         check("SUM", "INT", &[], &[int(5), Value::Null, int(7)], "5 5 12 5");
         check("AVG", "INT", &[], &[int(1), int(2)], "1.0 1.5 1.0");
-        check("MIN", "INT", &[], &[int(5), int(3), Value::Null], "5 3 3");
-        check("MAX", "STRING", &[], &[Value::text("a"), Value::text("b")], "a b");
+        check("MIN", "INT", &[], &[int(5), int(3), Value::Null], "5 3 3 3");
+        check("MIN", "INT", &[], &[int(5), int(3), int(3)], "5 3 3 3");
+        check("MAX", "STRING", &[], &[Value::text("a"), Value::text("b")], "a b a");
         check(
             "COLLECT_LIST",
             "INT",
@@ -152,7 +169,9 @@ mod tests {
         check("EARLIEST_BY_OFFSET", "INT", &[int(2)], &[int(1), int(2), int(3)], "[1] [1, 2] [1, 2]");
         check("TOPK", "INT", &[int(2)], &[int(1), int(3), int(2)], "[1] [3, 1] [3, 2]");
         check("TOPKDISTINCT", "INT", &[int(2)], &[int(1), int(3), int(3)], "[1] [3, 1] [3, 1]");
-        check("STDDEV_SAMPLE", "INT", &[], &[int(0), int(10)], "0.0 7.0710678118654755 0.0");
+        check("STDDEV_SAMPLE", "INT", &[], &[int(0), int(10)], "null 7.0710678118654755 null");
+        check("STDDEV_SAMP", "INT", &[], &[int(0), int(10)], "null 7.0710678118654755 null");
+        check("AVG", "INT", &[], &[Value::Null, int(2)], "null 2.0 null");
         check("ATTR", "INT", &[], &[int(1), int(2)], "1 null 1");
         check("COUNT_DISTINCT", "INT", &[], &[int(1), int(1), int(2)], "1 1 2");
     }

@@ -34,6 +34,9 @@ const BYTES_PER_CONSTANT_STEP: usize = 4;
 /// The limits of an account that has run out of time, and of steps.
 const OUT_OF_TIME: usize = usize::MAX;
 const OUT_OF_STEPS: usize = usize::MAX - 1;
+/// Those of an account whose row has overflowed.
+const INTEGER_OVERFLOW: usize = usize::MAX - 2;
+const BIGINT_OVERFLOW: usize = usize::MAX - 3;
 /// Expressions with more operands than this together are not [brief](is_brief).
 const BRIEF_OPERANDS_MAX: usize = 64;
 
@@ -54,15 +57,27 @@ thread_local! {
     static OUTPUT: Cell<u64> = const { Cell::new(0) };
 }
 
-/// A row needed more than its budget.
+/// A row needed more than its budget, or more bits than an integer has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Exceeded(usize);
+
+impl Exceeded {
+    pub(crate) fn is_overflow(self) -> bool {
+        matches!(self.0, INTEGER_OVERFLOW | BIGINT_OVERFLOW)
+    }
+}
 
 impl fmt::Display for Exceeded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             OUT_OF_TIME => write!(f, "The expressions of a row run for more than {} s.", TIME_MAX.as_secs()),
             OUT_OF_STEPS => f.write_str("A constant in the statement is too costly to compute."),
+            INTEGER_OVERFLOW => {
+                f.write_str("A result overflows INTEGER. Use CAST(… AS BIGINT) on an operand.")
+            }
+            BIGINT_OVERFLOW => {
+                f.write_str("A result overflows BIGINT. Use CAST(… AS DECIMAL(38, 0)) on an operand.")
+            }
             limit => write!(f, "A row needs more than {limit} bytes of memory ({}).", limits::ROW_MEMORY.0),
         }
     }
@@ -172,6 +187,16 @@ fn update(change: impl FnOnce(usize) -> Option<usize>) -> Result<(), Exceeded> {
         ACCOUNT.set(Account { limit, left: left.and_then(change) });
     }
     check()
+}
+
+/// Fails the current row, because an integer has overflowed.
+#[cold]
+pub(crate) fn overflow(is_bigint: bool) -> Exceeded {
+    let limit = if is_bigint { BIGINT_OVERFLOW } else { INTEGER_OVERFLOW };
+    if is_open() && check().is_ok() {
+        ACCOUNT.set(Account { limit, left: None });
+    }
+    Exceeded(limit)
 }
 
 pub(crate) fn charge(bytes: usize) -> Result<(), Exceeded> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::data::types::{Field, SqlType};
 use crate::data::user_function::UserFunction;
 use crate::error::{Error, Result, did_you_mean};
-use crate::formats::schema_registry::SchemasRef;
+use crate::formats::schema_registry::{SchemasRef, subject};
 use crate::formats::{Codec, Encoding, Format, check, codec};
 use crate::schema::{Column, Role, Schema, is_pseudo};
 use crate::schema_inference;
@@ -25,6 +25,15 @@ pub(crate) enum Windowing {
 }
 
 impl Windowing {
+    /// The length of the window at the end of a serialized key.
+    pub(crate) fn bytes(windowing: Option<Self>) -> usize {
+        match windowing {
+            None => 0,
+            Some(Self::Time { .. }) => size_of::<i64>(),
+            Some(Self::Session) => 2 * size_of::<i64>(),
+        }
+    }
+
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Session => "SESSION",
@@ -95,6 +104,8 @@ pub(crate) struct Catalog {
     pub(crate) partitions: BTreeMap<String, i32>,
     /// The log format of the statement that is being replayed, if there is one.
     pub(crate) replayed_format: Option<u32>,
+    /// The plan version of the query that is being replaced, whose state the new one continues.
+    pub(crate) replaced_version: Option<u32>,
 }
 
 impl Catalog {
@@ -105,6 +116,19 @@ impl Catalog {
     /// A statement of log format 1 keeps its plan, and checks added since do not apply to it.
     pub(crate) fn is_legacy(&self) -> bool {
         self.replays_format_before(2)
+    }
+
+    /// The version of the rules that plan the current statement.
+    pub(crate) fn plan_version(&self) -> u32 {
+        self.replaced_version.unwrap_or(if self.replays_format_before(6) {
+            1
+        } else {
+            crate::stored_plan::VERSION
+        })
+    }
+
+    pub(crate) fn has_version_1_plan(&self) -> bool {
+        self.plan_version() == 1
     }
 
     /// The columns of a statement of log format 1 or 2 stay as they were, even duplicate or unreadable ones.
@@ -225,7 +249,16 @@ impl Catalog {
         let mut key = with.encoding(true, || default_format(properties, true).map(Encoding::new))?;
         let value = with.encoding(false, || default_format(properties, false).map(Encoding::new))?;
         let schema = schema_inference::completed(schema, *kind, (&mut key, &value), &topic, self)?;
-        let value = wrapped_by_default(value, &schema.values(), properties);
+        let mut value = wrapped_by_default(value, &schema.values(), properties);
+        for (encoding, is_key) in [(&mut key, true), (&mut value, false)] {
+            if encoding.format.registers().is_some() && encoding.schema_id.is_none() {
+                encoding.reader_id = match self.schemas.0.latest(&subject(&topic, is_key)) {
+                    // Earlier releases did not need the registry here.
+                    Err(_) if self.has_version_1_plan() => None,
+                    latest => latest?.map(|(id, _)| id),
+                };
+            }
+        }
         if schema.0.is_empty() {
             return Err(Error::statement(format!(
                 "No columns supplied. Please define the columns of {name}: the format {} does not support schema inference.",

@@ -67,13 +67,18 @@ fn check(target: &str, stride: usize, attempt: impl Fn(&Case) -> Result<(), Fail
     let (excluded, cases): (Vec<_>, Vec<_>) =
         chosen.map(|(_, case)| case).partition(|case| is_listed("excluded", target, &case.title()));
     let (queue, failed) = (Mutex::new(cases.iter()), Mutex::new(Vec::new()));
+    let differs = |case: &Case| is_listed("differs", target, &case.title());
     let work = || {
         for case in std::iter::from_fn(|| queue.lock().unwrap().next()) {
             let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| attempt(case)));
-            let Err(why) = judge(case, result.unwrap_or_else(|_| Err("PANIC".to_owned().into()))) else {
-                continue;
+            let has_panicked = result.is_err();
+            let verdict = judge(case, result.unwrap_or_else(|_| Err("PANIC".to_owned().into())));
+            let (why, is_known) = match (verdict, differs(case)) {
+                (Ok(()), false) => continue,
+                (Err(_), true) if !has_panicked => continue,
+                (Ok(()), true) => ("it passes, but is listed as different".to_owned(), false),
+                (Err(why), _) => (why, is_listed("fails", target, &case.title())),
             };
-            let is_known = is_listed("fails", target, &case.title());
             if only.is_some() {
                 println!("{}\n{why}", case.statements.join("\n"));
             }
@@ -88,10 +93,15 @@ fn check(target: &str, stride: usize, attempt: impl Fn(&Case) -> Result<(), Fail
             std::thread::Builder::new().stack_size(crate::STACK_BYTES).spawn_scoped(scope, work).unwrap();
         }
     });
-    let (failed, count) = (failed.into_inner().unwrap(), cases.len());
-    println!("{target}: {} of {count} pass; {} do not apply", count - failed.len(), excluded.len());
+    let different = cases.iter().filter(|case| differs(case)).count();
+    let (failed, count) = (failed.into_inner().unwrap(), cases.len() - different);
+    let passed = count.saturating_sub(failed.len());
+    println!(
+        "{target}: {passed} of {count} pass; {different} differ on purpose; {} do not apply",
+        excluded.len()
+    );
     assert!(
-        count > 0 && !failed.contains(&false),
+        !cases.is_empty() && !failed.contains(&false),
         "testdata/differences.txt has no reason for the cases marked UNLISTED"
     );
     assert!(stride > 1 || only.is_some() || failed.len() * 50 <= count, "less than 98 % pass");

@@ -340,11 +340,14 @@ impl Engine {
             self.catalog.insert(source);
             return Ok(Effect::Created(self.catalog.sources[name].clone()));
         };
-        let planned = plan(query, &self.catalog, &self.properties, Target::Create { create, sql })?;
+        let old = self.queries.values().find(|query| query.sink.name == *name).map(|query| query.id.clone());
+        self.catalog.replaced_version = old.as_ref().map(|id| self.queries[id].planned.version);
+        let planned = plan(query, &self.catalog, &self.properties, Target::Create { create, sql });
+        self.catalog.replaced_version = None;
+        let planned = planned?;
         let source = planned.creates.clone().expect("the statement makes a source");
         self.check_settings(create, &source)?;
         replaceable(known.as_deref(), &source)?;
-        let old = self.queries.values().find(|query| query.sink.name == *name).map(|query| query.id.clone());
         if !self.catalog.is_legacy()
             && old.as_ref().is_some_and(|id| self.queries[id].planned.state != planned.state)
         {

@@ -4,7 +4,7 @@
 //! syntax tree with slots ──► compile (type check, literal coercion) ──► Compiled ──► evaluate(row)
 //! ```
 //! Invariant: evaluation never fails. An error yields null, and its reason is recorded in [`problems`]. Only a row
-//! that exceeds its [`Budget`] fails as a whole.
+//! that exceeds its [`Budget`], or whose integer arithmetic overflows, fails as a whole.
 
 mod arithmetic;
 mod calls;
@@ -18,6 +18,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use arithmetic::Overflow;
 pub(crate) use like::matches as like_matches;
 
 use crate::budget::{self, Budget, Exceeded};
@@ -184,6 +185,11 @@ pub(crate) fn compile(expression: &Expression, slots: &[SqlType]) -> Result<Comp
     Compiler::of(expression, slots).compile(expression)
 }
 
+/// Compiles an expression whose columns are variables, which its error then names.
+pub(crate) fn compile_with_variables(expression: &Expression, variables: Variables) -> Result<Compiled> {
+    Compiler { variables, ..Compiler::of(expression, &[]) }.compile(expression)
+}
+
 /// Compiles an expression without columns.
 #[cfg(test)]
 pub(crate) fn compile_constant(expression: &Expression) -> Result<Compiled> {
@@ -197,7 +203,10 @@ pub(crate) fn compile_as(expression: &Expression, slots: &[SqlType], kind: &SqlT
 
 /// Whether an expression makes a new value. Others return a part of their input, or a number.
 fn builds_value(expression: &Expression) -> bool {
-    use Expression::{Arithmetic, Call, Cast, Concat, Map, Negate, Struct, UserCall};
+    use Expression::{Arithmetic, Call, Cast, Concat, Map, Negate, Struct, UserCall, Version1};
+    if let Version1(operator) = expression {
+        return builds_value(operator);
+    }
     matches!(
         expression,
         Arithmetic(..) | Call { .. } | Cast(..) | Concat(..) | Map(_) | Negate(_) | Struct(_) | UserCall(..)
@@ -282,7 +291,10 @@ impl<'a> Compiler<'a> {
             Expression::Field(value, field) => self.field(value, field)?,
             Expression::Subscript(value, index) => self.subscript(value, index)?,
             Expression::Negate(value) => self.negate(value)?,
-            Expression::Arithmetic(how, left, right) => self.arithmetic(*how, left, right)?,
+            Expression::Arithmetic(how, left, right) => {
+                self.arithmetic(*how, left, right, Overflow::Fails)?
+            }
+            Expression::Version1(operator) => self.version_1(operator)?,
             Expression::Concat(left, right) => self.concat(left, right)?,
             Expression::Compare(how, left, right) => self.comparison(*how, left, right)?,
             Expression::And(left, right) => {
@@ -328,7 +340,7 @@ impl<'a> Compiler<'a> {
             Expression::Case { operand, whens, otherwise } => {
                 self.case(operand.as_deref(), whens, otherwise.as_deref())?
             }
-            Expression::Cast(value, kind) => self.cast(value, kind)?,
+            Expression::Cast(value, kind) => self.cast(value, kind, Overflow::Fails)?,
             Expression::AtTimeZone(value, zone) => {
                 let (value, zone) = (self.compile_as(value, &SqlType::Timestamp)?, self.compile(zone)?);
                 Compiled::new(SqlType::Timestamp, move |env| match ((value.run)(env)?, (zone.run)(env)?) {
@@ -343,8 +355,8 @@ impl<'a> Compiler<'a> {
             }
             Expression::UserCall(function, arguments) => self.user_call(function, arguments)?,
             Expression::Over(over) => {
-                let message =
-                    "OVER is only supported in the SELECT and ORDER BY clauses of a query without EMIT";
+                let message = "OVER is only supported in the SELECT and ORDER BY clauses of a query without EMIT, and as \
+                     one ROW_NUMBER() column of a subquery without aggregates";
                 return Err(Error::statement(message).at(over.at.0));
             }
             Expression::Unit(unit) => {
@@ -360,6 +372,19 @@ impl<'a> Compiler<'a> {
                 return Err(Error::statement("a lambda is allowed only in TRANSFORM, FILTER and REDUCE"));
             }
         })
+    }
+
+    fn version_1(&mut self, operator: &Expression) -> Result<Compiled> {
+        match operator {
+            Expression::Arithmetic(how, left, right) => self.arithmetic(*how, left, right, Overflow::Wraps),
+            Expression::Cast(value, kind) => self.cast(value, kind, Overflow::Wraps),
+            comparison => {
+                let holds = self.condition(comparison)?;
+                Ok(Compiled::new(SqlType::Boolean, move |env| {
+                    Ok(Value::Boolean(matches!(holds(env)?, Value::Boolean(true))))
+                }))
+            }
+        }
     }
 
     /// Compiles a boolean expression.
@@ -424,12 +449,14 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    fn cast(&mut self, value: &Expression, kind: &SqlType) -> Result<Compiled> {
+    fn cast(&mut self, value: &Expression, kind: &SqlType, overflow: Overflow) -> Result<Compiled> {
         let inside = self.compile(value)?;
         let Some(from) = &inside.kind else { return Ok(Compiled::constant(Some(kind.clone()), Value::Null)) };
         let Some(cast) = cast::cast(from, kind) else {
             return Err(Error::statement(format!("Cast of {from} to {kind} is not supported")));
         };
+        let narrows = from.is_number() && cast::widen(from, kind).is_none();
+        let cast = if narrows { arithmetic::in_range(cast, kind, overflow) } else { cast };
         let (cast, run) = (bounded(cast, from, kind), inside.run);
         Ok(Compiled::new(kind.clone(), move |env| {
             Ok(cast(&run(env)?).unwrap_or_else(|error| {
@@ -493,7 +520,11 @@ mod tests {
         );
         check("SPLIT('a/b', '/')[3] IS NULL AND SPLIT(CAST(NULL AS STRING), '/')[1] IS NULL", "true");
         check("NULL IS NULL AND NOT (1 IS NULL)", "true");
-        check("1 = NULL", "false");
+        check("1 = NULL", "null");
+        check(
+            "CAST(2147483648 AS INT) IS NULL AND CAST(-1E19 AS BIGINT) IS NULL AND CAST(-1.5 AS INT) = -1",
+            "true",
+        );
         check("'2018' < '2019'", "true");
         check("CAST('foo' AS INT)", "null");
     }

@@ -118,6 +118,8 @@ pub(crate) struct Encoding {
     pub(crate) wrap: Option<bool>,
     /// The id of the registered schema to write with, instead of one derived from the columns.
     pub(crate) schema_id: Option<i32>,
+    /// The id of the subject's latest schema when the source was declared. It has the aliases, defaults and numbers of the columns.
+    pub(crate) reader_id: Option<i32>,
     /// The name of the schema's record or message.
     pub(crate) full_name: Option<String>,
     /// The representation of nulls in Protobuf.
@@ -134,6 +136,7 @@ impl Encoding {
             delimiter: ',',
             wrap: None,
             schema_id: None,
+            reader_id: None,
             full_name: None,
             nulls: Nulls::Empty,
             has_length_prefix: false,

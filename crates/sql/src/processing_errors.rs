@@ -1,7 +1,7 @@
 //! Processing errors of a running query: all are counted, and the latest are kept for display.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 const KEPT: usize = 20;
@@ -32,6 +32,8 @@ pub(crate) struct Problems {
     count: AtomicU64,
     last: Mutex<VecDeque<String>>,
     unlogged: Mutex<Vec<Problem>>,
+    /// Whether the query has failed in a way that a restart would repeat.
+    is_stopped: AtomicBool,
 }
 
 impl Problems {
@@ -45,6 +47,16 @@ impl Problems {
 
     pub(crate) fn add_unreadable(&self, topic: &str, text: String) {
         self.record(1, text, Some(topic));
+    }
+
+    /// Returns an error that stops the query until a user restarts it. The application's error handler cannot skip it.
+    pub(crate) fn stop(&self, text: String) -> Box<streams::Error> {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        Box::new(streams::Error::Config(text))
+    }
+
+    pub(crate) fn take_stop(&self) -> bool {
+        self.is_stopped.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn take_unlogged(&self) -> Vec<Problem> {

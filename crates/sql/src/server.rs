@@ -13,6 +13,7 @@ mod bounded_queue;
 mod command_replay;
 mod command_topic;
 mod entities;
+mod guarantee;
 mod headless;
 mod internal_topics;
 mod listeners;
@@ -39,7 +40,7 @@ mod topics;
 mod undeclared_topics;
 
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use client::{Admin, ClientOptions, Producer, Secured, Security};
@@ -160,6 +161,8 @@ struct Inner {
     pull_permits: Arc<Semaphore>,
     pull_permits_max: usize,
     spilled_bytes: AtomicU64,
+    /// Whether the cluster has accepted a transactional producer.
+    has_transactions: AtomicBool,
     /// Background tasks, which stop with the server.
     tasks: Mutex<JoinSet<()>>,
 }
@@ -256,6 +259,7 @@ impl Server {
             pull_permits: Arc::new(Semaphore::new(pull_permits_max)),
             pull_permits_max,
             spilled_bytes: AtomicU64::new(0),
+            has_transactions: AtomicBool::new(false),
             tasks: Mutex::default(),
             queries,
             clients: Clients::default(),

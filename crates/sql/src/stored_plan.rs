@@ -46,7 +46,9 @@ pub(crate) fn aggregation(calls: &[String], groups: &[String], window: Option<Wi
 
 /// The version of the planning rules. A change that renames a store or an internal topic needs a new version, and must leave the
 /// rules of the older versions in place.
-pub(crate) const VERSION: u32 = 1;
+///
+/// Version 2 repartitions every input of a store, has three-valued logic and checked integers, and deletes empty groups.
+pub(crate) const VERSION: u32 = 2;
 
 /// The plan of a persistent query, as it is stored with its statement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -61,7 +63,8 @@ pub(crate) struct StoredPlan {
 }
 
 impl StoredPlan {
-    pub(crate) fn new(outline: &Step, topology: &streams::Topology, queries_before: usize) -> Self {
+    pub(crate) fn new(planned: &crate::streaming_query::Planned, queries_before: usize) -> Self {
+        let (outline, topology) = (&planned.outline, &planned.topology);
         let description = topology.describe();
         let mut state = Vec::new();
         for (start, end, kind) in
@@ -74,7 +77,7 @@ impl StoredPlan {
         state.sort();
         state.dedup();
         Self {
-            version: VERSION,
+            version: planned.version,
             queries_before,
             operators: outline.to_string().lines().map(str::to_owned).collect(),
             state,

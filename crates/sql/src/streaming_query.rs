@@ -1,90 +1,49 @@
 //! Translates a query into a `streams` topology.
 //!
 //! ```text
-//! FROM source ──► join ──► filter ──► table functions ──► group | partition ──► having ──► project ──► sink
-//! ```
-//! Each step maps a [`Relation`] to another: a stream or table, and the layout of its rows.
+//! syntax ──► logical plan (`plan`, with the rules of `partitioning`) ──► operators (`topology`)
 //!
-//! Invariant: a rejected query has no effect. An accepted query can fail only because of the cluster.
+//! FROM source ──► join ──► filter ──► table functions ──► group | partition | rank ──► having ──► project ──► sink
+//! ```
+//! Invariant: a rejected query has no effect. An accepted query can fail only because of the cluster, or of an overflow.
 
 pub(crate) mod aggregate;
 pub(crate) mod aggregate_calls;
-mod copartition;
 pub(crate) mod explode;
 mod join;
+mod join_condition;
 mod name_resolution;
+mod partitioning;
+mod placement;
+mod plan;
 pub(crate) mod projection;
+mod ranking;
 mod repartition;
 mod sink;
 mod source;
+mod topology;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streams::{KStream, KTable, StreamsBuilder, Topology, Windowed};
+use streams::{BoxError, StreamsBuilder, Topology};
 
-use crate::budget::Budget;
+use crate::budget::{Budget, Exceeded};
 use crate::catalog::{Catalog, Source, Windowing};
-use crate::data::types::SqlType;
-use crate::data::value::{Key, Row};
+use crate::data::value::Row;
 use crate::error::{Error, Result};
 use crate::expression::Compiled;
-use crate::formats::Encoding;
 use crate::processing_errors::Problems;
 use crate::schema::Schema;
 use crate::settings::Properties;
 use crate::stored_plan::Step;
 use crate::syntax::expression::Expression;
-use crate::syntax::statement::{Create, Emit, From, JoinKind, Kind, Query, Relation as Named};
+use crate::syntax::statement::{Create, Emit, From, Kind, Query, Relation as Named};
 use crate::throttle::Throttle;
 pub(crate) use name_resolution::{Part, Scope, Slot};
+use plan::{KeyColumn, Node, Relation};
+use projection::Projection;
 pub(crate) use source::{Columns, Place, TimeOf, key_serde, row_serde};
-
-/// The stream or table behind a relation.
-#[derive(Clone)]
-pub(crate) enum Flow {
-    Stream(KStream<Key, Row>),
-    Table(KTable<Key, Row>),
-    /// Aggregates in windows.
-    Windows(KTable<Windowed<Key>, Row>),
-}
-
-/// A key column.
-#[derive(Clone, Debug)]
-pub(crate) struct KeyColumn {
-    /// The expressions that equal this column. The first that is selected gives it its name.
-    pub(crate) candidates: Vec<Expression>,
-    /// Further equal expressions, which never name it.
-    pub(crate) equal: Vec<Expression>,
-    pub(crate) kind: SqlType,
-}
-
-/// The input or output of a query step.
-#[derive(Clone)]
-pub(crate) struct Relation {
-    pub(crate) flow: Flow,
-    pub(crate) scope: Scope,
-    pub(crate) keys: Vec<KeyColumn>,
-    pub(crate) windowing: Option<Windowing>,
-    /// The formats of the first source, which results inherit.
-    pub(crate) key: Encoding,
-    pub(crate) value: Encoding,
-    pub(crate) partitions: Option<i32>,
-    /// Whether PARTITION BY changed its key.
-    pub(crate) is_partitioned: bool,
-    /// How keys map to partitions, for joins. Unknown for the result of a subquery.
-    pub(crate) placement: Option<copartition::Placement>,
-}
-
-impl Relation {
-    /// Returns the key columns set by PARTITION BY, if any.
-    fn new_keys(&self) -> Option<&[KeyColumn]> {
-        self.is_partitioned.then_some(&self.keys)
-    }
-
-    pub(crate) fn is_table(&self) -> bool {
-        !matches!(self.flow, Flow::Stream(_))
-    }
-}
 
 /// Receives the results of a query that writes no topic.
 pub(crate) type Deliver = Arc<dyn Fn(Delivered<'_>) + Send + Sync>;
@@ -106,6 +65,8 @@ pub(crate) enum Target<'a> {
 /// A query that is ready to run.
 #[derive(Clone)]
 pub(crate) struct Planned {
+    /// See [`crate::stored_plan::VERSION`].
+    pub(crate) version: u32,
     pub(crate) topology: Topology,
     /// A stream that other queries read stays in timestamp order.
     pub(crate) output_order: streams::OutputOrder,
@@ -128,18 +89,17 @@ pub(crate) struct Planned {
 struct Planner<'a> {
     catalog: &'a Catalog,
     properties: &'a Properties,
-    builder: StreamsBuilder,
     reads: Vec<Arc<Source>>,
-    is_client: bool,
     /// The value columns to decode, if the query reads one source directly. Empty for all columns.
     used_columns: Vec<bool>,
     /// The number of table stores allocated so far.
     stores: usize,
+    /// How many names of each other kind were allocated.
+    names: BTreeMap<&'static str, usize>,
     state: Vec<String>,
-    /// The steps whose output no other step reads yet.
-    steps: Vec<Step>,
+    /// Whether the updates of one key can come from several partitions, which must be merged by timestamp.
+    merges_partitions: bool,
     guard: Guard,
-    throttle: Arc<Throttle>,
 }
 
 /// A named query is planned again wherever it is used, so a short text can have a huge plan.
@@ -155,7 +115,20 @@ struct Guard {
 impl Guard {
     /// For steps that cannot pass an error to the application's handler.
     fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
-        self.budget.run(work).map_err(|exceeded| self.problems.add(exceeded.into())).ok()
+        let outcome = self.budget.run(work);
+        self.problems.collect();
+        outcome.map_err(|exceeded| self.problems.add(exceeded.into())).ok()
+    }
+
+    /// For steps that compute a table. If it skipped the record that overflows, it would show a partial total.
+    fn run_exactly<T>(
+        &self,
+        work: impl FnOnce() -> Result<T, Exceeded>,
+    ) -> Result<Result<T, Exceeded>, BoxError> {
+        match self.budget.run(work).flatten() {
+            Err(exceeded) if exceeded.is_overflow() => Err(self.problems.stop(exceeded.into())),
+            outcome => Ok(outcome),
+        }
     }
 
     fn condition(&self, condition: Compiled) -> impl Fn(&Row) -> bool + Send + Sync + use<> {
@@ -171,8 +144,12 @@ pub(crate) fn plan(
     properties: &Properties,
     target: Target<'_>,
 ) -> Result<Planned> {
-    let builder = StreamsBuilder::new();
     let is_client = matches!(target, Target::Client(_));
+    if query.limit.is_some() && !is_client {
+        return Err(Error::statement(
+            "LIMIT clause is not supported in queries that write a stream or table",
+        ));
+    }
     let used_columns = match &query.from.from {
         From::Source(name) if let Ok(source) = catalog.source(name) => source::used_columns(query, source),
         _ => Vec::new(),
@@ -180,64 +157,58 @@ pub(crate) fn plan(
     let mut planner = Planner {
         catalog,
         properties,
-        builder,
         reads: Vec::new(),
-        is_client,
         used_columns,
         stores: 0,
+        names: BTreeMap::new(),
         state: Vec::new(),
-        steps: Vec::new(),
+        merges_partitions: false,
         guard: Guard { budget: Budget::of(properties), problems: Arc::default() },
-        throttle: Arc::default(),
     };
-    planner.plan(query, target)
+    let (relation, projection) = planner.select(query, &[], is_client, None)?;
+    planner.finish(relation, &projection, target)
 }
 
 impl Planner<'_> {
-    fn plan(&mut self, query: &Query, target: Target<'_>) -> Result<Planned> {
-        if query.limit.is_some() && !self.is_client {
-            return Err(Error::statement(
-                "LIMIT clause is not supported in queries that write a stream or table",
-            ));
-        }
-        let (relation, projection) = self.select(query, &[], self.is_client)?;
-        let wanted = match &target {
-            Target::Create { create, .. } => Some(create.kind),
-            _ => None,
-        };
-        match wanted {
-            Some(Kind::Stream) if relation.is_table() => {
+    /// Builds the topology of a plan.
+    fn finish(mut self, relation: Relation, projection: &Projection, target: Target<'_>) -> Result<Planned> {
+        let output = relation.output.clone();
+        match &target {
+            Target::Create { create, .. } if create.kind == Kind::Stream && output.is_table() => {
                 return Err(Error::statement(
                     "Invalid result type. Your SELECT query produces a TABLE. Please use CREATE TABLE AS SELECT statement instead.",
                 ));
             }
-            Some(Kind::Table) if !relation.is_table() => {
+            Target::Create { create, .. } if create.kind == Kind::Table && !output.is_table() => {
                 return Err(Error::statement(
                     "Invalid result type. Your SELECT query produces a STREAM. Please use CREATE STREAM AS SELECT statement instead.",
                 ));
             }
             _ => {}
         }
-        let (schema, windowing) = (projection.schema(), relation.windowing);
-        let output_order = if relation.is_table() || matches!(target, Target::Client(_)) {
-            streams::OutputOrder::Task
-        } else if relation.is_partitioned {
+        let writes_stream = !output.is_table() && !matches!(target, Target::Client(_));
+        let output_order = if self.merges_partitions || writes_stream && output.is_partitioned {
             streams::OutputOrder::Application
-        } else {
+        } else if writes_stream {
             streams::OutputOrder::Thread
+        } else {
+            streams::OutputOrder::Task
         };
-        match &target {
-            Target::Create { create, .. } => self.step("Sink", create.name.clone(), 1),
-            Target::Insert(sink) => self.step("Sink", sink.name.clone(), 1),
-            Target::Client(_) => {}
-        }
-        let creates = self.sink(relation, projection, target)?;
-        let topology = self.builder.build().map_err(|error| Error::statement(error.to_string()))?;
-        let schema = creates.as_ref().map_or(schema, |source| source.schema.clone());
-        let reads = std::mem::take(&mut self.reads);
-        let mut state = std::mem::take(&mut self.state);
+        let results = projection.outline(&relation);
+        let outline = match &target {
+            Target::Create { create, .. } => Step::new("Sink", create.name.clone(), vec![results]),
+            Target::Insert(sink) => Step::new("Sink", sink.name.clone(), vec![results]),
+            Target::Client(_) => results,
+        };
+        let builder = topology::Builder {
+            streams: StreamsBuilder::new(),
+            guard: self.guard.clone(),
+            throttle: Arc::default(),
+        };
+        let creates = self.sink(&builder, relation, projection, target)?;
+        let topology = builder.streams.build().map_err(|error| Error::statement(error.to_string()))?;
         // Generated store names count the steps before them.
-        state.extend(
+        self.state.extend(
             topology
                 .describe()
                 .split("(stores: [")
@@ -246,34 +217,31 @@ impl Planner<'_> {
                 .filter(|stores| !stores.is_empty())
                 .collect::<std::collections::BTreeSet<_>>(),
         );
-        state.extend(reads.iter().map(|source| source.topic.clone()));
+        self.state.extend(self.reads.iter().map(|source| source.topic.clone()));
         Ok(Planned {
+            version: self.catalog.plan_version(),
             topology,
             output_order,
-            state,
-            outline: self.steps.pop().expect("a query has a source"),
+            state: self.state,
+            outline,
+            schema: creates.as_ref().map_or_else(|| projection.schema(), |source| source.schema.clone()),
             creates,
-            schema,
-            windowing,
-            reads,
-            problems: self.guard.problems.clone(),
-            throttle: self.throttle.clone(),
+            windowing: output.windowing,
+            reads: self.reads,
+            problems: self.guard.problems,
+            throttle: builder.throttle,
         })
     }
 
-    /// Records a step that reads the last `inputs` steps.
-    fn step(&mut self, operator: &str, detail: String, inputs: usize) {
-        let inputs = self.steps.split_off(self.steps.len() - inputs);
-        self.steps.push(Step::new(operator, detail, inputs));
-    }
-
-    /// Plans all steps up to the projection. `named` holds the queries of enclosing WITH clauses.
+    /// Plans all steps up to the projection. `named` holds the queries of enclosing WITH clauses, and `top` is the greatest row
+    /// number that the outer query keeps.
     fn select(
         &mut self,
         query: &Query,
         named: &[(String, Query)],
         is_client: bool,
-    ) -> Result<(Relation, projection::Projection)> {
+        top: Option<i64>,
+    ) -> Result<(Relation, Projection)> {
         let batch_only = [
             (query.is_distinct, "DISTINCT"),
             (!query.order_by.is_empty(), "ORDER BY"),
@@ -282,59 +250,15 @@ impl Planner<'_> {
         if let Some((_, clause)) = batch_only.iter().find(|(is_used, _)| *is_used) {
             return Err(Error::statement(format!("{clause} is only supported in a SELECT without EMIT.")));
         }
-        let (relation, projection) = self.clauses(query, named, is_client)?;
-        let names: Vec<String> = projection.schema().0.into_iter().map(|column| column.name).collect();
-        self.step("Project", names.join(", "), 1);
-        Ok((relation, projection))
-    }
-
-    fn clauses(
-        &mut self,
-        query: &Query,
-        named: &[(String, Query)],
-        is_client: bool,
-    ) -> Result<(Relation, projection::Projection)> {
-        let named = [named, &query.named].concat();
-        let mut relation = self.relation(&query.from, &named, None)?;
-        query.joins.iter().try_for_each(|join| join::check_sides(&join.on))?;
-        let mut seen = vec![self.source_name(&query.from)];
-        for join in &query.joins {
-            let name = self.source_name(&join.right);
-            if name.is_some() && seen.contains(&name) && !relation.is_table() {
-                let name = name.unwrap_or_default();
-                return Err(Error::statement(format!(
-                    "Can not join '{name}' to '{name}': self joins are not yet supported."
-                )));
-            }
-            seen.push(name);
-            let size = match relation.windowing {
-                Some(Windowing::Time { size, .. }) => Some(size),
-                _ => None,
-            };
-            let right = self.relation(&join.right, &named, size)?;
-            relation = join::join(relation, right, join, seen.len() > 2, self.catalog, self.guard.budget)?;
-            let within = join
-                .within
-                .map(|within| format!(" within {} ms before and {} ms after", within.before, within.after));
-            self.step(
-                &format!("{:?} join", join.kind),
-                format!("{}{}", join.on, within.unwrap_or_default()),
-                2,
-            );
-            self.state.push(format!(
-                "{:?} {} {:?} {:?}",
-                join.kind,
-                join.on,
-                join.within,
-                relation.scope.kinds()
-            ));
-        }
-        if query.joins.is_empty() && relation.windowing.is_some() && relation.is_table() && !is_client {
+        let mut relation = self.joined(query, &[named, &query.named].concat())?;
+        let is_windowed_table = relation.output.windowing.is_some() && relation.output.is_table();
+        if query.joins.is_empty() && is_windowed_table && !is_client && !ranking::has_row_number(query) {
             return Err(Error::statement("KSQL does not support persistent queries on windowed tables."));
         }
         if let Some(filter) = &query.filter {
-            relation = self.filtered(relation, filter, "WHERE")?;
-            self.step("Filter", filter.to_string(), 1);
+            let (_, condition) = relation.output.scope.condition(filter, "WHERE", self.catalog)?;
+            relation =
+                relation.then(|input| Node::Filter(input, condition)).labeled("Filter", filter.to_string());
         }
         let has_aggregates = aggregate::has_aggregates(query);
         let is_final = query.emit == Some(Emit::Final);
@@ -352,41 +276,47 @@ impl Planner<'_> {
         }
         let mut select = query.select.clone();
         if let Some(keys) = &query.partition_by {
-            relation = repartition::partitioned(relation, keys, self.catalog, self.guard.budget)?;
-            self.step(
-                "Repartition",
-                keys.iter().map(Expression::to_string).collect::<Vec<_>>().join(", "),
-                1,
-            );
+            relation = repartition::partitioned(relation, keys, self.catalog, &self.guard)?;
         }
-        if let Some(explode) = explode::extract(&relation.scope, &mut select, self.catalog)? {
-            self.step("Explode", explode.shown.clone(), 1);
-            relation = explode::exploded(relation, explode, self.guard.clone())?;
+        if let Some(explode) = explode::extract(&relation.output.scope, &mut select, self.catalog)? {
+            relation = explode::exploded(relation, explode)?;
         }
-        let projection = projection::project(&relation, &select, self.catalog, is_client)?;
+        let relation = self.ranked(relation, &mut select, top)?;
+        let projection = projection::project(&relation.output, &select, self.catalog, is_client)?;
         Ok((relation, projection))
     }
 
-    fn source_name(&self, named: &Named) -> Option<String> {
-        match &named.from {
-            From::Source(name) => Some(name.clone()),
-            _ => None,
+    /// The FROM clause with its joins.
+    fn joined(&mut self, query: &Query, named: &[(String, Query)]) -> Result<Relation> {
+        let mut relation = self.relation(&query.from, named, None, query.filter.as_ref())?;
+        query.joins.iter().try_for_each(|join| join_condition::check_sides(&join.on))?;
+        for (index, join) in query.joins.iter().enumerate() {
+            let size = match relation.output.windowing {
+                Some(Windowing::Time { size, .. }) => Some(size),
+                _ => None,
+            };
+            let right = self.relation(&join.right, named, size, query.filter.as_ref())?;
+            relation = self.join(relation, right, join, index > 0)?;
+            let kinds = relation.output.scope.kinds();
+            self.state.push(format!("{:?} {} {:?} {kinds:?}", join.kind, join.on, join.within));
         }
+        Ok(relation)
     }
 
-    /// A stream, a table, or the result of a query in parentheses or of a WITH clause.
+    /// A stream, a table, or the result of a query in parentheses or of a WITH clause. `filter` is the WHERE clause above it.
     fn relation(
         &mut self,
         from: &Named,
         named: &[(String, Query)],
         window_size: Option<i64>,
+        filter: Option<&Expression>,
     ) -> Result<Relation> {
         if self.stores >= RELATIONS_MAX {
             return Err(Error::statement(format!(
                 "A query can read at most {RELATIONS_MAX} sources and subqueries."
             )));
         }
-        let query = match &from.from {
+        let (query, name, named) = match &from.from {
             From::Nothing => return Err(Error::syntax(from.at.0, "Syntax Error: expected FROM")),
             From::Catalog(_) => {
                 return Err(Error::statement(
@@ -394,85 +324,35 @@ impl Planner<'_> {
                 )
                 .at(from.at.0));
             }
-            From::Query(query) => Some((**query).clone()),
-            From::Source(name) => {
-                named.iter().rfind(|(known, _)| known == name).map(|(_, query)| query.clone())
-            }
+            From::Query(query) => (&**query, "SUBQUERY", named),
+            From::Source(name) => match named.iter().rposition(|(known, _)| known == name) {
+                // A named query sees only earlier ones, which rules out recursion.
+                Some(place) => (&named[place].1, &**name, &named[..place]),
+                None => {
+                    let source = self.catalog.source(name).map_err(|error| error.at(from.at.0))?.clone();
+                    let records = self.scan(&source, from.alias.as_ref().unwrap_or(name), window_size)?;
+                    return Ok(self.stream_or_table(records, &source.name));
+                }
+            },
         };
-        let alias = |name: &str| from.alias.clone().unwrap_or_else(|| name.to_owned());
-        let Some(query) = query else {
-            let From::Source(name) = &from.from else { unreachable!("a subquery was handled above") };
-            let source = self.catalog.source(name).map_err(|error| error.at(from.at.0))?.clone();
-            if !self.reads.iter().any(|known| known.name == source.name) {
-                self.reads.push(source.clone());
-            }
-            let store = self.store(&source.name);
-            self.step("Source", format!("{} {}", source.kind.word(), source.name), 0);
-            let placement = copartition::Placement::of(&source, self.catalog)?;
-            let check = Some(placement.check(&source, self.guard.problems.clone()));
-            let relation = self.source(&source, &alias(name), store, window_size, check)?;
-            return Ok(Relation { placement: Some(placement), ..relation });
-        };
-        let name = match &from.from {
-            From::Source(name) => alias(name),
-            _ => from.alias.clone().unwrap_or_else(|| "SUBQUERY".to_owned()),
-        };
-        // A named query sees only earlier ones, which rules out recursion.
-        let before = match &from.from {
-            From::Source(name) => named.iter().rposition(|(known, _)| known == name).unwrap_or(0),
-            _ => named.len(),
-        };
-        let (relation, projection) = self.select(&query, &named[..before], false)?;
-        let store = self.store(&name);
-        projection::as_relation(relation, projection, &name, store, &self.guard)
+        let alias = from.alias.as_deref().unwrap_or(name);
+        let (relation, projection) =
+            self.select(query, named, false, ranking::greatest_number(query, alias, filter))?;
+        Ok(self.stream_or_table(projection::as_records(relation, projection, alias), alias))
     }
 
-    /// Allocates a store name for a table.
-    fn store(&mut self, name: &str) -> String {
+    fn stream_or_table(&mut self, records: Relation, name: &str) -> Relation {
         self.stores += 1;
-        format!("{name}-{}", self.stores)
+        if !records.output.is_table() {
+            return records;
+        }
+        self.materialized(records, format!("{name}-{}", self.stores))
     }
 
-    /// Adds a filter step.
-    fn filtered(&self, relation: Relation, condition: &Expression, clause: &str) -> Result<Relation> {
-        let (_, compiled) = relation.scope.condition(condition, clause, self.catalog)?;
-        let holds = self.guard.condition(compiled);
-        let flow = match relation.flow {
-            Flow::Stream(stream) => Flow::Stream(rows_where(&stream, holds)),
-            Flow::Table(table) => Flow::Table(table.filter(move |_, row| holds(row))),
-            Flow::Windows(table) => Flow::Windows(table.filter(move |_, row| holds(row))),
-        };
-        Ok(Relation { flow, ..relation })
+    /// Allocates a name for a store or topic that no filter or projection changes.
+    fn next_name(&mut self, kind: &'static str) -> String {
+        let count = self.names.entry(kind).or_default();
+        *count += 1;
+        format!("{kind}-{count}")
     }
-}
-
-/// The name of a join for messages.
-pub(crate) fn join_word(kind: JoinKind) -> &'static str {
-    match kind {
-        JoinKind::Inner => "[INNER] JOIN",
-        JoinKind::Left => "LEFT [OUTER] JOIN",
-        JoinKind::Right => "RIGHT [OUTER] JOIN",
-        JoinKind::Full => "[FULL] OUTER JOIN",
-    }
-}
-
-struct Where<F>(Arc<F>);
-
-impl<F: Fn(&Row) -> bool + Send + Sync + 'static> streams::Processor<Key, Row, Key, Row> for Where<F> {
-    fn process(
-        &mut self,
-        record: streams::Record<'_, Key, Row>,
-        context: &mut streams::ProcessorContext<'_, Key, Row>,
-    ) -> Result<(), streams::BoxError> {
-        if record.value.is_some_and(&*self.0) { context.forward(record) } else { Ok(()) }
-    }
-}
-
-/// Like `KStream::filter`, but a null value satisfies no condition.
-fn rows_where(
-    stream: &KStream<Key, Row>,
-    holds: impl Fn(&Row) -> bool + Send + Sync + 'static,
-) -> KStream<Key, Row> {
-    let holds = Arc::new(holds);
-    stream.process_values(move || Where(holds.clone()), &[])
 }

@@ -56,8 +56,7 @@ pub(crate) type Entry = (Box<[u8]>, Box<[u8]>);
 struct Contents {
     memtable: BTreeMap<Box<[u8]>, Box<[u8]>>,
     runs: Vec<Arc<Run>>,
-    /// Rows below these offsets have expired in the topic.
-    log_starts: Arc<[i64]>,
+    topic: Arc<row::Topic>,
 }
 
 /// Some rows in key order, as a block of [`row`]s.
@@ -141,7 +140,13 @@ impl TableStore {
     }
 
     pub(crate) fn expire_below(&self, log_starts: &[i64]) {
-        self.write().log_starts = log_starts.into();
+        Arc::make_mut(&mut self.write().topic).log_starts = log_starts.into();
+    }
+
+    pub(crate) fn set_partitioning(&self, partitions: usize, window_bytes: usize) {
+        let mut contents = self.write();
+        let topic = Arc::make_mut(&mut contents.topic);
+        (topic.partitions, topic.window_bytes) = (partitions, window_bytes);
     }
 
     /// Returns by how many bytes the memtable grew.
@@ -209,12 +214,12 @@ impl TableStore {
     /// Merges runs until there are few. Reads and flushes continue meanwhile.
     pub(crate) fn compact(&self) -> io::Result<()> {
         while let Some((range, level, inputs)) = self.next_merge() {
-            let log_starts = self.read().log_starts.clone();
+            let topic = self.read().topic.clone();
             let merged = self.write_run(|writer| {
                 let cursors = inputs.iter().map(|run| run.seek(&[])).collect::<io::Result<_>>()?;
                 for_each_key(Merge::new(cursors), |key, versions| {
                     // A tombstone is needed only while an older run may have its key.
-                    if range.start > 0 || row::current(versions, &log_starts).is_some() {
+                    if range.start > 0 || row::current(versions, &topic).is_some() {
                         writer.push(key, versions)?;
                     }
                     Ok(true)
@@ -254,7 +259,7 @@ impl TableStore {
     /// Returns the current rows of `[from, to)` that about `budget` bytes of entries contain.
     pub(crate) fn page(&self, from: &[u8], to: Option<&[u8]>, budget: usize) -> io::Result<Page> {
         let (mut newest, mut next) = (Vec::new(), None);
-        let (runs, log_starts) = {
+        let (runs, topic) = {
             let contents = self.read();
             let range = contents.memtable.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
             for (key, versions) in range.take_while(|(key, _)| to.is_none_or(|to| &key[..] < to)) {
@@ -264,7 +269,7 @@ impl TableStore {
                 }
                 put_entry(&mut newest, key, versions);
             }
-            (contents.runs.clone(), contents.log_starts.clone())
+            (contents.runs.clone(), contents.topic.clone())
         };
         let mut cursors = runs.iter().map(|run| run.seek(from)).collect::<io::Result<Vec<_>>>()?;
         cursors.push(Box::new(Block::new(newest.into())?));
@@ -278,7 +283,7 @@ impl TableStore {
                 return Ok(false);
             }
             spent += key.len() + versions.len();
-            row::current(versions, &log_starts).into_iter().for_each(|row| put_entry(&mut rows, key, row));
+            row::current(versions, &topic).into_iter().for_each(|row| put_entry(&mut rows, key, row));
             Ok(true)
         })?;
         Ok(Page { rows: rows.into(), next })

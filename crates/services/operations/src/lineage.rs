@@ -58,7 +58,7 @@ impl Graph {
         Ok(())
     }
 
-    async fn add_queries(&mut self, session: &Session) -> Result<()> {
+    async fn add_queries(&mut self, session: &Session, problems: &mut Vec<String>) -> Result<()> {
         let sources =
             queries::show(session, "DESCRIBE STREAMS; DESCRIBE TABLES;", "sourceDescriptions").await?;
         let topics: BTreeMap<_, _> = sources
@@ -70,7 +70,13 @@ impl Graph {
             .iter()
             .filter(|query| query["queryType"] != "PUSH")
         {
-            let id = self.add("query", query["id"].as_str().unwrap_or_default(), &query["state"]);
+            let name = query["id"].as_str().unwrap_or_default();
+            let id = self.add("query", name, &query["state"]);
+            if let Some(count @ 1..) = query["recordsSetAside"].as_u64() {
+                problems.push(format!(
+                    "Query {name} has left out records or values: {count}. EXPLAIN shows why."
+                ));
+            }
             for (field, writes) in [("sources", false), ("sinks", true)] {
                 for topic in items(&query[field]).iter().filter_map(|name| topics.get(name.as_str()?)) {
                     self.connect(&id, topic, writes, None);
@@ -101,9 +107,8 @@ pub async fn graph(session: &Session) -> Result<Json> {
         );
     }
     if session.target().url(Service::Sql).is_some() {
-        problems.extend(
-            graph.add_queries(session).await.err().map(|error| format!("Queries are not shown. {error}")),
-        );
+        let added = graph.add_queries(session, &mut problems).await;
+        problems.extend(added.err().map(|error| format!("Queries are not shown. {error}")));
     }
     for group in &groups {
         for (topic, lag) in group.lag_by_topic(&topics) {

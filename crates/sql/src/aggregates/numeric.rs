@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{Aggregate, Definition, Made};
-use crate::data::cast::{convert, fitted};
+use crate::data::cast::convert;
+use crate::data::decimal::{Decimal, Rounding};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 
@@ -37,18 +38,14 @@ pub(super) const ALL: &[Definition] = &[
         true,
         |made| Box::new(Sum(made.result.clone())),
     ),
-    plain("MIN", ORDERED, "The least value.", false, |_| Box::new(Extreme { greatest: false })),
-    plain("MAX", ORDERED, "The greatest value.", false, |_| Box::new(Extreme { greatest: true })),
-    plain("AVG", "(DOUBLE) -> DOUBLE", "The average.", true, |_| Box::new(Moments(average))),
-    plain(
-        "STDDEV_SAMP",
-        "(DOUBLE) -> DOUBLE",
-        "The variance of a sample, as ksqlDB has it under this name.",
-        true,
-        |_| Box::new(Moments(variance)),
-    ),
-    plain("STDDEV_SAMPLE", "(DOUBLE) -> DOUBLE", "The standard deviation of a sample.", true, |_| {
-        Box::new(Moments(deviation))
+    plain("MIN", ORDERED, "The least value.", true, |made| Extreme { greatest: false }.for_input(made)),
+    plain("MAX", ORDERED, "The greatest value.", true, |made| Extreme { greatest: true }.for_input(made)),
+    plain("AVG", "(DOUBLE) -> DOUBLE", "The average.", true, |made| Moments::boxed(average, made)),
+    plain("STDDEV_SAMP", "(DOUBLE) -> DOUBLE", "The standard deviation of a sample.", true, |made| {
+        Moments::boxed(if made.is_version_1 { variance } else { deviation }, made)
+    }),
+    plain("STDDEV_SAMPLE", "(DOUBLE) -> DOUBLE", "The standard deviation of a sample.", true, |made| {
+        Moments::boxed(deviation, made)
     }),
     Definition {
         columns: 2,
@@ -92,39 +89,46 @@ impl Aggregate for Count {
 }
 
 /// Of numbers or of arrays of them.
+///
+/// The state is exact: a total outside the range of an integer type is a decimal, until other values bring it back. Earlier
+/// releases stored null after a decimal had overflowed.
 struct Sum(SqlType);
 
 impl Sum {
     fn plus(&self, state: Value, value: &Value, minus: bool) -> Value {
-        if let Value::Array(items) = value {
-            return items.iter().fold(state, |state, item| self.plus(state, item, minus));
-        }
         match (&state, value) {
-            (_, Value::Null) => state,
-            (Value::Integer(a), b) => {
-                let b = b.as_i64().unwrap_or(0) as i32;
-                Value::Integer(if minus { a.wrapping_sub(b) } else { a.wrapping_add(b) })
-            }
-            (Value::Bigint(a), b) => {
-                let b = b.as_i64().unwrap_or(0);
-                Value::Bigint(if minus { a.wrapping_sub(b) } else { a.wrapping_add(b) })
-            }
+            (_, Value::Array(items)) => items.iter().fold(state, |state, item| self.plus(state, item, minus)),
+            (Value::Null, _) | (_, Value::Null) => state,
             (Value::Double(a), b) => {
                 let b = b.as_f64().unwrap_or(0.0);
                 Value::Double(if minus { a - b } else { a + b })
             }
-            (Value::Decimal(a), b) => {
-                let Some(b) = b.as_decimal() else { return state };
+            (Value::Decimal(_), _) | (_, Value::Decimal(_)) => {
+                let (Some(a), Some(b)) = (state.as_decimal(), value.as_decimal()) else { return state };
                 let sum = if minus { a.minus(&b) } else { a.plus(&b) };
-                // After an overflow the sum stays null.
-                let SqlType::Decimal { precision, scale } = self.0 else { return Value::decimal(sum) };
-                fitted(&sum, precision, scale).unwrap_or_else(|error| {
-                    crate::expression::problem(error);
-                    Value::Null
-                })
+                match self.0 {
+                    SqlType::Decimal { scale, .. } if sum.scale != scale => {
+                        Value::decimal(sum.rescaled(scale, Rounding::HalfUp))
+                    }
+                    SqlType::Integer | SqlType::Bigint if let Ok(sum) = i128::try_from(&sum.unscaled) => {
+                        self.integer(sum)
+                    }
+                    _ => Value::decimal(sum),
+                }
             }
-            _ => state,
+            (a, b) => {
+                let [a, b] = [a, b].map(|number| i128::from(number.as_i64().unwrap_or(0)));
+                self.integer(if minus { a - b } else { a + b })
+            }
         }
+    }
+
+    fn integer(&self, sum: i128) -> Value {
+        let narrow = match self.0 {
+            SqlType::Integer => sum.try_into().map(Value::Integer),
+            _ => sum.try_into().map(Value::Bigint),
+        };
+        narrow.unwrap_or_else(|_| Value::decimal(Decimal::new(sum, 0)))
     }
 }
 
@@ -139,7 +143,9 @@ impl Aggregate for Sum {
 
     fn update(&self, state: &mut Value, arguments: &[Value]) {
         match (state, &arguments[0]) {
-            (Value::Bigint(sum), Value::Bigint(number)) => *sum = sum.wrapping_add(*number),
+            (Value::Bigint(sum), Value::Bigint(number)) if let Some(new) = sum.checked_add(*number) => {
+                *sum = new
+            }
             (Value::Double(sum), Value::Double(number)) => *sum += number,
             (state, value) => *state = self.plus(std::mem::take(state), value, false),
         }
@@ -150,12 +156,66 @@ impl Aggregate for Sum {
     }
 
     fn merge(&self, earlier: Value, later: Value) -> Value {
-        self.plus(earlier, &later, false)
+        if later.is_null() { later } else { self.plus(earlier, &later, false) }
+    }
+
+    fn fits(&self, state: &Value) -> bool {
+        match (state, &self.0) {
+            (Value::Decimal(sum), SqlType::Decimal { precision, scale }) => {
+                sum.fitted(*precision, *scale).is_some()
+            }
+            (Value::Decimal(_) | Value::Null, _) => false,
+            _ => true,
+        }
     }
 }
 
 struct Extreme {
     greatest: bool,
+}
+
+impl Extreme {
+    fn for_input(self, made: &Made<'_>) -> Box<dyn Aggregate> {
+        if made.retracts { Box::new(RetractableExtreme(self)) } else { Box::new(self) }
+    }
+}
+
+/// Its state maps each value to its count, in order.
+struct RetractableExtreme(Extreme);
+
+impl RetractableExtreme {
+    fn counted(state: Value, value: &Value, by: i64) -> Value {
+        if value.is_null() {
+            return state;
+        }
+        let mut counts = state.as_map().map_or_else(Vec::new, |counts| counts.to_vec());
+        let place = counts.binary_search_by(|(known, _)| known.cmp(value));
+        let count = place.map_or(0, |place| counts.remove(place).1.as_i64().unwrap_or(0)) + by;
+        if count > 0 {
+            counts.insert(place.unwrap_or_else(|place| place), (value.clone(), Value::Bigint(count)));
+        }
+        Value::Map(counts.into())
+    }
+}
+
+impl Aggregate for RetractableExtreme {
+    fn add(&self, state: Value, arguments: &[Value]) -> Value {
+        Self::counted(state, &arguments[0], 1)
+    }
+
+    fn undo(&self, state: Value, arguments: &[Value]) -> Value {
+        Self::counted(state, &arguments[0], -1)
+    }
+
+    fn merge(&self, _: Value, _: Value) -> Value {
+        unreachable!("a table has no sessions")
+    }
+
+    fn result(&self, state: &Value) -> Value {
+        let extreme =
+            state.as_map().and_then(|counts| if self.0.greatest { counts.last() } else { counts.first() });
+        extreme.map_or(Value::Null, |(value, _)| value.clone())
+    }
 }
 
 impl Aggregate for Extreme {
@@ -200,21 +260,34 @@ fn combined<const N: usize>(a: &Value, b: [f64; N], sign: f64) -> Value {
 ///
 /// The stored state has a fourth field, its format. Format 1 lacks it and holds the plain sum of squares, which loses all
 /// precision when the values are large and close together.
-struct Moments(fn([f64; 3]) -> f64);
-
-fn average([count, sum, _]: [f64; 3]) -> f64 {
-    if count == 0.0 { 0.0 } else { sum / count }
+struct Moments {
+    statistic: Statistic,
+    /// The result for too few values.
+    undefined: Value,
 }
 
-fn variance([count, _, deviations]: [f64; 3]) -> f64 {
-    if count < 2.0 { 0.0 } else { (deviations / (count - 1.0)).max(0.0) }
+type Statistic = fn([f64; 3]) -> Option<f64>;
+
+fn average([count, sum, _]: [f64; 3]) -> Option<f64> {
+    (count != 0.0).then(|| sum / count)
 }
 
-fn deviation(moments: [f64; 3]) -> f64 {
-    variance(moments).sqrt()
+fn variance([count, _, deviations]: [f64; 3]) -> Option<f64> {
+    (count >= 2.0).then(|| (deviations / (count - 1.0)).max(0.0))
+}
+
+fn deviation(moments: [f64; 3]) -> Option<f64> {
+    variance(moments).map(f64::sqrt)
 }
 
 impl Moments {
+    fn boxed(statistic: Statistic, made: &Made<'_>) -> Box<dyn Aggregate> {
+        Box::new(Self {
+            statistic,
+            undefined: if made.is_version_1 { Value::Double(0.0) } else { Value::Null },
+        })
+    }
+
     fn of(arguments: &[Value]) -> [f64; 3] {
         arguments[0].as_f64().map_or([0.0; 3], |number| [1.0, number, 0.0])
     }
@@ -261,7 +334,7 @@ impl Aggregate for Moments {
     }
 
     fn result(&self, state: &Value) -> Value {
-        Value::Double((self.0)(Self::read(state)))
+        (self.statistic)(Self::read(state)).map_or_else(|| self.undefined.clone(), Value::Double)
     }
 }
 
@@ -306,10 +379,11 @@ mod tests {
 
     #[test]
     fn variance_keeps_its_precision_and_continues_format_1() {
-        let add = |state, number| Moments(variance).add(state, &[Value::Double(number)]);
-        let large = [1e12, 1e12 + 1.0, 1e12 + 2.0].into_iter().fold(Moments(variance).initial(), add);
+        let moments = Moments { statistic: variance, undefined: Value::Null };
+        let add = |state, number| moments.add(state, &[Value::Double(number)]);
+        let large = [1e12, 1e12 + 1.0, 1e12 + 2.0].into_iter().fold(moments.initial(), add);
         for state in [large, add(state([2.0, 3.0, 5.0]), 3.0)] {
-            assert_eq!(Moments(variance).result(&state).as_f64(), Some(1.0));
+            assert_eq!(moments.result(&state).as_f64(), Some(1.0));
         }
     }
 }

@@ -1,10 +1,10 @@
 //! `+ - * / %` and `||`.
 //!
-//! Integers wrap on overflow, as in Java. Decimals get a type wide enough for the result.
+//! An integer that overflows fails its row. Decimals get a type wide enough for the result.
 
 use std::borrow::Cow;
 
-use super::{Compiled, Compiler, Env, Evaluate};
+use super::{Compiled, Compiler, Env, Evaluate, problem};
 use crate::budget;
 use crate::data::cast;
 use crate::data::decimal::{Decimal, Rounding};
@@ -16,8 +16,22 @@ use crate::syntax::expression::{Arithmetic, Expression};
 
 type Binary = fn(&Value, &Value) -> Result<Value, String>;
 
+/// What happens to an integer that does not fit its type.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Overflow {
+    Fails,
+    /// In plans of version 1. It is reported.
+    Wraps,
+}
+
 impl Compiler<'_> {
-    pub(super) fn arithmetic(&mut self, how: Arithmetic, a: &Expression, b: &Expression) -> Result<Compiled> {
+    pub(super) fn arithmetic(
+        &mut self,
+        how: Arithmetic,
+        a: &Expression,
+        b: &Expression,
+        overflow: Overflow,
+    ) -> Result<Compiled> {
         let (left, right) = (self.compile(a)?, self.compile(b)?);
         let unsupported = || {
             let (a, b) = (shown(left.kind.as_ref()), shown(right.kind.as_ref()));
@@ -40,12 +54,15 @@ impl Compiler<'_> {
         if let SqlType::Decimal { scale, .. } = kind {
             return Ok(Compiled::new(kind, decimal(how, left.run, right.run, scale)));
         }
-        let operate = match kind {
-            SqlType::Integer => integer(how),
-            SqlType::Bigint => bigint(how),
-            _ => double(how),
-        };
         let (left, right) = (left.run, right.run);
+        if kind != SqlType::Double {
+            let is_bigint = kind == SqlType::Bigint;
+            return Ok(Compiled::new(kind, move |env| match (left(env)?.as_i64(), right(env)?.as_i64()) {
+                (Some(a), Some(b)) => integer(exact(how, a, b)?, is_bigint, overflow),
+                _ => Ok(Value::Null),
+            }));
+        }
+        let operate = double(how);
         Ok(Compiled::new(kind, move |env| match (left(env)?, right(env)?) {
             (Value::Null, _) | (_, Value::Null) => Ok(Value::Null),
             (a, b) => operate(&a, &b),
@@ -62,8 +79,8 @@ impl Compiler<'_> {
         };
         Ok(Compiled::new(kind, move |env| {
             Ok(match (inside.run)(env)? {
-                Value::Integer(number) => Value::Integer(number.wrapping_neg()),
-                Value::Bigint(number) => Value::Bigint(number.wrapping_neg()),
+                Value::Integer(number) => integer(-i128::from(number), false, Overflow::Fails)?,
+                Value::Bigint(number) => integer(-i128::from(number), true, Overflow::Fails)?,
                 Value::Double(number) => Value::Double(-number),
                 Value::Decimal(number) => Value::decimal(number.negated()),
                 _ => Value::Null,
@@ -153,35 +170,57 @@ fn as_decimal(value: &Value) -> Option<Cow<'_, Decimal>> {
     }
 }
 
-fn integer(how: Arithmetic) -> Binary {
-    fn numbers(a: &Value, b: &Value) -> (i32, i32) {
-        (a.as_i64().unwrap_or(0) as i32, b.as_i64().unwrap_or(0) as i32)
-    }
-    fn with(a: &Value, b: &Value, operate: impl Fn(i32, i32) -> Option<i32>) -> Result<Value, String> {
-        let (a, b) = numbers(a, b);
-        operate(a, b).map(Value::Integer).ok_or_else(|| BY_ZERO.to_owned())
-    }
-    match how {
-        Arithmetic::Add => |a, b| with(a, b, |a, b| Some(a.wrapping_add(b))),
-        Arithmetic::Subtract => |a, b| with(a, b, |a, b| Some(a.wrapping_sub(b))),
-        Arithmetic::Multiply => |a, b| with(a, b, |a, b| Some(a.wrapping_mul(b))),
-        Arithmetic::Divide => |a, b| with(a, b, |a, b| (b != 0).then(|| a.wrapping_div(b))),
-        Arithmetic::Modulus => |a, b| with(a, b, |a, b| (b != 0).then(|| a.wrapping_rem(b))),
-    }
+#[inline]
+fn exact(how: Arithmetic, a: i64, b: i64) -> Result<i128, &'static str> {
+    Ok(match how {
+        Arithmetic::Add => i128::from(a) + i128::from(b),
+        Arithmetic::Subtract => i128::from(a) - i128::from(b),
+        Arithmetic::Multiply => i128::from(a) * i128::from(b),
+        Arithmetic::Divide | Arithmetic::Modulus if b == 0 => return Err(BY_ZERO),
+        Arithmetic::Divide => a.checked_div(b).map_or(-i128::from(a), i128::from),
+        Arithmetic::Modulus => a.wrapping_rem(b).into(),
+    })
 }
 
-fn bigint(how: Arithmetic) -> Binary {
-    fn with(a: &Value, b: &Value, operate: impl Fn(i64, i64) -> Option<i64>) -> Result<Value, String> {
-        let (a, b) = (a.as_i64().unwrap_or(0), b.as_i64().unwrap_or(0));
-        operate(a, b).map(Value::Bigint).ok_or_else(|| BY_ZERO.to_owned())
+#[inline]
+fn integer(number: i128, is_bigint: bool, overflow: Overflow) -> Result<Value, String> {
+    let (value, wrapped) = match is_bigint {
+        true => (Value::Bigint(number as i64), i128::from(number as i64)),
+        false => (Value::Integer(number as i32), i128::from(number as i32)),
+    };
+    match overflow {
+        _ if wrapped == number => {}
+        Overflow::Fails => return Err(budget::overflow(is_bigint).into()),
+        Overflow::Wraps => problem(format!("the result {number} has wrapped around to {wrapped}")),
     }
-    match how {
-        Arithmetic::Add => |a, b| with(a, b, |a, b| Some(a.wrapping_add(b))),
-        Arithmetic::Subtract => |a, b| with(a, b, |a, b| Some(a.wrapping_sub(b))),
-        Arithmetic::Multiply => |a, b| with(a, b, |a, b| Some(a.wrapping_mul(b))),
-        Arithmetic::Divide => |a, b| with(a, b, |a, b| (b != 0).then(|| a.wrapping_div(b))),
-        Arithmetic::Modulus => |a, b| with(a, b, |a, b| (b != 0).then(|| a.wrapping_rem(b))),
-    }
+    Ok(value)
+}
+
+/// Makes a cast to an integer type fail for a number outside its range.
+pub(super) fn in_range(narrow: cast::Cast, to: &SqlType, overflow: Overflow) -> cast::Cast {
+    let (least, greatest) = match to {
+        SqlType::Integer => (i32::MIN.into(), i32::MAX.into()),
+        SqlType::Bigint => (i64::MIN, i64::MAX),
+        _ => return narrow,
+    };
+    let (below, above) = (Decimal::new(i128::from(least) - 1, 0), Decimal::new(i128::from(greatest) + 1, 0));
+    let (below, above, to) = (Value::decimal(below), Value::decimal(above), to.clone());
+    std::sync::Arc::new(move |value| {
+        let fits = match value {
+            Value::Bigint(number) => (least..=greatest).contains(number),
+            Value::Double(number) => number.trunc() >= least as f64 && number.trunc() < -(least as f64),
+            Value::Decimal(_) => below < *value && *value < above,
+            _ => true,
+        };
+        if !fits {
+            let error = format!("{} is out of range for {to}", cast::display(value));
+            if overflow == Overflow::Fails {
+                return Err(error);
+            }
+            problem(error);
+        }
+        narrow(value)
+    })
 }
 
 fn double(how: Arithmetic) -> Binary {
@@ -203,7 +242,9 @@ mod tests {
 
     #[test]
     fn each_type_has_its_arithmetic() {
-        check("2147483647 + 1", "-2147483648");
+        check("2147483647 + 1", "null");
+        check("-2147483647 - 1", "-2147483648");
+        check("4611686018427387904 * 2", "null");
         check("2147483648 + 1", "2147483649");
         check("7 / 2", "3");
         check("7.0 / 2", "3.500000000000");

@@ -1,4 +1,4 @@
-//! Comparisons, BETWEEN and IN. A null is neither equal to anything nor less nor greater.
+//! Comparisons, BETWEEN and IN. Their result is null if it depends on a null.
 
 use std::cmp::Ordering;
 
@@ -22,30 +22,35 @@ impl Comparison {
         }
     }
 
-    fn holds(self, a: &Value, b: &Value) -> bool {
+    #[inline]
+    fn holds(self, a: &Value, b: &Value) -> Option<bool> {
         match self {
-            Self::Distinct => return a != b,
-            Self::NotDistinct => return a == b,
-            _ if a.is_null() || b.is_null() => return false,
+            Self::Distinct => return Some(a != b),
+            Self::NotDistinct => return Some(a == b),
+            _ if a.is_null() || b.is_null() => return None,
             _ => {}
         }
         let order = a.cmp(b);
-        match self {
+        Some(match self {
             Self::Equal | Self::NotDistinct => order == Ordering::Equal,
             Self::NotEqual | Self::Distinct => order != Ordering::Equal,
             Self::Less => order == Ordering::Less,
             Self::LessOrEqual => order != Ordering::Greater,
             Self::Greater => order == Ordering::Greater,
             Self::GreaterOrEqual => order != Ordering::Less,
-        }
+        })
     }
+}
+
+fn truth(holds: Option<bool>) -> Value {
+    holds.map_or(Value::Null, Value::Boolean)
 }
 
 impl Compiler<'_> {
     pub(super) fn comparison(&mut self, how: Comparison, a: &Expression, b: &Expression) -> Result<Compiled> {
         let (left, right) = self.comparable(how, a, b)?;
         Ok(Compiled::new(SqlType::Boolean, move |env| {
-            Ok(Value::Boolean(match (left.borrowed(env.row), right.borrowed(env.row)) {
+            Ok(truth(match (left.borrowed(env.row), right.borrowed(env.row)) {
                 (Some(left), Some(right)) => how.holds(left, right),
                 _ => how.holds(&(left.run)(env)?, &(right.run)(env)?),
             }))
@@ -99,9 +104,12 @@ impl Compiler<'_> {
         let (a, low) = self.comparable(Comparison::GreaterOrEqual, value, low)?;
         let (b, high) = self.comparable(Comparison::LessOrEqual, value, high)?;
         Ok(Compiled::new(SqlType::Boolean, move |env| {
-            let holds = Comparison::GreaterOrEqual.holds(&(a.run)(env)?, &(low.run)(env)?)
-                && Comparison::LessOrEqual.holds(&(b.run)(env)?, &(high.run)(env)?);
-            Ok(Value::Boolean(holds))
+            let is_above = Comparison::GreaterOrEqual.holds(&(a.run)(env)?, &(low.run)(env)?);
+            if is_above == Some(false) {
+                return Ok(Value::Boolean(false));
+            }
+            let is_below = Comparison::LessOrEqual.holds(&(b.run)(env)?, &(high.run)(env)?);
+            Ok(truth(if is_below == Some(true) { is_above } else { is_below }))
         }))
     }
 
@@ -109,19 +117,21 @@ impl Compiler<'_> {
         let all: Vec<&Expression> = std::iter::once(value).chain(list).collect();
         let invalid = |error: Error| Error::statement(format!("Invalid Predicate: {}", error.message));
         let Some(kind) = self.common(&all).map_err(invalid)? else {
-            return Ok(Compiled::constant(Some(SqlType::Boolean), Value::Boolean(false)));
+            return Ok(Compiled::constant(Some(SqlType::Boolean), Value::Null));
         };
         let value = self.compile_as(value, &kind).map_err(invalid)?.run;
         let one = |one: &Expression| self.compile_as(one, &kind).map(|one| one.run).map_err(invalid);
         let list = list.iter().map(one).collect::<Result<Vec<_>>>()?;
         Ok(Compiled::new(SqlType::Boolean, move |env| {
-            let value = value(env)?;
+            let (value, mut found) = (value(env)?, Some(false));
             for one in &list {
-                if Comparison::Equal.holds(&value, &one(env)?) {
-                    return Ok(Value::Boolean(true));
+                match Comparison::Equal.holds(&value, &one(env)?) {
+                    Some(true) => return Ok(Value::Boolean(true)),
+                    Some(false) => {}
+                    None => found = None,
                 }
             }
-            Ok(Value::Boolean(false))
+            Ok(truth(found))
         }))
     }
 }
@@ -129,6 +139,17 @@ impl Compiler<'_> {
 #[cfg(test)]
 mod tests {
     use crate::functions::tests::check;
+
+    #[test]
+    fn logic_has_three_values() {
+        check("NOT (CAST(NULL AS INT) = 1)", "null");
+        check("CAST(NULL AS INT) NOT BETWEEN 1 AND 5", "null");
+        check("7 NOT BETWEEN CAST(NULL AS INT) AND 5", "true");
+        check("3 BETWEEN 1 AND CAST(NULL AS INT)", "null");
+        check("2 NOT IN (1, NULL)", "null");
+        check("1 IN (NULL, 1)", "true");
+        check("CAST(NULL AS STRING) NOT LIKE 'a%'", "null");
+    }
 
     #[test]
     fn values_of_different_types_compare_where_they_can() {

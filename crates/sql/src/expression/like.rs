@@ -21,7 +21,7 @@ impl Compiler<'_> {
                 budget::spend(value.len() + pattern.len())?;
                 Ok(Value::Boolean(matches(&value, &pattern, escape)))
             }
-            _ => Ok(Value::Boolean(false)),
+            _ => Ok(Value::Null),
         }))
     }
 }

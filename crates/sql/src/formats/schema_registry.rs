@@ -12,6 +12,7 @@ use bytes::Bytes;
 use formats::codec::adapt::{adapt, expressible, fits};
 pub(crate) use formats::codec::prepared::infer;
 use formats::codec::prepared::{Prepared, take_id};
+use formats::codec::resolution::{Resolution, Shape};
 use registry::{Kind, Schema};
 
 use super::{Codec, Encoding, Nulls, avro, json, json_schema, protobuf};
@@ -164,6 +165,15 @@ pub(super) struct Registered {
     /// The writer schema and its id, resolved on first use.
     writer: OnceLock<(i32, Prepared)>,
     readers: Readers,
+    /// By the writer's schema id and Protobuf message.
+    resolved: Mutex<HashMap<(i32, String), Arc<Resolved>>>,
+}
+
+/// How the records of one writer schema become rows.
+struct Resolved {
+    resolution: Resolution,
+    /// Why each of them lacks values.
+    problem: Option<String>,
 }
 
 impl Registered {
@@ -184,6 +194,7 @@ impl Registered {
             readers: Readers::new(schemas.0.for_records(&subject).as_ref().unwrap_or(schemas)),
             subject,
             writer: OnceLock::new(),
+            resolved: Mutex::default(),
         }
     }
 
@@ -243,6 +254,45 @@ impl Registered {
         Ok(self.writer.get_or_init(|| (id, Prepared::new(schema))))
     }
 
+    /// `kind` is the type of what the writer schema has decoded from `bytes`.
+    fn resolved(&self, bytes: &Bytes, kind: &SqlType) -> Result<Arc<Resolved>, String> {
+        let (id, mut rest) = (take_id(&mut bytes.clone())?, bytes.clone());
+        let writer = self.readers.schema(&mut rest)?;
+        let message = writer.message(&mut rest)?;
+        let key = (id, message.as_ref().map_or("", |message| message.full_name()).to_owned());
+        let known = || self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(resolved) = known().get(&key) {
+            return Ok(resolved.clone());
+        }
+        let reader = self.encoding.schema_id.or(self.encoding.reader_id).map(|id| self.schemas.0.schema(id));
+        let reader = reader.transpose().map_err(|error| error.message)?.map(Prepared::new);
+        let name = message.as_ref().map(|message| message.full_name());
+        let reader = reader.as_ref().map_or(Shape::Plain, |reader| Shape::of(reader, name));
+        let writer = message.clone().map_or_else(|| Shape::of(&writer, None), Shape::Protobuf);
+        let (mut missing, whole) = (Vec::new(), self.whole_key(kind));
+        let resolution =
+            Resolution::new((&writer, kind), (&reader, whole.unwrap_or(&self.row_type())), &mut missing);
+        let resolution = if whole.is_some() { Resolution::Record(vec![resolution]) } else { resolution };
+        let problem = (!missing.is_empty()).then(|| {
+            format!(
+                "a record with schema id {id} has no field {}, and the source's schema has no default",
+                missing.join(", ")
+            )
+        });
+        Ok(known().entry(key).or_insert(Arc::new(Resolved { resolution, problem })).clone())
+    }
+
+    /// Returns the type of the only key column, if that is a STRUCT for the whole message and not for one of its fields.
+    fn whole_key(&self, written: &SqlType) -> Option<&SqlType> {
+        let ([Field { name, kind: kind @ SqlType::Struct(_) }], SqlType::Struct(fields)) =
+            (&self.columns[..], written)
+        else {
+            return None;
+        };
+        let has_field = fields.iter().any(|field| field.name.eq_ignore_ascii_case(name));
+        (self.wrapped && self.subject.ends_with("-key") && !has_field).then_some(kind)
+    }
+
     /// The schema of the columns.
     fn definition(&self, annotated: bool) -> Result<String, String> {
         let (kind, name) = (self.row_type(), self.encoding.full_name.as_deref());
@@ -272,7 +322,9 @@ impl Codec for Registered {
     fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
         let wanted = self.row_type();
         let (row, kind) = self.readers.read(bytes, &wanted, self.encoding.has_length_prefix)?;
-        match adapt(&row, &kind, &wanted)? {
+        let resolved = self.resolved(bytes, &kind)?;
+        resolved.problem.iter().cloned().for_each(crate::expression::problem);
+        match resolved.resolution.apply(&row)? {
             Value::Null if self.wrapped => Ok(vec![Value::Null; self.columns.len()]),
             Value::Struct(values) if self.wrapped => Ok(values.to_vec()),
             row => Ok(vec![row]),

@@ -41,8 +41,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     real!("TANH", "The hyperbolic tangent.", f64::tanh),
     f("ABS", SAME, "The absolute value.", |call| {
         Ok(match &call.arguments[0] {
-            Value::Integer(number) => Value::Integer(number.wrapping_abs()),
-            Value::Bigint(number) => Value::Bigint(number.wrapping_abs()),
+            Value::Integer(number) => {
+                Value::Integer(number.checked_abs().ok_or_else(|| crate::budget::overflow(false))?)
+            }
+            Value::Bigint(number) => {
+                Value::Bigint(number.checked_abs().ok_or_else(|| crate::budget::overflow(true))?)
+            }
             Value::Decimal(number) if number.is_negative() => Value::decimal(number.negated()),
             Value::Double(number) => Value::Double(number.abs()),
             other => other.clone(),

@@ -37,6 +37,7 @@ const LISTS: &[(&str, &str, Columns)] = &[
         &[
             ("Query", "id"),
             ("State", "state"),
+            ("Errors", "recordsSetAside"),
             ("Owner", "owner"),
             ("Writes", "sinks"),
             ("Statement", "queryString"),

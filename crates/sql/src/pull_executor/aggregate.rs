@@ -225,7 +225,7 @@ pub(super) fn run<'a>(
                         return Err(context.out_of_memory("The aggregates of one group"));
                     }
                 }
-                Some(earlier) => sink(&result(&earlier).0)?,
+                Some(earlier) => sink(&result(&earlier)?.0)?,
                 None => {}
             }
             current = Some(next);
@@ -234,10 +234,10 @@ pub(super) fn run<'a>(
         sorted.advance()?;
     }
     match current {
-        Some(group) => sink(&result(&group).0),
+        Some(group) => sink(&result(&group)?.0),
         // A global aggregate returns one row even for empty input.
         None if aggregation.is_global && windows.is_none() => {
-            sink(&totals.results(&Key::of(vec![Value::Integer(1)]), None, &totals.initial()).0)
+            sink(&totals.results(&Key::of(vec![Value::Integer(1)]), None, &totals.initial())?.0)
         }
         None => Ok(()),
     }

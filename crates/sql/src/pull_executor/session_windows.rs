@@ -75,7 +75,9 @@ pub(super) fn run<'a>(
     let (mut group_key, mut group, mut sessions) = (Vec::new(), Key::of(Vec::new()), Sessions::default());
     let mut emit = |group: &Key, sessions: Sessions| {
         let mut all = sessions.all.into_iter();
-        all.try_for_each(|(start, (end, states))| sink(&totals.results(group, Some((start, end)), &states).0))
+        all.try_for_each(|(start, (end, states))| {
+            sink(&totals.results(group, Some((start, end)), &states)?.0)
+        })
     };
     while let Some((key, entry)) = sorted.entry() {
         let (key, mut values) = (&key[..key.len() - size_of::<i64>()], take_row(entry)?);

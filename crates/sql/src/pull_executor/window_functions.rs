@@ -144,7 +144,7 @@ fn emit<'a>(
                         return Err(context.out_of_memory(&format!("The values of {} OVER", over.name)));
                     }
                     covered = frame;
-                    used.aggregate.result(&state)
+                    used.result(&state)?
                 }
                 WindowFunction::RowNumber | WindowFunction::Rank | WindowFunction::DenseRank => {
                     unreachable!("ranks keep no rows")

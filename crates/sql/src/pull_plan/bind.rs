@@ -14,7 +14,7 @@ use crate::schema::{Column, Role, Schema, is_window_bound};
 use crate::settings::Properties;
 use crate::streaming_query::RELATIONS_MAX;
 use crate::streaming_query::aggregate::{Grouping, add_window_bounds, has_aggregates, is_call};
-use crate::streaming_query::aggregate_calls::Used;
+use crate::streaming_query::aggregate_calls::{Input, Used};
 use crate::streaming_query::projection::{Item, items};
 use crate::streaming_query::{Columns, Part, Scope, Slot, explode};
 use crate::syntax::expression::{Arithmetic, Expression, Over};
@@ -253,9 +253,8 @@ impl Binder<'_> {
             .as_ref()
             .map(|all| all.iter().map(|group| selected_group(group, query, scope).clone()).collect());
         let query = Query { group_by, ..query.clone() };
-        let Grouping { groups, totals, having, items, scope: mut output, .. } =
-            Grouping::of(scope, items, &query, self.catalog, self.properties, true)?;
-        output.0.iter_mut().zip(&totals.0).for_each(|(slot, used)| slot.name = scope.shown(&used.call));
+        let Grouping { groups, totals, having, items, scope: output, .. } =
+            Grouping::of(scope, items, &query, self.catalog, self.properties, true, Input::Batch)?;
         let aggregation = Aggregation { groups, totals, window, is_global: query.group_by.is_none() };
         let plan = Plan::new(Node::Aggregate(input, aggregation), output);
         Ok(match having {
@@ -284,7 +283,7 @@ impl Binder<'_> {
         }
         for over in calls {
             let (function, kind) =
-                self.window_function(&over, &plan.scope.kinds()).map_err(|error| error.at(over.at.0))?;
+                self.window_function(&over, &plan.scope).map_err(|error| error.at(over.at.0))?;
             let mut scope = plan.scope.clone();
             scope.0.push(Slot { source: None, name: over.name.clone(), kind, part: Part::Pseudo });
             plan = Plan::new(Node::Over(plan, over, function), scope);
@@ -292,7 +291,8 @@ impl Binder<'_> {
         Ok(plan)
     }
 
-    fn window_function(&self, over: &Over, kinds: &[SqlType]) -> Result<(WindowFunction, SqlType)> {
+    fn window_function(&self, over: &Over, scope: &Scope) -> Result<(WindowFunction, SqlType)> {
+        let kinds = &scope.kinds();
         over.parts()
             .into_iter()
             .skip(over.arguments.len())
@@ -314,7 +314,7 @@ impl Binder<'_> {
             (name, arguments) if is_aggregate(name) => {
                 let call =
                     Expression::Call { name: name.to_owned(), arguments: arguments.to_vec(), at: over.at };
-                let used = Used::new(&call, kinds, self.properties)?;
+                let used = Used::new(&call, scope, self.catalog, self.properties, Input::Batch)?;
                 let kind = used.result.clone();
                 (WindowFunction::Aggregate(used), kind)
             }
@@ -336,7 +336,9 @@ fn project(input: Plan, items: Vec<Item>) -> Result<Plan> {
     let (kinds, mut scope, mut values) = (input.scope.kinds(), Scope::default(), Vec::new());
     let mut width = RowWidth::default();
     for Item { name, value, at } in items {
-        let kind = compile(&value, &kinds).and_then(|compiled| compiled.kind.ok_or_else(untyped_null));
+        let kind = compile(&value, &kinds)
+            .map_err(|error| input.scope.with_names(&value, error))
+            .and_then(|compiled| compiled.kind.ok_or_else(untyped_null));
         width.add(&name, kind.as_ref().ok())?;
         scope.0.push(Slot {
             source: None,

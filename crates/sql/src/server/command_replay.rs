@@ -17,8 +17,8 @@ use crate::stored_plan::StoredPlan;
 
 /// Format 2 repartitions join sides whose key formats differ, and is subject to more checks. Format 3 checks the columns
 /// of a source against its registered schemas. Format 4 stores the plan of a query, and writes a bare Avro `bytes` value
-/// without its length. Format 5 adds the owner, which servers of earlier formats ignore.
-pub(super) const FORMAT: u32 = 5;
+/// without its length. Format 5 adds the owner, which servers of earlier formats ignore. Format 6 has plans of version 2.
+pub(super) const FORMAT: u32 = 6;
 
 /// A statement in the command topic, with all inputs needed to replay it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -126,8 +126,7 @@ impl State {
                     engine.properties.overlay([(name.clone(), value.clone())])
                 }
                 Effect::Started(id) => {
-                    let planned = &engine.queries[id].planned;
-                    let plan = StoredPlan::new(&planned.outline, &planned.topology, queries_before);
+                    let plan = StoredPlan::new(&engine.queries[id].planned, queries_before);
                     entry.plan.get_or_insert_with(|| plan.clone()).check_continued_by(&plan)?;
                 }
                 _ => {}
@@ -224,10 +223,10 @@ mod tests {
         "CREATE STREAM s (k INT KEY, x INT) WITH (kafka_topic='t', value_format='JSON', partitions=1);";
 
     /// Returns the entries as a server writes them.
-    fn written(statements: &[&str]) -> Vec<Entry> {
+    fn written(format: u32, statements: &[&str]) -> Vec<Entry> {
         let mut state = State::new(SchemasRef::default(), Properties::default());
         let write = |sql: &&str| {
-            let mut entry = Entry { format: FORMAT, ..entry(sql) };
+            let mut entry = Entry { format, ..entry(sql) };
             state.attempt(&mut entry).unwrap();
             state.apply(0, "", entry.clone());
             serde_json::from_str(&serde_json::to_string(&entry).unwrap()).unwrap()
@@ -245,8 +244,10 @@ mod tests {
             "CREATE STREAM j AS SELECT s.x AS x, n FROM s JOIN a ON s.x = a.x;",
             "CREATE STREAM v AS SELECT s.k, j.n FROM s LEFT JOIN j WITHIN 1 HOUR GRACE PERIOD 1 HOUR ON s.k = j.x;",
         ];
-        let plans: Vec<String> =
-            written(&statements).into_iter().filter_map(|entry| Some(entry.plan?.state.join(", "))).collect();
+        let plans: Vec<String> = written(5, &statements)
+            .into_iter()
+            .filter_map(|entry| Some(entry.plan?.state.join(", ")))
+            .collect();
         assert_eq!(
             plans,
             [
@@ -259,12 +260,41 @@ mod tests {
     }
 
     #[test]
+    fn a_plan_of_version_1_keeps_its_results_also_when_it_is_replaced() {
+        const QUERY: &str = "TABLE a AS SELECT k, STDDEV_SAMP(x) AS d FROM s WHERE NOT x = 3 GROUP BY k;";
+        for (format, expected) in [
+            (5, [r#"{"D":0.0}"#, r#"{"D":0.0}"#, r#"{"D":2.0}"#].as_slice()),
+            (FORMAT, &[r#"{"D":null}"#, r#"{"D":1.4142135623730951}"#]),
+        ] {
+            let mut state = State::new(SchemasRef::default(), Properties::default());
+            written(format, &[STREAM, &format!("CREATE {QUERY}")])
+                .into_iter()
+                .for_each(|entry| state.apply(0, "", entry));
+            state.apply(0, "", Entry { format: FORMAT, ..entry(&format!("CREATE OR REPLACE {QUERY}")) });
+            assert_eq!(state.set_aside, []);
+            let mut driver =
+                streams::TestDriver::new(&state.engine.queries["CTAS_A_1"].planned.topology).unwrap();
+            for value in ["{}", r#"{"x":0}"#, r#"{"x":2}"#] {
+                driver
+                    .pipe_record(client::Record::new("t").key(vec![0; 4]).value(value).timestamp(0))
+                    .unwrap();
+            }
+            let found: Vec<_> =
+                driver.read_records("A").into_iter().filter_map(|record| record.value).collect();
+            assert_eq!(found, expected);
+        }
+    }
+
+    #[test]
     fn a_query_whose_state_would_move_is_not_started_and_later_ones_keep_their_ids() {
-        let mut entries = written(&[
-            STREAM,
-            "CREATE TABLE a AS SELECT x, COUNT(*) FROM s GROUP BY x;",
-            "CREATE STREAM b AS SELECT * FROM s;",
-        ]);
+        let mut entries = written(
+            FORMAT,
+            &[
+                STREAM,
+                "CREATE TABLE a AS SELECT x, COUNT(*) FROM s GROUP BY x;",
+                "CREATE STREAM b AS SELECT * FROM s;",
+            ],
+        );
         entries[1].plan.as_mut().unwrap().state[0] += "-of-an-older-planner";
         let mut state = State::new(SchemasRef::default(), Properties::default());
         entries.into_iter().for_each(|entry| state.apply(0, "", entry));

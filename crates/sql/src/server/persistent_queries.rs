@@ -10,11 +10,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use base::error_code::ErrorCode;
-use client::{Admin, Secured};
+use client::{Admin, IsolationLevel, Secured};
 use registry::Shared;
 use service::http::Operation;
 use service::suspension;
-use streams::{OnError, Streams, StreamsOptions, StreamsState};
+use streams::{MisplacedKeys, OnError, Streams, StreamsOptions, StreamsState};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
@@ -24,7 +24,7 @@ use super::owners::{self, Owners, Verdict};
 use super::processing_log::ProcessingLog;
 use super::read_only_topics::ReadOnlyTopics;
 use super::tenants::Tenants;
-use super::{Options, topics};
+use super::{Options, guarantee, topics};
 use crate::engine::Persistent;
 use crate::settings::{Properties, session_limits};
 use crate::state_dir;
@@ -146,6 +146,19 @@ struct Failure {
     error: String,
     delay: Duration,
     retry_at: Instant,
+    /// The plan, if a restart would fail in the same way. PAUSE and RESUME, or a replacement, try again.
+    stopped: Option<Arc<Planned>>,
+    was_rejected: bool,
+}
+
+/// Whether the cluster or the producer has refused a record for its content.
+fn is_rejection(error: &streams::Error) -> bool {
+    let streams::Error::Client(error) = error else { return false };
+    matches!(error, client::Error::Invalid(_))
+        || matches!(
+            error.code(),
+            Some(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::INVALID_TIMESTAMP | ErrorCode::INVALID_RECORD)
+        )
 }
 
 /// The delay before a failed query restarts doubles within this range. Each restart may repeat uncommitted output.
@@ -254,7 +267,10 @@ impl Runner {
             suspension::resume(|work| work == id);
             state_dir::remove(&self.options.state_dir, &state_dir::name(&id));
         }
-        self.failures.retain(|id, _| wanted.iter().any(|one| one.id == *id && !one.is_paused));
+        self.failures.retain(|id, failure| match &failure.stopped {
+            Some(planned) => runs(id, planned),
+            None => wanted.iter().any(|one| one.id == *id && !one.is_paused),
+        });
         if health.is_empty() {
             self.ends.send_replace(change);
         }
@@ -364,13 +380,23 @@ impl Runner {
             && let Some(Running { planned, streams, .. }) = self.running.remove(&query.id)
         {
             planned.throttle.release();
-            let error = streams.wait().await.err().map(|error| error.to_string()).unwrap_or_default();
+            let error = streams.wait().await.err();
             let recent = self.failures.get(&query.id).filter(|last| last.retry_at.elapsed() < RETRY.1);
             let delay = recent.map_or(RETRY.0, |last| RETRY.1.min(last.delay * 2));
-            self.failures
-                .insert(query.id.clone(), Failure { error, delay, retry_at: Instant::now() + delay });
+            // The first restart reads the topics' limits again, and may then skip the record.
+            let was_rejected = error.as_ref().is_some_and(is_rejection);
+            let is_final =
+                planned.problems.take_stop() || was_rejected && recent.is_some_and(|last| last.was_rejected);
+            let (error, stopped) =
+                (error.map(|error| error.to_string()).unwrap_or_default(), is_final.then_some(planned));
+            let failure = Failure { error, delay, retry_at: Instant::now() + delay, stopped, was_rejected };
+            self.failures.insert(query.id.clone(), failure);
         }
         let failure = self.failures.get(&query.id);
+        if let Some(Failure { error, stopped: Some(_), .. }) = failure {
+            let error = format!("{error} The query is stopped; PAUSE and RESUME restart it.");
+            return Health { error: Some(error), ..Health::of("ERROR") };
+        }
         let health = Health {
             state: match state {
                 _ if failure.is_some_and(|last| last.retry_at.elapsed() < PROBATION) => "ERROR",
@@ -414,9 +440,11 @@ pub(super) async fn skip_history(
     tables_too: bool,
 ) -> crate::Result<()> {
     let commit = async {
-        let consumer = super::client_of(options)
+        let mut consumer = super::client_of(options)
             .consumer()
             .map(|options| options.group_id(application).auto_commit(false));
+        // The records of an open transaction are not history yet.
+        consumer.isolation_level = IsolationLevel::ReadCommitted;
         let consumer = consumer.build().await?;
         for source in planned
             .reads
@@ -449,6 +477,9 @@ pub(super) async fn start(
 ) -> streams::Result<Streams> {
     planned.throttle.attach(quotas);
     let (problems, late) = (planned.problems.clone(), planned.problems.clone());
+    let (lost, group) = (planned.problems.clone(), id.to_owned());
+    // A transaction's records reach the next stage or query only with its commit.
+    let is_exactly_once = properties.get(guarantee::PROPERTY) == Some(guarantee::EXACTLY_ONCE);
     let mut builder: StreamsOptions = Streams::builder(id, "")
         .client(super::client_of(options))
         .threads(1)
@@ -457,7 +488,27 @@ pub(super) async fn start(
         .output_order(planned.output_order)
         .state_dir(&options.state_dir)
         .state_subdirectory(state_dir::name(id))
-        .commit_interval(Duration::from_secs(2))
+        .commit_interval(Duration::from_millis(if is_exactly_once { 100 } else { 2000 }))
+        .checkpoint_interval(Duration::from_secs(2))
+        .set("isolation.level", "read_committed")?
+        .validate_timestamps(true)
+        // Only plans of version 1 rely on their inputs' partitions, and they report such keys themselves.
+        .misplaced_keys(MisplacedKeys::Warn)
+        .on_lost_records(move |input, offsets| {
+            let what = match offsets.is_empty() {
+                true => format!("{input} ends before offset {}, which the query has reached", offsets.start),
+                false => format!(
+                    "Offsets {} to {} of {input} were deleted before the query read them",
+                    offsets.start,
+                    offsets.end - 1
+                ),
+            };
+            Err(*lost.stop(format!(
+                "{what}. To continue anyway, run kafka-consumer-groups --group {group} --topic {}:{} --reset-offsets \
+                 --to-earliest --execute.",
+                input.topic, input.partition.0
+            )))
+        })
         .on_late_records(move |count| {
             late.add_many(count, format!("{count} late records missed their window: raise the GRACE PERIOD"))
         })

@@ -11,7 +11,8 @@ use super::command_replay::{Entry, FORMAT, Outcome};
 use super::permissions::Rejection;
 use super::undeclared_topics::named_sources;
 use super::{
-    Server, entities, headless, internal_topics, persistent_queries, schema_registry, topics, unreachable,
+    Server, entities, guarantee, headless, internal_topics, persistent_queries, schema_registry, topics,
+    unreachable,
 };
 use crate::engine::{Effect, Engine, Owner, Persistent};
 use crate::error::{Error, ErrorKind, Result};
@@ -312,7 +313,7 @@ impl Server {
             Ok::<_, Rejection>((engine, effects, state.engine.queries.clone()))
         })?;
         let quotas = self.0.tenants.of_session(session).await.quotas;
-        let mut dropped = None;
+        let (mut dropped, mut fallback) = (None, None);
         for effect in &effects {
             let (source, query) = match effect {
                 Effect::Created(source) => (source, None),
@@ -325,6 +326,11 @@ impl Server {
             };
             if let Some(query) = query {
                 self.check_dead_letter_topic(&session.caller, &query.properties).await?;
+                if query.properties.get(guarantee::PROPERTY).is_none() {
+                    let chosen;
+                    (chosen, fallback) = self.default_guarantee(query, before.get(&query.id)).await?;
+                    entry.properties.insert(guarantee::PROPERTY.to_owned(), chosen);
+                }
             }
             if self.check_creation(&session.caller, &source.topic).await? {
                 quotas.pace(QuotaType::Mutation, source.partitions.unwrap_or(1).max(0) as usize).await;
@@ -374,7 +380,11 @@ impl Server {
             self.authorize_effects(statement, session, (before, after), effects)
                 .map_err(Rejection::into_error)
         };
-        let outcome = self.0.statements.write(&entry, check).await?;
+        let mut outcome = self.0.statements.write(&entry, check).await?;
+        if let Some(fallback) = fallback {
+            tracing::warn!(query = outcome.query, "{fallback}");
+            outcome.message = format!("{}. {fallback}", outcome.message);
+        }
         let terminated: Vec<_> =
             before.values().filter(|query| !engine.queries.contains_key(&query.id)).collect();
         if !terminated.is_empty() {

@@ -9,22 +9,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streams::{EmitStrategy, KGroupedStream, Materialized, SessionWindows, TimeWindows, Windowed};
+use streams::{BoxError, EmitStrategy, KGroupedStream, Materialized, SessionWindows, TimeWindows, Windowed};
 
-use super::aggregate_calls::{Totals, Used};
+use super::aggregate_calls::{Input, Totals, Used};
+use super::partitioning::Partitioning;
+use super::plan::{Changes, Time};
 use super::projection::{Item, Projection, assemble, check_not_reserved, items};
-use super::repartition::{NullKeys, has_keys, rekeyed};
-use super::{Flow, Guard, KeyColumn, Part, Planner, Relation, Scope, Slot};
+use super::repartition::NULL_GROUP;
+use super::topology::Flow;
+use super::{Guard, KeyColumn, Node, Part, Planner, Relation, Scope, Slot};
 use crate::aggregates;
 use crate::catalog::{Catalog, Windowing};
 use crate::data::types::SqlType;
-use crate::data::value::{Key, Row};
+use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
-use crate::expression::compile;
+use crate::expression::Compiled;
 use crate::schema::is_window_bound;
 use crate::settings::Properties;
 use crate::stored_plan::aggregation;
-use crate::syntax::expression::Expression;
+use crate::syntax::expression::{At, Comparison, Expression};
 use crate::syntax::statement::{Emit, Query, SelectItem, WindowClause, WindowKind};
 
 pub(crate) fn is_call(expression: &Expression) -> bool {
@@ -84,18 +87,12 @@ impl Grouping {
         catalog: &Catalog,
         properties: &Properties,
         is_client: bool,
+        rows: Input,
     ) -> Result<Self> {
-        // A client query without GROUP BY aggregates all rows as one group.
+        // A query without GROUP BY aggregates all rows as one group.
         let all = [Expression::Integer(1)];
-        let groups = query.group_by.as_deref().unwrap_or(if is_client { &all } else { &[] });
+        let groups = query.group_by.as_deref().unwrap_or(&all);
         items.iter().filter(|_| !is_client).try_for_each(|item| check_not_reserved(&item.name, item.at))?;
-        if query.group_by.is_none() && !is_client {
-            let call = items.iter().find(|item| item.value.any(&is_call));
-            let shown = call.map_or_else(String::new, |item| input.shown(&item.value));
-            return Err(Error::statement(format!(
-                "SELECT does not support aggregate functions without a GROUP BY clause: {shown}"
-            )));
-        }
         if query.partition_by.is_some() {
             return Err(Error::statement("Only one of PARTITION BY or GROUP BY is allowed"));
         }
@@ -107,7 +104,6 @@ impl Grouping {
         }
         let having =
             query.having.as_ref().map(|having| input.resolve(having, "HAVING", catalog)).transpose()?;
-        let kinds = input.kinds();
         let mut used: Vec<Used> = Vec::new();
         for expression in items.iter().map(|item| &item.value).chain(&having) {
             collect(expression, &mut |call| {
@@ -115,14 +111,14 @@ impl Grouping {
                     return Err(Error::statement(ONLY_SELECT));
                 }
                 if !used.iter().any(|known| known.call == *call) {
-                    used.push(Used::new(call, &kinds, properties)?);
+                    used.push(Used::new(call, input, catalog, properties, rows)?);
                 }
                 Ok(())
             })?;
         }
         if used.is_empty() {
             // Report a misspelt function name first.
-            items.iter().try_for_each(|item| compile(&item.value, &kinds).map(drop))?;
+            items.iter().try_for_each(|item| input.compile(&item.value).map(drop))?;
             return Err(Error::statement(if is_client && query.emit.is_none() {
                 "Pull queries don't support GROUP BY clauses without aggregate functions. Use SELECT DISTINCT."
             } else {
@@ -132,6 +128,18 @@ impl Grouping {
         if query.window.is_some() && groups.iter().any(|group| group.slots().iter().any(is_bound)) {
             return Err(Error::statement(ONLY_SELECT));
         }
+        // A group exists only while it has rows.
+        let mut has_rows = None;
+        if rows == Input::Updates && query.group_by.is_some() && !catalog.has_version_1_plan() {
+            let count = Expression::Call {
+                name: "COUNT".to_owned(),
+                arguments: vec![Expression::Star],
+                at: At::default(),
+            };
+            let slot = Box::new(Expression::Slot(used.len()));
+            has_rows = Some(Expression::Compare(Comparison::Greater, slot, Box::new(Expression::Bigint(0))));
+            used.push(Used::new(&count, input, catalog, properties, rows)?);
+        }
 
         // The columns of the aggregated rows.
         let slot = |name: &str, kind: &SqlType, part| Slot {
@@ -140,22 +148,20 @@ impl Grouping {
             kind: kind.clone(),
             part,
         };
-        let mut scope: Vec<Slot> = used.iter().map(|used| slot("", &used.result, Part::Value)).collect();
+        let mut scope: Vec<Slot> =
+            used.iter().map(|used| slot(&used.shown, &used.result, Part::Value)).collect();
         if query.window.is_some() {
             scope.extend(["WINDOWSTART", "WINDOWEND"].map(|name| slot(name, &SqlType::Bigint, Part::Pseudo)));
         }
         let (bounds, first_group) = (used.len(), scope.len());
         let mut keys = Vec::new();
         for (place, group) in groups.iter().enumerate() {
-            let kind = compile(group, &kinds)?
+            let kind = input
+                .compile(group)?
                 .kind
                 .ok_or_else(|| Error::statement("a group that is NULL has no type"))?;
             scope.push(slot(&input.shown(group), &kind, Part::Key));
-            keys.push(KeyColumn {
-                candidates: vec![Expression::Slot(first_group + place)],
-                equal: Vec::new(),
-                kind,
-            });
+            keys.push(KeyColumn::new(Expression::Slot(first_group + place), kind));
         }
         let calls: Vec<Expression> = used.iter().map(|used| used.call.clone()).collect();
         let is_windowed = query.window.is_some();
@@ -184,109 +190,147 @@ impl Grouping {
         for Item { value, .. } in &mut items {
             *value = rewrite(value, true)?;
         }
+        let only_group = Expression::Slot(first_group);
+        if query.group_by.is_none() && !is_client && items.iter().all(|item| item.value != only_group) {
+            // A table needs a key.
+            items.push(Item { name: "ROWKEY".to_owned(), value: only_group, at: 0 });
+        }
         let having = having.as_ref().map(|having| rewrite(having, false)).transpose()?;
 
         let scope = Scope(scope);
-        let kinds = scope.kinds();
-        let compiled =
-            having.as_ref().map(|having| compile(having, &kinds)).transpose().map_err(|error| {
-                let message = format!("Error in HAVING expression: {}", error.message);
-                Error { message, ..error }
-            })?;
+        let compiled = having.as_ref().map(|having| scope.compile(having)).transpose().map_err(|error| {
+            let message = format!("Error in HAVING expression: {}", error.message);
+            Error { message, ..error }
+        })?;
         if compiled.is_some_and(|having| !matches!(having.kind, None | Some(SqlType::Boolean))) {
             return Err(Error::statement("Type error in HAVING expression: Should evaluate to boolean"));
         }
+        let having =
+            has_rows.into_iter().chain(having).reduce(|a, b| Expression::And(Box::new(a), Box::new(b)));
         Ok(Self { groups, totals: Totals(used), having, items, scope, keys })
     }
+}
+
+/// The aggregate of a persistent or push query.
+pub(super) struct Aggregation {
+    /// Over the rows of a table. A stream has its groups as its key.
+    groups: Vec<Compiled>,
+    totals: Arc<Totals>,
+    window: Option<WindowClause>,
+    emit: Option<Emit>,
+    store: String,
 }
 
 impl Planner<'_> {
     pub(super) fn aggregated(
         &mut self,
-        mut relation: Relation,
+        relation: Relation,
         query: &Query,
         is_client: bool,
     ) -> Result<(Relation, Projection)> {
-        add_window_bounds(&mut relation.scope, query);
+        let (input, mut names) = (&relation.output, relation.output.scope.clone());
+        add_window_bounds(&mut names, query);
         let free_names = is_client || query.window.is_some();
         for item in query.select.iter().filter(|_| !free_names && query.joins.is_empty()) {
             if let SelectItem::One { value: Expression::Column { name, .. }, alias: None, at } = item {
                 check_not_reserved(name, at.0)?;
             }
         }
-        let items =
-            items(&relation.scope, relation.new_keys(), &query.select, self.catalog, is_client, free_names)?;
+        let items = items(&names, input.new_keys(), &query.select, self.catalog, is_client, free_names)?;
+        let rows = if input.is_table() { Input::Updates } else { Input::Appends };
         let Grouping { groups, totals, having, items, scope, keys } =
-            Grouping::of(&relation.scope, items, query, self.catalog, self.properties, is_client)?;
+            Grouping::of(&names, items, query, self.catalog, self.properties, is_client, rows)?;
         let projection = assemble(items, &keys, &scope.kinds(), &scope, is_client)?;
-        let having = having.map(|having| compile(&having, &scope.kinds())).transpose()?;
-        if relation.is_table() {
-            let names = totals.0.iter().filter_map(|used| match &used.call {
-                Expression::Call { name, .. } if !aggregates::find(name)?.undoes => Some(name.as_str()),
-                _ => None,
-            });
-            let names: Vec<&str> = names.collect();
-            if !names.is_empty() {
-                return Err(Error::statement(format!(
-                    "The aggregation functions {} cannot be applied to a table source, only to a stream source.",
-                    names.join(" and ")
-                )));
-            }
+        let having = having.map(|having| scope.compile(&having)).transpose()?;
+        if input.is_table() {
+            check_retractable(&totals, query)?;
         }
-        let (totals, kinds) = (Arc::new(totals), relation.scope.kinds());
-        let shown: Vec<_> = groups
-            .iter()
-            .chain(totals.0.iter().map(|used| &used.call))
-            .map(|one| relation.scope.shown(one))
-            .collect();
+        let shown: Vec<_> =
+            groups.iter().chain(totals.0.iter().map(|used| &used.call)).map(|one| names.shown(one)).collect();
         let (window, stored) =
-            (query.window.map(|window| window.kind), relation.is_table().then_some(&kinds));
+            (query.window.map(|window| window.kind), input.is_table().then(|| names.kinds()));
         self.state.push(format!("{shown:?} {window:?} {stored:?}"));
         let (by, calls) = shown.split_at(groups.len());
-        self.step("Aggregate", aggregation(calls, by, window), 1);
-        if let Some(having) = &query.having {
-            self.step("Filter", having.to_string(), 1);
-        }
-        let guard = self.guard.clone();
-        let (flow, windowing) = match (&relation.flow, &query.window) {
-            (Flow::Table(_), Some(_)) => {
-                return Err(Error::statement("WINDOW clause is only supported for streams"));
-            }
-            (Flow::Table(table), None) => (grouped_table(table, &groups, &kinds, totals, guard)?, None),
-            (Flow::Windows(_), _) => return Err(Error::statement("windowed tables cannot be grouped again")),
-            (Flow::Stream(stream), window) => {
-                let is_keyed = has_keys(&relation, &groups) && relation.windowing.is_none();
-                let stream = if is_keyed {
-                    relation.placement.iter().for_each(super::copartition::Placement::group_in_place);
-                    stream.clone()
-                } else {
-                    rekeyed(stream, &relation, &groups, NullKeys::Dropped, guard.budget)?
-                };
-                let copies = match window.map(|window| window.kind) {
-                    Some(WindowKind::Hopping { size, advance }) => (size / advance.max(1)).max(1) as usize,
-                    _ => 1,
-                };
-                let (calls, budget) = (totals.clone(), guard.budget);
-                let arguments = move |row: &Row| Ok(budget.run(|| calls.arguments(row, copies)).flatten()?);
-                let grouped = stream.try_map_values(arguments).group_by_key();
-                let store = Materialized::named("Aggregate-Materialize");
-                match window {
-                    None => (all_time(&grouped.materialized(store), totals, guard), None),
-                    Some(window) => in_windows(&grouped, store, window, query.emit, totals, guard),
-                }
-            }
+        let name = self.next_name("Aggregate");
+        let is_first = name == "Aggregate-1" || self.catalog.has_version_1_plan();
+        let operator = Aggregation {
+            groups: groups.iter().map(|group| names.compile(group)).collect::<Result<_>>()?,
+            totals: Arc::new(totals),
+            window: query.window,
+            emit: query.emit,
+            store: format!("{}-Materialize", if is_first { "Aggregate" } else { &name }),
         };
-        let mut result = Relation { flow, scope, keys, windowing, is_partitioned: false, ..relation };
+        let keyed = if input.is_table() { relation } else { self.keyed_for_grouping(relation, &groups)? };
+        let mut result = keyed.then(|input| Node::Aggregate(input, operator));
+        let output = &mut result.output;
+        (output.scope, output.keys, output.changes, output.time) =
+            (scope, keys, Changes::Update, Time::Derived);
+        (output.partitioning, output.is_partitioned) = (Partitioning::ByKey, false);
+        output.windowing = window.map(|kind| match kind {
+            WindowKind::Session { .. } => Windowing::Session,
+            WindowKind::Tumbling { size } => Windowing::Time { size, hops: false },
+            WindowKind::Hopping { size, .. } => Windowing::Time { size, hops: true },
+        });
+        let by = if query.group_by.is_some() { by } else { &[] };
+        result = result.labeled("Aggregate", aggregation(calls, by, window));
         if let Some(having) = having {
-            let holds = self.guard.condition(having);
-            result.flow = match result.flow {
-                Flow::Table(table) => Flow::Table(table.filter(move |_, row| holds(row))),
-                Flow::Windows(table) => Flow::Windows(table.filter(move |_, row| holds(row))),
-                Flow::Stream(_) => unreachable!("an aggregate is a table"),
-            };
+            result = result.then(|input| Node::Filter(input, having));
+        }
+        if let Some(having) = &query.having {
+            result = result.labeled("Filter", having.to_string());
         }
         Ok((result, projection))
     }
+}
+
+fn check_retractable(totals: &Totals, query: &Query) -> Result<()> {
+    let names = totals.0.iter().map(Used::name);
+    let names: Vec<&str> =
+        names.filter(|name| aggregates::find(name).is_some_and(|found| !found.undoes)).collect();
+    if !names.is_empty() {
+        return Err(Error::statement(format!(
+            "The aggregation functions {} cannot be applied to a table source, only to a stream source.",
+            names.join(" and ")
+        )));
+    }
+    query.window.map_or(Ok(()), |_| Err(Error::statement("WINDOW clause is only supported for streams")))
+}
+
+impl Aggregation {
+    pub(super) fn build(self, input: &Flow, guard: Guard) -> Flow {
+        let stream = match input {
+            Flow::Stream(stream) => stream,
+            Flow::Table(table) => return grouped_table(table, self, guard),
+            Flow::Windows(_) => unreachable!("the result of a subquery has its windows in its keys"),
+        };
+        let copies = match self.window.map(|window| window.kind) {
+            Some(WindowKind::Hopping { size, advance }) => (size / advance.max(1)).max(1) as usize,
+            _ => 1,
+        };
+        let (calls, own) = (self.totals.clone(), guard.clone());
+        let arguments = move |row: &Row| {
+            let arguments = own.run_exactly(|| calls.arguments(row, copies));
+            own.problems.collect();
+            Ok(arguments??)
+        };
+        let (grouped, store) =
+            (stream.try_map_values(arguments).group_by_key(), Materialized::named(self.store));
+        match &self.window {
+            None => all_time(&grouped.materialized(store), self.totals, guard),
+            Some(window) => in_windows(&grouped, store, window, self.emit, self.totals, guard),
+        }
+    }
+}
+
+/// Returns the row that SELECT sees, or stops the query.
+fn results(
+    totals: &Totals,
+    guard: &Guard,
+    key: &Key,
+    window: Option<(i64, i64)>,
+    states: &Row,
+) -> Result<Row, BoxError> {
+    totals.results(key, window, states).map_err(|overflow| guard.problems.stop(overflow.message) as BoxError)
 }
 
 /// Visits the aggregates of an expression.
@@ -301,10 +345,10 @@ fn collect(expression: &Expression, visit: &mut dyn FnMut(&Expression) -> Result
 }
 
 fn all_time(grouped: &KGroupedStream<Key, Row>, totals: Arc<Totals>, guard: Guard) -> Flow {
-    let (initial, add) = (totals.clone(), totals.clone());
-    let table = grouped
-        .aggregate(move || initial.initial(), move |_, row, states| add.add_within(&guard, row, states));
-    Flow::Table(table.map_values_with_key(move |key, states| totals.results(key, None, states)))
+    let (initial, add, own) = (totals.clone(), totals.clone(), guard.clone());
+    let table =
+        grouped.aggregate(move || initial.initial(), move |_, row, states| add.add_within(&own, row, states));
+    Flow::Table(table.try_map_values_with_key(move |key, states| results(&totals, &guard, key, None, states)))
 }
 
 fn in_windows(
@@ -314,10 +358,11 @@ fn in_windows(
     emit: Option<Emit>,
     totals: Arc<Totals>,
     guard: Guard,
-) -> (Flow, Option<Windowing>) {
+) -> Flow {
     let (initial, add, merge) = (totals.clone(), totals.clone(), totals.clone());
     let initial = move || initial.initial();
-    let add = move |_: &Key, row: &Row, states: Row| add.add_within(&guard, row, states);
+    let own = guard.clone();
+    let add = move |_: &Key, row: &Row, states: Row| add.add_within(&own, row, states);
     let is_final = emit == Some(Emit::Final);
     let strategy = if is_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
     let grace = clause.grace.unwrap_or(if is_final { 0 } else { GRACE });
@@ -326,12 +371,12 @@ fn in_windows(
             store.clone().retention(ms(retention.max(size.saturating_add(grace))))
         })
     };
-    let (table, windowing) = match clause.kind {
+    let table = match clause.kind {
         WindowKind::Session { gap } => {
             let windows = SessionWindows::of_inactivity_gap(ms(gap)).grace(ms(grace));
             let windowed = grouped.windowed_by(windows).emit_strategy(strategy).materialized(kept(gap));
             let merge = move |_: &Key, earlier: Row, later: Row| merge.merge(earlier, later);
-            (windowed.aggregate(initial, add, merge), Windowing::Session)
+            windowed.aggregate(initial, add, merge)
         }
         WindowKind::Tumbling { size } | WindowKind::Hopping { size, .. } => {
             let advance = match clause.kind {
@@ -340,55 +385,50 @@ fn in_windows(
             };
             let windows = TimeWindows::of_size(ms(size)).advance_by(ms(advance)).grace(ms(grace));
             let windowed = grouped.windowed_by(windows).emit_strategy(strategy).materialized(kept(size));
-            (
-                windowed.aggregate(initial, add),
-                Windowing::Time { size, hops: matches!(clause.kind, WindowKind::Hopping { .. }) },
-            )
+            windowed.aggregate(initial, add)
         }
     };
-    let results = table.map_values_with_key(move |windowed: &Windowed<Key>, states| {
-        totals.results(&windowed.key, Some((windowed.window.start, windowed.window.end)), states)
-    });
-    (Flow::Windows(results), Some(windowing))
+    Flow::Windows(table.try_map_values_with_key(move |Windowed { key, window }, states| {
+        results(&totals, &guard, key, Some((window.start, window.end)), states)
+    }))
 }
 
 /// Groups a table. An updated row is retracted from its old group and added to its new one.
-fn grouped_table(
-    table: &streams::KTable<Key, Row>,
-    groups: &[Expression],
-    kinds: &[SqlType],
-    totals: Arc<Totals>,
-    guard: Guard,
-) -> Result<Flow> {
-    let groups = groups.iter().map(|group| compile(group, kinds)).collect::<Result<Vec<_>>>()?;
-    let (calls, budget, problems) = (totals.clone(), guard.budget, guard.problems.clone());
+fn grouped_table(table: &streams::KTable<Key, Row>, aggregation: Aggregation, guard: Guard) -> Flow {
+    let Aggregation { groups, totals, store, .. } = aggregation;
+    let calls = totals.clone();
     let entry = Arc::new(move |row: &Row| {
-        let evaluate = || {
-            let mut key = Vec::new();
-            crate::expression::project(&groups, &row.0, &mut key)?;
-            Ok((Key::of(key), calls.arguments(row, 1)?))
-        };
-        budget.run(evaluate).flatten()
+        let mut key = Vec::new();
+        crate::expression::project(&groups, &row.0, &mut key)?;
+        Ok((Key::of(key), calls.arguments(row, 1)?))
     });
-    let (trial, width) = (entry.clone(), totals.clone());
-    let table = table.filter(move |_, row| {
+    let (trial, own) = (entry.clone(), guard.clone());
+    let table = table.try_filter(move |_, row| {
         // The errors of its expressions are reported when the row is grouped.
-        problems.collect();
-        let key = trial(row).map_err(|exceeded| problems.add(exceeded.into())).map(|(key, _)| key);
-        let has_group = key.is_ok_and(|key| key.columns.iter().all(|value| !value.is_null()));
-        if has_group {
-            crate::expression::problems();
-        }
-        has_group
+        own.problems.collect();
+        let problem = match own.run_exactly(|| trial(row))? {
+            Ok((key, _)) if key.columns.iter().any(Value::is_null) => NULL_GROUP.to_owned(),
+            Ok(_) => {
+                crate::expression::problems();
+                return Ok(true);
+            }
+            Err(exceeded) => exceeded.into(),
+        };
+        own.problems.add(problem);
+        Ok(false)
     });
     // Only a random function can exceed the budget now, after the filter has passed the row.
-    let grouped =
-        table.group_by(move |_, row| entry(row).unwrap_or_else(|_| (Key::default(), width.null_arguments())));
-    let (initial, add, undo) = (totals.clone(), totals.clone(), totals.clone());
-    let grouped = grouped.materialized("Aggregate-Materialize").aggregate(
+    let (width, budget) = (totals.clone(), guard.budget);
+    let grouped = table.group_by(move |_, row| {
+        budget.run(|| entry(row)).flatten().unwrap_or_else(|_| (Key::default(), width.null_arguments()))
+    });
+    let (initial, add, undo, own) = (totals.clone(), totals.clone(), totals.clone(), guard.clone());
+    let grouped = grouped.materialized(Materialized::named(store)).aggregate(
         move || initial.initial(),
-        move |_, row, states| add.add_within(&guard, row, states),
+        move |_, row, states| add.add_within(&own, row, states),
         move |_, row, states| undo.undo(row, states),
     );
-    Ok(Flow::Table(grouped.map_values_with_key(move |key, states| totals.results(key, None, states))))
+    Flow::Table(
+        grouped.try_map_values_with_key(move |key, states| results(&totals, &guard, key, None, states)),
+    )
 }

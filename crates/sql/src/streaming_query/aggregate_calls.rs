@@ -2,32 +2,59 @@
 
 use std::sync::Arc;
 
+use super::Scope;
 use crate::aggregates::{self, Aggregate, Made};
 use crate::budget::{self, Budget, Exceeded};
+use crate::catalog::Catalog;
 use crate::data::cast::{Cast, widen};
 use crate::data::types::SqlType;
 use crate::data::value::{Key, Row, Value, memory_size};
 use crate::error::{Error, Result};
-use crate::expression::{Compiled, compile};
+use crate::expression::Compiled;
 use crate::settings::Properties;
 use crate::syntax::expression::Expression;
+
+/// The rows that an aggregate gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Input {
+    /// All at once, in a pull query. No topic stores the result, so a sum can have a wider type than its argument.
+    Batch,
+    Appends,
+    /// Those of a table, which can be retracted.
+    Updates,
+}
 
 /// An aggregate function bound to its argument columns.
 pub(crate) struct Used {
     pub(crate) call: Expression,
+    /// The call with the names of its columns.
+    pub(crate) shown: String,
     pub(crate) aggregate: Arc<dyn Aggregate>,
     arguments: Vec<(Compiled, Option<Cast>)>,
     pub(crate) result: SqlType,
 }
 
 impl Used {
-    pub(crate) fn new(call: &Expression, kinds: &[SqlType], properties: &Properties) -> Result<Self> {
+    pub(crate) fn new(
+        call: &Expression,
+        scope: &Scope,
+        catalog: &Catalog,
+        properties: &Properties,
+        input: Input,
+    ) -> Result<Self> {
         let Expression::Call { name, arguments, at } = call else { unreachable!("it is an aggregate") };
         let definition = aggregates::find(name).expect("it is an aggregate");
         let arguments = if *arguments == [Expression::Star] { &[][..] } else { arguments };
-        let compiled = arguments.iter().map(|one| compile(one, kinds)).collect::<Result<Vec<_>>>()?;
+        let compiled = arguments.iter().map(|one| scope.compile(one)).collect::<Result<Vec<_>>>()?;
         let given: Vec<Option<SqlType>> = compiled.iter().map(|one| one.kind.clone()).collect();
         let (wanted, result) = aggregates::resolved(name, &given).map_err(|error| error.at(at.0))?;
+        let result = match result {
+            SqlType::Integer if input == Input::Batch && name.starts_with("SUM") => SqlType::Bigint,
+            SqlType::Decimal { precision, scale } if input == Input::Batch && name == "SUM" => {
+                SqlType::decimal(precision.max(38), scale)
+            }
+            result => result,
+        };
         // Literal arguments come last; TOPK has one.
         let columns = if definition.columns == usize::MAX {
             arguments.len().saturating_sub(1)
@@ -47,14 +74,21 @@ impl Used {
         }
         let limit =
             properties.number(&format!("ksql.functions.{}.limit", name.to_lowercase()), 1000).max(0) as usize;
-        let made = Made { kinds: &wanted[..columns], result: &result, literals: &literals, limit };
+        let made = Made {
+            kinds: &wanted[..columns],
+            result: &result,
+            literals: &literals,
+            limit,
+            retracts: input == Input::Updates,
+            is_version_1: catalog.has_version_1_plan(),
+        };
         let aggregate: Arc<dyn Aggregate> = (definition.make)(&made).into();
         let cast = |(from, to): (&Compiled, &SqlType)| {
             from.kind.as_ref().filter(|from| *from != to).and_then(|from| widen(from, to))
         };
         let casts: Vec<Option<Cast>> = compiled.iter().zip(&wanted).map(cast).collect();
         let arguments = compiled.into_iter().zip(casts).take(columns).collect();
-        Ok(Self { call: call.clone(), aggregate, arguments, result })
+        Ok(Self { call: call.clone(), shown: scope.shown(call), aggregate, arguments, result })
     }
 
     /// Adds a row to a state. `scratch` only saves an allocation.
@@ -69,6 +103,26 @@ impl Used {
             }
         };
         self.aggregate.update(state, arguments);
+    }
+
+    /// Returns the result of a state, unless it overflows its type.
+    pub(crate) fn result(&self, state: &Value) -> Result<Value> {
+        if self.aggregate.fits(state) {
+            return Ok(self.aggregate.result(state));
+        }
+        let (name, kind) = (self.name(), &self.result);
+        let wider = match *kind {
+            SqlType::Integer => SqlType::Bigint,
+            SqlType::Decimal { precision, scale } => SqlType::decimal(38.max(precision + 10), scale),
+            _ => SqlType::decimal(38, 0),
+        };
+        let argument = &self.shown[name.len() + 1..self.shown.len() - 1];
+        let remedy = match (name, wider) {
+            ("SUM_LIST", SqlType::Bigint) => format!("{name}(CAST({argument} AS ARRAY<BIGINT>))"),
+            ("SUM_LIST", _) => format!("{name}(CAST({argument} AS ARRAY<DOUBLE>))"),
+            (_, wider) => format!("{name}(CAST({argument} AS {wider}))"),
+        };
+        Err(Error::statement(format!("{} overflows its type {kind}. Use {remedy}.", self.shown)))
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -149,9 +203,13 @@ impl Totals {
     }
 
     /// The row that SELECT sees.
-    pub(crate) fn results(&self, key: &Key, window: Option<(i64, i64)>, states: &Row) -> Row {
-        let results = self.0.iter().zip(&states.0).map(|(used, state)| used.aggregate.result(state));
-        let bounds = window.into_iter().flat_map(|(start, end)| [Value::Bigint(start), Value::Bigint(end)]);
-        Row(results.chain(bounds).chain(key.columns.iter().cloned()).collect())
+    pub(crate) fn results(&self, key: &Key, window: Option<(i64, i64)>, states: &Row) -> Result<Row> {
+        let mut row = Vec::with_capacity(self.0.len() + 2 + key.columns.len());
+        for (used, state) in self.0.iter().zip(&states.0) {
+            row.push(used.result(state)?);
+        }
+        row.extend(window.into_iter().flat_map(|(start, end)| [Value::Bigint(start), Value::Bigint(end)]));
+        row.extend_from_slice(&key.columns);
+        Ok(Row(row))
     }
 }

@@ -1,9 +1,11 @@
 //! Table functions. Each input row produces as many rows as the longest function result.
 
-use super::{Flow, Guard, Part, Relation, Scope, Slot};
+use streams::KStream;
+
+use super::{Guard, Node, Part, Relation, Scope, Slot};
 use crate::budget;
 use crate::catalog::Catalog;
-use crate::data::value::{Row, Value};
+use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::expression::{compile, problem};
 use crate::functions::Call;
@@ -40,22 +42,27 @@ impl Explode {
             Row(row.iter().cloned().chain(added).collect())
         })
     }
+
+    pub(super) fn build(self, stream: &KStream<Key, Row>, guard: Guard) -> KStream<Key, Row> {
+        stream.flat_map_values(move |row: &Row| {
+            let (rows, guard, start) = (guard.run(|| self.rows(&row.0)), guard.clone(), budget::output());
+            // A task holds all results of one record until the last is computed, so they share a budget.
+            rows.into_iter().flatten().take_while(move |_| {
+                let admitted = guard.budget.admit((budget::output() - start) as usize);
+                admitted.map_err(|exceeded| guard.problems.add(exceeded.into())).is_ok()
+            })
+        })
+    }
 }
 
-pub(super) fn exploded(relation: Relation, explode: Explode, guard: Guard) -> Result<Relation> {
-    let Flow::Stream(stream) = &relation.flow else {
+pub(super) fn exploded(relation: Relation, explode: Explode) -> Result<Relation> {
+    if relation.output.is_table() {
         return Err(Error::statement("Table source is not supported with table functions"));
-    };
-    let scope = explode.scope.clone();
-    let stream = stream.flat_map_values(move |row: &Row| {
-        let (rows, guard, start) = (guard.run(|| explode.rows(&row.0)), guard.clone(), budget::output());
-        // A task holds all results of one record until the last is computed, so they share a budget.
-        rows.into_iter().flatten().take_while(move |_| {
-            let admitted = guard.budget.admit((budget::output() - start) as usize);
-            admitted.map_err(|exceeded| guard.problems.add(exceeded.into())).is_ok()
-        })
-    });
-    Ok(Relation { flow: Flow::Stream(stream), scope, ..relation })
+    }
+    let (scope, shown) = (explode.scope.clone(), explode.shown.clone());
+    let mut exploded = relation.then(|input| Node::Explode(input, explode));
+    exploded.output.scope = scope;
+    Ok(exploded.labeled("Explode", shown))
 }
 
 /// Replaces the table functions of a SELECT by the names of their columns.

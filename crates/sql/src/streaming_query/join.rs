@@ -5,21 +5,25 @@
 //! | stream | stream | WITHIN a span of time, by any expressions |
 //! | stream | table | by the table's key |
 //! | table | table | by both keys, or by any expression on the left and the key on the right |
+//!
+//! Any further condition is checked on each pair.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use streams::{JoinWindows, KStream, KTable};
 
-use super::repartition::has_keys;
-use super::{Flow, KeyColumn, Part, Relation, Scope, Slot, join_word};
-use crate::budget::Budget;
-use crate::catalog::Catalog;
-use crate::data::types::{SqlType, shown};
+use super::join_condition::{self, Condition, Equality};
+use super::placement::{self, Placement, Route};
+use super::plan::{Output, Time};
+use super::topology::{Builder, Flow};
+use super::{KeyColumn, Node, Part, Planner, Relation, Scope, Slot};
+use crate::catalog::Windowing;
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
-use crate::expression::{Compiled, compile};
-use crate::syntax::expression::{Comparison, Expression};
-use crate::syntax::statement::{Join, JoinKind, Within};
+use crate::expression::Compiled;
+use crate::syntax::expression::Expression;
+use crate::syntax::statement::{self, JoinKind, Within};
 
 /// The grace period if WITHIN specifies none: the former default of Kafka Streams.
 const GRACE: i64 = 86_400_000;
@@ -59,97 +63,6 @@ impl Pair {
     }
 }
 
-/// Both sides of `ON left = right`, each in the slots of its own relation.
-struct Criteria {
-    left: Expression,
-    right: Expression,
-    kind: SqlType,
-}
-
-/// Shifts the slots of an expression.
-fn moved(expression: &Expression, by: isize) -> Expression {
-    let moved = expression.rewrite::<std::convert::Infallible>(&mut |part| {
-        Ok(match part {
-            Expression::Slot(slot) => Some(Expression::Slot(slot.wrapping_add_signed(by))),
-            _ => None,
-        })
-    });
-    moved.unwrap_or_else(|never| match never {})
-}
-
-const SAME_SOURCE: &str = "Each side of the join must reference exactly one source and not the same source.";
-
-/// Refuses `a.x = a.y`. This is checked for all joins first, because it is a typing error whatever the sources are.
-pub(super) fn check_sides(on: &Expression) -> Result<()> {
-    if let Expression::Compare(Comparison::Equal, a, b) = on
-        && let (Expression::Column { source: Some(left), .. }, Expression::Column { source: Some(right), .. }) =
-            (&**a, &**b)
-        && left == right
-    {
-        return Err(Error::statement(format!(
-            "{SAME_SOURCE} Left side references `{left}` and right references `{right}`"
-        )));
-    }
-    Ok(())
-}
-
-fn criteria(
-    left: &Relation,
-    right: &Relation,
-    both: &Scope,
-    on: &Expression,
-    catalog: &Catalog,
-) -> Result<Criteria> {
-    let Expression::Compare(Comparison::Equal, a, b) = on else {
-        let why = if matches!(on, Expression::And(..)) {
-            "joins on multiple conditions are not yet supported"
-        } else {
-            "only equality is supported"
-        };
-        return Err(Error::statement(format!("Invalid join condition: {why}. Got {on}.")));
-    };
-    // An unknown qualifier is reported first, since it often explains the other errors.
-    on.rewrite(&mut |part| match part {
-        Expression::Column { source: Some(source), at, .. } => both.check_source(source, at.0).map(|()| None),
-        _ => Ok(None),
-    })?;
-    let border = left.scope.0.len();
-    let side = |expression: &Expression| -> Result<(Expression, bool)> {
-        let resolved = both.resolve(expression, "JOIN ON", catalog)?;
-        let slots = resolved.slots();
-        let is_right = slots.iter().all(|slot| *slot >= border);
-        if slots.is_empty() || !is_right && slots.iter().any(|slot| *slot >= border) {
-            return Err(Error::statement(format!(
-                "Invalid comparison expression '{expression}' in join '{on}'. Each side of the join comparision must contain references from exactly one source."
-            )));
-        }
-        Ok((resolved, is_right))
-    };
-    let (one, other) = (side(a)?, side(b)?);
-    let (of_left, of_right) = match (one.1, other.1) {
-        (false, true) => (one.0, other.0),
-        (true, false) => (other.0, one.0),
-        (true, true) => return Err(Error::statement(SAME_SOURCE)),
-        (false, false) => {
-            let name = right.scope.sources().first().copied().unwrap_or_default();
-            return Err(Error::statement(format!(
-                "A join criteria is expected to reference the source (`{name}`) in the FROM clause"
-            )));
-        }
-    };
-    let of_right = moved(&of_right, -(border as isize));
-    let kinds =
-        (compile(&of_left, &left.scope.kinds())?.kind, compile(&of_right, &right.scope.kinds())?.kind);
-    match kinds {
-        (Some(a), Some(b)) if a == b => Ok(Criteria { left: of_left, right: of_right, kind: a }),
-        (a, b) => Err(Error::statement(format!(
-            "Invalid join condition: types don't match. Got {on} with {} and {}.",
-            shown(a.as_ref()),
-            shown(b.as_ref())
-        ))),
-    }
-}
-
 /// Returns the name of a synthetic key column: ROWKEY, with a numeric suffix if a source has that name.
 fn synthetic_name(scope: &Scope) -> String {
     let taken: Vec<usize> = scope
@@ -168,38 +81,162 @@ fn synthetic_name(scope: &Scope) -> String {
     }
 }
 
-pub(super) fn join(
-    left: Relation,
-    right: Relation,
-    join: &Join,
-    is_chained: bool,
-    catalog: &Catalog,
-    budget: Budget,
-) -> Result<Relation> {
-    let is_legacy = catalog.is_legacy();
-    let mut scope = Scope(left.scope.0.iter().chain(&right.scope.0).cloned().collect());
-    let old_synthetic: Vec<usize> =
-        (0..left.scope.0.len()).filter(|place| left.scope.0[*place].part == Part::Synthetic).collect();
-    if left.scope.sources().iter().any(|source| right.scope.sources().contains(source)) {
-        return Err(Error::statement("Each side of a join needs a name of its own: give one an alias")
-            .at(join.right.at.0));
+/// The name of a join for messages.
+fn join_word(kind: JoinKind) -> &'static str {
+    match kind {
+        JoinKind::Inner => "[INNER] JOIN",
+        JoinKind::Left => "LEFT [OUTER] JOIN",
+        JoinKind::Right => "RIGHT [OUTER] JOIN",
+        JoinKind::Full => "[FULL] OUTER JOIN",
     }
-    let on = criteria(&left, &right, &scope, &join.on, catalog)?;
-    let (shown_left, shown_right) = (left.scope.sources().join(", "), right.scope.sources().join(", "));
+}
+
+pub(super) struct Join {
+    pub(super) sides: [Relation; 2],
+    /// Only in a plan of version 1.
+    routes: [Option<Route>; 2],
+    kind: JoinKind,
+    method: Method,
+    pair: Pair,
+    /// What a pair of an outer join must also satisfy. An inner join has a filter above it instead.
+    residual: Option<Compiled>,
+}
+
+/// How the matches of a record are found.
+enum Method {
+    /// Among the records of another stream.
+    Within(Within),
+    /// By the key of a table.
+    Key,
+    /// By these expressions over the left table, which are the key of the right one.
+    ForeignKey(Vec<Compiled>),
+}
+
+impl Planner<'_> {
+    pub(super) fn join(
+        &mut self,
+        left_input: Relation,
+        right_input: Relation,
+        join: &statement::Join,
+        is_chained: bool,
+    ) -> Result<Relation> {
+        let (left, right, is_legacy) = (&left_input.output, &right_input.output, self.catalog.is_legacy());
+        if left.scope.sources().iter().any(|source| right.scope.sources().contains(source)) {
+            return Err(Error::statement("Each side of a join needs a name of its own: give one an alias")
+                .at(join.right.at.0));
+        }
+        let mut scope = Scope(left.scope.0.iter().chain(&right.scope.0).cloned().collect());
+        let Condition { keys: on, mut residual } =
+            join_condition::split((left, right), &scope, &join.on, self.catalog)?;
+        let (of_left, of_right): (Vec<_>, Vec<_>) =
+            on.iter().map(|one| (one.left.clone(), one.right.clone())).unzip();
+        let (is_left_key, is_right_key) = (left.has_keys(&of_left), right.has_keys(&of_right));
+        check_sides(left, right, join, is_right_key)?;
+        let is_foreign = left.is_table() && !is_left_key;
+        let new_keys = [
+            (!left.is_table() && !is_left_key).then_some(&of_left[..]),
+            (!is_right_key).then_some(&of_right[..]),
+        ];
+        if !is_foreign && new_keys == [None; 2] && !is_legacy {
+            placement::check_partition_counts(left, right)?;
+        }
+        if left.windowing.is_some() && new_keys[0].is_some()
+            || right.windowing.is_some() && new_keys[1].is_some()
+        {
+            return Err(Error::statement("Implicit repartitioning of windowed sources is not supported."));
+        }
+        if !is_legacy && !is_foreign {
+            check_windows(left, right)?;
+        }
+        if is_left_key && !self.catalog.has_version_1_plan() {
+            // The record has a key also where this column of an earlier outer join is null.
+            let optional = left.keys.iter().zip(&of_left).filter(|(key, value)| key.optional.contains(value));
+            residual
+                .extend(optional.map(|(_, value)| {
+                    Expression::Not(Box::new(Expression::IsNull(Box::new(value.clone()))))
+                }));
+        }
+        let residual = residual.into_iter().reduce(|a, b| Expression::And(Box::new(a), Box::new(b)));
+        let residual = residual.map(|residual| scope.compile(&residual)).transpose()?;
+        let method = method(left, right, join, is_foreign.then_some(&of_left), is_chained)?;
+        if join.kind == JoinKind::Full && (on.len() > 1 || residual.is_some() && left.is_table()) {
+            return Err(Error::statement(format!(
+                "Invalid join condition: a FULL OUTER JOIN of tables has one row for each key, so it supports only one \
+                 equality. Got {}.",
+                join.on
+            )));
+        }
+
+        let width = scope.0.len();
+        let keys = match is_foreign {
+            true => left.keys.clone(),
+            false => result_keys(left, is_left_key, &on, join.kind, &mut scope),
+        };
+        // The synthetic key of an earlier join is no longer a column.
+        for (place, slot) in scope.0[..width].iter_mut().enumerate() {
+            if slot.part == Part::Synthetic && !keys[0].candidates.contains(&Expression::Slot(place)) {
+                slot.part = Part::Pseudo;
+                slot.name.clear();
+            }
+        }
+        let synthetic = match scope.0.len() > width {
+            true => Some((left.scope.compile(&on[0].left)?, right.scope.compile(&on[0].right)?)),
+            false => None,
+        };
+        let pair = Pair { left: left.scope.0.len(), right: right.scope.0.len(), synthetic };
+
+        let both = [(left, new_keys[0]), (right, new_keys[1])];
+        let placement =
+            if is_foreign { left.placement.clone() } else { Some(placement::common(both[0], both[1])) };
+        let mut routes = [None, None];
+        match &placement {
+            _ if !self.catalog.has_version_1_plan() => {}
+            // Subscriptions are sent to the partition that the right table's key format gives.
+            _ if is_foreign => right.placement.iter().for_each(Placement::rely_on),
+            Some(target) => {
+                let route = |side| Route::of(side, target, is_legacy, &self.guard);
+                routes = [route(both[0])?, route(both[1])?];
+            }
+            None => {}
+        }
+        let mut output =
+            Output { scope, keys, placement, time: Time::Derived, is_partitioned: false, ..left.clone() };
+        let sides = match self.catalog.has_version_1_plan() {
+            true => [left_input, right_input],
+            false => [
+                self.keyed_for_join(left_input, new_keys[0])?,
+                self.keyed_for_join(right_input, new_keys[1])?,
+            ],
+        };
+        output.partitioning = sides[0].output.partitioning;
+        let (filter, residual) =
+            if join.kind == JoinKind::Inner { (residual, None) } else { (None, residual) };
+        let node = Node::Join(Box::new(Join { sides, routes, kind: join.kind, method, pair, residual }));
+        let within = join
+            .within
+            .map(|within| format!(" within {} ms before and {} ms after", within.before, within.after));
+        let joined = Relation::new(node, output)
+            .labeled(&format!("{:?} join", join.kind), format!("{}{}", join.on, within.unwrap_or_default()));
+        Ok(match filter {
+            Some(filter) => joined.then(|input| Node::Filter(input, filter)),
+            None => joined,
+        })
+    }
+}
+
+fn check_sides(left: &Output, right: &Output, join: &statement::Join, is_right_key: bool) -> Result<()> {
     if left.is_table() && !right.is_table() {
+        let (left, right) = (left.scope.sources().join(", "), right.scope.sources().join(", "));
         let word = join_word(join.kind);
         return Err(Error::statement(format!(
-            "Invalid join order: table-stream joins are not supported; only stream-table joins. Got {shown_left} {word} {shown_right}."
+            "Invalid join order: table-stream joins are not supported; only stream-table joins. Got {left} {word} {right}."
         )));
     }
-    if !matches!((&left.flow, &right.flow), (Flow::Stream(_), Flow::Stream(_))) && join.within.is_some() {
+    if right.is_table() && join.within.is_some() {
         return Err(Error::statement(
             "Invalid join condition: WITHIN is only supported for stream-stream joins",
         ));
     }
-    let is_right_key = has_keys(&right, std::slice::from_ref(&on.right));
-    let is_left_key = has_keys(&left, std::slice::from_ref(&on.left));
-    let is_foreign = left.is_table() && !is_left_key;
     if right.is_table() && !is_right_key {
         let why = if left.is_table() {
             "table-table joins require to join on the primary key of the right input table"
@@ -208,135 +245,150 @@ pub(super) fn join(
         };
         return Err(Error::statement(format!("Invalid join condition: {why}. Got {}.", join.on)));
     }
-    let moves = (!left.is_table() && !is_left_key, !right.is_table() && !is_right_key);
-    if !is_foreign && !moves.0 && !moves.1 && !is_legacy {
-        super::copartition::check_partition_counts(&left, &right)?;
-    }
-    if left.windowing.is_some() && moves.0 || right.windowing.is_some() && moves.1 {
-        return Err(Error::statement("Implicit repartitioning of windowed sources is not supported."));
-    }
+    Ok(())
+}
 
-    let is_session =
-        |side: &Relation| side.windowing.map(|windowing| windowing == crate::catalog::Windowing::Session);
-    match (is_session(&left), is_session(&right)) {
-        (a, b) if a == b || is_legacy || is_foreign => {}
-        (Some(_), Some(_)) => {
-            return Err(Error::statement(
-                "Incompatible windowed sources: session windows can only be joined to session windows.",
-            ));
-        }
-        _ => return Err(Error::statement("Can not join windowed source to non-windowed source.")),
+fn check_windows(left: &Output, right: &Output) -> Result<()> {
+    let is_session = |side: &Output| side.windowing.map(|windowing| windowing == Windowing::Session);
+    match (is_session(left), is_session(right)) {
+        (a, b) if a == b => Ok(()),
+        (Some(_), Some(_)) => Err(Error::statement(
+            "Incompatible windowed sources: session windows can only be joined to session windows.",
+        )),
+        _ => Err(Error::statement("Can not join windowed source to non-windowed source.")),
     }
-    // Determine which columns hold the result's key.
-    let border = left.scope.0.len();
-    let keys = if is_foreign {
-        left.keys.clone()
-    } else {
-        let mut equal = if is_left_key { left.keys[0].equal.clone() } else { Vec::new() };
-        let mut candidates = match (&on.left, is_left_key) {
-            (_, true) => left.keys[0].candidates.clone(),
-            (Expression::Slot(_), _) => vec![on.left.clone()],
-            _ => Vec::new(),
-        };
-        match &on.right {
-            Expression::Slot(slot) => candidates.push(Expression::Slot(slot + border)),
-            other => equal.push(moved(other, border as isize)),
-        }
-        if !matches!(on.left, Expression::Slot(_)) {
-            equal.push(on.left.clone());
-        }
-        if join.kind == JoinKind::Full || candidates.is_empty() {
-            let slot = Slot {
-                source: None,
-                name: synthetic_name(&scope),
-                kind: on.kind.clone(),
-                part: Part::Synthetic,
-            };
-            // Either side may be null, so neither side's column is the key.
-            equal = Vec::new();
-            candidates = vec![Expression::Slot(scope.0.len())];
-            scope.0.push(slot);
-        }
-        vec![KeyColumn { candidates, equal, kind: on.kind.clone() }]
-    };
-    // The synthetic key of an earlier join is no longer a column.
-    for place in old_synthetic {
-        if !keys[0].candidates.contains(&Expression::Slot(place)) {
-            scope.0[place].part = Part::Pseudo;
-            scope.0[place].name.clear();
-        }
-    }
-    let is_synthetic = scope.0.len() > border + right.scope.0.len();
-    let synthetic = if is_synthetic {
-        Some((compile(&on.left, &left.scope.kinds())?, compile(&on.right, &right.scope.kinds())?))
-    } else {
-        None
-    };
-    let pair = Pair { left: border, right: right.scope.0.len(), synthetic };
+}
 
-    let (left_flow, right_flow, placement) = if is_foreign {
-        // Subscriptions are sent to the partition that the right table's key format gives.
-        right.placement.iter().for_each(super::copartition::Placement::rely_on);
-        (left.flow.clone(), right.flow.clone(), left.placement.clone())
-    } else {
-        let (a, b, placement) = super::copartition::align(
-            (&left, moves.0.then_some(&on.left)),
-            (&right, moves.1.then_some(&on.right)),
-            is_legacy,
-            budget,
-        )?;
-        (a, b, Some(placement))
-    };
-    let flow = match (&left_flow, &right_flow) {
-        (Flow::Stream(a), Flow::Stream(b)) => {
-            let within = join.within.ok_or_else(|| {
-                Error::statement(format!("{shown_left} and {shown_right} are both streams. A WITHIN clause is needed: WITHIN 5 MINUTES"))
-            })?;
-
-            Flow::Stream(streams(a, b, within, join.kind, pair))
-        }
-        (Flow::Stream(a), Flow::Table(b)) => match join.kind {
-            JoinKind::Inner => Flow::Stream(a.join_table(b, move |l, r| pair.row(Some(l), Some(r)))),
-            JoinKind::Left => Flow::Stream(a.left_join_table(b, move |l, r| pair.row(Some(l), r))),
-            kind => {
-                return Err(Error::statement(format!(
-                    "{} is not supported between a stream and a table",
-                    join_word(kind)
-                )));
+fn method(
+    left: &Output,
+    right: &Output,
+    join: &statement::Join,
+    foreign_key: Option<&[Expression]>,
+    is_chained: bool,
+) -> Result<Method> {
+    let (word, keeps_right) = (join_word(join.kind), matches!(join.kind, JoinKind::Right | JoinKind::Full));
+    let refusal = match foreign_key {
+        None if !right.is_table() => match join.within {
+            Some(within) => return Ok(Method::Within(within)),
+            None => {
+                let (left, right) = (left.scope.sources().join(", "), right.scope.sources().join(", "));
+                format!("{left} and {right} are both streams. A WITHIN clause is needed: WITHIN 5 MINUTES")
             }
         },
-        (Flow::Table(a), Flow::Table(b)) if is_foreign => {
-            if is_chained {
-                return Err(Error::statement(format!(
-                    "Invalid join condition: foreign-key table-table joins are not supported as part of n-way joins. Got {}.",
-                    join.on
-                )));
-            }
-            if left.windowing.is_some() || right.windowing.is_some() {
-                return Err(Error::statement(
-                    "Foreign-key table-table joins are not supported on windowed tables.",
-                ));
-            }
-            let foreign = compile(&on.left, &left.scope.kinds())?;
-            let foreign = move |_: &Key, row: &Row| {
-                let value = foreign.evaluate(&row.0);
-                (!value.is_null()).then(|| Key::of(vec![value]))
-            };
-            match join.kind {
-                JoinKind::Inner => Flow::Table(a.join_on(b, foreign, move |l, r| pair.row(Some(l), Some(r)))),
-                JoinKind::Left => Flow::Table(a.left_join_on(b, foreign, move |l, r| pair.row(Some(l), r))),
-                kind => {
-                    return Err(Error::statement(format!(
-                        "{} on a foreign key is not supported",
-                        join_word(kind)
-                    )));
-                }
-            }
+        None if keeps_right && !left.is_table() => {
+            format!("{word} is not supported between a stream and a table")
         }
-        (Flow::Table(a), Flow::Table(b)) => Flow::Table(tables(a, b, join.kind, pair)),
-        _ => return Err(Error::statement("windowed tables cannot be joined")),
+        None => return Ok(Method::Key),
+        Some(_) if is_chained => format!(
+            "Invalid join condition: foreign-key table-table joins are not supported as part of n-way joins. Got {}.",
+            join.on
+        ),
+        Some(_) if left.windowing.is_some() || right.windowing.is_some() => {
+            "Foreign-key table-table joins are not supported on windowed tables.".to_owned()
+        }
+        Some(_) if keeps_right => format!("{word} on a foreign key is not supported"),
+        Some(key) => {
+            return key
+                .iter()
+                .map(|part| left.scope.compile(part))
+                .collect::<Result<_>>()
+                .map(Method::ForeignKey);
+        }
     };
-    Ok(Relation { flow, scope, keys, is_partitioned: false, placement, ..left })
+    Err(Error::statement(refusal))
+}
+
+/// Determines which columns hold the result's key. If none does, `scope` gets a synthetic one.
+fn result_keys(
+    left: &Output,
+    is_left_key: bool,
+    on: &[Equality],
+    kind: JoinKind,
+    scope: &mut Scope,
+) -> Vec<KeyColumn> {
+    let column = |(place, on): (usize, &Equality)| {
+        let mut key = match &on.left {
+            _ if is_left_key => left.keys[place].clone(),
+            slot @ Expression::Slot(_) => KeyColumn::new(slot.clone(), on.kind.clone()),
+            other => KeyColumn {
+                candidates: Vec::new(),
+                equal: vec![other.clone()],
+                ..KeyColumn::new(Expression::Null, on.kind.clone())
+            },
+        };
+        let right = on.right.map_slots(|slot| slot + left.scope.0.len());
+        match kind {
+            JoinKind::Left => key.optional.push(right.clone()),
+            JoinKind::Right => key.optional = [&key.candidates[..], &key.equal].concat(),
+            JoinKind::Inner | JoinKind::Full => {}
+        }
+        if matches!(right, Expression::Slot(_)) {
+            key.candidates.push(right)
+        } else {
+            key.equal.push(right)
+        }
+        if kind == JoinKind::Full || key.candidates.is_empty() {
+            // Either side may be null, so neither side's column is the key.
+            key = KeyColumn::new(Expression::Slot(scope.0.len()), on.kind.clone());
+            key.optional.extend((kind != JoinKind::Inner).then_some(Expression::Null));
+            let name = synthetic_name(scope);
+            scope.0.push(Slot { source: None, name, kind: on.kind.clone(), part: Part::Synthetic });
+        }
+        key
+    };
+    on.iter().enumerate().map(column).collect()
+}
+
+/// Whether a pair of left and right rows satisfies the residual condition.
+type Matches = Arc<dyn Fn(&Row, &Row) -> bool + Send + Sync>;
+
+impl Join {
+    pub(super) fn build(self, builder: &Builder) -> Result<Flow> {
+        let Self { sides: [left, right], routes: [to_left, to_right], kind, method, pair, residual } = self;
+        let (left, right) = (builder.flow(left)?, builder.flow(right)?);
+        let routed = |flow, route: Option<Route>| match route {
+            Some(route) => route.build(flow),
+            None => flow,
+        };
+        let (left, right) = (routed(left, to_left), routed(right, to_right));
+        let matches = residual.map(|residual| {
+            let (holds, pair) = (builder.guard.condition(residual), pair.clone());
+            Arc::new(move |left: &Row, right: &Row| holds(&pair.row(Some(left), Some(right)))) as Matches
+        });
+        let (own_pair, own_matches) = (pair.clone(), matches.clone());
+        let keeping_left = move |left: &Row, right: Option<&Row>| {
+            own_pair.row(
+                Some(left),
+                right.filter(|right| own_matches.as_ref().is_none_or(|matches| matches(left, right))),
+            )
+        };
+        Ok(match (left, right, method) {
+            (Flow::Stream(a), Flow::Stream(b), Method::Within(within)) => {
+                Flow::Stream(streams(&a, &b, within, kind, pair, matches))
+            }
+            (Flow::Stream(a), Flow::Table(b), _) => Flow::Stream(match kind {
+                JoinKind::Inner => a.join_table(&b, move |l, r| pair.row(Some(l), Some(r))),
+                _ => a.left_join_table(&b, keeping_left),
+            }),
+            (Flow::Table(a), Flow::Table(b), Method::ForeignKey(columns)) => {
+                let foreign = move |_: &Key, row: &Row| {
+                    let values = columns
+                        .iter()
+                        .map(|column| Some(column.evaluate(&row.0)).filter(|value| !value.is_null()));
+                    values.collect::<Option<_>>().map(Key::of)
+                };
+                Flow::Table(match kind {
+                    JoinKind::Inner => a.join_on(&b, foreign, move |l, r| pair.row(Some(l), Some(r))),
+                    _ => a.left_join_on(&b, foreign, keeping_left),
+                })
+            }
+            (Flow::Table(a), Flow::Table(b), _) if kind == JoinKind::Left => {
+                Flow::Table(a.left_join(&b, keeping_left))
+            }
+            (Flow::Table(a), Flow::Table(b), _) => Flow::Table(tables(&a, &b, kind, pair, matches)),
+            _ => unreachable!("the planner has checked the sides"),
+        })
+    }
 }
 
 fn streams(
@@ -345,6 +397,7 @@ fn streams(
     within: Within,
     kind: JoinKind,
     pair: Pair,
+    matches: Option<Matches>,
 ) -> KStream<Key, Row> {
     let Within { before, after, grace } = within;
     let windows = |before: i64, after: i64| {
@@ -354,19 +407,37 @@ fn streams(
             None => windows.grace(ms(GRACE)).eager(),
         }
     };
-    match kind {
-        JoinKind::Inner => a.join(b, windows(before, after), move |l, r| pair.row(Some(l), Some(r))),
-        JoinKind::Left => a.left_join(b, windows(before, after), move |l, r| pair.row(Some(l), r)),
-        JoinKind::Right => b.left_join(a, windows(after, before), move |r, l| pair.row(l, Some(r))),
-        JoinKind::Full => a.outer_join(b, windows(before, after), move |l, r| pair.row(l, r)),
+    let (forward, reversed) = (windows(before, after), windows(after, before));
+    match (kind, matches) {
+        (JoinKind::Inner, _) => a.join(b, forward, move |l, r| pair.row(Some(l), Some(r))),
+        (JoinKind::Left, None) => a.left_join(b, forward, move |l, r| pair.row(Some(l), r)),
+        (JoinKind::Right, None) => b.left_join(a, reversed, move |r, l| pair.row(l, Some(r))),
+        (JoinKind::Full, None) => a.outer_join(b, forward, move |l, r| pair.row(l, r)),
+        (JoinKind::Right, Some(matches)) => {
+            b.outer_join_where(a, reversed, false, move |r, l| matches(l, r), move |r, l| pair.row(l, r))
+        }
+        (_, Some(matches)) => a.outer_join_where(
+            b,
+            forward,
+            kind == JoinKind::Full,
+            move |l, r| matches(l, r),
+            move |l, r| pair.row(l, r),
+        ),
     }
 }
 
-fn tables(a: &KTable<Key, Row>, b: &KTable<Key, Row>, kind: JoinKind, pair: Pair) -> KTable<Key, Row> {
+fn tables(
+    a: &KTable<Key, Row>,
+    b: &KTable<Key, Row>,
+    kind: JoinKind,
+    pair: Pair,
+    matches: Option<Matches>,
+) -> KTable<Key, Row> {
     match kind {
-        JoinKind::Inner => a.join(b, move |l, r| pair.row(Some(l), Some(r))),
-        JoinKind::Left => a.left_join(b, move |l, r| pair.row(Some(l), r)),
-        JoinKind::Right => b.left_join(a, move |r, l| pair.row(l, Some(r))),
+        JoinKind::Right => b.left_join(a, move |r, l| {
+            pair.row(l.filter(|l| matches.as_ref().is_none_or(|matches| matches(l, r))), Some(r))
+        }),
         JoinKind::Full => a.outer_join(b, move |l, r| pair.row(l, r)),
+        _ => a.join(b, move |l, r| pair.row(Some(l), Some(r))),
     }
 }

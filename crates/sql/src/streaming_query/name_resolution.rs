@@ -1,10 +1,11 @@
 //! Name resolution: maps the column names of a query to the slots of a row.
 
+use super::projection::column_name;
 use crate::catalog::Catalog;
 use crate::data::time::timestamp;
 use crate::data::types::SqlType;
 use crate::error::{Error, Result, did_you_mean};
-use crate::expression::{Compiled, compile};
+use crate::expression::{Compiled, compile, compile_with_variables};
 use crate::schema::is_pseudo;
 use crate::syntax::expression::{Comparison, Expression};
 
@@ -90,7 +91,25 @@ impl Scope {
         clause: &str,
         catalog: &Catalog,
     ) -> Result<Expression> {
-        self.resolve_inside(expression, clause, catalog, &[])
+        let resolved = self.resolve_inside(expression, clause, catalog, &[])?;
+        Ok(if catalog.has_version_1_plan() { resolved.with_version_1_rules() } else { resolved })
+    }
+
+    /// Compiles a resolved expression.
+    pub(crate) fn compile(&self, expression: &Expression) -> Result<Compiled> {
+        compile(expression, &self.kinds()).map_err(|error| self.with_names(expression, error))
+    }
+
+    /// Returns the error of an expression with the names of its columns instead of their slots.
+    pub(crate) fn with_names(&self, expression: &Expression, error: Error) -> Error {
+        let name = |slot: usize| column_name(self, slot);
+        let Ok(named) = expression.rewrite::<std::convert::Infallible>(&mut |part| {
+            let Expression::Slot(slot) = part else { return Ok(None) };
+            Ok(Some(Expression::Column { source: None, name: name(*slot), at: Default::default() }))
+        });
+        let columns =
+            expression.slots().into_iter().map(|slot| (name(slot), Some(self.0[slot].kind.clone())));
+        compile_with_variables(&named, columns.collect()).err().unwrap_or(error)
     }
 
     /// Resolves and compiles the condition of a clause.
@@ -105,7 +124,7 @@ impl Scope {
             let message = format!("Error in {clause} expression: {}", error.message);
             Error { message, ..error }
         };
-        let compiled = compile(&resolved, &self.kinds()).map_err(wrong)?;
+        let compiled = self.compile(&resolved).map_err(wrong)?;
         if !matches!(compiled.kind, None | Some(SqlType::Boolean)) {
             let kind = crate::data::types::shown(compiled.kind.as_ref());
             return Err(Error::statement(format!(

@@ -1,6 +1,6 @@
-//! Brings equal keys of both sides of a join into the same partition.
+//! Where Kafka's default partitioner puts the keys of a topic. Plans of version 1 rely on that, and report other keys.
 //!
-//! A partition follows from a key's bytes, so from its format. One side stays where it is, and the other one is repartitioned by
+//! A partition follows from a key's bytes, so from its format. One side of a join stays where it is, and the other one is repartitioned by
 //! the bytes that the first has for the key. Repartition topics and stores keep the internal key encoding.
 
 use std::sync::Arc;
@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use streams::{BoxError, DefaultSerde, KStream, Processor, ProcessorContext, Record, Serde, SerdeRef};
 
-use super::repartition::{NullKeys, rekeyed};
-use super::{Flow, Relation, key_serde};
-use crate::budget::Budget;
+use super::key_serde;
+use super::plan::Output;
+use super::repartition::{NullKeys, Rekey};
+use super::topology::Flow;
 use crate::catalog::{Catalog, Source};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::{Key, Row};
@@ -20,6 +21,7 @@ use crate::formats::Format;
 use crate::formats::schema_registry::subject;
 use crate::processing_errors::Problems;
 use crate::syntax::expression::Expression;
+use crate::syntax::statement::Kind;
 
 /// How a relation's keys map to partitions.
 #[derive(Clone)]
@@ -30,8 +32,10 @@ pub(crate) struct Placement {
     pub(super) partitions: Option<i32>,
     /// Set once a join sends other records by this placement.
     is_relied_on: Arc<std::sync::OnceLock<()>>,
-    /// Whether an aggregate groups by these keys, and no misplaced one has been reported yet.
+    /// Whether an aggregate groups by these keys.
     is_grouped: Arc<AtomicBool>,
+    /// Whether a misplaced key of that aggregate has been reported.
+    is_reported: Arc<AtomicBool>,
 }
 
 impl Placement {
@@ -55,6 +59,7 @@ impl Placement {
             format: format!("{} {id:?} {is_prefixed}", key.format.name()),
             is_relied_on: Arc::default(),
             is_grouped: Arc::default(),
+            is_reported: Arc::default(),
         })
     }
 
@@ -73,35 +78,49 @@ impl Placement {
             partitions: None,
             is_relied_on: Arc::default(),
             is_grouped: Arc::default(),
+            is_reported: Arc::default(),
         }
     }
 
-    /// Returns a check that reports source records outside the partition in which a join looks for them.
+    /// Returns a check that reports the records that state cannot use: without a key, or outside the partition that it relies on.
     pub(super) fn check(&self, source: &Source, problems: Arc<Problems>) -> Check {
+        const REMEDY: &str = "Create the query again, so that it repartitions its input, or with librdkafka set \
+             partitioner=murmur2_random";
         let (placement, topic, count) = (self.clone(), source.topic.clone(), source.partitions.unwrap_or(1));
-        Box::new(move |key, partition| {
-            let is_joined = placement.is_relied_on.get().is_some();
+        let is_table = source.kind == Kind::Table;
+        Arc::new(move |key, partition| {
+            let (is_joined, is_grouped) =
+                (placement.is_relied_on.get().is_some(), placement.is_grouped.load(Ordering::Relaxed));
+            let Some(key) = key else {
+                if is_table || is_grouped {
+                    problems
+                        .add(format!("a record of {topic}-{partition} is left out, because it has no key"));
+                }
+                return;
+            };
             if count > 1
-                && (is_joined || placement.is_grouped.load(Ordering::Relaxed))
+                && (is_joined || is_grouped)
                 && let Ok(Some(bytes)) = placement.routing_key(key)
                 && client::producer::partition_of_key(&bytes, count as usize).0 != partition
             {
-                if !is_joined {
-                    placement.is_grouped.store(false, Ordering::Relaxed);
-                    return problems.add(format!("a key of {topic}-{partition} was not placed by Kafka's default partitioner. GROUP BY is only right if all \
-                         producers use the same one, INSERT included. With librdkafka set partitioner=murmur2_random"));
+                if is_joined {
+                    problems.add(format!(
+                        "the join cannot find a key of {topic}-{partition}: its producer uses another partitioner or key \
+                         encoding. {REMEDY}"
+                    ));
+                } else if !placement.is_reported.swap(true, Ordering::Relaxed) {
+                    problems.add(format!(
+                        "a key of {topic}-{partition} was not placed by Kafka's default partitioner. GROUP BY is only right \
+                         if all producers use the same one, INSERT included. {REMEDY}"
+                    ));
                 }
-                problems.add(format!(
-                    "the join cannot find a key of {topic}-{partition}: its producer uses another partitioner or key encoding. \
-                     With librdkafka set partitioner=murmur2_random, or join a copy made by CREATE … AS SELECT"
-));
             }
         })
     }
 }
 
 /// Takes a record's key and partition.
-pub(super) type Check = Box<dyn Fn(&Key, i32) + Send + Sync>;
+pub(super) type Check = Arc<dyn Fn(Option<&Key>, i32) + Send + Sync>;
 
 static INTERNAL: std::sync::LazyLock<SerdeRef<Key>> = std::sync::LazyLock::new(Key::default_serde);
 
@@ -134,9 +153,9 @@ impl Processor<Key, Row, Key, Row> for Forward {
 }
 
 /// Rejects a join whose sides have the same key format but different partition counts.
-pub(super) fn check_partition_counts(left: &Relation, right: &Relation) -> Result<()> {
+pub(super) fn check_partition_counts(left: &Output, right: &Output) -> Result<()> {
     let count =
-        |side: &Relation| side.placement.as_ref().map_or(side.partitions, |placement| placement.partitions);
+        |side: &Output| side.placement.as_ref().map_or(side.partitions, |placement| placement.partitions);
     if let (Some(a), Some(b)) = (count(left), count(right))
         && a != b
         && (left.placement.as_ref().zip(right.placement.as_ref()).is_some_and(|(a, b)| a.format == b.format))
@@ -150,41 +169,50 @@ pub(super) fn check_partition_counts(left: &Relation, right: &Relation) -> Resul
 }
 
 /// A side of a join, with its new key if it needs one.
-type Side<'a> = (&'a Relation, Option<&'a Expression>);
+type Side<'a> = (&'a Output, Option<&'a [Expression]>);
 
-/// Returns both sides co-partitioned, and their common placement. A legacy plan gets no further step, which would rename its stores.
-pub(super) fn align(
-    left: Side<'_>,
-    right: Side<'_>,
-    is_legacy: bool,
-    budget: Budget,
-) -> Result<(Flow, Flow, Placement)> {
-    let own = |(relation, key): Side<'_>| relation.placement.clone().filter(|_| key.is_none());
+/// Returns the placement of a join's result.
+pub(super) fn common(left: Side<'_>, right: Side<'_>) -> Placement {
     // A table stays if it can: through a repartition topic its rows could arrive after the records that look them up.
-    let target = if left.0.is_table() { own(left).or(own(right)) } else { own(right).or(own(left)) }
-        .unwrap_or_else(Placement::internal);
-    let routed = |stream: KStream<Key, Row>| {
+    if left.0.is_table() { own(left).or(own(right)) } else { own(right).or(own(left)) }
+        .unwrap_or_else(Placement::internal)
+}
+
+fn own((output, new_keys): Side<'_>) -> Option<Placement> {
+    output.placement.clone().filter(|_| new_keys.is_none())
+}
+
+/// Moves one side of a join to the partitions of the other one.
+pub(super) struct Route {
+    rekey: Option<Arc<Rekey>>,
+    target: Placement,
+}
+
+impl Route {
+    /// Returns `None` if the side stays. A legacy plan gets no further step, which would rename its stores.
+    pub(super) fn of(
+        side: Side<'_>,
+        target: &Placement,
+        is_legacy: bool,
+        guard: &super::Guard,
+    ) -> Result<Option<Self>> {
+        let rekey = side.1.map(|keys| Rekey::new(side.0, keys, NullKeys::Removed, guard)).transpose()?;
+        if rekey.is_none() && (is_legacy || own(side).is_some_and(|own| own.format == target.format)) {
+            return Ok(None);
+        }
         target.rely_on();
-        stream.with_key_serde(Arc::new(target.clone()))
-    };
-    let aligned = |side: Side<'_>| -> Result<Flow> {
-        Ok(match (&side.0.flow, side.1) {
-            (Flow::Stream(stream), Some(key)) => Flow::Stream(routed(rekeyed(
-                stream,
-                side.0,
-                std::slice::from_ref(key),
-                NullKeys::Removed,
-                budget,
-            )?)),
-            (flow, _) if is_legacy || own(side).is_some_and(|own| own.format == target.format) => {
-                flow.clone()
-            }
+        Ok(Some(Self { rekey, target: target.clone() }))
+    }
+
+    pub(super) fn build(self, flow: Flow) -> Flow {
+        let routed = |stream: KStream<Key, Row>| stream.with_key_serde(Arc::new(self.target));
+        match (flow, self.rekey) {
+            (Flow::Stream(stream), Some(rekey)) => Flow::Stream(routed(rekey.build(&stream))),
             (Flow::Stream(stream), None) => Flow::Stream(routed(stream.process(|| Forward, &[]))),
             (Flow::Table(table), _) => {
                 Flow::Table(routed(table.to_stream().process(|| Forward, &[])).to_table())
             }
-            (windows, _) => windows.clone(),
-        })
-    };
-    Ok((aligned(left)?, aligned(right)?, target))
+            (windows, _) => windows,
+        }
+    }
 }

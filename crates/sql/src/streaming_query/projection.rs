@@ -2,17 +2,18 @@
 
 use streams::{BoxError, KStream, Processor, ProcessorContext, Record, Windowed};
 
-use super::{Flow, Guard, KeyColumn, Part, Relation, Scope, Slot, source};
-use crate::budget::Exceeded;
+use super::plan::{Node, Output};
+use super::topology::Flow;
+use super::{Columns, Guard, KeyColumn, Part, Relation, Scope, Slot};
 use crate::catalog::{Catalog, Source};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::{Key, Row, Span, Value};
 use crate::error::{Error, Result};
-use crate::expression::{self, Compiled, compile};
-use crate::formats::Format;
+use crate::expression::{self, Compiled};
 use crate::formats::schema_registry::SchemasRef;
 use crate::plan_size::RowWidth;
 use crate::schema::{Column, Role, Schema, is_pseudo, is_window_bound};
+use crate::stored_plan::Step;
 use crate::syntax::expression::Expression;
 use crate::syntax::print::quoted;
 use crate::syntax::statement::{Kind, SelectItem};
@@ -71,6 +72,11 @@ impl Projection {
         Row(marks.iter().map(value).collect())
     }
 
+    pub(super) fn outline(&self, input: &Relation) -> Step {
+        let names: Vec<String> = self.schema().0.into_iter().map(|column| column.name).collect();
+        Step::new("Project", names.join(", "), vec![input.outline()])
+    }
+
     pub(super) fn marks(&self) -> Vec<Option<OfKey>> {
         self.marks.clone()
     }
@@ -127,7 +133,7 @@ pub(crate) fn items(
             }
             SelectItem::AllFields { value } => {
                 let resolved = scope.resolve(value, "SELECT", catalog)?;
-                let Some(SqlType::Struct(fields)) = compile(&resolved, &scope.kinds())?.kind else {
+                let Some(SqlType::Struct(fields)) = scope.compile(&resolved)?.kind else {
                     return Err(Error::statement(format!("{value}->* expects a STRUCT")));
                 };
                 items.extend(fields.iter().map(|field| {
@@ -173,7 +179,7 @@ pub(crate) fn items(
 }
 
 /// Returns a column's name, which is qualified if another source has the same one.
-fn column_name(scope: &Scope, place: usize) -> String {
+pub(super) fn column_name(scope: &Scope, place: usize) -> String {
     let Slot { source, name, .. } = &scope.0[place];
     match source {
         Some(source) if scope.named(None, name).len() > 1 => format!("{source}_{name}"),
@@ -232,8 +238,9 @@ fn star(
     all
 }
 
-fn compile_item(item: &Item, kinds: &[SqlType]) -> Result<Compiled> {
-    compile(&item.value, kinds).map_err(|error| {
+fn compile_item(item: &Item, kinds: &[SqlType], scope: &Scope) -> Result<Compiled> {
+    expression::compile(&item.value, kinds).map_err(|error| {
+        let error = scope.with_names(&item.value, error);
         let message = format!("Invalid Select: {}", error.message);
         Error { message, ..error }.at(item.at)
     })
@@ -266,7 +273,7 @@ pub(super) fn assemble(
                 fields.push(Field { name: items[place].name.clone(), kind: key.kind.clone() });
             }
             [] => {
-                items.iter().try_for_each(|item| compile_item(item, kinds).map(drop))?;
+                items.iter().try_for_each(|item| compile_item(item, kinds, scope).map(drop))?;
                 let one = |key: &KeyColumn| {
                     let shown: Vec<String> = key.candidates.iter().map(|one| scope.shown(one)).collect();
                     shown.join(" or ")
@@ -301,7 +308,7 @@ pub(super) fn assemble(
             },
             _ => None,
         };
-        let compiled = compile_item(&item, kinds)?;
+        let compiled = compile_item(&item, kinds, scope)?;
         let Some(kind) = compiled.kind.clone() else {
             let text = "Can't infer a type of null. Please explicitly cast it to a required type, e.g. CAST(null AS VARCHAR).";
             return Err(Error::statement(text).at(item.at));
@@ -327,7 +334,7 @@ pub(super) fn assemble(
 
 /// The SELECT of a query without aggregates.
 pub(super) fn project(
-    relation: &Relation,
+    relation: &Output,
     select: &[SelectItem],
     catalog: &Catalog,
     is_client: bool,
@@ -365,40 +372,37 @@ pub(super) fn is_skipped(row: &Row) -> bool {
 }
 
 /// Applies the projection to the records. The rows of a table may be [skipped](is_skipped).
-pub(super) fn finished(relation: Relation, projection: &Projection, guard: &Guard) -> KStream<Key, Row> {
+pub(super) fn finished(flow: Flow, projection: &Projection, guard: &Guard) -> KStream<Key, Row> {
     let values: Vec<Compiled> = projection.values.iter().map(|(_, value)| value.clone()).collect();
-    let Guard { budget, problems } = guard.clone();
     let project = move |input: &Row| {
         let mut row = Vec::with_capacity(values.len());
-        let outcome = budget.run(|| expression::project(&values, &input.0, &mut row)).flatten();
-        problems.collect();
-        outcome.map(|()| Row(row))
+        expression::project(&values, &input.0, &mut row).map(|()| Row(row))
     };
-    let problems = guard.problems.clone();
-    let or_skipped = move |exceeded: Exceeded| {
-        problems.add(exceeded.into());
-        Row::default()
+    let guard = guard.clone();
+    if let Flow::Stream(stream) = flow {
+        return stream.try_map_values(move |row| {
+            let outcome = guard.budget.run(|| project(row)).flatten();
+            guard.problems.collect();
+            Ok(outcome?)
+        });
+    }
+    let or_skipped = move |row: &Row| {
+        let outcome = guard.run_exactly(|| project(row));
+        guard.problems.collect();
+        Ok(outcome?.map_err(|exceeded| guard.problems.add(exceeded.into())).unwrap_or_default())
     };
-    match relation.flow {
-        Flow::Stream(stream) => stream.try_map_values(move |row| Ok(project(row)?)),
-        Flow::Table(table) => {
-            table.map_values(move |row| project(row).unwrap_or_else(&or_skipped)).to_stream()
+    match flow {
+        Flow::Table(table) => table.try_map_values_with_key(move |_, row| or_skipped(row)).to_stream(),
+        Flow::Windows(table) => {
+            table.try_map_values_with_key(move |_, row| or_skipped(row)).to_stream().process(|| Unwindow, &[])
         }
-        Flow::Windows(table) => table
-            .map_values(move |row| project(row).unwrap_or_else(&or_skipped))
-            .to_stream()
-            .process(|| Unwindow, &[]),
+        Flow::Stream(_) => unreachable!("a stream was handled above"),
     }
 }
 
-/// Converts a query's result to a relation, for use as a subquery.
-pub(super) fn as_relation(
-    relation: Relation,
-    projection: Projection,
-    name: &str,
-    store: String,
-    guard: &Guard,
-) -> Result<Relation> {
+/// Returns the records of a query's result, for use as a subquery.
+pub(super) fn as_records(input: Relation, projection: Projection, name: &str) -> Relation {
+    let relation = &input.output;
     let source = Source {
         id: -1,
         name: name.to_owned(),
@@ -418,6 +422,19 @@ pub(super) fn as_relation(
         schemas: SchemasRef::default(),
         sql: String::new(),
     };
-    debug_assert!(source.key.format != Format::None || source.schema.keys().is_empty(), "keys have a format");
-    source::with_columns(finished(relation, &projection, guard), &source, name, store, None)
+    let (columns, scope, keys) = Columns::of(&source, name);
+    let is_optional = |key: &KeyColumn| !key.optional.is_empty();
+    let keys = keys.into_iter().zip(&relation.keys).map(|(mut key, before)| {
+        key.optional.extend(is_optional(before).then_some(Expression::Null));
+        key
+    });
+    let output = Output {
+        scope,
+        keys: keys.collect(),
+        value: source.value,
+        placement: None,
+        is_partitioned: false,
+        ..relation.clone()
+    };
+    Relation::new(Node::Subquery(input, projection, columns), output)
 }

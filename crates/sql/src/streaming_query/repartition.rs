@@ -4,13 +4,17 @@ use std::sync::Arc;
 
 use streams::{BoxError, KStream, Processor, ProcessorContext, Record};
 
-use super::{Flow, KeyColumn, Part, Relation, Scope};
-use crate::budget::{self, Budget, Exceeded};
+use super::partitioning::Partitioning;
+use super::plan::{Node, Output};
+use super::{Guard, KeyColumn, Part, Relation};
+use crate::budget::{self, Exceeded};
 use crate::catalog::Catalog;
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
-use crate::expression::{Compiled, compile};
+use crate::expression::Compiled;
 use crate::syntax::expression::Expression;
+
+pub(super) const NULL_GROUP: &str = "a row is left out, because a column of GROUP BY is null";
 
 /// How to treat records whose new key is null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,16 +28,36 @@ pub(super) enum NullKeys {
 }
 
 /// The processor that sets each record's key from expressions.
-struct Rekey {
+pub(super) struct Rekey {
     keys: Vec<(Compiled, bool)>,
     /// The slots of the old key columns, in a row of `length` slots.
     old: Vec<usize>,
     length: usize,
     nulls: NullKeys,
-    budget: Budget,
+    guard: Guard,
 }
 
 impl Rekey {
+    pub(super) fn new(
+        input: &Output,
+        keys: &[Expression],
+        nulls: NullKeys,
+        guard: &Guard,
+    ) -> Result<Arc<Self>> {
+        let place = |key: &KeyColumn| key.candidates.first().and_then(|key| key.slots().first().copied());
+        let old: Vec<usize> = input.keys.iter().filter_map(place).collect();
+        let one = |key: &Expression| {
+            let of_key = key.slots().iter().all(|slot| old.contains(slot));
+            Ok((input.scope.compile(key)?, of_key))
+        };
+        let keys = keys.iter().map(one).collect::<Result<Vec<_>>>()?;
+        Ok(Arc::new(Self { keys, old, length: input.scope.0.len(), nulls, guard: guard.clone() }))
+    }
+
+    pub(super) fn build(self: Arc<Self>, stream: &KStream<Key, Row>) -> KStream<Key, Row> {
+        stream.process(move || Rekeying(self.clone()), &[])
+    }
+
     /// Builds the row of a tombstone, in which only the key columns are set.
     fn key_alone(&self, key: Option<&Key>) -> Row {
         let mut row = vec![Value::Null; self.length];
@@ -75,10 +99,12 @@ impl Processor<Key, Row, Key, Row> for Rekeying {
         if rekey.nulls != NullKeys::Kept && record.value.is_none() {
             return Ok(());
         }
-        let columns = rekey.budget.run(|| rekey.key(&record)).flatten()?;
+        let columns = rekey.guard.budget.run(|| rekey.key(&record)).flatten();
+        rekey.guard.problems.collect();
+        let columns = columns?;
         let has_null = columns.iter().any(Value::is_null);
         match rekey.nulls {
-            NullKeys::Dropped if has_null => Ok(()),
+            NullKeys::Dropped if has_null => Err(NULL_GROUP.into()),
             NullKeys::Removed if has_null => context.forward(Record { key: None, ..record }),
             _ if columns.is_empty() => context.forward(Record { key: None, ..record }),
             _ => context.forward(record.with_key(&Key::of(columns))),
@@ -88,36 +114,20 @@ impl Processor<Key, Row, Key, Row> for Rekeying {
 
 /// Returns the stream with new keys.
 pub(super) fn rekeyed(
-    stream: &KStream<Key, Row>,
-    relation: &Relation,
+    stream: Relation,
     keys: &[Expression],
     nulls: NullKeys,
-    budget: Budget,
-) -> Result<KStream<Key, Row>> {
-    let kinds = relation.scope.kinds();
-    let old = old_keys(relation);
-    let one = |key: &Expression| {
-        let of_key = key.slots().iter().all(|slot| old.contains(slot));
-        Ok((compile(key, &kinds)?, of_key))
+    guard: &Guard,
+) -> Result<Relation> {
+    let rekey = Rekey::new(&stream.output, keys, nulls, guard)?;
+    let column = |(key, (compiled, _)): (&Expression, &(Compiled, bool))| {
+        let kind = compiled.kind.clone().ok_or_else(|| Error::statement("a key that is NULL has no type"))?;
+        Ok(KeyColumn::new(key.clone(), kind))
     };
-    let keys = keys.iter().map(one).collect::<Result<Vec<_>>>()?;
-    let rekey = Arc::new(Rekey { keys, old, length: kinds.len(), nulls, budget });
-    Ok(stream.process(move || Rekeying(rekey.clone()), &[]))
-}
-
-fn old_keys(relation: &Relation) -> Vec<usize> {
-    let place = |key: &KeyColumn| key.candidates.first().and_then(|key| key.slots().first().copied());
-    relation.keys.iter().filter_map(place).collect()
-}
-
-/// Returns whether the relation is already keyed by these expressions.
-pub(super) fn has_keys(relation: &Relation, keys: &[Expression]) -> bool {
-    relation.keys.len() == keys.len()
-        && relation
-            .keys
-            .iter()
-            .zip(keys)
-            .all(|(known, key)| known.candidates.contains(key) || known.equal.contains(key))
+    let columns = keys.iter().zip(&rekey.keys).map(column).collect::<Result<Vec<_>>>()?;
+    let mut rekeyed = stream.then(|input| Node::Rekey(input, rekey));
+    (rekeyed.output.keys, rekeyed.output.partitioning) = (columns, Partitioning::Unknown);
+    Ok(rekeyed)
 }
 
 /// PARTITION BY.
@@ -125,13 +135,14 @@ pub(super) fn partitioned(
     relation: Relation,
     keys: &[Expression],
     catalog: &Catalog,
-    budget: Budget,
+    guard: &Guard,
 ) -> Result<Relation> {
-    let Flow::Stream(stream) = &relation.flow else {
+    if relation.output.is_table() {
         return Err(Error::statement(
             "PARTITION BY is not supported for tables, whose rows have their places by their keys",
         ));
-    };
+    }
+    let detail = keys.iter().map(Expression::to_string).collect::<Vec<_>>().join(", ");
     match keys {
         [] => return Err(Error::statement("PARTITION BY requires at least one expression")),
         [Expression::Null] => {}
@@ -140,39 +151,20 @@ pub(super) fn partitioned(
         }
         _ => {}
     }
-    if relation.windowing.is_some() {
+    if relation.output.windowing.is_some() {
         return Err(Error::statement("Implicit repartitioning of windowed sources is not supported."));
     }
-    let keys: Vec<&Expression> = keys.iter().filter(|key| **key != Expression::Null).collect();
-    let resolve = |key: &&Expression| relation.scope.resolve(key, "PARTITION BY", catalog);
-    let keys = keys.iter().map(resolve).collect::<Result<Vec<_>>>()?;
-    if !keys.is_empty() && has_keys(&relation, &keys) {
+    let keys = keys.iter().filter(|key| **key != Expression::Null);
+    let keys = keys.map(|key| relation.output.scope.resolve(key, "PARTITION BY", catalog));
+    let keys = keys.collect::<Result<Vec<_>>>()?;
+    if !keys.is_empty() && relation.output.has_keys(&keys) {
         return Ok(relation);
     }
-    let kinds = relation.scope.kinds();
-    let column = |key: &Expression| {
-        let kind = compile(key, &kinds)?.kind;
-        let kind = kind.ok_or_else(|| Error::statement("a key that is NULL has no type"))?;
-        Ok(KeyColumn { candidates: vec![key.clone()], equal: Vec::new(), kind })
-    };
-    let columns = keys.iter().map(column).collect::<Result<Vec<_>>>()?;
-    let stream = rekeyed(stream, &relation, &keys, NullKeys::Kept, budget)?;
-    let Relation { scope, .. } = relation.clone();
-    Ok(Relation {
-        flow: Flow::Stream(stream),
-        keys: columns,
-        scope: without_synthetic(scope),
-        is_partitioned: true,
-        ..relation
-    })
-}
-
-/// Hides a join's synthetic key column, but keeps its slot.
-fn without_synthetic(mut scope: Scope) -> Scope {
-    for slot in &mut scope.0 {
-        if slot.part == Part::Synthetic {
-            slot.part = Part::Value;
-        }
+    let mut relation = rekeyed(relation, &keys, NullKeys::Kept, guard)?;
+    relation.output.is_partitioned = true;
+    // A join's synthetic key column is no longer the key, but keeps its slot.
+    for slot in relation.output.scope.0.iter_mut().filter(|slot| slot.part == Part::Synthetic) {
+        slot.part = Part::Value;
     }
-    scope
+    Ok(relation.labeled("Repartition", detail))
 }

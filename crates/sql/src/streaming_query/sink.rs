@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use streams::{BoxError, KStream, Processor, ProcessorContext, Produced, Record};
 
+use super::plan::Output;
 use super::projection::{OfKey, Projection, finished, is_skipped};
 use super::source::{TimeOf, key_serde, row_serde};
+use super::topology::{Builder, rows_where};
 use super::{Deliver, Delivered, Planner, Relation, Target};
 use crate::catalog::{Source, check_timestamp, default_format, wrapped_by_default};
 use crate::data::cast::{Cast, cast};
@@ -73,36 +75,37 @@ impl Processor<Key, Row, Key, Row> for Delivering {
     }
 }
 
-impl Planner<'_> {
-    fn results(&self, relation: Relation, projection: &Projection) -> KStream<Key, Row> {
-        let is_table = relation.is_table();
-        let stream = finished(relation, projection, &self.guard);
-        if is_table { stream.process_values(|| DropSkipped, &[]) } else { stream }
-    }
+fn results(builder: &Builder, relation: Relation, projection: &Projection) -> Result<KStream<Key, Row>> {
+    let is_table = relation.output.is_table();
+    let stream = finished(builder.flow(relation)?, projection, &builder.guard);
+    Ok(if is_table { stream.process_values(|| DropSkipped, &[]) } else { stream })
+}
 
+impl Planner<'_> {
     /// Adds the sink steps. Returns the source that the statement creates, if any.
     pub(super) fn sink(
         &self,
+        builder: &Builder,
         relation: Relation,
-        projection: Projection,
+        projection: &Projection,
         target: Target<'_>,
     ) -> Result<Option<Source>> {
         match target {
             Target::Client(deliver) => {
                 // Only a table has deletions.
-                let is_table = relation.is_table();
+                let is_table = relation.output.is_table();
                 let marks: Arc<[_]> = projection.marks().into();
-                let stream = self.results(relation, &projection);
-                let stream = if is_table { stream } else { super::rows_where(&stream, |_| true) };
+                let stream = results(builder, relation, projection)?;
+                let stream = if is_table { stream } else { rows_where(&stream, |_| true) };
                 let end: KStream<Key, Row> = stream
                     .process(move || Delivering { deliver: deliver.clone(), marks: marks.clone() }, &[]);
                 drop(end);
                 Ok(None)
             }
             Target::Create { create, sql } => {
-                let source = self.created(&relation, projection.schema(), create, sql)?;
-                let stream = self.results(relation, &projection);
-                write(&stream, &source, &self.throttle)?;
+                let source = self.created(&relation.output, projection.schema(), create, sql)?;
+                let stream = results(builder, relation, projection)?;
+                write(&stream, &source, &builder.throttle)?;
                 Ok(Some(source))
             }
             Target::Insert(source) => {
@@ -120,7 +123,7 @@ impl Planner<'_> {
                 }
                 let schema = projection.schema();
                 let casts = adapted(&schema, &source.schema)?;
-                let stream = self.results(relation, &projection);
+                let stream = results(builder, relation, projection)?;
                 let stream = if casts.iter().all(Option::is_none) {
                     stream
                 } else {
@@ -132,14 +135,14 @@ impl Planner<'_> {
                         Ok(Row(row.0.iter().zip(&casts).map(one).collect::<Result<_, _>>()?))
                     })
                 };
-                write(&stream, &source, &self.throttle)?;
+                write(&stream, &source, &builder.throttle)?;
                 Ok(None)
             }
         }
     }
 
     /// Returns the source that `CREATE … AS SELECT` creates.
-    fn created(&self, relation: &Relation, schema: Schema, create: &Create, sql: &str) -> Result<Source> {
+    fn created(&self, relation: &Output, schema: Schema, create: &Create, sql: &str) -> Result<Source> {
         let with = With::read(&create.settings)?;
         let key = with.encoding(true, || match relation.key.format {
             Format::None => Ok(Encoding::new(default_format(self.properties, true)?)),

@@ -8,12 +8,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use streams::{
-    BoxError, Consumed, Materialized, Processor, ProcessorContext, Record, RecordHeader, Serde, SerdeRef,
-    Untimed,
+    BoxError, Consumed, KStream, Processor, ProcessorContext, Record, RecordHeader, Serde, SerdeRef,
+    TimestampExtractor, Untimed,
 };
 
-use super::copartition::Check;
-use super::{Flow, KeyColumn, Part, Planner, Relation, Scope, Slot};
+use super::partitioning::Partitioning;
+use super::placement::{Check, Placement};
+use super::plan::{Changes, Node, Output, Time};
+use super::topology::Builder;
+use super::{KeyColumn, Part, Planner, Relation, Scope, Slot};
 use crate::catalog::{Source, TimestampColumn, Windowing};
 use crate::data::time::Pattern;
 use crate::data::value::{Key, Row, Span, Value};
@@ -36,11 +39,7 @@ const TIME: usize = 8;
 
 impl KeySerde {
     fn suffix(&self) -> usize {
-        match self.windowing {
-            None => 0,
-            Some(Windowing::Time { .. }) => TIME,
-            Some(Windowing::Session) => 2 * TIME,
-        }
+        Windowing::bytes(self.windowing)
     }
 }
 
@@ -187,10 +186,8 @@ impl Columns {
             is_windowed: source.windowing.is_some(),
             keys: keys.len(),
         };
-        let key = |(place, key): (usize, crate::data::types::Field)| KeyColumn {
-            candidates: vec![Expression::Slot(first_key + place)],
-            equal: Vec::new(),
-            kind: key.kind,
+        let key = |(place, key): (usize, crate::data::types::Field)| {
+            KeyColumn::new(Expression::Slot(first_key + place), key.kind)
         };
         (columns, Scope(scope), keys.into_iter().enumerate().map(key).collect())
     }
@@ -238,8 +235,8 @@ impl Columns {
 
 struct AddColumns {
     columns: Arc<Columns>,
-    check: Arc<Option<Check>>,
-    is_subquery: bool,
+    /// `None` for the result of a subquery.
+    check: Option<Check>,
     buffer: Row,
 }
 
@@ -250,14 +247,14 @@ impl Processor<Key, Row, Key, Row> for AddColumns {
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
         let Some(row) = record.value else { return context.forward(record) };
-        if self.is_subquery && super::projection::is_skipped(row) {
+        if self.check.is_none() && super::projection::is_skipped(row) {
             return Ok(());
         }
         let (partition, offset) =
             context.record_metadata().map_or((0, 0), |(_, partition, offset)| (partition, offset));
         let place = Place { timestamp: record.timestamp, partition, offset, headers: record.headers };
-        if let (Some(check), Some(key)) = (&*self.check, record.key) {
-            check(key, partition);
+        if let Some(check) = &self.check {
+            check(record.key, partition);
         }
         let all = &mut self.buffer;
         all.0.extend_from_slice(&row.0);
@@ -289,22 +286,64 @@ pub(super) fn used_columns(query: &Query, source: &Source) -> Vec<bool> {
     source.schema.values().iter().map(|column| is_used(&column.name)).collect()
 }
 
+/// Reads the topic of a source.
+pub(super) struct Scan {
+    source: Arc<Source>,
+    columns: Columns,
+    used_columns: Vec<bool>,
+    /// That of the source that it will be joined with.
+    window_size: Option<i64>,
+    check: Check,
+}
+
 impl Planner<'_> {
-    /// Returns the relation of an aliased source. A table is materialized in the store. `window_size` is that of
-    /// the source that it will be joined with.
-    pub(super) fn source(
-        &self,
-        source: &Source,
+    /// Returns the records of an aliased source.
+    pub(super) fn scan(
+        &mut self,
+        source: &Arc<Source>,
         alias: &str,
-        store: String,
         window_size: Option<i64>,
-        check: Option<Check>,
     ) -> Result<Relation> {
-        let values: SerdeRef<Row> = Arc::new(RowSerde(source.codec(false)?, self.used_columns.clone()));
+        if !self.reads.iter().any(|known| known.name == source.name) {
+            self.reads.push(source.clone());
+        }
+        let placement = Placement::of(source, self.catalog)?;
+        let (columns, scope, keys) = Columns::of(source, alias);
+        let check = placement.check(source, self.guard.problems.clone());
+        let output = Output {
+            scope,
+            keys,
+            changes: if source.kind == Kind::Table { Changes::Update } else { Changes::Append },
+            time: source
+                .timestamp
+                .as_ref()
+                .map_or(Time::RecordTimestamp, |time| Time::Column(time.column.clone())),
+            windowing: source.windowing,
+            partitioning: Partitioning::Unknown,
+            placement: Some(placement),
+            key: source.key.clone(),
+            value: source.value.clone(),
+            partitions: source.partitions,
+            is_partitioned: false,
+        };
+        let time =
+            if let Time::Column(name) = &output.time { format!(", time from {name}") } else { String::new() };
+        let used_columns = self.used_columns.clone();
+        let scan = Scan { source: source.clone(), columns, used_columns, window_size, check };
+        let detail = format!("{} {}{time}", source.kind.word(), source.name);
+        Ok(Relation::new(Node::Scan(scan), output).labeled("Source", detail))
+    }
+}
+
+impl Scan {
+    pub(super) fn build(self, builder: &Builder) -> Result<KStream<Key, Row>> {
+        let Self { source, columns, used_columns, window_size, check } = self;
+        let values: SerdeRef<Row> = Arc::new(RowSerde(source.codec(false)?, used_columns));
         // A timestamp extractor gets its own copy of each record.
         let passes = 1 + usize::from(source.timestamp.is_some());
-        let keys = self.throttle.reading(key_serde(source, window_size)?, passes);
-        let mut consumed = Consumed::with(keys, self.throttle.reading(values, passes));
+        let keys = builder.throttle.reading(key_serde(&source, window_size)?, passes);
+        let mut consumed = Consumed::with(keys, builder.throttle.reading(values, passes))
+            .timestamps(TimestampExtractor::LogAndSkip);
         if let Some(column) = &source.timestamp {
             let time = TimeOf::new(column, &source.schema)?;
             consumed = consumed.timestamps_by(move |record: &Untimed<'_, Key, Row>| match record.value {
@@ -312,43 +351,19 @@ impl Planner<'_> {
                 None => record.timestamp,
             });
         }
-        let stream = self.builder.stream_with(source.topic.clone(), consumed);
-        with_columns(stream, source, alias, store, check)
+        Ok(with_columns(&builder.streams.stream_with(source.topic.clone(), consumed), columns, Some(check)))
     }
 }
 
 /// Adds the columns that are not in the records' values.
 pub(super) fn with_columns(
-    stream: streams::KStream<Key, Row>,
-    source: &Source,
-    alias: &str,
-    store: String,
+    stream: &KStream<Key, Row>,
+    columns: Columns,
     check: Option<Check>,
-) -> Result<Relation> {
-    let check = Arc::new(check);
-    let (columns, scope, keys) = Columns::of(source, alias);
+) -> KStream<Key, Row> {
     let columns = Arc::new(columns);
-    let is_subquery = source.topic.is_empty();
-    let add = move || AddColumns {
-        columns: columns.clone(),
-        check: check.clone(),
-        is_subquery,
-        buffer: Row::default(),
-    };
-    let stream = stream.process_values(add, &[]);
-    let flow = match source.kind {
-        Kind::Stream => Flow::Stream(stream),
-        Kind::Table => Flow::Table(stream.materialized(Materialized::named(store)).to_table()),
-    };
-    Ok(Relation {
-        flow,
-        scope,
-        keys,
-        windowing: source.windowing,
-        key: source.key.clone(),
-        value: source.value.clone(),
-        partitions: source.partitions,
-        is_partitioned: false,
-        placement: None,
-    })
+    stream.process_values(
+        move || AddColumns { columns: columns.clone(), check: check.clone(), buffer: Row::default() },
+        &[],
+    )
 }

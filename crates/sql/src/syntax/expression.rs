@@ -204,6 +204,8 @@ pub(crate) enum Expression {
     /// A call whose name was resolved to a user-defined function.
     UserCall(Arc<UserFunction>, Vec<Expression>),
     Over(Box<Over>),
+    /// An operator in a plan of version 1, where a comparison with null is false and integers wrap around.
+    Version1(Box<Expression>),
     /// `COUNT(*)`
     Star,
     Lambda(Vec<String>, Box<Expression>),
@@ -231,6 +233,7 @@ impl Expression {
             | Self::Unit(_) => Vec::new(),
             Self::Field(one, _)
             | Self::Negate(one)
+            | Self::Version1(one)
             | Self::Not(one)
             | Self::IsNull(one)
             | Self::Cast(one, _) => {
@@ -274,6 +277,7 @@ impl Expression {
             Self::Field(a, name) => Self::Field(boxed(a)?, name.clone()),
             Self::Negate(a) => Self::Negate(boxed(a)?),
             Self::Not(a) => Self::Not(boxed(a)?),
+            Self::Version1(a) => Self::Version1(boxed(a)?),
             Self::IsNull(a) => Self::IsNull(boxed(a)?),
             Self::Cast(a, to) => Self::Cast(boxed(a)?, to.clone()),
             Self::Lambda(names, body) => Self::Lambda(names.clone(), boxed(body)?),
@@ -333,6 +337,23 @@ impl Expression {
             }
             leaf => leaf.clone(),
         })
+    }
+
+    /// Marks the operators whose results have changed since plans of version 1. State that is built on the old results needs them.
+    pub(crate) fn with_version_1_rules(&self) -> Expression {
+        let mut is_root = true;
+        let Ok(changed) = self.rewrite::<std::convert::Infallible>(&mut |part| {
+            Ok((!std::mem::take(&mut is_root)).then(|| part.with_version_1_rules()))
+        });
+        match changed {
+            Self::Compare(..)
+            | Self::Between(..)
+            | Self::In(..)
+            | Self::Like { .. }
+            | Self::Arithmetic(..)
+            | Self::Cast(_, SqlType::Integer | SqlType::Bigint) => Self::Version1(Box::new(changed)),
+            other => other,
+        }
     }
 
     /// Returns the expression with its slots remapped.

@@ -102,6 +102,7 @@ impl fmt::Display for Expression {
             Self::Call { name, arguments, .. } => write!(f, "{name}({})", List(arguments)),
             Self::UserCall(function, arguments) => write!(f, "{}({})", function.name, List(arguments)),
             Self::Over(over) => over.fmt(f),
+            Self::Version1(operator) => operator.fmt(f),
             Self::Star => f.write_str("*"),
             Self::Lambda(names, body) => match &names[..] {
                 [one] => write!(f, "{one} => {body}"),

@@ -1,5 +1,6 @@
 //! A stored row: the latest record of its key in each partition. Producers that partition differently can write one key to
-//! several partitions, and then the latest timestamp wins.
+//! several partitions, and then the latest timestamp wins. Among equal ones, the partition that queries write to wins: an
+//! aggregate keeps its timestamp for an older record, and release 98a1f34 wrote some windows to other partitions.
 //!
 //! ```text
 //! versions   (length | row)…
@@ -74,11 +75,33 @@ pub(super) fn combine(older: &[u8], mut newer: Vec<u8>) -> Vec<u8> {
     newer
 }
 
+/// What a shard knows about its topic.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Topic {
+    /// Rows below these offsets have expired.
+    pub(crate) log_starts: Vec<i64>,
+    pub(crate) partitions: usize,
+    /// The bytes at the end of a key that hold its window.
+    pub(crate) window_bytes: usize,
+}
+
+impl Topic {
+    fn is_default_partition(&self, mut row: &[u8]) -> Option<bool> {
+        let (place, _, key) = (take_place(&mut row)?, take_bytes(&mut row)?, take_bytes(&mut row)??);
+        let key = &key[..key.len().checked_sub(self.window_bytes)?];
+        (self.partitions > 0)
+            .then(|| client::producer::partition_of_key(key, self.partitions).0 == place.partition)
+    }
+}
+
 /// The row that counts, unless it is deleted or expired.
-pub(super) fn current<'a>(versions: &'a [u8], log_starts: &[i64]) -> Option<&'a [u8]> {
-    let (row, place, has_value) =
-        rows(versions).max_by_key(|(_, place, _)| (place.timestamp, place.partition))?;
-    (has_value && log_starts.get(place.partition as usize).is_none_or(|start| place.offset >= *start))
+pub(super) fn current<'a>(versions: &'a [u8], topic: &Topic) -> Option<&'a [u8]> {
+    let (row, place, has_value) = rows(versions).max_by(|(a, of_a, _), (b, of_b, _)| {
+        (of_a.timestamp.cmp(&of_b.timestamp))
+            .then_with(|| topic.is_default_partition(a).cmp(&topic.is_default_partition(b)))
+            .then(of_a.partition.cmp(&of_b.partition))
+    })?;
+    (has_value && topic.log_starts.get(place.partition as usize).is_none_or(|start| place.offset >= *start))
         .then_some(row)
 }
 

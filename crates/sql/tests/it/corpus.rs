@@ -10,13 +10,18 @@
 //! | `HTTP /path JSON` | a POST to the SQL server |
 //! | `PRODUCE topic key \| value` | a record; `0x…` is binary |
 //! | `SERIES topic 60 5 key \| value` | 60 records with `{n}` from 0, at n seconds and 5 ms after a recent full hour |
+//! | `SCATTER topic 20 key \| value` | 20 records with `{n}` from 0, in partitions that do not follow from their keys |
+//! | `ABORT topic key \| value` | a record in an aborted transaction |
+//! | `GROW topic 6`, `TRUNCATE topic 8`, `SEEK group topic 8` | more partitions; a start offset or a group's offset for partition 0 |
+//! | `COPY topic 1`, `HEALTH` | the first record of partition 0 again in partition 1; the health check |
 //! | `CONFIG topic name`, `TOPICS`, `RESTART` | a topic's config, all topics, `kill -9` of the server |
 //! | `= text`, `~ text`, `!~ text` | the result is, contains or lacks the text; a read is repeated until it does |
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime};
 
-use client::{Admin, Producer, Record};
+use base::ids::Offset;
+use client::{Admin, ClientOptions, Producer, Record, TopicPartition};
 use serde_json::json;
 
 use crate::api::ask;
@@ -26,6 +31,11 @@ use testkit::{eventually_async, free_port};
 
 /// Some scripts keep an unoptimized server busy for many seconds, on a machine that other tests share.
 const TIMEOUT: Duration = Duration::from_secs(150);
+
+/// How long a read is repeated. `CORPUS_SECONDS` shortens that, to see failures sooner.
+fn patience() -> Duration {
+    std::env::var("CORPUS_SECONDS").map_or(TIMEOUT, |seconds| Duration::from_secs(seconds.parse().unwrap()))
+}
 
 struct Run {
     server: Server,
@@ -61,6 +71,47 @@ impl Run {
     async fn wait_for_server(&self) {
         let connect = async || std::net::TcpStream::connect(self.server.address);
         eventually_async("the server listens", TIMEOUT, connect, Result::is_ok).await.unwrap();
+    }
+
+    async fn change_topic(&self, admin: &Admin, verb: &str, name: &str, rest: &str) {
+        let first = |topic: &str, offset: &str| {
+            [(TopicPartition::new(topic, 0), Offset(offset.parse().unwrap()))].into()
+        };
+        let record = |text: &str| {
+            let (key, value) = text.split_once(" | ").unwrap();
+            Record::new(name).key(bytes(key)).value(bytes(value))
+        };
+        let client = ClientOptions::new(&self.node.address);
+        match (verb, rest.split_once(' ').unwrap_or_default()) {
+            ("SCATTER", (count, text)) => {
+                for n in 0..count.parse::<i32>().unwrap() {
+                    let record = record(&text.replace("{n}", &n.to_string())).partition(n % 4);
+                    self.producer.send(record).await.unwrap().await.unwrap();
+                }
+            }
+            ("ABORT", _) => {
+                let mut producer =
+                    client::Secured::from(client).producer().transactional("corpus").await.unwrap();
+                let mut transaction = producer.begin().await.unwrap();
+                transaction.send(record(rest)).await.unwrap().await.unwrap();
+                transaction.abort().await.unwrap();
+            }
+            ("GROW", _) => admin.create_partitions(name, rest.parse().unwrap(), &[]).await.unwrap(),
+            ("TRUNCATE", _) => drop(admin.delete_records(&first(name, rest)).await.unwrap()),
+            ("SEEK", (topic, offset)) => {
+                let results = admin.alter_consumer_group_offsets(name, &first(topic, offset)).await.unwrap();
+                assert!(results.values().all(Result::is_ok), "{results:?}");
+            }
+            _ => {
+                let mut consumer = client::Secured::from(client).consumer().build().await.unwrap();
+                consumer.assign([TopicPartition::new(name, 0)]).unwrap();
+                consumer.seek(&TopicPartition::new(name, 0), Offset(0)).unwrap();
+                let found = consumer.poll(TIMEOUT).await.unwrap().remove(0);
+                let copy = Record::new(name).partition(rest.parse().unwrap()).timestamp(found.timestamp);
+                let copy = Record { key: found.key.clone(), value: found.value.clone(), ..copy };
+                self.producer.send(copy).await.unwrap().await.unwrap();
+            }
+        }
     }
 
     async fn act(&mut self, line: &str) -> (u16, String) {
@@ -113,6 +164,11 @@ impl Run {
                 self.producer.flush().await;
                 (200, String::new())
             }
+            "HEALTH" => ask(sql, "GET", "/healthcheck", "").await,
+            "SCATTER" | "ABORT" | "GROW" | "TRUNCATE" | "SEEK" | "COPY" => {
+                self.change_topic(&admin, verb, name, rest).await;
+                (200, String::new())
+            }
             "CONFIG" => {
                 let entries =
                     admin.describe_config(client::admin::ResourceType::Topic, name, false).await.unwrap();
@@ -144,9 +200,10 @@ impl Run {
         while let Some(action) = lines.next() {
             let expected: Vec<_> =
                 std::iter::from_fn(|| lines.next_if(|line| line.starts_with(['=', '~', '!']))).collect();
-            let is_read =
-                ["SELECT", "GET", "SHOW", "EXPLAIN", "TOPICS"].iter().any(|verb| action.starts_with(verb));
-            let deadline = Instant::now() + if failures.is_empty() { TIMEOUT } else { TIMEOUT / 10 };
+            let is_read = ["SELECT", "GET", "SHOW", "EXPLAIN", "TOPICS", "HEALTH"]
+                .iter()
+                .any(|verb| action.starts_with(verb));
+            let deadline = Instant::now() + if failures.is_empty() { patience() } else { patience() / 10 };
             loop {
                 let (status, result) = tokio::time::timeout(TIMEOUT, self.act(action))
                     .await
@@ -184,6 +241,11 @@ macro_rules! corpus {
 corpus! {
     joins_on_one_partition: "joins.txt", "1";
     joins_on_four_partitions: "joins.txt", "4";
+    partitioners: "partitioners.txt", "4";
+    defaults: "defaults.txt", "1";
+    arithmetic: "arithmetic.txt", "1";
+    schema_evolution: "evolution.txt", "1";
+    operators: "operators.txt", "4";
     schemas: "schemas.txt", "4";
     settings: "settings.txt", "4";
     failures: "failures.txt", "1";

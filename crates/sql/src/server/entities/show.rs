@@ -118,6 +118,7 @@ fn query(server: &Server, id: &str) -> Result<Json> {
             "state": state,
             "owner": query.owner.as_ref().map(|owner| &owner.principal),
             "pauseReason": reason,
+            "recordsSetAside": query.planned.problems.count(),
         }))
     })
 }

@@ -25,19 +25,32 @@ pub(super) async fn info(State(server): State<Server>) -> Response {
     }}))
 }
 
-/// Reports healthy if the cluster is reachable. Skipped statements are listed, but do not affect health.
+/// Reports healthy if the cluster is reachable and no query has failed. Skipped statements and records are listed, but do not
+/// affect health.
 pub(super) async fn health(State(server): State<Server>, caller: Caller) -> Response {
     let reached = server.0.admin.describe_cluster().await.is_ok();
     let aside = server.read(|state| {
         let one = |one: &super::super::command_replay::SetAside| json!({"offset": one.offset, "statement": one.sql, "reason": one.why});
         state.set_aside.iter().filter(|_| caller.allows_on_cluster(Operation::Describe)).map(one).collect::<Vec<_>>()
     });
+    let mut queries = server.read(|state| {
+        Vec::from_iter(
+            state.engine.queries.values().map(|query| (query.id.clone(), query.planned.problems.count())),
+        )
+    });
+    let has_failed = |id: &str| server.0.queries.health(id).state == "ERROR";
+    let are_running = !queries.iter().any(|(id, _)| has_failed(id));
+    queries.retain(|_| caller.allows_on_cluster(Operation::Describe));
+    let failed: Vec<_> = queries.iter().map(|(id, _)| id).filter(|id| has_failed(id)).collect();
+    let skipped: std::collections::BTreeMap<_, _> =
+        queries.iter().filter(|(_, count)| *count > 0).cloned().collect();
     json(&json!({
-        "isHealthy": reached,
+        "isHealthy": reached && are_running,
         "details": {
             "metastore": {"isHealthy": true},
             "kafka": {"isHealthy": reached},
             "commandRunner": {"isHealthy": true, "statementsSetAside": aside},
+            "queries": {"isHealthy": are_running, "failed": failed, "recordsSetAside": skipped},
         },
         "serverState": "READY",
     }))

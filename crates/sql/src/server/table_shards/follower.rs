@@ -18,7 +18,7 @@ use super::halts::{self, Halts};
 use super::replica::Replica;
 use super::{SHARDS, key_prefix, shard_of};
 use crate::budget::Budget;
-use crate::catalog::Source;
+use crate::catalog::{Source, Windowing};
 use crate::data::sort_key;
 use crate::data::value::Key;
 use crate::error::{Error, Result};
@@ -518,6 +518,7 @@ impl Table {
                     .for_each(|(next, start)| *next = (*next).max(*start));
                 held.ends = Some(ends.clone());
             }
+            held.replica.store.set_partitioning(partitions.len(), Windowing::bytes(self.source.windowing));
             // Other tables keep a row for as long as their replica exists, like a state store.
             if self.source.windowing.is_some() {
                 held.replica.store.expire_below(&starts);

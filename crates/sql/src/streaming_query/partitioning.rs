@@ -1,0 +1,72 @@
+//! The rules that bring the records of a key to its state.
+//!
+//! Invariant: state relies only on the query's own repartition topics, whose partitioner and partition count never change. Any
+//! other topic can have producers with other partitioners, and can get more partitions. Plans of version 1 rely on such topics
+//! instead; see [`placement`](super::placement).
+
+use super::Planner;
+use super::plan::{Node, Relation};
+use super::repartition::{NullKeys, rekeyed};
+use crate::error::Result;
+use crate::syntax::expression::Expression;
+
+/// In which partition a record is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Partitioning {
+    Unknown,
+    /// In that of its key, in a repartition topic of this query.
+    ByKey,
+}
+
+impl Planner<'_> {
+    /// Repartitions records by the key that they have, unless they are in its partition.
+    pub(super) fn in_partition_of_key(&mut self, relation: Relation) -> Relation {
+        if relation.output.partitioning == Partitioning::ByKey || self.catalog.has_version_1_plan() {
+            return relation;
+        }
+        let name = self.next_name("Partition");
+        let keys = relation.output.keys.iter().map(|key| relation.output.scope.shown(&key.candidates[0]));
+        let detail = keys.collect::<Vec<_>>().join(", ");
+        let mut relation = relation.then(|input| Node::Repartition(input, name));
+        relation.output.partitioning = Partitioning::ByKey;
+        relation.labeled("Repartition", detail)
+    }
+
+    /// Makes a table of the updates in a relation.
+    pub(super) fn materialized(&mut self, mut updates: Relation, store: String) -> Relation {
+        // Two producers, or one before and after partitions were added, can write one key to two partitions.
+        self.merges_partitions |=
+            updates.output.partitioning == Partitioning::Unknown && !self.catalog.has_version_1_plan();
+        updates = self.in_partition_of_key(updates);
+        updates.then(|input| Node::Materialize(input, store))
+    }
+
+    /// Prepares a stream for an aggregate, which repartitions it if it gets a new key.
+    pub(super) fn keyed_for_grouping(&self, stream: Relation, groups: &[Expression]) -> Result<Relation> {
+        let output = &stream.output;
+        let is_key = output.has_keys(groups) && output.windowing.is_none();
+        if is_key && self.catalog.has_version_1_plan() {
+            output.placement.iter().for_each(super::placement::Placement::group_in_place);
+            return Ok(stream);
+        }
+        // An outer join also passes on records without a key, which only a new key step counts.
+        let is_exact = output.keys.iter().all(|key| key.optional.is_empty());
+        if is_key && is_exact && output.partitioning == Partitioning::ByKey {
+            return Ok(stream);
+        }
+        rekeyed(stream, groups, NullKeys::Dropped, &self.guard)
+    }
+
+    /// Prepares one side of a join. `new_keys` are given unless it is joined by its key.
+    pub(super) fn keyed_for_join(
+        &mut self,
+        side: Relation,
+        new_keys: Option<&[Expression]>,
+    ) -> Result<Relation> {
+        let side = match new_keys {
+            Some(keys) => rekeyed(side, keys, NullKeys::Removed, &self.guard)?,
+            None => side,
+        };
+        Ok(self.in_partition_of_key(side))
+    }
+}

@@ -1,0 +1,331 @@
+//! Top-N and deduplication: `ROW_NUMBER() OVER (…)` in a subquery whose outer query keeps only the first numbers.
+//!
+//! ```text
+//! row ──► partition | change ──► repartition ──► the first rows of the partition ──► row | number
+//! change   the old row's position, or null | the new row's position, or null | the new row
+//! ```
+//! A position is a sort key. A stream keeps only its first rows. A table also keeps the others in order, because they move up
+//! when a row before them changes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streams::{BoxError, KStream, Processor, ProcessorContext, Record, StoreBuilder};
+
+use super::partitioning::Partitioning;
+use super::plan::{Changes, KeyColumn, Node, Relation, Time};
+use super::projection::GENERATED;
+use super::topology::{Builder, Flow, repartitioned};
+use super::{Guard, Part, Planner, Slot};
+use crate::data::sort_key::{self, Order};
+use crate::data::types::SqlType;
+use crate::data::value::{Key, Row, Value};
+use crate::error::{Error, Result};
+use crate::expression::Compiled;
+use crate::syntax::expression::{At, Comparison, Expression, Over};
+use crate::syntax::statement::{Query, SelectItem};
+
+/// The first rows of a partition are one record of a changelog.
+const TOP_MAX: i64 = 1000;
+/// The name of the slot with the row number. No user can write it.
+const NUMBER: &str = "\u{0}number";
+
+pub(super) struct Ranking {
+    /// The prefix of its stores and topics.
+    name: String,
+    partition_by: Vec<Compiled>,
+    order_by: Vec<(Compiled, Order)>,
+    top: usize,
+    input: Changes,
+    is_number_in_key: bool,
+    guard: Guard,
+}
+
+fn row_number(item: &SelectItem) -> Option<&Over> {
+    match item {
+        SelectItem::One { value: Expression::Over(over), .. } if over.name == "ROW_NUMBER" => Some(over),
+        _ => None,
+    }
+}
+
+pub(super) fn has_row_number(query: &Query) -> bool {
+    query.select.iter().any(|item| row_number(item).is_some())
+}
+
+/// Returns the greatest row number of a subquery that the outer query's WHERE clause keeps.
+pub(super) fn greatest_number(subquery: &Query, alias: &str, filter: Option<&Expression>) -> Option<i64> {
+    let SelectItem::One { alias: Some(number), .. } =
+        subquery.select.iter().find(|item| row_number(item).is_some())?
+    else {
+        return None;
+    };
+    let is_number = |value: &Expression| {
+        matches!(value, Expression::Column { source, name, .. }
+            if name == number && source.as_deref().is_none_or(|source| source == alias))
+    };
+    let bound = |condition: Expression| {
+        use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
+        let (limit, less) = match condition {
+            Expression::Compare(Equal | LessOrEqual, a, b) if is_number(&a) => (b, 0),
+            Expression::Compare(Equal | GreaterOrEqual, b, a) if is_number(&a) => (b, 0),
+            Expression::Compare(Less, a, b) | Expression::Compare(Greater, b, a) if is_number(&a) => (b, 1),
+            Expression::Between(a, _, b) if is_number(&a) => (b, 0),
+            _ => return None,
+        };
+        if let Expression::Integer(limit) = *limit { Some(i64::from(limit) - less) } else { None }
+    };
+    filter?.clone().conjuncts().into_iter().filter_map(bound).min()
+}
+
+impl Planner<'_> {
+    /// Adds the operator for the ROW_NUMBER of a SELECT, if it has one, and replaces the call by its column.
+    pub(super) fn ranked(
+        &mut self,
+        input: Relation,
+        select: &mut [SelectItem],
+        top: Option<i64>,
+    ) -> Result<Relation> {
+        let Some(item) = select.iter_mut().find(|item| row_number(item).is_some()) else { return Ok(input) };
+        let over = row_number(item).expect("it was found by that").clone();
+        let refused = |text: &str| Err(Error::statement(text).at(over.at.0));
+        let Some(top) = top.filter(|top| (1..=TOP_MAX).contains(top) && over.arguments.is_empty()) else {
+            return refused(&format!(
+                "A query with EMIT needs ROW_NUMBER() in a subquery, and a limit from 1 to {TOP_MAX} in the outer one: \
+                 SELECT * FROM (SELECT *, ROW_NUMBER() OVER (…) AS n FROM …) WHERE n <= 3"
+            ));
+        };
+        if over.order_by.is_empty() && input.output.is_table() {
+            return refused("ROW_NUMBER over a table needs ORDER BY.");
+        }
+        if let SelectItem::One { value, alias, .. } = item {
+            *value = Expression::Column { source: None, name: NUMBER.to_owned(), at: At::default() };
+            alias.get_or_insert_with(|| GENERATED.to_owned());
+        }
+        let scope = &input.output.scope;
+        let compiled = |value: &Expression| {
+            let resolved = scope.resolve(value, "OVER", self.catalog)?;
+            scope.compile(&resolved).map(|compiled| (resolved, compiled))
+        };
+        let (mut keys, mut partition_by) = (Vec::new(), Vec::new());
+        for value in &over.partition_by {
+            let (resolved, compiled) = compiled(value)?;
+            let kind =
+                compiled.kind.clone().ok_or_else(|| Error::statement("a key that is NULL has no type"))?;
+            keys.push(KeyColumn::new(resolved, kind));
+            partition_by.push(compiled);
+        }
+        let order_by = over.order_by.iter().map(|key| Ok((compiled(&key.value)?.1, key.order)));
+        let order_by = order_by.collect::<Result<Vec<_>>>()?;
+        let is_number_in_key = keys.is_empty() || top > 1 && !order_by.is_empty();
+        if is_number_in_key {
+            keys.push(KeyColumn::new(Expression::Slot(scope.0.len()), SqlType::Bigint));
+        }
+        let detail = format!("{over} up to {top}");
+        self.state.push(format!("{detail} {:?}", scope.kinds()));
+        let ranking = Ranking {
+            name: self.next_name("Rank"),
+            partition_by,
+            order_by,
+            top: top as usize,
+            input: input.output.changes,
+            is_number_in_key,
+            guard: self.guard.clone(),
+        };
+        let changes = if ranking.order_by.is_empty() { Changes::Append } else { Changes::Update };
+        let mut ranked = input.then(|input| Node::Rank(input, Arc::new(ranking)));
+        let output = &mut ranked.output;
+        output.scope.0.push(Slot {
+            source: None,
+            name: NUMBER.to_owned(),
+            kind: SqlType::Bigint,
+            part: Part::Pseudo,
+        });
+        (output.keys, output.changes, output.time) = (keys, changes, Time::Derived);
+        (output.windowing, output.partitioning, output.is_partitioned) = (None, Partitioning::ByKey, false);
+        Ok(ranked.labeled("Rank", detail))
+    }
+}
+
+impl Ranking {
+    pub(super) fn build(self: Arc<Self>, input: &Flow, builder: &Builder) -> Flow {
+        let [positions, first, rest] =
+            ["Positions", "First", "Rest"].map(|part| format!("{}-{part}", self.name));
+        let (records, [before, after]): (KStream<Key, Row>, [&[&str]; 2]) = match input {
+            Flow::Stream(stream) => (stream.clone(), [&[], &[&first]]),
+            Flow::Table(table) => (table.to_stream(), [&[&positions], &[&first, &rest]]),
+            Flow::Windows(_) => unreachable!("a SELECT with aggregates has no ranking"),
+        };
+        for store in before.iter().chain(after) {
+            builder.streams.add_state_store(StoreBuilder::key_value(store));
+        }
+        let (ranking, store) = (self.clone(), positions.clone());
+        let changes =
+            records.process(move || Locate { ranking: ranking.clone(), positions: store.clone() }, before);
+        let changes = repartitioned(&changes, &self.name);
+        let (ranking, names) = (self.clone(), (first.clone(), rest.clone()));
+        let rank = move || Rank { ranking: ranking.clone(), first: names.0.clone(), rest: names.1.clone() };
+        let rows = match self.is_number_in_key {
+            true => repartitioned(&changes.process(rank, after), &format!("{}-Number", self.name)),
+            false => changes.process_values(rank, after),
+        };
+        if self.order_by.is_empty() { Flow::Stream(rows) } else { Flow::Table(rows.to_table()) }
+    }
+
+    /// Returns a row's partition and position. The rows of a table are told apart by their keys.
+    fn locate(&self, key: Option<&Key>, row: &Row) -> Option<(Key, Value)> {
+        let (partition, position) = self.guard.run(|| {
+            let mut position = Vec::new();
+            for (value, order) in &self.order_by {
+                sort_key::put_ordered(&mut position, &value.evaluate(&row.0), *order);
+            }
+            if let Some(key) = key.filter(|_| self.input == Changes::Update) {
+                key.columns.iter().for_each(|value| sort_key::put(&mut position, value));
+                let bounds = key.window.iter().flat_map(|window| [window.start, window.end]);
+                bounds.for_each(|time| sort_key::put_i64(&mut position, time));
+            }
+            (self.partition_by.iter().map(|value| value.evaluate(&row.0)).collect::<Vec<_>>(), position)
+        })?;
+        if partition.iter().any(Value::is_null) {
+            self.guard.problems.add("a row is left out, because a column of PARTITION BY is null".to_owned());
+            return None;
+        }
+        Some((Key::of(partition), Value::Bytes(position.into())))
+    }
+}
+
+/// Turns rows into the changes of their partitions.
+struct Locate {
+    ranking: Arc<Ranking>,
+    /// For each key of a table: `partition… | position`.
+    positions: String,
+}
+
+impl Processor<Key, Row, Key, Row> for Locate {
+    fn process(
+        &mut self,
+        record: Record<'_, Key, Row>,
+        context: &mut ProcessorContext<'_, Key, Row>,
+    ) -> Result<(), BoxError> {
+        let new = record.value.and_then(|row| Some((self.ranking.locate(record.key, row)?, row)));
+        let mut old = None;
+        if let Some(key) = record.key.filter(|_| self.ranking.input == Changes::Update) {
+            let mut store = context.key_value_store::<Key, Row>(&self.positions)?;
+            old = store.get(key)?.and_then(|Row(mut values)| {
+                let position = values.pop()?;
+                Some((Key::of(values), position))
+            });
+            let stored = new.as_ref().map(|((partition, position), _)| {
+                Row(partition.columns.iter().chain([position]).cloned().collect())
+            });
+            store.put(key, stored.as_ref())?;
+        }
+        let stays =
+            |(partition, _): &mut (Key, Value)| new.as_ref().is_some_and(|((new, _), _)| new == partition);
+        let replaced = old.take_if(stays).map_or(Value::Null, |(_, position)| position);
+        if let Some((partition, position)) = old {
+            context.forward(record.with_key(&partition).with_value(&Row(vec![position, Value::Null])))?;
+        }
+        let Some(((partition, position), row)) = new else { return Ok(()) };
+        let change = Row([replaced, position].into_iter().chain(row.0.iter().cloned()).collect());
+        context.forward(record.with_key(&partition).with_value(&change))
+    }
+}
+
+struct Rank {
+    ranking: Arc<Ranking>,
+    /// For each partition, its first entries in order. An entry is `position | row`.
+    first: String,
+    /// The other entries of a table, by `partition | position`.
+    rest: String,
+}
+
+/// The position of an entry.
+fn position(entry: &Value) -> &[u8] {
+    match entry {
+        Value::Struct(values) if let Some(Value::Bytes(position)) = values.first() => position,
+        _ => &[],
+    }
+}
+
+impl Rank {
+    /// Applies a change to the first entries of a partition.
+    fn apply(
+        &self,
+        partition: &Key,
+        change: &Row,
+        first: &mut Vec<Value>,
+        context: &mut ProcessorContext<'_, Key, Row>,
+    ) -> Result<(), BoxError> {
+        let Ranking { top, order_by, input, .. } = &*self.ranking;
+        let (old, new) = change.0.split_first().ok_or("an empty change")?;
+        let new = (!new[0].is_null()).then(|| Value::Struct(new.into()));
+        if *input == Changes::Append {
+            // Among equal rows, the latest is first in a descending order.
+            let is_descending = order_by.first().is_some_and(|(_, order)| order.is_descending);
+            if let Some(new) = new {
+                let is_before = |entry: &Value| match is_descending {
+                    true => position(entry) < position(&new),
+                    false => position(entry) <= position(&new),
+                };
+                first.insert(first.partition_point(is_before), new);
+                first.truncate(*top);
+            }
+            return Ok(());
+        }
+        let mut prefix = Vec::new();
+        partition.columns.iter().for_each(|value| sort_key::put(&mut prefix, value));
+        let key = |position: &[u8]| Bytes::from([&prefix[..], position].concat());
+        let mut rest = context.key_value_store::<Bytes, Row>(&self.rest)?;
+        if let Value::Bytes(old) = old {
+            match first.binary_search_by(|entry| position(entry).cmp(old)) {
+                Err(_) => rest.put(&key(old), None)?,
+                Ok(place) => {
+                    first.remove(place);
+                    if let Some((next, entry)) = rest.first_with_prefix(&key(&[]))? {
+                        rest.put(&next, None)?;
+                        first.extend(entry.0);
+                    }
+                }
+            }
+        }
+        if let Some(new) = new {
+            first.insert(first.partition_point(|entry| position(entry) < position(&new)), new);
+        }
+        for entry in first.split_off(first.len().min(*top)) {
+            rest.put(&key(position(&entry)), Some(&Row(vec![entry.clone()])))?;
+        }
+        Ok(())
+    }
+}
+
+impl Processor<Key, Row, Key, Row> for Rank {
+    fn process(
+        &mut self,
+        record: Record<'_, Key, Row>,
+        context: &mut ProcessorContext<'_, Key, Row>,
+    ) -> Result<(), BoxError> {
+        let (Some(partition), Some(change)) = (record.key, record.value) else { return Ok(()) };
+        let before = context.key_value_store::<Key, Row>(&self.first)?.get(partition)?.unwrap_or_default().0;
+        let mut after = before.clone();
+        self.apply(partition, change, &mut after, context)?;
+        if after == before {
+            return Ok(());
+        }
+        let after = Row(after);
+        context
+            .key_value_store(&self.first)?
+            .put(partition, Some(&after).filter(|after| !after.0.is_empty()))?;
+        let places = 0..before.len().max(after.0.len());
+        for place in places.filter(|place| before.get(*place) != after.0.get(*place)) {
+            let number = Value::Bigint(place as i64 + 1);
+            let mut key = partition.clone();
+            key.columns.extend(self.ranking.is_number_in_key.then(|| number.clone()));
+            let row = match after.0.get(place) {
+                Some(Value::Struct(entry)) => Some(Row(entry[1..].iter().cloned().chain([number]).collect())),
+                _ => None,
+            };
+            context.forward(Record { key: Some(&key), value: row.as_ref(), ..record })?;
+        }
+        Ok(())
+    }
+}

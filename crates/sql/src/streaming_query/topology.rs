@@ -1,0 +1,92 @@
+//! Builds the `streams` operators of a logical plan.
+//!
+//! Invariant: the operators of a plan version are added in a fixed order. Generated names of stores and topics count them.
+
+use std::sync::Arc;
+
+use streams::{DefaultSerde, KStream, KTable, Materialized, Repartitioned, StreamsBuilder, Windowed};
+
+use super::plan::{Node, Relation};
+use super::{Guard, projection, source};
+use crate::data::value::{Key, Row};
+use crate::error::Result;
+use crate::throttle::Throttle;
+
+/// The stream or table behind a relation.
+#[derive(Clone)]
+pub(super) enum Flow {
+    Stream(KStream<Key, Row>),
+    Table(KTable<Key, Row>),
+    /// Aggregates in windows.
+    Windows(KTable<Windowed<Key>, Row>),
+}
+
+pub(super) struct Builder {
+    pub(super) streams: StreamsBuilder,
+    pub(super) guard: Guard,
+    pub(super) throttle: Arc<Throttle>,
+}
+
+impl Builder {
+    pub(super) fn flow(&self, relation: Relation) -> Result<Flow> {
+        Ok(match *relation.node {
+            Node::Scan(scan) => Flow::Stream(scan.build(self)?),
+            Node::Subquery(input, projection, columns) => {
+                let results = projection::finished(self.flow(input)?, &projection, &self.guard);
+                Flow::Stream(source::with_columns(&results, columns, None))
+            }
+            Node::Materialize(input, store) => {
+                Flow::Table(self.stream(input)?.materialized(Materialized::named(store)).to_table())
+            }
+            Node::Filter(input, condition) => {
+                let holds = self.guard.condition(condition);
+                match self.flow(input)? {
+                    Flow::Stream(stream) => Flow::Stream(rows_where(&stream, holds)),
+                    Flow::Table(table) => Flow::Table(table.filter(move |_, row| holds(row))),
+                    Flow::Windows(table) => Flow::Windows(table.filter(move |_, row| holds(row))),
+                }
+            }
+            Node::Explode(input, explode) => {
+                Flow::Stream(explode.build(&self.stream(input)?, self.guard.clone()))
+            }
+            Node::Rekey(input, rekey) => Flow::Stream(rekey.build(&self.stream(input)?)),
+            Node::Repartition(input, name) => Flow::Stream(repartitioned(&self.stream(input)?, &name)),
+            Node::Join(join) => join.build(self)?,
+            Node::Aggregate(input, aggregation) => aggregation.build(&self.flow(input)?, self.guard.clone()),
+            Node::Rank(input, ranking) => ranking.build(&self.flow(input)?, self),
+        })
+    }
+
+    fn stream(&self, relation: Relation) -> Result<KStream<Key, Row>> {
+        match self.flow(relation)? {
+            Flow::Stream(stream) => Ok(stream),
+            _ => unreachable!("the planner gives this operator records, not a table"),
+        }
+    }
+}
+
+/// The internal key encoding gives equal keys equal bytes, whatever their format or schema version was.
+pub(super) fn repartitioned(stream: &KStream<Key, Row>, name: &str) -> KStream<Key, Row> {
+    stream.with_key_serde(Key::default_serde()).repartition(Repartitioned::named(name))
+}
+
+struct Where<F>(Arc<F>);
+
+impl<F: Fn(&Row) -> bool + Send + Sync + 'static> streams::Processor<Key, Row, Key, Row> for Where<F> {
+    fn process(
+        &mut self,
+        record: streams::Record<'_, Key, Row>,
+        context: &mut streams::ProcessorContext<'_, Key, Row>,
+    ) -> Result<(), streams::BoxError> {
+        if record.value.is_some_and(&*self.0) { context.forward(record) } else { Ok(()) }
+    }
+}
+
+/// Like `KStream::filter`, but a null value satisfies no condition.
+pub(super) fn rows_where(
+    stream: &KStream<Key, Row>,
+    holds: impl Fn(&Row) -> bool + Send + Sync + 'static,
+) -> KStream<Key, Row> {
+    let holds = Arc::new(holds);
+    stream.process_values(move || Where(holds.clone()), &[])
+}
