@@ -229,13 +229,20 @@ impl Run<'_> {
     }
 
     async fn read(&self, topic: &str) -> Result<Vec<Record>, Failure> {
-        let mut consumer =
-            Consumer::builder(self.node).auto_offset_reset(client::AutoOffsetReset::Earliest).build().await?;
+        let mut options = Consumer::builder(self.node).auto_offset_reset(client::AutoOffsetReset::Earliest);
+        options.isolation_level = client::IsolationLevel::ReadCommitted;
+        let mut consumer = options.build().await?;
         consumer.assign(consumer.partitions_of(topic).await?)?;
-        let count: i64 = consumer.end_offsets(&consumer.assignment()).await?.values().map(|end| end.0).sum();
         let mut records = Vec::new();
-        while records.len() < count as usize {
-            let polled = consumer.poll(Duration::from_secs(1)).await?.into_iter();
+        // A commit's marker can reach the topic after its offsets, and no poll returns it.
+        let written = Consumer::builder(self.node).build().await?.end_offsets(&consumer.assignment()).await?;
+        let mut unread = Vec::from_iter(written);
+        while let Some((partition, end)) = unread.last() {
+            if consumer.position(partition).await? >= *end {
+                unread.pop();
+                continue;
+            }
+            let polled = consumer.poll(Duration::from_millis(20)).await?.into_iter();
             records.extend(polled.map(|one| Record {
                 key: one.key,
                 value: one.value,

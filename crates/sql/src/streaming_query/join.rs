@@ -100,6 +100,8 @@ pub(super) struct Join {
     pair: Pair,
     /// What a pair of an outer join must also satisfy. An inner join has a filter above it instead.
     residual: Option<Compiled>,
+    /// The store for the result of an inner foreign-key join, except in a plan of version 1.
+    result_store: Option<String>,
 }
 
 /// How the matches of a record are found.
@@ -211,7 +213,17 @@ impl Planner<'_> {
         output.partitioning = sides[0].output.partitioning;
         let (filter, residual) =
             if join.kind == JoinKind::Inner { (residual, None) } else { (None, residual) };
-        let node = Node::Join(Box::new(Join { sides, routes, kind: join.kind, method, pair, residual }));
+        let has_store = is_foreign && join.kind == JoinKind::Inner && !self.catalog.has_version_1_plan();
+        let result_store = has_store.then(|| self.next_name("Join"));
+        let node = Node::Join(Box::new(Join {
+            sides,
+            routes,
+            kind: join.kind,
+            method,
+            pair,
+            residual,
+            result_store,
+        }));
         let within = join
             .within
             .map(|within| format!(" within {} ms before and {} ms after", within.before, within.after));
@@ -344,7 +356,15 @@ type Matches = Arc<dyn Fn(&Row, &Row) -> bool + Send + Sync>;
 
 impl Join {
     pub(super) fn build(self, builder: &Builder) -> Result<Flow> {
-        let Self { sides: [left, right], routes: [to_left, to_right], kind, method, pair, residual } = self;
+        let Self {
+            sides: [left, right],
+            routes: [to_left, to_right],
+            kind,
+            method,
+            pair,
+            residual,
+            result_store,
+        } = self;
         let (left, right) = (builder.flow(left)?, builder.flow(right)?);
         let routed = |flow, route: Option<Route>| match route {
             Some(route) => route.build(flow),
@@ -377,8 +397,11 @@ impl Join {
                         .map(|column| Some(column.evaluate(&row.0)).filter(|value| !value.is_null()));
                     values.collect::<Option<_>>().map(Key::of)
                 };
-                Flow::Table(match kind {
-                    JoinKind::Inner => a.join_on(&b, foreign, move |l, r| pair.row(Some(l), Some(r))),
+                Flow::Table(match (kind, result_store) {
+                    (_, Some(store)) => {
+                        a.join_on_stored(&b, &store, foreign, move |l, r| pair.row(Some(l), Some(r)))
+                    }
+                    (JoinKind::Inner, _) => a.join_on(&b, foreign, move |l, r| pair.row(Some(l), Some(r))),
                     _ => a.left_join_on(&b, foreign, keeping_left),
                 })
             }

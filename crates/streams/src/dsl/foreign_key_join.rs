@@ -16,7 +16,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::consumed_and_produced::{Produced, TimestampExtractor};
 use super::graph::{GraphNode, Placement, Role, no_stores, stores};
 use super::store_request::StoreUse;
-use super::table::{KTable, OpenView};
+use super::table::{KTable, OpenView, TableNode};
 use super::table_source::TableSource;
 use crate::error::BoxError;
 use crate::murmur3::hash128;
@@ -156,7 +156,21 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         join: impl Fn(&V, &R) -> J + Send + Sync + 'static,
     ) -> KTable<K, J> {
         let join = move |value: &V, row: Option<&R>| Some(join(value, row?));
-        self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), false)
+        self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), false, false)
+    }
+
+    /// Like [`join_on`](Self::join_on), with the result in the named store, so that a row that has lost its match is always
+    /// deleted. Otherwise, as in Kafka Streams, it stays if it changes again before the response arrives: that response is
+    /// stale, and the next subscription gets none.
+    pub fn join_on_stored<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
+        &self,
+        other: &KTable<F, R>,
+        store: &str,
+        foreign_key: impl Fn(&K, &V) -> Option<F> + Send + Sync + 'static,
+        join: impl Fn(&V, &R) -> J + Send + Sync + 'static,
+    ) -> KTable<K, J> {
+        let join = move |value: &V, row: Option<&R>| Some(join(value, row?));
+        self.materialized(store).join_foreign(other, Arc::new(foreign_key), Arc::new(join), false, true)
     }
 
     /// Foreign-key left join: like [`join_on`](Self::join_on), but keeps rows without a match.
@@ -167,7 +181,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         join: impl Fn(&V, Option<&R>) -> J + Send + Sync + 'static,
     ) -> KTable<K, J> {
         let join = move |value: &V, row: Option<&R>| Some(join(value, row));
-        self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), true)
+        self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), true, false)
     }
 
     fn join_foreign<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
@@ -176,6 +190,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         foreign_key: ForeignKey<K, V, F>,
         join: Join<V, R, J>,
         is_left: bool,
+        reads_result: bool,
     ) -> KTable<K, J> {
         other.table.send_old_values(true);
         self.table.send_old_values(true);
@@ -217,8 +232,12 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let (left, right) = (self.table.view(), other.table.view());
         let own = stores(vec![subscribers.store.clone()]);
 
-        let make = self.subscribe(&other.keys, foreign_key, is_left, topic.clone());
-        let node = GraphNode::processor(&send, make.0, no_stores(), Vec::new()).with_role(make.1);
+        let table =
+            Arc::new(TableSource::new(result_store, &materialized, self.keys.clone(), J::default_serde()));
+        let results = reads_result.then(|| table.view().open);
+        let make = self.subscribe(&other.keys, foreign_key, is_left, results, topic.clone());
+        let read = if reads_result { table.specs() } else { no_stores() };
+        let node = GraphNode::processor(&send, make.0, read, Vec::new()).with_role(make.1);
         let node = graph.add_below(&[self.place.node], node);
         let produced = Produced::with(other.keys.clone(), subscriptions.clone());
         let node = graph.add_below(&[node], write_to(&sink, &topic, produced));
@@ -238,8 +257,6 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let node = graph.add_below(&[node], reader);
         let make = resolve_with::<K, V, R, J>(left.open, self.values.clone(), join, topic);
         let node = graph.add_below(&[node], GraphNode::processor(&resolve, make, no_stores(), left.stores));
-        let table =
-            Arc::new(TableSource::new(result_store, &materialized, self.keys.clone(), J::default_serde()));
         let mut last = GraphNode::processor(&result, table.make(), table.specs(), Vec::new());
         last.is_versioned = Some(materialized.history.is_some());
         let node = graph.add_below(&[node], last);
@@ -257,11 +274,12 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     }
 
     /// Builds the node that sends subscriptions to the right side.
-    fn subscribe<F: 'static>(
+    fn subscribe<F: 'static, J: 'static>(
         &self,
         foreign_keys: &SerdeRef<F>,
         foreign_key: ForeignKey<K, V, F>,
         is_left: bool,
+        results: Option<OpenView<K, J>>,
         topic: String,
     ) -> (Make, Role) {
         let knows_versions = Arc::new(AtomicBool::new(false));
@@ -272,6 +290,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             let (foreign_keys, foreign_key) = (foreign_keys.clone(), foreign_key.clone());
             let knows_versions = versions.load(Ordering::Relaxed);
             let topic = setup.topic(&topic);
+            let mut results = results.as_ref().map(|open| open(setup)).transpose()?;
             let [hashed, keyed, own] = ["vh", "fk", "pk"].map(|part| format!("{topic}-{part}"));
             Ok(step(move |context, flow| {
                 let Some(key) = flow.key::<K>() else {
@@ -295,6 +314,10 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                 if !is_left && new.is_some() && new_key.is_none() {
                     context.drop_record("its foreign key is null");
                 }
+                let has_result = match &mut results {
+                    Some(results) => results(context, key, None)?.is_some(),
+                    None => false,
+                };
                 let primary = keys.serialize(&own, key)?;
                 let partition = Some(context.state.record.partition);
                 let mut say = |to: &Option<F>, instruction| {
@@ -316,8 +339,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                         say(&old_key, Unsubscribe)?;
                         say(&new_key, SubscribeAndTell)
                     }
-                    (Some(_), _) => say(&new_key, Subscribe),
+                    (Some(_), _) => say(&new_key, if has_result { SubscribeAndTell } else { Subscribe }),
                     (None, Some(_)) => say(&old_key, UnsubscribeAndTell),
+                    (None, None) if has_result => say(&None, SubscribeAndTell),
                     (None, None) => Ok(()),
                 }
             }))
