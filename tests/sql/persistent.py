@@ -1,0 +1,229 @@
+"""Compares random persistent queries with DuckDB, through aborted transactions, a kill and added partitions.
+
+Usage: persistent.py [CASES [SEED]]. Each round has its own seed, node and server, which runs with default settings.
+"""
+import json
+import random
+import sys
+import time
+from collections import Counter
+
+import duckdb
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewPartitions
+from harness import Server, node
+
+ROUND = 20
+COLUMNS = "g STRING, f INT, v INT, seq BIGINT"
+# Streams s and r, tables t and u, and a table d that is complete before the streams start.
+SOURCES = {"s": "STREAM", "r": "STREAM", "t": "TABLE", "u": "TABLE", "d": "TABLE"}
+KEYS = 12
+# Records with this key or a greater one only close the windows of joins.
+CLOSING = 1000
+
+
+def condition(rng, of=""):
+    v, f, g, n = of + "v", of + "f", of + "g", rng.randint(-5, 25)
+    one = rng.choice([f"{v} > {n}", f"{v} NOT BETWEEN {n} AND {n + 9}", f"{f} NOT IN (1, {rng.randrange(KEYS)})", f"NOT ({f} = 3)",
+                      f"{g} NOT LIKE 'a%'", f"{v} IS NULL", f"{v} <> {f}", f"{f} % 2 = 0"])
+    return f"({one} {rng.choice(['AND', 'OR', 'OR'])} {condition(rng, of)})" if rng.random() < 0.3 else one
+
+
+def totals(rng):
+    """Pairs of a call and DuckDB's. The SUM of only nulls is 0."""
+    calls = ["COUNT(*)", "COUNT(v)", "MIN(v)", "MAX(v)", "MAX(g)", "SUM(f)", "SUM(CAST(v AS BIGINT))", "SUM(v)"]
+    chosen = rng.sample(calls, rng.randint(1, 3))
+    listed = [f"{call} AS c{n}" for n, call in enumerate(chosen)]
+    theirs = [f"COALESCE({call}, 0) AS c{n}" if call.startswith("SUM") else f"{call} AS c{n}" for n, call in enumerate(chosen)]
+    return ", ".join(listed), ", ".join(theirs)
+
+
+def aggregate(rng):
+    source, where, (ours, theirs) = rng.choice("st"), condition(rng), totals(rng)
+    by = rng.choice(["id", "COALESCE(g, '-')", "COALESCE(f, 0)"])
+    tail = f"FROM {source} WHERE {where} GROUP BY {by}" + rng.choice(["", "", " HAVING COUNT(*) > 1"])
+    return "TABLE", f"SELECT {by} AS k, {ours} {tail}", f"SELECT {by} AS k, {theirs} {tail}"
+
+
+def global_aggregate(rng):
+    source, (ours, theirs) = rng.choice("st"), totals(rng)
+    return "TABLE", f"SELECT {ours} FROM {source}", f"SELECT 1, {theirs} FROM {source}"
+
+
+def chained(rng):
+    inner = f"SELECT id, COUNT(*) AS n, MAX(v) AS m FROM s WHERE {condition(rng)} GROUP BY id"
+    sql = f"SELECT n % 3 AS k, COUNT(*) AS c, SUM(n) AS total, MIN(m) AS low FROM ({inner}) x GROUP BY n % 3"
+    return "TABLE", sql, sql
+
+
+def window(rng):
+    size, where, (ours, theirs) = rng.choice([20, 60]), condition(rng), totals(rng)
+    advance, by = rng.choice([size, size // 2]), rng.choice(["id", "COALESCE(g, '-')"])
+    clause = f"TUMBLING (SIZE {size} SECONDS)" if advance == size else f"HOPPING (SIZE {size} SECONDS, ADVANCE BY {advance} SECONDS)"
+    start = f"(ts // {advance * 1000} - back) * {advance * 1000}"
+    return ("TABLE", f"SELECT {by} AS k, {ours} FROM s WINDOW {clause} WHERE {where} GROUP BY {by}",
+            f"SELECT {by}, {start}, {start} + {size * 1000}, {theirs} FROM s, range({size // advance}) x(back) WHERE {where} GROUP BY 1, 2, 3")
+
+
+def top(rng):
+    source, count, where = rng.choice("st"), rng.randint(1, 3), condition(rng)
+    by = rng.choice(["COALESCE(g, '-')", "id % 3"])
+    order = f"v {rng.choice(['ASC', 'DESC'])} NULLS {rng.choice(['FIRST', 'LAST'])}, seq"
+    inner = f"SELECT {by} AS k, ROW_NUMBER() OVER (PARTITION BY {by} ORDER BY {order}) AS n, v, seq FROM {source} WHERE {where}"
+    sql = f"SELECT k, n, v, seq FROM ({inner}) x WHERE n <= {count}"
+    return "TABLE", sql, sql
+
+
+def filtered(rng):
+    source = rng.choice("st")
+    sql = f"SELECT id, v, seq FROM {source} WHERE {condition(rng)}"
+    return SOURCES[source], sql, sql
+
+
+def join(rng):
+    left, right, key = rng.choice([("s", "d", "id"), ("s", "d", "f"), ("t", "u", "id"), ("t", "u", "f"), ("t", "t", "f"),
+                                   ("s", "r", "id"), ("s", "r", "f"), ("s", "s", "id")])
+    are_streams = SOURCES[right] == "STREAM"
+    kind = rng.choice(["INNER", "LEFT"] + (["RIGHT", "FULL OUTER"] if are_streams or (left, key) == ("t", "id") else []))
+    more = rng.choice(["", " AND a.v > b.v", f" AND {condition(rng, 'b.')}"]) if are_streams or kind != "FULL OUTER" else ""
+    on = f"a.{key} = b.id{more}"
+    ours = "a.id" if left == "t" and key == "f" else {"RIGHT": "b.id", "FULL OUTER": "ROWKEY"}.get(kind, f"a.{key}")
+    theirs = f"COALESCE(a.{key}, b.id)" if ours == "ROWKEY" else ours
+    within, near = ("WITHIN 5 SECONDS GRACE PERIOD 1 HOUR", " AND abs(a.ts - b.ts) <= 5000") if are_streams else ("", "")
+    rest = f"AS k, a.seq AS x, b.seq AS y FROM {left} a {kind} JOIN {right} b"
+    return SOURCES[left], f"SELECT {ours} {rest} {within} ON {on} WHERE COALESCE(a.id, b.id) < {CLOSING}", \
+        f"SELECT {theirs} {rest} ON {on}{near} WHERE COALESCE(a.id, b.id) < {CLOSING}"
+
+
+class Data:
+    """Writes records with librdkafka's partitioner and with Java's, and keeps the committed ones."""
+
+    def __init__(self, rng, broker):
+        self.rng, self.rows, self.seq = rng, {name: [] for name in SOURCES}, 0
+        self.time = (int(time.time()) - 3 * 3600) * 1000
+        options = {"bootstrap.servers": broker, "enable.idempotence": True, "log_level": 0}
+        self.producers = [Producer(options), Producer({**options, "partitioner": "murmur2_random"})]
+        self.aborting = Producer({**options, "transactional.id": "aborting"})
+        self.aborting.init_transactions(60)
+        self.has_large_numbers = rng.random() < 0.5
+
+    def row(self):
+        rng, self.seq, self.time = self.rng, self.seq + 1, self.time + self.rng.randint(1, 900)
+        v = 2_000_000_000 if self.has_large_numbers and rng.random() < 0.03 else rng.randint(0, 30)
+        values = {"g": rng.choice(["a", "ab", "b", "c"]), "f": rng.randrange(KEYS + 2), "v": v}
+        return {name: None if rng.random() < 0.1 else value for name, value in values.items()} | {"seq": self.seq}
+
+    def send(self, name, key, row):
+        # The order of a table's updates is defined only while one producer writes it.
+        producer = self.rng.choice(self.producers) if SOURCES[name] == "STREAM" else self.producers[name == "u"]
+        producer.produce(name, None if row is None else json.dumps(row), str(key), timestamp=self.time)
+        self.rows[name].append((key, row, self.time))
+
+    def write(self, names, count):
+        for producer in self.producers:
+            producer.list_topics(timeout=60)
+        self.aborting.begin_transaction()
+        for _ in range(count):
+            name, key, row = self.rng.choice(names), self.rng.randrange(KEYS), self.row()
+            if self.rng.random() < 0.1:
+                self.aborting.produce(name, json.dumps(row), str(key), timestamp=self.time)
+            else:
+                self.send(name, key, None if SOURCES[name] == "TABLE" and self.rng.random() < 0.2 else row)
+        self.flush()
+        self.aborting.abort_transaction(60)
+
+    def close_windows(self):
+        self.time += 2 * 3600 * 1000
+        for key in range(CLOSING, CLOSING + 40):
+            for name in "sr":
+                self.send(name, key, self.row() | {"f": key})
+        self.flush()
+
+    def flush(self):
+        assert all(producer.flush(60) == 0 for producer in [*self.producers, self.aborting])
+
+    def database(self):
+        database = duckdb.connect()
+        for name, kind in SOURCES.items():
+            database.execute(f"CREATE TABLE {name} (id INT, {COLUMNS}, ts BIGINT)")
+            records = self.rows[name] if kind == "STREAM" else {record[0]: record for record in self.rows[name]}.values()
+            rows = [(key, row["g"], row["f"], row["v"], row["seq"], at) for key, row, at in records if row]
+            database.executemany(f"INSERT INTO {name} VALUES (?, ?, ?, ?, ?, ?)", rows)
+        return database
+
+
+def can_overflow(data, sql):
+    """Whether a query sums a column of which one source has had two large values."""
+    return "SUM(v)" in sql and any(sum(bool(row) and row["v"] == 2_000_000_000 for _, row, _ in rows) > 1 for rows in data.rows.values())
+
+
+def compare(server, data, cases, seconds):
+    """Waits for the cases to have DuckDB's results. Returns the differences of the others, and how many have overflowed."""
+    database, deadline, overflows = data.database(), time.time() + seconds, 0
+    expected = {name: Counter(database.execute(case["theirs"]).fetchall()) for name, case in cases.items()}
+    while True:
+        differences = {}
+        with server.connect() as connection:
+            for name in list(expected):
+                found = Counter(connection.execute(f"SELECT * FROM {name}").fetchall())
+                query = server.execute(f"EXPLAIN {cases[name]['id']};")[0]["queryDescription"]
+                errors = [error["errorMessage"] for error in query["queryErrors"]]
+                has_overflowed = query["state"] == "ERROR" and "overflows its type" in errors[0] and can_overflow(data, cases[name]["ours"])
+                if found == expected[name] or has_overflowed:
+                    overflows += has_overflowed
+                    del expected[name]
+                else:
+                    missing, extra = list(expected[name] - found), list(found - expected[name])
+                    differences[name] = f"{cases[name]['ours']}\n  {query['state']} {errors[:2]}\n  missing {missing[:5]}\n  extra {extra[:5]}"
+        if not differences or time.time() > deadline:
+            return differences, overflows
+        time.sleep(1)
+
+
+def play(seed, count):
+    rng = random.Random(seed)
+    with node() as (home, broker, _):
+        server, admin = Server(home, "sql", broker), AdminClient({"bootstrap.servers": broker, "log_level": 0})
+        for name, kind in SOURCES.items():
+            key = "KEY" if kind == "STREAM" else "PRIMARY KEY"
+            server.execute(f"CREATE {kind} {name} (id INT {key}, {COLUMNS}) WITH (KAFKA_TOPIC='{name}', FORMAT='JSON', PARTITIONS=2);")
+        data, cases = Data(rng, broker), {}
+        data.write("d", 30)
+        data.write("srtu", 200)
+        for number in range(count):
+            kind, ours, theirs = rng.choice([aggregate, aggregate, global_aggregate, chained, window, top, filtered, join, join, join])(rng)
+            status = server.execute(f"CREATE {kind} q{number} AS {ours};")[0]["commandStatus"]
+            cases[f"q{number}"] = {"ours": ours, "theirs": theirs, "id": status["queryId"]}
+        data.write("srtu", 200)
+        time.sleep(rng.random() * 3)
+        server.process.kill()
+        server.process.wait()
+        data.write("srtu", 100)
+        server.start()
+        for future in admin.create_partitions([NewPartitions(name, 3) for name in rng.sample("srtu", 2)]).values():
+            future.result()
+        data.write("srtu", 200)
+        # Windows may close only after every query has found the new partitions.
+        open_joins = {name for name, case in cases.items() if "WITHIN" in case["ours"]}
+        differences, _ = compare(server, data, {name: case for name, case in cases.items() if name not in open_joins}, 120)
+        if open_joins:
+            time.sleep(10)
+            data.close_windows()
+        differences, overflows = compare(server, data, cases, 1 if differences else 120)
+    for text in differences.values():
+        print(f"DIFFERENT in the round of seed {seed}: {text}", flush=True)
+    return len(differences), overflows
+
+
+def main():
+    count, seed = int(sys.argv[1]) if sys.argv[1:] else 500, int(sys.argv[2]) if sys.argv[2:] else 1
+    different = overflows = 0
+    for start in range(0, count, ROUND):
+        more = play(seed + start // ROUND, min(ROUND, count - start))
+        different, overflows = different + more[0], overflows + more[1]
+        print(f"{min(start + ROUND, count)} cases: {different} differ, {overflows} stopped at an overflow", flush=True)
+    sys.exit(different > 0)
+
+
+if __name__ == "__main__":
+    main()
