@@ -259,6 +259,28 @@ mod tests {
         );
     }
 
+    /// So are these.
+    #[test]
+    fn plans_of_version_2_keep_their_state_names() {
+        let statements = [
+            STREAM,
+            "CREATE TABLE a AS SELECT k, COUNT(*) AS n FROM s GROUP BY k;",
+            "CREATE STREAM j AS SELECT s.k AS k, n FROM s JOIN a ON s.k = a.k;",
+            "CREATE TABLE r AS SELECT * FROM (SELECT k, ROW_NUMBER() OVER (ORDER BY n) AS p FROM a) WHERE p < 3;",
+        ];
+        let plans =
+            written(6, &statements).into_iter().filter_map(|entry| Some(entry.plan?.state.join(", ")));
+        assert_eq!(
+            plans.collect::<Vec<_>>(),
+            [
+                "store Aggregate-Materialize, topic A, topic Aggregate-Materialize-repartition, topic t",
+                "store A-2, topic A, topic J, topic Partition-1-repartition, topic Partition-2-repartition, topic t",
+                "store A-1, store Rank-1-First, store Rank-1-Positions, store Rank-1-Rest, store SUBQUERY-2, topic A, \
+                 topic Partition-1-repartition, topic R, topic Rank-1-Number-repartition, topic Rank-1-repartition"
+            ]
+        );
+    }
+
     #[test]
     fn a_plan_of_version_1_keeps_its_results_also_when_it_is_replaced() {
         const QUERY: &str = "TABLE a AS SELECT k, STDDEV_SAMP(x) AS d FROM s WHERE NOT x = 3 GROUP BY k;";

@@ -293,6 +293,29 @@ async fn a_push_query_sends_a_line_per_chunk_and_is_cleared_after_a_crash() {
     run.play("TOPICS\n~ transient\nRESTART\nTOPICS\n!~ transient\n--comment\rSHOW TABLES;\n~ \"T\"").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_says_that_it_falls_back_to_at_least_once() {
+    let Some(mut run) = Run::start().await else { return };
+    // The command topic needs transactions too, and keeps the producer of its first statement.
+    run.play("CREATE STREAM s (v INT) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='JSON', PARTITIONS=1);").await;
+    let mut downgrade = tokio::process::Command::new(&run.node.program);
+    downgrade.args([
+        "kafka-features",
+        "--bootstrap-server",
+        &run.node.address,
+        "downgrade",
+        "--feature",
+        "transaction.version=1",
+    ]);
+    let output = downgrade.output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    run.play(
+        "INSERT INTO s VALUES (1);\n\
+         CREATE STREAM o AS SELECT * FROM s;\n~ processing.guarantee=at_least_once\nSELECT v FROM o;\n= [1]",
+    )
+    .await;
+}
+
 /// Both inputs once took minutes.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_distinct_values_and_unknown_schema_ids_are_answered() {
