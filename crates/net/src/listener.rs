@@ -172,8 +172,10 @@ impl Connections {
         if !open.has_room(listener) {
             return Err(LimitReached::MaxConnections);
         }
+        // A dual-stack listener sees an IPv4 client at its IPv4-mapped address.
+        let ip = ip.to_canonical();
         let from_ip = open.by_ip.get(&ip).copied().unwrap_or(0);
-        let own_limit = open.limits.per_ip_overrides.get(&ip.to_canonical()).copied();
+        let own_limit = open.limits.per_ip_overrides.get(&ip).copied();
         if from_ip >= own_limit.unwrap_or(open.limits.max_connections_per_ip) {
             return Err(LimitReached::PerIp);
         }

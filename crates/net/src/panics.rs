@@ -1,8 +1,9 @@
 //! Decides what a panic ends: a request, a query or task, a service, or the process.
 //!
 //! Invariant: the hook that [`abort_by_default`] installs aborts the process, unless the panic happens inside
-//! [`catch`], or on a thread that has called [`unwind_on_this_thread`] or [`report_to`]. A panic on the
-//! broker's request or replication threads therefore aborts, so that half-updated state is not served. The
+//! [`catch`], or on a thread that has called [`unwind_on_this_thread`] or [`report_to`]. A panic while a
+//! Kafka request or replication is handled therefore aborts, so that half-updated state is not served. The
+//! node's HTTP handlers share the network threads, but run inside [`catch`] and respond with status 500. The
 //! test `a_thread_that_has_not_opted_in_aborts_the_process` checks the default, not which threads opt in.
 //!
 //! Each thread must opt in itself, as those of service runtimes, stream tasks and tiered storage I/O do,

@@ -237,6 +237,14 @@ fn replica_findings(broker: &Broker) -> Vec<Finding> {
         finding(&partitions, "a segment file was removed; restart the broker to re-fetch it", |one| {
             one.has_removed_segment.load(Ordering::Relaxed)
         }),
+        finding(
+            &partitions,
+            "has records of a later leader epoch than the metadata, which was rolled back",
+            |one| {
+                // The log is read first, because both only grow.
+                one.reader().latest_epoch().is_some_and(|latest| latest > one.leader_epoch())
+            },
+        ),
         finding(&partitions, "a corrupt batch is not repaired yet", is_corrupt),
         finding(&partitions, "lost records and re-fetches them", |one| is_incomplete(one) && has_leader(one)),
         finding(&partitions, waiting, |one| is_incomplete(one) && !has_leader(one)),

@@ -263,6 +263,20 @@ impl PartitionShared {
         self.log_dir().has_suspects.store(true, Ordering::Release);
     }
 
+    /// Returns the aborted transactions for a read of `bytes` bytes from `from`. Has the scrubber rebuild an index
+    /// that cannot be read.
+    pub(crate) fn aborted_transactions(
+        &self,
+        from: Offset,
+        up_to: Offset,
+        bytes: usize,
+    ) -> Result<Vec<storage::read::AbortedTransaction>, ErrorCode> {
+        self.reader.aborted_transactions_of(from, up_to, bytes).map_err(|error| {
+            self.reader.find_unreadable_transaction_index(from).inspect(|base| self.suspect(*base));
+            self.read_failed(&error)
+        })
+    }
+
     pub(crate) fn take_suspect(&self) -> Option<Offset> {
         Some(Offset(self.suspect.swap(-1, Ordering::Relaxed))).filter(|offset| offset.0 >= 0)
     }

@@ -504,7 +504,7 @@ impl Quorum {
         self.rng.below(max_ms.min(self.timing.backoff_ms_max))
     }
 
-    /// Changes the role. Responses to requests sent in the old role no longer count.
+    /// Changes the role. Abandons the fetch in flight, and aborts a pending voter change.
     pub(crate) fn transition_to(&mut self, role: Role, now: Now, effects: &mut Vec<Effect>) {
         let was_leader = self.is_leader();
         match role {

@@ -16,7 +16,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::ids::Offset;
 use base::time::WallTime;
@@ -34,6 +34,7 @@ mod cleaned;
 mod transaction_index;
 
 pub(crate) use self::cleaned::SEGMENT_FILES;
+use self::transaction_index::AbortCount;
 
 /// A segment of a log.
 pub(crate) struct Segment {
@@ -43,7 +44,7 @@ pub(crate) struct Segment {
     size: AtomicU64,
     offsets: OffsetIndex,
     times: TimeIndex,
-    has_aborts: AtomicBool,
+    aborts: AbortCount,
 }
 
 impl Segment {
@@ -59,7 +60,7 @@ impl Segment {
             size: AtomicU64::new(0),
             offsets: OffsetIndex::empty(),
             times: TimeIndex::empty(),
-            has_aborts: AtomicBool::new(false),
+            aborts: AbortCount::new(false),
         })
     }
 
@@ -80,7 +81,7 @@ impl Segment {
             size: AtomicU64::new(size),
             offsets,
             times,
-            has_aborts: AtomicBool::new(has(FileKind::TransactionIndex)),
+            aborts: AbortCount::new(has(FileKind::TransactionIndex)),
         }
     }
 

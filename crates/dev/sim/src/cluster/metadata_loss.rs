@@ -124,7 +124,7 @@ impl World {
         let (own, source) = (self.stored_metadata(first)?, self.stored_metadata(source)?);
         own.rebuild(&source, voter(first).endpoints, now).map_err(violation)?;
         for place in halted.iter().filter(|place| !self.plan.is_controller(**place)) {
-            self.stored_metadata(*place)?.reset(now).map_err(violation)?;
+            self.stored_metadata(*place)?.rejoin().map_err(violation)?;
         }
         let others: Vec<usize> = self.plan.controller_places().filter(|place| *place != first).collect();
         let is_dynamic = self.plan.has_dynamic_voters;

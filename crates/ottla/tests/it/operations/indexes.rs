@@ -58,6 +58,15 @@ fn the_scrub_rebuilds_a_missing_transaction_index() {
 }
 
 #[test]
+fn a_transaction_index_that_is_emptied_under_a_running_broker_exposes_nothing() {
+    let rig = Rig::new(1, 1, &format!("{ONE_REPLICA} ottla.scrub.bytes.per.second=0")).started();
+    rig.tool("kafka-topics --create --topic t --config internal.segment.bytes=2000");
+    write_transactions(&rig, &["aborted", "committed"]);
+    fs::write(&rig.files(1, "t-0", ".txnindex")[0], "").unwrap();
+    assert_reads_committed(&rig);
+}
+
+#[test]
 fn a_segment_is_not_uploaded_without_its_transaction_index() {
     let store = tempfile::tempdir().unwrap();
     let root = store.path().display();

@@ -122,18 +122,24 @@ fn a_controller_restored_from_an_old_copy_is_rebuilt_from_a_broker() {
     rig.await_log(1, HALTED);
     assert_stays_halted(&mut rig, 1);
 
-    let command = format!("storage reset-metadata --config {} --execute", rig.file(CONTROLLER));
+    // Neither command lets the broker follow the old copy.
+    let (is_ok, said) = ottla(&format!("storage reset-metadata --config {} --execute", rig.file(1)));
+    assert!(!is_ok && said.contains("Nothing was changed"), "{said}");
+    documented(&rig, 1, "rejoin-quorum --config server.properties");
+    let (is_ok, said) = ottla(&format!("server {}", rig.file(1)));
+    assert!(!is_ok && said.contains(HALTED), "{said}");
+
+    let command =
+        format!("storage reset-metadata --config {} --execute --accept-data-loss", rig.file(CONTROLLER));
     assert!(ottla(&command).1.contains("in use by another process"));
     rig.end(CONTROLLER, "-TERM");
     assert!(ottla(&command).1.contains("is the only voter"));
     documented(&rig, CONTROLLER, "--from survivor --execute");
-    documented(&rig, 1, "reset-metadata --config server.properties --execute");
+    documented(&rig, 1, "rejoin-quorum --config server.properties");
     rig.start(&[CONTROLLER, 1]);
     rig.await_records(&[1], 5);
     rig.await_status(true, "healthy");
-    for id in [1, CONTROLLER] {
-        assert_eq!(rig.files(id, "", "-stray").len(), 1, "the replaced metadata log is kept");
-    }
+    assert_eq!(rig.files(CONTROLLER, "", "-stray").len(), 1, "the replaced metadata log is kept");
 }
 
 #[test]
@@ -150,7 +156,7 @@ fn accepting_an_old_copy_keeps_the_replicas_that_it_does_not_know() {
     [CONTROLLER, 1, 2].into_iter().for_each(|id| rig.end(id, "-KILL"));
     fs::remove_dir_all(&own).unwrap();
     fs::rename(&copy, &own).unwrap();
-    documented(&rig, 2, "reset-metadata --config server.properties --execute");
+    documented(&rig, 2, "--accept-data-loss");
     rig.start(&[CONTROLLER, 2]);
     let strays = rig.files(2, "", "-stray");
     assert!(strays.iter().any(|path| path.to_string_lossy().contains("/t-0.")), "{strays:?}");
@@ -172,9 +178,28 @@ fn an_old_copy_does_not_issue_a_producer_id_again() {
     [1, CONTROLLER].into_iter().for_each(|id| rig.end(id, "-TERM"));
     fs::remove_dir_all(&own).unwrap();
     fs::rename(&copy, &own).unwrap();
-    documented(&rig, 1, "reset-metadata --config server.properties --execute");
+    documented(&rig, 1, "--accept-data-loss");
     rig.start(&[CONTROLLER, 1]);
     // With the first producer's id, this batch would be acknowledged as a duplicate.
     write_as_new_producer(&rig);
     rig.await_records(&[1], 2);
+}
+
+#[test]
+fn status_names_a_partition_that_is_ahead_of_an_old_copy() {
+    let mut rig = Rig::new(1, 1, "").started();
+    rig.create("t", "1");
+    let (own, copy) = (rig.dir(CONTROLLER), rig.home.path().join("copy"));
+    assert!(Command::new("cp").arg("-a").args([&own, &copy]).status().unwrap().success());
+    for _ in 0..3 {
+        rig.end(1, "-TERM");
+        rig.start(&[1]);
+    }
+    rig.write(1, 10);
+    [1, CONTROLLER].into_iter().for_each(|id| rig.end(id, "-TERM"));
+    fs::remove_dir_all(&own).unwrap();
+    fs::rename(&copy, &own).unwrap();
+    documented(&rig, 1, "--accept-data-loss");
+    rig.start(&[CONTROLLER, 1]);
+    rig.await_status(false, "t-0: has records of a later leader epoch");
 }

@@ -30,7 +30,7 @@ fn retain_forwarded<R>(resources: &mut Vec<R>, local_results: &[Option<Outcome>]
 }
 
 /// Returns `rows` with the controller's results in the positions of the forwarded resources. If the
-/// controller request failed as a whole, `with_error` sets its error on each of them.
+/// controller request failed as a whole, or its response lacks a resource, `with_error` sets an error.
 fn merge_results<R>(
     rows: Vec<R>,
     local_results: &[Option<Outcome>],
@@ -41,7 +41,9 @@ fn merge_results<R>(
     let mut controller_results = controller_results.map(Vec::into_iter);
     let fill = |(row, local_result): (R, &Option<Outcome>)| match (&mut controller_results, local_result) {
         (_, Some(_)) => row,
-        (Ok(results), None) => results.next().unwrap_or(row),
+        (Ok(results), None) => {
+            results.next().unwrap_or_else(|| with_error(row, ErrorCode::UNKNOWN_SERVER_ERROR))
+        }
         (Err(code), None) => with_error(row, *code),
     };
     rows.into_iter().zip(local_results).map(fill).collect()

@@ -252,8 +252,7 @@ fn read_partition(
             let urgency = if read.next_segment_follows { Urgency::Immediate } else { Urgency::Normal };
             let Some(records) = read.records else { return Ok((data, urgency)) };
             if is_committed {
-                let aborted = reader.aborted_transactions_of(from, up_to, records.len());
-                let aborted = aborted.map_err(|error| handle.shared.read_failed(&error))?;
+                let aborted = handle.shared.aborted_transactions(from, up_to, records.len())?;
                 // Local retention may have deleted a transaction index meanwhile. The next fetch reads the
                 // remote one.
                 if from < reader.ends().local_log_start {

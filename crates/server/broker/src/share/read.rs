@@ -101,10 +101,7 @@ pub(super) fn read(
         }
     };
     let aborted = match records.as_ref().filter(|_| with_aborted) {
-        Some(records) => log
-            .reader()
-            .aborted_transactions_of(from, up_to, records.len())
-            .map_err(|error| log.read_failed(&error))?,
+        Some(records) => log.aborted_transactions(from, up_to, records.len())?,
         None => Vec::new(),
     };
     // Checked last: local retention may have deleted a transaction index meanwhile.

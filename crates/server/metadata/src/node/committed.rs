@@ -22,7 +22,7 @@ use base::ids::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use quorum::fetch_messages::Payload;
 use quorum::{Answer, Question};
-use storage::disk::{Disk, File, OpenMode, read_file, replace_file};
+use storage::disk::{Disk, File, OpenMode, read_file, remove_if_there, replace_file};
 use storage::file_names::{COMMITTED_OFFSET_FILE, HALTED_FILE};
 use storage::log::Log;
 use wire::batch::Batch;
@@ -32,7 +32,7 @@ use crate::error::Error;
 use crate::image::Image;
 
 const REMEDY: &str = "the metadata quorum has lost committed records, and this node keeps its copy. Rebuild the \
-    quorum with `ottla storage recover-quorum`, or discard the copy with `ottla storage reset-metadata`";
+    quorum with `ottla storage recover-quorum`, and then run `ottla storage rejoin-quorum` on this node";
 
 /// A replica's record of what is committed.
 pub(super) struct Committed {
@@ -124,6 +124,13 @@ impl Committed {
             tracing::error!(path = %path.display(), %error, "cannot record the halt");
         }
         self.refusal(reason)
+    }
+
+    /// Durably ends a halt.
+    pub(super) fn resume(&self) -> Result<(), Error> {
+        let path = self.dir.join(HALTED_FILE);
+        let removed = remove_if_there(&*self.disk, &path).and_then(|_| self.disk.sync_dir(&self.dir));
+        removed.map_err(|error| io_error("remove", &path, error))
     }
 
     fn refusal(&self, reason: &str) -> Error {

@@ -2,9 +2,10 @@
 //!
 //! ```text
 //!  rebuild  surviving log ─copy─► staging folder ─new epoch, voters─► replaces the controller's log
+//!  rejoin   a halted node keeps its log, and compares it with the quorum's again at its next start
 //!  reset    a node's log ─► quarantine; the node fetches the quorum's log at its next start
 //! ```
-//! Invariant: neither deletes the log that it replaces, which stays in the log directory as a `-stray`
+//! Invariant: none deletes the log that it replaces, which stays in the log directory as a `-stray`
 //! folder. But `rebuild` first loads the surviving log, and `reset` the node's own, as a startup does. That
 //! can truncate a torn tail, or discard a log that its latest snapshot supersedes.
 //!
@@ -157,7 +158,19 @@ impl StoredMetadata {
         Ok(previous)
     }
 
+    /// Lets a halted node start again. It keeps its log, so it halts again if the quorum still lacks records
+    /// that are committed here.
+    ///
+    /// # Errors
+    /// An I/O operation failed.
+    pub fn rejoin(&self) -> Result<(), Error> {
+        Committed::read(&self.disk, &log_dir(&self.metadata_dir))?.resume()
+    }
+
     /// Quarantines the log, so that the node fetches the quorum's. Returns its folder, if there was one.
+    ///
+    /// The node can then no longer detect that the quorum's metadata is older. It would follow stale ISRs, which
+    /// can lose acknowledged records.
     ///
     /// # Errors
     /// The node is the only voter, or an I/O operation failed.

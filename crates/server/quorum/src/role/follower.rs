@@ -6,7 +6,9 @@
 //!         └─► snapshot id ─► FetchSnapshot … ─► install ────► Fetch …
 //! ```
 //! Invariants:
-//! - At most one Fetch or FetchSnapshot is awaited; a role change abandons it. Asserted in `next_fetch`.
+//! - At most one Fetch or FetchSnapshot is awaited, so its response applies to the log end offset for which it
+//!   was requested. Asserted in `next_fetch`. A role change abandons the request: a late response can still
+//!   update the leader and the epoch, but its records, diverging epoch or snapshot are ignored.
 //! - A node with the controller role fetches only when its whole log is fsynced, because the leader counts a
 //!   voter's fetch offset toward the high watermark. A broker-only node does not wait. Asserted in
 //!   `next_fetch`.

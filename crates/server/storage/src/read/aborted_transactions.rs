@@ -46,6 +46,15 @@ impl LogReader {
         Ok(found)
     }
 
+    /// Returns the base offset of the first segment from `from` on whose transaction index cannot be read.
+    pub fn find_unreadable_transaction_index(&self, from: Offset) -> Option<Offset> {
+        let (segments, first) = {
+            let view = self.view();
+            (view.segments.clone(), view.segment_of(from))
+        };
+        segments[first..].iter().find(|segment| segment.aborted().is_err()).map(|segment| segment.base())
+    }
+
     /// Returns the offset after the last batch that starts within a read of `bytes` bytes from `from`.
     fn end_of_read(&self, from: Offset, bytes: usize) -> Result<Option<Offset>, Error> {
         let (segments, first) = {

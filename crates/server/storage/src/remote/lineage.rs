@@ -110,11 +110,19 @@ impl RemoteLog {
         self.by_end.values().max_by_key(|segment| (segment.last_epoch(), segment.end))
     }
 
-    /// The span that begins at `offset`.
+    /// The span that begins at `offset`. Of two copies it uses the later one, which may repair the earlier one.
     pub fn find(&self, history: &History, offset: Offset) -> Option<Span> {
-        self.after(offset)
-            .filter(|segment| segment.start <= offset)
-            .find_map(|segment| span(history, segment, offset))
+        let at_offset = |segment: &Arc<RemoteSegment>| {
+            (segment.start <= offset).then(|| span(history, segment, offset)).flatten()
+        };
+        let mut segments = self.after(offset);
+        let first = segments.find_map(at_offset)?;
+        let end = first.segment.end;
+        let copies = segments.take_while(|other| other.end == end).filter_map(at_offset);
+        Some(copies.fold(first, |chosen, copy| {
+            let is_later = copy.segment.created > chosen.segment.created;
+            if is_later && copy.end == chosen.end && !copy.segment.is_gap() { copy } else { chosen }
+        }))
     }
 
     /// The log's remote records from `from` on. A span that begins after the end of the one before follows a

@@ -324,3 +324,21 @@ fn a_manifest_and_a_key_have_the_form_of_aivens_plugin() {
             .contains("compressed")
     );
 }
+
+#[test]
+fn the_later_of_two_copies_is_used_whatever_their_ids() {
+    let (mut log, mut store) = (tiered(&disk(), small_config()), Store::default());
+    fill(&mut log, 0, 50);
+    store.upload(&log).unwrap();
+    let history = log.reader().history();
+    let uploaded = store.remote.find(&history, Offset::ZERO).unwrap().segment;
+    for later_id in [1, 2] {
+        let mut remote = RemoteLog::default();
+        for id in [1, 2] {
+            let mut copy = RemoteSegment::clone(&uploaded);
+            (copy.id, copy.created) = (Uuid::from_u128(id), now(i64::from(id == later_id)).wall);
+            remote.insert(Arc::new(copy));
+        }
+        assert_eq!(remote.find(&history, Offset::ZERO).unwrap().segment.id, Uuid::from_u128(later_id));
+    }
+}

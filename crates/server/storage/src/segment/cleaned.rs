@@ -10,11 +10,11 @@
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 
 use base::ids::Offset;
 
-use super::Segment;
+use super::{AbortCount, Segment};
 use crate::disk::{OpenMode, remove_if_there};
 use crate::error::{Error, IoContext};
 use crate::file_names::{FileKind, suffix, with_suffix};
@@ -41,7 +41,7 @@ impl Segment {
             size: AtomicU64::new(0),
             offsets: OffsetIndex::new_in(offsets),
             times: TimeIndex::new_in(times),
-            has_aborts: AtomicBool::new(false),
+            aborts: AbortCount::new(false),
         })
     }
 
@@ -56,7 +56,7 @@ impl Segment {
         let file = self.location.disk().open(&path, OpenMode::Truncate).context("create", &path)?;
         file.write_at(&mut [IoSlice::new(&bytes)], 0).context("write", &path)?;
         file.sync_data().context("sync", &path)?;
-        self.set_has_aborts();
+        self.aborts.set(aborted.len());
         Ok(())
     }
 

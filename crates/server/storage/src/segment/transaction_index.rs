@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::ids::Offset;
 
@@ -12,22 +12,49 @@ use crate::error::{Error, IoContext};
 use crate::file_names::FileKind;
 use crate::index::{ABORTED_SIZE, AbortedTransaction};
 
-impl Segment {
-    /// Records that the transaction index file exists.
-    pub(crate) fn set_has_aborts(&self) {
-        self.has_aborts.store(true, Ordering::Release);
+/// How many entries the file must have. It has no checksum, and a shortened one would expose aborted records.
+pub(super) struct AbortCount(AtomicUsize);
+
+impl AbortCount {
+    const NO_FILE: usize = usize::MAX;
+    /// The file was there at startup, and has not been read yet.
+    const UNREAD: usize = usize::MAX - 1;
+
+    pub(super) fn new(has_file: bool) -> Self {
+        Self(AtomicUsize::new(if has_file { Self::UNREAD } else { Self::NO_FILE }))
     }
 
+    pub(super) fn set(&self, count: usize) {
+        self.0.store(count, Ordering::Release);
+    }
+
+    fn has_file(&self) -> bool {
+        self.0.load(Ordering::Acquire) != Self::NO_FILE
+    }
+
+    fn get(&self) -> Option<usize> {
+        Some(self.0.load(Ordering::Acquire)).filter(|count| *count < Self::UNREAD)
+    }
+
+    fn set_if_unread(&self, count: usize) {
+        let _ = self.0.compare_exchange(Self::UNREAD, count, Ordering::AcqRel, Ordering::Acquire);
+    }
+}
+
+impl Segment {
     /// Returns the aborted transactions whose marker is in this segment, in marker order.
     pub(crate) fn aborted(&self) -> Result<Vec<AbortedTransaction>, Error> {
-        if !self.has_aborts.load(Ordering::Acquire) {
+        if !self.aborts.has_file() {
             return Ok(Vec::new());
         }
         let path = self.location.path(FileKind::TransactionIndex, self.base);
+        let expected = self.aborts.get().unwrap_or(0);
         let bytes = read_file(self.location.disk(), &path).context("read", &path)?;
         // The file is missing if the segment was deleted or compacted. Fail, so that a reader with a stale
-        // view does not return aborted records as committed.
+        // view does not return aborted records as committed. A file that has lost entries counts as missing.
+        let bytes = bytes.filter(|bytes| bytes.len() / ABORTED_SIZE >= expected);
         let bytes = bytes.ok_or(io::ErrorKind::NotFound.into()).context("read", &path)?;
+        self.aborts.set_if_unread(bytes.len() / ABORTED_SIZE);
         Ok(AbortedTransaction::decode_all(bytes))
     }
 
@@ -38,13 +65,15 @@ impl Segment {
         }
         let mut bytes = Vec::with_capacity(aborted.len() * ABORTED_SIZE);
         aborted.iter().for_each(|transaction| transaction.encode(&mut bytes));
-        let write = |file: Arc<dyn File>| -> io::Result<()> {
-            let whole = file.len()? / ABORTED_SIZE as u64 * ABORTED_SIZE as u64;
-            file.write_at(&mut [IoSlice::new(&bytes)], whole)
+        let write = |file: Arc<dyn File>| -> io::Result<usize> {
+            let whole = file.len()? / ABORTED_SIZE as u64;
+            file.write_at(&mut [IoSlice::new(&bytes)], whole * ABORTED_SIZE as u64)?;
+            Ok(whole as usize)
         };
         let path = self.location.path(FileKind::TransactionIndex, self.base);
-        self.location.disk().open(&path, OpenMode::Create).and_then(write).context("write", &path)?;
-        self.set_has_aborts();
+        let found =
+            self.location.disk().open(&path, OpenMode::Create).and_then(write).context("write", &path)?;
+        self.aborts.set(self.aborts.get().unwrap_or(found) + aborted.len());
         Ok(())
     }
 
@@ -76,13 +105,13 @@ impl Segment {
         aborted.iter().for_each(|transaction| transaction.encode(&mut bytes));
         let path = self.location.path(FileKind::TransactionIndex, self.base);
         replace_file(self.location.disk(), &path, &bytes).context("write", &path)?;
-        self.set_has_aborts();
+        self.aborts.set(aborted.len());
         Ok(())
     }
 
     /// Removes the transaction index.
     pub(crate) fn reset_aborted(&self) -> Result<(), Error> {
-        if self.has_aborts.swap(false, Ordering::AcqRel) {
+        if self.aborts.0.swap(AbortCount::NO_FILE, Ordering::AcqRel) != AbortCount::NO_FILE {
             let path = self.location.path(FileKind::TransactionIndex, self.base);
             remove_if_there(self.location.disk(), &path).context("remove", &path)?;
         }
@@ -91,7 +120,7 @@ impl Segment {
 
     /// Returns the transaction index file, if it exists, for a sync job.
     pub(crate) fn aborted_file(&self) -> Result<Option<Arc<dyn File>>, Error> {
-        if !self.has_aborts.load(Ordering::Acquire) {
+        if !self.aborts.has_file() {
             return Ok(None);
         }
         let path = self.location.path(FileKind::TransactionIndex, self.base);

@@ -74,11 +74,21 @@ pub(crate) const TOOL: Tool = Tool {
             exclusive: &[],
         },
         Command {
+            name: "rejoin-quorum",
+            about: "Lets a halted node start again, once the quorum is rebuilt. It keeps its metadata log.",
+            flags: &[required(CONFIG)],
+            exclusive: &[],
+        },
+        Command {
             name: "reset-metadata",
             about: "Quarantines a stopped node's metadata log, so that the node fetches the quorum's.",
             flags: &[
                 required(CONFIG),
                 switch("execute", "Quarantine the metadata log. Without it, the log is only described."),
+                switch(
+                    "accept-data-loss",
+                    "Also quarantine a readable log, which may be newer than the quorum's.",
+                ),
             ],
             exclusive: &[],
         },
@@ -154,6 +164,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             repair::run(&directories, node_id, arguments, console)
         }
         Some("recover-quorum") => quorum::recover(arguments, &config(arguments)?, console),
+        Some("rejoin-quorum") => quorum::rejoin(&config(arguments)?, console),
         Some("reset-metadata") => quorum::reset(arguments, &config(arguments)?, console),
         _ => {
             let id: Uuid = draw_id(&mut SystemRandom);

@@ -1,10 +1,11 @@
-//! `ottla storage recover-quorum` and `reset-metadata`: recovery after the metadata quorum has lost its
-//! majority or gone back to an old state. Without `--execute`, both only describe the metadata log.
+//! `ottla storage recover-quorum`, `rejoin-quorum` and `reset-metadata`: recovery after the metadata quorum has
+//! lost its majority or gone back to an old state.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::config::NodeConfig;
+use base::ids::Offset;
 use base::time::{Now, WallTime};
 use metadata::node::recovery::{StoredMetadata, Summary};
 use quorum::Endpoint;
@@ -54,19 +55,36 @@ pub(super) fn recover(arguments: &Arguments, config: &NodeConfig, console: &mut 
     Ok(())
 }
 
+pub(super) fn rejoin(config: &NodeConfig, console: &mut Console) -> Result<()> {
+    let dir = Path::new(&config.metadata_log_dir);
+    let (_lock, own) = open(dir, config)?;
+    describe(dir, &own.summary(now()).map_err(failure)?, console);
+    own.rejoin().map_err(failure)?;
+    console.line(format_args!(
+        "Node {} can start. It halts again if the quorum lacks metadata that it has.",
+        config.node_id
+    ));
+    Ok(())
+}
+
 pub(super) fn reset(arguments: &Arguments, config: &NodeConfig, console: &mut Console) -> Result<()> {
     let dir = Path::new(&config.metadata_log_dir);
     let (_lock, own) = open(dir, config)?;
-    match own.summary(now()) {
-        Ok(summary) => describe(dir, &summary, console),
+    let summary = own.summary(now());
+    match &summary {
+        Ok(summary) => describe(dir, summary, console),
         Err(error) => console.line(format_args!("The metadata log cannot be loaded: {error}")),
     }
     if !arguments.has("execute") {
         console.line(format_args!("Nothing was changed. With --execute, this log is quarantined."));
-        console.line(format_args!(
-            "If it is newer than the quorum's, run recover-quorum first: stale ISRs lose records."
-        ));
         return Ok(());
+    }
+    if summary.is_ok_and(|summary| summary.log_end > Offset::ZERO) && !arguments.has("accept-data-loss") {
+        return failed(
+            "Nothing was changed. This log may be newer than the quorum's, and without it the node would follow \
+             stale ISRs and lose acknowledged records. Rebuild the quorum with recover-quorum and then run \
+             rejoin-quorum, or add --accept-data-loss.",
+        );
     }
     report_quarantine(own.reset(now()).map_err(failure)?, console);
     console.line(format_args!("Node {} fetches the quorum's metadata at its next start.", config.node_id));
