@@ -54,9 +54,10 @@ use super::options::ConsumerOptions;
 pub struct GroupMetadata {
     /// The group ID.
     pub group_id: String,
-    /// The member ID; empty if the consumer is not a member.
+    /// The member ID; empty if the consumer is not a member, or is rebalancing.
     pub member_id: String,
-    /// The generation (classic protocol) or member epoch; -1 if the consumer is not a member.
+    /// The generation (classic protocol) or member epoch. Without a member ID it is 0 for a subscribed consumer,
+    /// whose offsets the coordinator then rejects, and -1 for any other.
     pub generation_id: i32,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
@@ -125,9 +126,11 @@ impl Group {
         at(&mut self.member())
     }
 
-    pub(super) fn metadata(&self) -> GroupMetadata {
+    pub(super) fn metadata(&self, is_subscribed: bool) -> GroupMetadata {
         let (member_id, generation_id) = match self.member().status() {
             MemberStatus::Member { member_id, epoch } => (member_id, epoch),
+            // A coordinator does not validate generation -1, and another member may own the partitions by now.
+            _ if is_subscribed => (String::new(), 0),
             MemberStatus::Rebalancing | MemberStatus::Unjoined => (String::new(), -1),
         };
         let group_instance_id = self.options.group.group_instance_id.clone();

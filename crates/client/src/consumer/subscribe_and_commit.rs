@@ -313,7 +313,9 @@ impl Consumer {
 
     /// Returns the consumer's group membership, or `None` without a `group.id`.
     pub fn group_metadata(&self) -> Option<GroupMetadata> {
-        self.group_runtime.as_ref().map(|group_runtime| group_runtime.group.metadata())
+        self.group_runtime
+            .as_ref()
+            .map(|group_runtime| group_runtime.group.metadata(group_runtime.subscribed))
     }
 
     /// Triggers a rebalance of a classic group. Does nothing under the consumer protocol.

@@ -213,3 +213,27 @@ async fn lost_share_acknowledgements_reach_close_or_the_log() {
     drop(consumer);
     assert_eq!(logs::lines_with("share consumer was dropped").len(), 1);
 }
+
+#[tokio::test]
+async fn a_consumer_that_has_left_its_group_commits_no_transaction() {
+    let Some(node) = Node::start() else { return };
+    node.create_with("in", 1, &crate::node::values("v", 1)).await;
+    for (group, protocol) in
+        [("classic", client::GroupProtocol::Classic), ("new", client::GroupProtocol::Consumer)]
+    {
+        let mut options = Consumer::builder(node.address()).group_id(group).auto_commit(false);
+        (options.group.protocol, options.group.max_poll_interval) = (protocol, Duration::from_secs(2));
+        let mut consumer =
+            options.auto_offset_reset(client::AutoOffsetReset::Earliest).build().await.unwrap();
+        consumer.subscribe(["in"]).unwrap();
+        crate::node::read(&mut consumer, 1).await;
+        let offsets = consumer.consumed();
+        while !consumer.group_metadata().unwrap().member_id.is_empty() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let mut producer = Producer::builder(node.address()).transactional(group).await.unwrap();
+        let mut transaction = producer.begin().await.unwrap();
+        let sent = transaction.send_offsets(offsets, &consumer.group_metadata().unwrap()).await;
+        assert!(matches!(sent, Err(client::TransactionError::Abortable(_))), "{group}: {sent:?}");
+    }
+}
