@@ -15,13 +15,14 @@ def crc32c(data: bytes) -> int:
 
 
 class RawProducer:
-    """Writes the same record to partition 0 of the topic `t`, with acks=all."""
+    """Writes the same record to partition 0 of a topic with a one-letter name, with acks=all."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, topic: str = "t") -> None:
+        self.topic = topic.encode()
         now = int(time.time() * 1000)
         tail = struct.pack(">hiqqqhii", 0, 0, now, now, -1, -1, -1, 1) + bytes([14, 0, 0, 0, 1, 2]) + b"x\0"
         batch = struct.pack(">qiibI", 0, len(tail) + 9, -1, 2, crc32c(tail)) + tail
-        self.request = struct.pack(">hhiih", -1, -1, 5000, 1, 1) + b"t" + struct.pack(">iii", 1, 0, len(batch)) + batch
+        self.request = struct.pack(">hhiih", -1, -1, 5000, 1, 1) + self.topic + struct.pack(">iii", 1, 0, len(batch)) + batch
         self.connection = socket.create_connection(("127.0.0.1", port))
         self.responses = self.connection.makefile("rb")
 
@@ -38,6 +39,6 @@ class RawProducer:
     def first_ack(self) -> None:
         """Sends Metadata v1, which creates the topic, and the record until it is acknowledged."""
         while True:
-            self.call(3, 1, struct.pack(">ih", 1, 1) + b"t")
+            self.call(3, 1, struct.pack(">ih", 1, 1) + self.topic)
             if self.send():
                 return

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Latency against throughput of three nodes under Java clients, at a ladder of fixed rates.
 
-    OTTLA_ORACLE=SCRIPT tests/speed/ladder/run.py [--tls] [--rates N,N…] [--chart FILE.svg]
+    OTTLA_ORACLE=SCRIPT tests/speed/ladder/run.py [--tls] [--perf-test] [--rates N,N…] [--chart FILE.svg]
 
 The load has 100 partitions with three replicas, acks=all, two producers, two consumers and records of 1 KiB. Both brokers get
 the same settings, and run one after the other. Each is warmed up until its CPU time in three passes agrees within 10 %.
@@ -26,6 +26,7 @@ from local import end_all, free_port, jars, listens, program, start, until
 NODES = (1, 2, 3)
 CLUSTER_ID = "bGFkZGVyLWJlbmNobWFyaw"
 WARM_UP_PASSES_MAX = 30
+PERF_PASSES_MAX, PERF_RECORDS = 8, 200_000
 # A broker whose median latency is above this does not sustain the rate, so its ladder ends.
 OVERLOADED_MS = 1000
 COLORS = ("#0072b2", "#d55e00")
@@ -121,6 +122,28 @@ def climb(name: str, home: Path, pids: list[int], options: argparse.Namespace) -
     return found
 
 
+def cpu_per_gb(name: str, home: Path, pids: list[int]) -> dict[int, list[float]]:
+    """The brokers' CPU seconds per GB that kafka-producer-perf-test writes to six partitions, by batch size."""
+    client = ["--bootstrap-server", (home / "client.properties").read_text().split("\n")[0].split("=")[1], "--topic", "perf"]
+    client += ["--command-config", str(home / "client.properties")]
+    java = ["java", "-Xmx1g", "-cp", jars()]
+    subprocess.run([*java, "org.apache.kafka.tools.TopicCommand", *client, "--create", "--partitions", "6", "--replication-factor", "3",
+                    "--config", "min.insync.replicas=2"], check=True, capture_output=True)
+    found: dict[int, list[float]] = {}
+    for batch_bytes in (16 << 10, 128 << 10):
+        costs: list[float] = []
+        # The three passes that agree are the result.
+        while not is_warm(costs) and len(costs) < PERF_PASSES_MAX:
+            os.sync()
+            before = ticks(pids)[0]
+            subprocess.run([*java, "org.apache.kafka.tools.ProducerPerformance", *client, "--num-records", str(PERF_RECORDS), "--record-size", "1024",
+                            "--throughput", "-1", "--command-property", f"batch.size={batch_bytes}"], check=True, capture_output=True)
+            costs.append((ticks(pids)[0] - before) / os.sysconf("SC_CLK_TCK") / (PERF_RECORDS * 1024 / 1e9))
+        print(f"{name}, CPU seconds per GB in batches of {batch_bytes}: {costs}{'' if is_warm(costs) else ', not steady'}", file=sys.stderr)
+        found[batch_bytes] = costs[-3:]
+    return found
+
+
 def cell(values: list[float]) -> str:
     def text(value: float) -> str:
         return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"
@@ -168,16 +191,22 @@ def main() -> None:
     parser.add_argument("--partitions", type=int, default=100)
     parser.add_argument("--segment-bytes", type=int, default=1 << 30, help="a small size makes all partitions roll")
     parser.add_argument("--tls", action="store_true", help="for clients and between brokers")
+    parser.add_argument("--perf-test", action="store_true", help="afterwards, measure CPU time per GB with kafka-producer-perf-test")
     parser.add_argument("--only-ottla", action="store_true")
     parser.add_argument("--chart", type=Path, default=Path("ladder.svg"))
     options = parser.parse_args()
     ottla, java = str(Path(program()).resolve()), ["java", "-Xmx1g", "-cp", jars()]
     brokers = {"Ottla": ([ottla, "server"], [ottla, "storage"]), "Apache Kafka": ([*java, "kafka.Kafka"], [*java, "kafka.tools.StorageTool"])}
     results: Results = {}
+    costs: dict[str, dict[int, list[float]]] = {}
     for name in ["Ottla"] if options.only_ottla else brokers:
         with tempfile.TemporaryDirectory() as folder, cluster(*brokers[name], Path(folder), options.tls) as pids:
             results[name] = climb(name, Path(folder), pids, options)
+            costs[name] = cpu_per_gb(name, Path(folder), pids) if options.perf_test else {}
     print(table(results))
+    for name, by_size in costs.items():
+        for batch_bytes, values in by_size.items():
+            print(f"{name}, batches of {batch_bytes >> 10} KiB: {cell(values)} CPU seconds per GB")
     options.chart.write_text(chart(results))
 
 

@@ -1,0 +1,118 @@
+#!/usr/bin/env python3
+"""Counts the user-space instructions and the system calls of the brokers per request, with Valgrind, and compares them with counts.json.
+
+    OTTLA=BINARY tests/speed/counts.py [--record]
+
+One request of one record is in flight. Each load runs three times. A count that repeats within 2 % fails at 10 % growth; the others
+are only reported. The recorded counts are those of the unoptimized build on x86-64. --record replaces them.
+"""
+import json
+import platform
+import re
+import shutil
+import struct
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+sys.path.append(str(HERE.parent / "lib"))
+from local import end_all, free_port, listens, program, start, until
+from raw_producer import RawProducer
+
+RECORDED = HERE / "counts.json"
+REQUESTS, ROUNDS = 500, 3
+REPEATS_WITHIN, GROWTH_MAX = 1.02, 1.10
+EVENTS = {"instructions": "Ir", "system calls": "sysCount"}
+
+
+def start_nodes(ottla: str, home: Path, ports: list[int]) -> list[int]:
+    """Starts a controller and two brokers. Returns the process ids of the brokers, which run under Valgrind."""
+    pids = []
+    for node, port in enumerate(ports):
+        role, listener = ("broker", "PLAINTEXT") if node else ("controller", "CONTROLLER")
+        file = home / f"{node}.properties"
+        file.write_text("\n".join([
+            f"process.roles={role}", f"node.id={node}", f"listeners={listener}://127.0.0.1:{port}", "controller.listener.names=CONTROLLER",
+            f"controller.quorum.voters=0@127.0.0.1:{ports[0]}", f"log.dirs={home}/{node}", "ottla.http.address=127.0.0.1:0",
+            "num.network.threads=1", "ottla.scrub.bytes.per.second=0", "broker.session.timeout.ms=120000"]))
+        subprocess.run([ottla, "storage", "format", "-t", "aW5zdHJ1Y3Rpb24tY291bg", "-c", file], check=True, capture_output=True)
+        valgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", f"--callgrind-out-file={home}/calls.%p"] if node else []
+        pids.append(start([*valgrind, ottla, "server", str(file)], home / f"{node}.log").pid)
+    until("the start of the brokers", lambda: all(listens(port) and "serving" in (home / f"{node}.log").read_text()
+                                                  for node, port in enumerate(ports) if node))
+    return pids[1:]
+
+
+def control(pid: int, command: str) -> None:
+    subprocess.run(["vgdb", f"--pid={pid}", "--max-invoke-ms=0", command], check=True, capture_output=True, timeout=120)
+
+
+def count(home: Path, pids: list[int], request: Callable[[], bool]) -> dict[str, float]:
+    """Returns the events of these processes per request."""
+    for pid in pids:
+        control(pid, "zero")
+    if not all(request() for _ in range(REQUESTS)):
+        sys.exit("a request failed")
+    totals = dict.fromkeys(EVENTS, 0.0)
+    for pid in pids:
+        control(pid, "dump")
+        (dump,) = home.glob(f"calls.{pid}.*")
+        lines = dict(re.findall(r"^(events|totals): (.*)$", dump.read_text(errors="replace"), re.MULTILINE))
+        dump.unlink()
+        events = dict(zip(lines["events"].split(), lines["totals"].split()))
+        totals = {name: total + int(events[EVENTS[name]]) / REQUESTS for name, total in totals.items()}
+    return totals
+
+
+def measure(ottla: str, home: Path) -> dict[str, list[float]]:
+    ports = [free_port() for _ in range(3)]
+    pids = start_nodes(ottla, home, ports)
+    producers = {}
+    for topic, replicas in (("t", "1"), ("r", "1:2")):
+        subprocess.run([ottla, "kafka-topics", "--bootstrap-server", f"127.0.0.1:{ports[1]}", "--create", "--topic", topic,
+                        "--replica-assignment", replicas], check=True, capture_output=True)
+        producers[topic] = RawProducer(ports[1], topic)
+        producers[topic].first_ack()
+
+    def fetch() -> bool:
+        """Appends a record and reads it with Fetch v4."""
+        offset = struct.unpack_from(">q", producers["t"].call(0, 3, producers["t"].request), 21)[0]
+        request = struct.pack(">iiiibih", -1, 500, 1, 1 << 20, 0, 1, 1) + b"t" + struct.pack(">iiqi", 1, 0, offset, 1 << 20)
+        return producers["t"].call(1, 4, request).endswith(b"x\0")
+
+    loads = {"produce": (pids[:1], producers["t"].send), "produce and fetch": (pids[:1], fetch), "replicated produce": (pids, producers["r"].send)}
+    found: dict[str, list[float]] = {}
+    for load, (measured, request) in loads.items():
+        # The first round warms up.
+        for one in [count(home, measured, request) for _ in range(1 + ROUNDS)][1:]:
+            for event, value in one.items():
+                found.setdefault(f"{load}: {event}", []).append(value)
+    return found
+
+
+def main() -> int:
+    if not shutil.which("valgrind"):
+        print("Valgrind is not installed")
+        return 77
+    with tempfile.TemporaryDirectory() as folder:
+        try:
+            found = measure(str(Path(program()).resolve()), Path(folder))
+        finally:
+            end_all()
+    if "--record" in sys.argv:
+        RECORDED.write_text(json.dumps({name: round(min(values), 1) for name, values in found.items()}, indent=2) + "\n")
+    recorded, status = json.loads(RECORDED.read_text()), 0
+    for name, values in found.items():
+        is_checked = max(values) <= REPEATS_WITHIN * min(values) and platform.machine() == "x86_64"
+        has_grown = is_checked and min(values) > GROWTH_MAX * recorded[name]
+        verdict = "FAIL" if has_grown else "ok" if is_checked else "only reported"
+        print(f"{name:<34} {min(values):>11,.1f} to {max(values):>11,.1f}   recorded {recorded[name]:>11,.1f}   {verdict}")
+        status |= has_grown
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())
