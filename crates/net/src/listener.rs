@@ -4,8 +4,7 @@
 //! - The listener's connections, against the listener's `max.connections`.
 //! - The connections of all listeners that share a [`Connections`], against the node's `max.connections`. The
 //!   inter-broker listener is exempt from this check if the broker has other listeners.
-//! - The connections from the client's address to those listeners, against its per-IP limit. An IPv4 client
-//!   has a separate count on dual-stack listeners, which see it under its IPv4-mapped IPv6 address.
+//! - The connections from the client's address to those listeners, against its per-IP limit.
 //!
 //! A node counts its broker listeners and its controller listeners in separate [`Connections`]. HTTP and
 //! PostgreSQL listeners do not use this module's limits. The caller enforces connection rate quotas.

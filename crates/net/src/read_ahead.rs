@@ -11,8 +11,8 @@
 //! Invariant: the send queue starts a write from a file range only inside a chunk that `is_ready` has
 //! approved. `is_ready` approves a chunk after loading it, or after finding sampled pages of it, at least the
 //! first and the last, in the page cache (test `a_cold_range_is_cached_once_it_is_ready`, which sends
-//! nothing). Recently written data is cached, so it costs one check per chunk and no prefetch window (test
-//! `cached_data_is_ready_without_a_window`).
+//! nothing). Cached data costs one check per chunk and no prefetch window (test
+//! `cached_data_is_ready_without_a_window`). Data that the file reports as just written needs no check.
 //!
 //! This makes disk waits on the network thread rare, not impossible. A write is not cut off at the end of its
 //! chunk, so after a partial write the next can extend into an unchecked chunk. A write also waits if a page
@@ -141,7 +141,8 @@ impl ReadAhead {
 pub fn is_in_memory(range: &FileRange) -> bool {
     let Some(descriptor) = range.file.descriptor() else { return true };
     let last = range.position + (range.length as u64).saturating_sub(1);
-    has_page(descriptor, last) && has_page(descriptor, range.position)
+    range.file.is_recently_written(range.position)
+        || (has_page(descriptor, last) && has_page(descriptor, range.position))
 }
 
 /// Returns whether every block of a prefetched range is cached. Blocks can complete in any order.

@@ -35,6 +35,15 @@ pub fn memory_of(process: impl std::fmt::Display) -> Option<u64> {
     Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
 }
 
+/// Returns free heap pages to the kernel. By itself, glibc returns only those at the end of a heap.
+pub fn release_free_memory() {
+    // SAFETY: `malloc_trim` has no preconditions.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
 #[inline]
 fn check(growth: usize) {
     if growth >= LARGE {

@@ -15,6 +15,7 @@ mod coordinators;
 mod fetchers;
 mod health_sampler;
 mod host_environment;
+mod housekeeping;
 mod http;
 mod inline_worker;
 mod listeners;

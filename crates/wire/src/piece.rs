@@ -17,6 +17,12 @@ pub trait RangeFile: Send + Sync {
 
     /// Returns the file descriptor for zero-copy sends, if the file has one.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
+
+    /// Returns whether everything from `position` on was written so recently that it is in the page cache.
+    fn is_recently_written(&self, position: u64) -> bool {
+        let _ = position;
+        false
+    }
 }
 
 /// `length` bytes of a file from `position`.

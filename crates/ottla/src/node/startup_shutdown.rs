@@ -169,6 +169,7 @@ impl Node {
             None => None,
         };
         runtime.spawn(super::health_sampler::run(broker.clone(), clock));
+        runtime.spawn(super::housekeeping::run(broker.clone()));
         service.observe(&runtime, settings.http, &for_services, cleaned)?;
         service.listen(&runtime, clients);
         drop(entered);
@@ -400,11 +401,11 @@ fn runtime(config: &NodeConfig) -> io::Result<Runtime> {
         .build()
 }
 
-/// Runs a read that may block on disk. Tokio moves this thread's other tasks to another worker meanwhile.
-fn aside(read: &mut dyn FnMut()) {
+/// Runs a call that may block on disk. Tokio moves this thread's other tasks to another worker meanwhile.
+fn aside(call: &mut dyn FnMut()) {
     match Handle::try_current().map(|handle| handle.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(read),
-        _ => read(),
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(call),
+        _ => call(),
     }
 }
 

@@ -15,7 +15,8 @@ mod fetch_sessions;
 mod partitions;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use base::config::remote::METADATA_TOPIC;
 use base::config::{BrokerConfig, Layers};
@@ -28,7 +29,6 @@ use metadata::delta::Delta;
 use metadata::image::Image;
 use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::produce_request::TopicProduceData;
-use replication::fetch_session::FetchSessions;
 
 use crate::access::AccessControl;
 use crate::auto_topic_creation::{self, AutoCreation};
@@ -77,7 +77,9 @@ pub struct Broker {
     directories: Directories,
     image: RwLock<Arc<Image>>,
     partitions: Partitions,
-    fetch_sessions: Mutex<FetchSessions>,
+    fetch_sessions: fetch_sessions::SessionCache,
+    /// When [`Broker::expedite_follower_fetches`] was last called, in ns.
+    expedited_at: AtomicU64,
     throttled: LeaderThrottle,
     producer_ids: ProducerIds,
     controller: Arc<ControllerHandle>,
@@ -119,7 +121,8 @@ impl Broker {
             directories: Directories::default(),
             image: RwLock::new(image),
             partitions: Partitions::default(),
-            fetch_sessions: Mutex::new(FetchSessions::new(slots)),
+            fetch_sessions: fetch_sessions::SessionCache::new(slots),
+            expedited_at: AtomicU64::new(fetch_sessions::NEVER),
             throttled: LeaderThrottle::default(),
             producer_ids: ProducerIds::new(node, controller.clone()),
             others: Others::new(controller.waker()),

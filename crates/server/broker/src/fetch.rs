@@ -206,12 +206,14 @@ impl Fetch {
         broker: &Arc<Broker>,
         replies: &Arc<Replies>,
         reads: FetchReads,
-        (deadline, now): (MonoTime, Now),
+        (mut deadline, now): (MonoTime, Now),
         waker: Waker,
     ) -> Option<ParkedFetch> {
         let wait = match &self.open.news {
             Some(changes) => {
                 changes.wait(waker);
+                // After the registration, so that no expedition is missed.
+                deadline = broker.follower_deadline_limit(now).map_or(deadline, |limit| limit.min(deadline));
                 WakeCondition::News(changes.clone())
             }
             None => {

@@ -30,7 +30,7 @@ pub(crate) struct LeaderThrottle(Mutex<Throttle>);
 impl LeaderThrottle {
     /// Returns the rate limit for this follower's fetches of a partition, if they are throttled.
     pub(crate) fn rate(&self, broker: &Broker, handle: &PartitionHandle, follower: NodeId) -> Option<i64> {
-        let rate = broker.config().leader_replication_throttled_rate.filter(|_| follower.0 >= 0)?;
+        let rate = (follower.0 >= 0).then(|| broker.config().leader_replication_throttled_rate)??;
         let (image, replica) = (broker.image(), handle.shared.replica());
         let is_in_sync = image.partition(replica.0, replica.1)?.isr.contains(&follower);
         (!is_in_sync && is_listed(&image, LEADER_THROTTLED_REPLICAS, replica, broker.node())).then_some(rate)

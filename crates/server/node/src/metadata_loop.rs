@@ -11,7 +11,8 @@
 //! Invariant: if the controller on this node writes metadata records for a request, the successful reply is
 //! sent only after they are committed and this node's broker has an image with them. Other brokers may still
 //! lag. `MetadataReplica::commit` queues the image before the reply, and [`Metadata::run`] executes them in
-//! that order. The `metadata` test `a_reply_waits_for_the_sync_and_comes_after_its_image` checks that order.
+//! that order. The `metadata` test `a_reply_waits_for_the_sync_and_comes_after_its_image` checks only the
+//! order of the queue.
 //!
 //! Voter changes write only Raft control records, and are not covered. For a request that is forwarded to
 //! another node, see `read_your_writes`.

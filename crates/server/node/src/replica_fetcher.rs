@@ -22,6 +22,7 @@ mod fetch_session;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use base::config::BrokerConfig;
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::time::{MonoTime, Now};
@@ -54,6 +55,10 @@ const EARLIEST: i64 = -2;
 /// `replica.fetch.backoff.ms`. It starts short because the leader's metadata is usually only slightly behind,
 /// and producers are waiting.
 const FIRST_BACKOFF_MS: i64 = 5;
+
+/// A fetcher with more leaders than this lengthens the wait of idle fetches in proportion, so that an idle broker's
+/// cost does not grow with the cluster. A leader still responds as soon as it has records or a new partition.
+const LEADERS_PER_WAIT: usize = 12;
 
 /// The completion of a request to a leader, or of an operation on a shard.
 pub(crate) enum Completion {
@@ -291,7 +296,7 @@ impl ReplicaFetcher {
 
     /// Sends a Fetch to each idle leader that is due.
     pub(crate) fn run(&mut self, peers: &mut Peers, now: Now) {
-        let image = self.broker.image();
+        let (image, leaders) = (self.broker.image(), self.leaders.len());
         for (id, leader) in &mut self.leaders {
             if !leader.is_idle() || leader.next_at > now.mono {
                 continue;
@@ -306,7 +311,7 @@ impl ReplicaFetcher {
             if let Some(until) = throttled_until {
                 leader.hold_throttled(until);
             }
-            let Some(request) = leader.fetch(&self.broker) else { continue };
+            let Some(request) = leader.fetch(&self.broker, leaders) else { continue };
             assert!(
                 !self.was_truncated,
                 "the checkpoints are written between a truncation and the next fetch"
@@ -582,13 +587,18 @@ impl LeaderState {
         }
     }
 
-    /// Returns the next Fetch request, or `None` if there is no partition to fetch.
-    fn fetch(&mut self, broker: &Broker) -> Option<FetchRequest> {
+    /// Returns the next Fetch request, or `None` if there is no partition to fetch. The fetcher has `leaders`.
+    fn fetch(&mut self, broker: &Broker, leaders: usize) -> Option<FetchRequest> {
         if self.session.is_empty() {
             return None;
         }
         let config = broker.config();
         let next = self.session.next();
+        let max_wait_ms = match next.listed.is_empty() && self.delayed.is_empty() {
+            _ if next.has_more_to_list => 0,
+            true => idle_wait_ms(&config, leaders),
+            false => config.replica_fetch_wait_max_ms,
+        };
         let mut topics: Vec<FetchTopic> = Vec::new();
         for replica in next.listed {
             let partition =
@@ -619,7 +629,7 @@ impl LeaderState {
                 replica_id: broker.node().0,
                 replica_epoch: broker.producer_ids().epoch().0,
             },
-            max_wait_ms: if next.has_more_to_list { 0 } else { config.replica_fetch_wait_max_ms },
+            max_wait_ms,
             min_bytes: config.replica_fetch_min_bytes,
             max_bytes: config.replica_fetch_response_max_bytes,
             session_id: next.id,
@@ -629,6 +639,13 @@ impl LeaderState {
             ..FetchRequest::default()
         })
     }
+}
+
+/// Returns the wait of a fetch that lists no partition. It stays well below the timeouts that it could trigger.
+fn idle_wait_ms(config: &BrokerConfig, leaders: usize) -> i32 {
+    let configured = i64::from(config.replica_fetch_wait_max_ms);
+    let limit = config.replica_lag_time_max_ms.min(config.replica_socket_timeout_ms.into()) / 6;
+    (configured * leaders.div_ceil(LEADERS_PER_WAIT) as i64).min(limit).max(configured) as i32
 }
 
 fn submit(events: &FetcherQueue, leader: NodeId, completion: Completion) {

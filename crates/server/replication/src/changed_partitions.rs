@@ -44,6 +44,12 @@ impl News {
         }
     }
 
+    /// Wakes the delayed fetch without a change.
+    pub fn wake(&self) {
+        let waker = self.state().waker.take();
+        waker.into_iter().for_each(Waker::wake);
+    }
+
     /// Returns the partitions that changed since the last call.
     pub fn take(&self) -> BTreeSet<(TopicId, PartitionIndex)> {
         std::mem::take(&mut self.state().changed)

@@ -169,6 +169,12 @@ impl FetchSessions {
         self.sessions.is_empty()
     }
 
+    /// Returns the changed partitions of each follower's session, ordered by session id.
+    pub fn follower_sessions(&self) -> Vec<Arc<News>> {
+        let all = self.sessions.iter().filter_map(|(id, session)| Some((*id, session.news.clone()?)));
+        all.collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
     /// Creates, updates or closes the request's session, and returns the partitions to read. `random`
     /// generates candidate ids for a new session.
     ///

@@ -5,7 +5,9 @@
 //!
 //! Invariant: WriteShareGroupState never lowers a share partition's stored start offset. A write that timed
 //! out may arrive after its successor, so a lower start offset is not an error: the stored one is kept, and
-//! the write's batches from there on still apply. A stale leader epoch or state epoch does fail the write.
+//! the write's batches from there on are merged with the stored ones. For each offset the higher delivery
+//! count wins, and then the higher delivery state, so a late write does not make an acknowledged record
+//! available again. A stale leader epoch or state epoch does fail the write.
 //! `late_duplicates_do_not_undo_progress` tests the start offset.
 //!
 //! InitializeShareGroupState can lower the start offset: in an offset reset, or when a new partition leader

@@ -6,7 +6,7 @@
 //! ```
 
 use base::error_code::ErrorCode;
-use base::ids::{LeaderEpoch, Offset};
+use base::ids::Offset;
 use base::time::WallTime;
 use bytes::Bytes;
 use wire::batch::{BATCH_HEADER_SIZE, BatchHeader};
@@ -168,10 +168,4 @@ impl StagedBatch {
     fn size(&self) -> usize {
         BATCH_HEADER_SIZE + self.payload.len()
     }
-}
-
-/// Returns whether `epoch` is valid and differs from the latest, so that the leader epoch cache needs an
-/// update.
-pub(crate) fn is_new_epoch(latest: Option<LeaderEpoch>, epoch: LeaderEpoch) -> bool {
-    epoch.0 >= 0 && latest != Some(epoch)
 }

@@ -27,6 +27,7 @@ use base::ids::Offset;
 use base::time::{MonoTime, Now};
 
 use crate::disk::{File, OpenMode};
+use crate::epoch_checkpoint::EpochWrite;
 use crate::error::{Error, IoContext};
 use crate::file_names::FileKind;
 use crate::location::LogLocation;
@@ -37,6 +38,7 @@ use crate::segment::Segment;
 #[must_use = "the log creates no other job until this one has run"]
 pub struct SyncJob {
     location: Arc<LogLocation>,
+    epochs: Option<EpochWrite>,
     files: Vec<SyncFile>,
     dirs: Vec<PathBuf>,
     up_to: Offset,
@@ -127,6 +129,7 @@ impl SyncJob {
     /// content.
     fn sync(&self) -> Result<(), Error> {
         let location = &self.location;
+        self.epochs.iter().try_for_each(|epochs| epochs.run(location))?;
         for file in &self.files {
             let failed =
                 |source| Error::Io { action: "sync", path: location.path(file.kind, file.base), source };
@@ -167,9 +170,10 @@ impl Log {
         self.job(true)
     }
 
-    /// Like [`Log::sync_job`], but flushes only the closed segments, as after a roll.
+    /// Like [`Log::sync_job`], but flushes only the closed segments, as after a roll, and new leader epochs.
     pub fn background_sync_job(&mut self) -> Option<SyncJob> {
-        if self.durability.in_flight || self.offline || self.durability.closed.is_empty() {
+        let nothing = self.durability.closed.is_empty() && !self.epoch_checkpoint.is_due();
+        if self.durability.in_flight || self.offline || nothing {
             return None;
         }
         let is_awaited = self.config.flush_messages != i64::MAX || self.config.flush_ms != i64::MAX;
@@ -242,6 +246,11 @@ impl Log {
     }
 
     fn make_job(&mut self, with_active: bool) -> Result<SyncJob, Error> {
+        if !with_active && self.durability.closed.is_empty() {
+            // Only leader epochs are due.
+            let job = self.job_of(Vec::new(), Vec::new(), Offset::ZERO);
+            return Ok(SyncJob { dirs: Vec::new(), closed_below: Offset::NONE, ..job });
+        }
         let active = &self.active.segment;
         let mut files = Vec::with_capacity(3 * self.durability.closed.len() + 1);
         for segment in &self.durability.closed {
@@ -274,6 +283,7 @@ impl Log {
         self.durability.truncated_to = None;
         SyncJob {
             location: self.location.clone(),
+            epochs: self.take_due_epochs(),
             files,
             dirs,
             up_to,

@@ -197,7 +197,7 @@ impl Log {
         self.ends.local_log_start = source.ends.log_start.max(self.segments()[0].base());
         self.ends.high_watermark = source.ends.high_watermark;
         *self.reader.epochs() = source.reader.epochs().clone();
-        self.epochs_changed = true;
+        self.epoch_checkpoint.mark_changed(true);
         self.write_epochs()?;
         if let Some(job) = self.closing_sync_job()? {
             self.synced(job.run(), now)?;

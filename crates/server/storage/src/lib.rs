@@ -39,6 +39,7 @@ pub use self::flush as sync;
 pub use self::future_replica as future;
 pub use self::leader_epochs as epochs;
 
+mod epoch_checkpoint;
 mod index;
 mod location;
 mod log_start_file;

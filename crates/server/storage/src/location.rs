@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::ids::Offset;
 
@@ -19,11 +19,18 @@ pub(crate) struct LogLocation {
     dir: Mutex<Arc<Path>>,
     /// A sync job has failed, whether or not the log has received its result.
     pub(crate) has_failed_sync: AtomicBool,
+    written_epochs: Mutex<u64>,
 }
 
 impl LogLocation {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Arc<Self> {
-        Arc::new(Self { disk, dir: Mutex::new(dir.into()), has_failed_sync: AtomicBool::new(false) })
+        let (has_failed_sync, written_epochs) = Default::default();
+        Arc::new(Self { disk, dir: Mutex::new(dir.into()), has_failed_sync, written_epochs })
+    }
+
+    /// Locks the leader epoch checkpoint, and returns the number of its last write.
+    pub(crate) fn written_epochs(&self) -> MutexGuard<'_, u64> {
+        self.written_epochs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn disk(&self) -> &dyn Disk {
@@ -36,6 +43,8 @@ impl LogLocation {
 
     /// Renames the directory durably. Concurrent path lookups block until the rename is complete.
     pub(crate) fn rename(&self, to: &Path) -> Result<(), Error> {
+        // A write that has looked up the old path would go to the next directory of that name.
+        let _epochs = self.written_epochs();
         let mut dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner);
         self.disk.rename(&dir, to).context("rename", &dir)?;
         *dir = to.into();

@@ -36,10 +36,11 @@ use crate::append::StagedBatches;
 use crate::compaction::CleanerHandle;
 use crate::config::LogConfig;
 use crate::disk::Disk;
+use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::error::Error;
 use crate::file_names::TopicPartition;
 use crate::flush::Durability;
-use crate::leader_epochs::{self, Epochs};
+use crate::leader_epochs::Epochs;
 use crate::location::LogLocation;
 use crate::producers::Producers;
 use crate::read::LogReader;
@@ -95,8 +96,7 @@ pub struct Log {
     pub(crate) recovery_point: Offset,
     /// The latest leader epoch, including staged batches.
     pub(crate) latest_epoch: Option<LeaderEpoch>,
-    /// The leader epoch cache differs from its checkpoint file.
-    pub(crate) epochs_changed: bool,
+    pub(crate) epoch_checkpoint: EpochCheckpoint,
     pub(crate) active: ActiveSegment,
     pub(crate) staged: StagedBatches,
     pub(crate) durability: Durability,
@@ -268,6 +268,7 @@ impl Log {
         // A failed write may have left a partial batch, which needs recovery.
         self.check_online()?;
         self.write_staged(now)?;
+        self.write_due_epochs()?;
         self.finish_segment_indexes()?;
         self.take_producer_snapshot()?;
         if let Some(job) = self.closing_sync_job()? {
@@ -327,16 +328,6 @@ impl Log {
     pub(crate) fn check_online(&self) -> Result<(), Error> {
         if self.offline { Err(Error::Offline(self.location.dir().to_path_buf())) } else { Ok(()) }
     }
-
-    /// Persists the leader epoch cache if it has changed.
-    pub(crate) fn write_epochs(&mut self) -> Result<(), Error> {
-        if self.epochs_changed {
-            let epochs = self.reader.epochs().clone();
-            epochs.write(self.location.disk(), &self.location.dir().join(leader_epochs::FILE_NAME))?;
-            self.epochs_changed = false;
-        }
-        Ok(())
-    }
 }
 
 /// A log's entries in its log directory's checkpoint files.
@@ -385,6 +376,7 @@ impl LogParts {
         };
         let reader = LogReader::new(self.location.clone(), view, self.epochs);
         let mut log = Log {
+            epoch_checkpoint: EpochCheckpoint::new(self.location.clone(), self.epochs_changed),
             location: self.location,
             topic_partition: self.spec.topic_partition,
             topic_id: self.spec.topic_id,
@@ -395,7 +387,6 @@ impl LogParts {
             next_offset: self.ends.log_end,
             recovery_point: self.recovery_point,
             latest_epoch,
-            epochs_changed: self.epochs_changed,
             active: self.active,
             staged: StagedBatches::default(),
             durability: self.durability,

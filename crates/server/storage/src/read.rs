@@ -211,8 +211,10 @@ impl LogReader {
         if from < ends.local_log_start || from > ends.log_end {
             return Err(ReadError::OffsetOutOfRange { offset: from, ends });
         }
-        let first = view.recent.find(from, view.active_size);
-        let limit = if up_to >= ends.log_end {
+        // Most partitions of a consumer's fetch have nothing new, and need no positions.
+        let is_empty = from >= up_to;
+        let first = if is_empty { None } else { view.recent.find(from, view.active_size) };
+        let limit = if is_empty || up_to >= ends.log_end {
             Some(view.active_size)
         } else {
             view.recent.find(up_to, view.active_size).map(|(position, _)| position)
@@ -224,7 +226,8 @@ impl LogReader {
             active_size: view.active_size,
             first,
             limit,
-            sampled: first.is_none()
+            sampled: !is_empty
+                && first.is_none()
                 && self.uncached_reads.fetch_add(1, Ordering::Relaxed).is_multiple_of(CRC_SAMPLE_INTERVAL),
         })
     }

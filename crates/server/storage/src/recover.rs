@@ -8,8 +8,8 @@
 //!                     truncate at the first invalid batch and remove all later segments
 //!    process crash    only the last segment's tail can be torn: scan its headers from the last index entry
 //!                     and verify the last batch; only a segment found inconsistent is recovered in full
-//! 4  derived state    truncate leader epochs and snapshots to the log end offset; load the latest
-//!                     producer snapshot and replay the batches after it
+//! 4  derived state    truncate leader epochs and snapshots to the log end offset; add the epochs that the
+//!                     checkpoint lacks; load the latest producer snapshot and replay the batches after it
 //! ```
 //! The caller says which case applies ([`Recovery`]). It treats a process crash as a power loss unless it
 //! knows that the log's page cache has survived. If the loaded log ends below its log start offset, all its
@@ -52,10 +52,10 @@ use crate::log_start_file;
 use crate::partition_metadata;
 use crate::producers::Producers;
 use crate::quarantine;
-use crate::scan::Step;
 use crate::segment::Segment;
 use crate::view::Ends;
 
+mod epochs;
 mod producers;
 mod segment;
 mod temporary_files;
@@ -268,6 +268,7 @@ impl LogLoader {
                 self.now,
             )?,
         };
+        self.add_trailing_epochs(segment.base())?;
         let recovered =
             recover_segment(&self.config, segment, limit, &mut producers, &mut self.epochs, self.now)?;
         self.epochs_changed |= recovered.epochs_changed;
@@ -354,32 +355,11 @@ impl LogLoader {
         // Rebuild before truncating: the only entry may start at the log end offset.
         self.rebuild_leading_epochs(log_start)?;
         self.epochs_changed |= self.epochs.truncate_from_end(log_end);
+        self.add_trailing_epochs(log_end)?;
         self.epochs_changed |= self.epochs.truncate_from_start(self.recovery.log_start);
         self.drop_snapshots(log_end)?;
         let producers = self.producers(log_start, log_end)?;
         Ok(self.assemble(spec, active, producers, log_start, log_end))
-    }
-
-    /// Rebuilds epochs from batch headers: the checkpoint is missing, or a crash brought back records below
-    /// the log start.
-    fn rebuild_leading_epochs(&mut self, log_start: Offset) -> Result<(), Error> {
-        let first = self.epochs.entries().first().map(|entry| entry.start);
-        let first = match first {
-            None => Offset(i64::MAX),
-            Some(first) if !self.recovery.clean && first > log_start => first,
-            Some(_) => return Ok(()),
-        };
-        let mut found = Epochs::default();
-        for segment in self.segments.iter().take_while(|segment| segment.base() < first) {
-            let mut scan = segment.scan(0, segment.size())?;
-            while let Step::Batch(at) = scan.next_header().map_err(|error| segment.read_failed(error))? {
-                if found.latest().is_none_or(|latest| at.leader_epoch > latest) {
-                    self.epochs_changed |= found.assign(at.leader_epoch, at.base_offset);
-                }
-            }
-        }
-        self.epochs.prepend(found);
-        Ok(())
     }
 
     /// Restores the append state of the active segment. If it was corrupted after a clean shutdown, recovers

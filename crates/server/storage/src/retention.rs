@@ -187,7 +187,7 @@ impl Log {
         self.ends.log_start = offset;
         self.ends.local_log_start = self.ends.local_log_start.max(offset);
         self.producers.truncate_from_start(offset);
-        self.epochs_changed |= self.reader.epochs().truncate_from_start(offset);
+        self.epoch_checkpoint.mark_changed(self.reader.epochs().truncate_from_start(offset));
         self.publish();
         self.write_epochs()
     }
@@ -207,6 +207,8 @@ impl Log {
         segment: &Segment,
         now: Now,
     ) -> Result<(), Error> {
+        // Recovery could not find the segment's epochs any more.
+        self.write_due_epochs()?;
         let due = now.mono.plus_ms(self.config.file_delete_delay_ms);
         let path = self.location.path(kind, segment.base());
         let renamed = with_suffix(&path, suffix::DELETED);

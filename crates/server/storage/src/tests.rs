@@ -26,6 +26,7 @@ mod append;
 pub(crate) mod clean;
 mod crash_states;
 mod deletion;
+mod epochs;
 mod faults;
 mod future;
 mod indexes;

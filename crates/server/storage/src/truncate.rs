@@ -178,7 +178,7 @@ impl Log {
         update: impl FnOnce(&mut leader_epochs::Epochs) -> bool,
     ) -> Result<(), Error> {
         let changed = update(&mut self.reader.epochs());
-        self.epochs_changed |= changed;
+        self.epoch_checkpoint.mark_changed(changed);
         self.latest_epoch = self.reader.epochs().latest();
         self.write_epochs()
     }

@@ -126,3 +126,16 @@ fn a_crashed_broker_stays_listed_for_transactional_librdkafka_producers() {
     eventually("other clients drop it", TIMEOUT, || listed("apache-kafka-java"), |found| *found == (1, 1));
     assert_eq!([listed("librdkafka"), listed("confluent-kafka-python")], [(2, 1); 2]);
 }
+
+#[test]
+fn a_parked_follower_fetch_does_not_hold_back_a_new_partition() {
+    let settings =
+        "replica.fetch.wait.max.ms=600000 replica.lag.time.max.ms=900000 replica.socket.timeout.ms=900000";
+    let rig = Rig::new(1, 2, settings).started();
+    // Broker 2 fetches this idle topic from broker 1.
+    rig.create("idle", "1:2");
+    rig.tool("kafka-producer-perf-test --topic idle --num-records 1 --record-size 1 --throughput -1");
+    rig.create("t", "1:2");
+    rig.write(1, 10);
+    rig.await_records(&[1, 2], 1);
+}

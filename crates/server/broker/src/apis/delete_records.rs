@@ -52,6 +52,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             Err(code) => part.complete(Err(code)),
         }
     }
+    call.broker.expedite_follower_fetches();
     Ok(())
 }
 

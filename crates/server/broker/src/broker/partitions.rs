@@ -16,11 +16,29 @@ use storage::log::Checkpoint;
 use super::Broker;
 use crate::partition::{PartitionHandle, TopicIdPartition};
 
-/// The hosted partitions by topic id and index.
+const STRIPES: usize = 64;
+
+/// The hosted partitions by topic id and index. A request looks up each of its partitions, so the table is
+/// striped: even a read lock moves its cache line between cores.
+pub(super) struct Partitions(Box<[Stripe]>);
+
 #[derive(Default)]
-pub(super) struct Partitions(RwLock<HashMap<TopicIdPartition, PartitionHandle>>);
+#[repr(align(64))]
+struct Stripe(RwLock<HashMap<TopicIdPartition, PartitionHandle>>);
+
+impl Default for Partitions {
+    fn default() -> Self {
+        Self(std::iter::repeat_with(Stripe::default).take(STRIPES).collect())
+    }
+}
 
 impl Partitions {
+    fn stripe(&self, (topic, index): TopicIdPartition) -> &Stripe {
+        &self.0[(topic.0.as_u128() as usize).wrapping_add(index.0 as usize) % STRIPES]
+    }
+}
+
+impl Stripe {
     fn read(&self) -> RwLockReadGuard<'_, HashMap<TopicIdPartition, PartitionHandle>> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -33,7 +51,7 @@ impl Partitions {
 impl Broker {
     /// Returns the number of hosted partitions.
     pub fn partition_count(&self) -> usize {
-        self.partitions.read().len()
+        self.partitions.0.iter().map(|stripe| stripe.read().len()).sum()
     }
 
     /// Returns a partition that this node leads.
@@ -60,7 +78,7 @@ impl Broker {
 
     /// Returns a hosted partition, even if it is offline.
     pub fn hosted(&self, topic: TopicId, index: PartitionIndex) -> Option<PartitionHandle> {
-        self.partitions.read().get(&(topic, index)).cloned()
+        self.partitions.stripe((topic, index)).read().get(&(topic, index)).cloned()
     }
 
     fn not_hosted_error(&self, topic: TopicId, index: PartitionIndex) -> ErrorCode {
@@ -76,13 +94,16 @@ impl Broker {
     }
 
     pub(crate) fn insert_partition(&self, handle: PartitionHandle) {
-        let replica = handle.shared.replica();
-        let before = self.partitions.write().insert(replica, handle);
+        let (replica, leads) = (handle.shared.replica(), handle.shared.leads());
+        let before = self.partitions.stripe(replica).write().insert(replica, handle);
         debug_assert!(before.is_none(), "a partition is hosted once");
+        if leads {
+            self.expedite_follower_fetches();
+        }
     }
 
     pub(crate) fn remove_partition(&self, topic: TopicId, index: PartitionIndex) -> Option<PartitionHandle> {
-        self.partitions.write().remove(&(topic, index))
+        self.partitions.stripe((topic, index)).write().remove(&(topic, index))
     }
 
     /// Returns the checkpoint entries of all logs, by log directory.
@@ -98,7 +119,9 @@ impl Broker {
 
     /// Returns all hosted partitions, in no particular order.
     pub fn partitions(&self) -> Vec<PartitionHandle> {
-        self.partitions.read().values().cloned().collect()
+        let mut all = Vec::with_capacity(self.partition_count());
+        self.partitions.0.iter().for_each(|stripe| all.extend(stripe.read().values().cloned()));
+        all
     }
 }
 

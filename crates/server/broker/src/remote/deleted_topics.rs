@@ -70,7 +70,8 @@ impl Context {
             };
             let exists = || self.broker.image().topic_by_id(topic.id).is_some();
             if exists() {
-                // A rollback of the controllers has undone the deletion. A later one needs its own grace period.
+                // A rollback of the controllers has undone the deletion. Until this removes the record, another
+                // deletion of the topic inherits its time, and so has a shorter grace period.
                 if self.has_current_metadata().await && exists() {
                     self.check_owner().await?;
                     store.delete(&topic.deletion_key(prefix)).await?;

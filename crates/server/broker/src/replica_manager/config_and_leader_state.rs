@@ -83,6 +83,9 @@ impl Hosting {
             shared.log_end_check.set_pending(false);
         }
         shared.set_standing(&standing);
+        if is_elected || (standing.leads() && !partition.adding_replicas.is_empty()) {
+            self.broker.expedite_follower_fetches();
+        }
         tiers
             .filter(|_| is_elected && shared.log_end_check.is_pending())
             .inspect(|tiers| tiers.trigger_round());

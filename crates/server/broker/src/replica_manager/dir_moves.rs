@@ -155,10 +155,9 @@ impl Hosting {
                     .for_each(|hosted| hosted.partitions = hosted.partitions.wrapping_add_signed(by));
             }
             self.has_stale_checkpoints = true;
-            return self.remove_later(replica_move.deleted_path.clone(), now);
-        }
-        // If the source directory failed, the future replica may be the only copy left.
-        if replica_move.source.is_online() {
+            self.remove_later(replica_move.deleted_path.clone(), now);
+        } else if replica_move.source.is_online() {
+            // If the source directory failed, the future replica may be the only copy left.
             self.rename_log_dir(&name, &replica_move.future, DirKind::Deleted, now);
         }
         self.review(&self.broker.image(), &replica_move.handle);

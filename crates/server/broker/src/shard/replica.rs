@@ -46,6 +46,7 @@ use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionShared, Role, Slot, Standing};
 use crate::repair_state::LOG_END;
 use inventory::RecordedExtent;
+use isr::RepeatedFetch;
 
 pub use follower::{Follow, Followed, OnFollowed};
 
@@ -82,8 +83,7 @@ pub(super) struct HostedReplica {
     /// The topic is internal, so its writes may use the disk's reserve.
     is_internal: bool,
     is_restoring: bool,
-    /// The last offset that a follower fetched twice, which was reported to the scrubber.
-    suspected: Offset,
+    repeated_fetch: Option<RepeatedFetch>,
 }
 
 /// An append that is acknowledged when the offset that its `acks` level selects reaches `needed`.
@@ -103,7 +103,7 @@ impl HostedReplica {
             dir: adopt.shared.log_dir(),
             is_internal: Broker::is_internal(&adopt.shared.topic) || *adopt.shared.topic == *METADATA_TOPIC,
             is_restoring: is_restoring(&adopt.shared),
-            suspected: Offset::NONE,
+            repeated_fetch: None,
             slot: adopt.slot,
             standing: adopt.standing,
             log: adopt.log,

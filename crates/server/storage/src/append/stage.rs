@@ -7,7 +7,7 @@ use bytes::Bytes;
 use wire::batch::{BATCH_HEADER_SIZE, Batch, BatchHeader, Batches, TimestampType};
 
 use super::validate::{ValidatedBatch, validate};
-use super::{AppendRefusal, Appended, Origin, is_new_epoch, marker_of};
+use super::{AppendRefusal, Appended, Origin, marker_of};
 use crate::log::Log;
 use crate::producers::{BatchEntry, Marker, ProducerBatch};
 
@@ -101,12 +101,9 @@ impl Log {
     }
 
     /// Starts a leader epoch at the log end offset, so that followers can query it before the leader's first
-    /// append. The leader epoch checkpoint is persisted with the next write.
+    /// append. The leader epoch checkpoint is persisted after the next write.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
-        if is_new_epoch(self.latest_epoch, epoch) && self.reader.epochs().assign(epoch, self.next_offset) {
-            self.latest_epoch = Some(epoch);
-            self.epochs_changed = true;
-        }
+        self.assign_epoch(epoch, self.next_offset);
     }
 
     /// Validates replicated batches and returns the sizes of those to append. A trailing partial batch,
@@ -169,11 +166,7 @@ impl Log {
         let view = header.view();
         let (first_offset, last_offset) = (view.base_offset(), view.last_offset());
         assert!(first_offset >= self.next_offset, "a batch must not start below the log end offset");
-        let epoch = view.partition_leader_epoch();
-        if is_new_epoch(self.latest_epoch, epoch) && self.reader.epochs().assign(epoch, first_offset) {
-            self.latest_epoch = Some(epoch);
-            self.epochs_changed = true;
-        }
+        self.assign_epoch(view.partition_leader_epoch(), first_offset);
         let is_log_append = view.attributes().timestamp_type() == TimestampType::LogAppendTime;
         match producer {
             Some(ProducerUpdate::Data(batch)) => self.producers.apply(&batch),

@@ -15,17 +15,22 @@ use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use base::time::WallTime;
 use rustix::fs::{FileType, FlockOperation, Mode, OFlags};
 use rustix::io::ReadWriteFlags;
 use wire::piece::RangeFile;
 
+mod blocking;
 mod incarnation;
+mod recent_writes;
 mod write_back;
 
+pub use self::blocking::{Aside, read_aside};
+use self::blocking::{blocking, is_enabled};
+use self::recent_writes::RecentWrites;
 use super::{DirEntry, Disk, File, Lock, Metadata, OpenMode, Space};
 
 /// The most buffers that one `pwritev` takes (`IOV_MAX` of Linux).
@@ -42,24 +47,28 @@ impl OsDisk {
     }
 }
 
-/// Runs a blocking read, after handing the calling thread's other work to another thread.
-pub type Aside = fn(&mut dyn FnMut());
-
-/// Routes every read of this process that misses the page cache through `aside`. Only the first call has
-/// effect.
-pub fn read_aside(aside: Aside) {
-    let _ = ASIDE.set(aside);
+struct OsFile {
+    /// `None` only while it is dropped.
+    file: Option<fs::File>,
+    recent: RecentWrites,
+    /// Only segments and indexes are kept open long enough to be removed meanwhile.
+    is_writable: bool,
 }
 
-/// Global, because the threads belong to the process rather than to a disk.
-static ASIDE: OnceLock<Aside> = OnceLock::new();
-
-struct OsFile(fs::File);
+impl Drop for OsFile {
+    fn drop(&mut self) {
+        self.file.take().into_iter().filter(|_| self.is_writable && is_enabled()).for_each(blocking::close);
+    }
+}
 
 impl OsFile {
+    fn file(&self) -> &fs::File {
+        self.file.as_ref().expect("it is open until it is dropped")
+    }
+
     fn read_blocking(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         loop {
-            match self.0.read_at(buffer, position) {
+            match self.file().read_at(buffer, position) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 other => return other,
             }
@@ -69,29 +78,32 @@ impl OsFile {
 
 impl RangeFile for OsFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let Some(aside) = ASIDE.get() else { return self.read_blocking(buffer, position) };
+        if !is_enabled() {
+            return self.read_blocking(buffer, position);
+        }
         let in_memory = &mut [IoSliceMut::new(buffer)];
-        match rustix::io::preadv2(&self.0, in_memory, position, ReadWriteFlags::NOWAIT) {
+        match rustix::io::preadv2(self.file(), in_memory, position, ReadWriteFlags::NOWAIT) {
             // Some kernels return 0 instead of `EAGAIN`.
             Ok(count) if count > 0 => Ok(count),
-            _ => {
-                let mut found = Ok(0);
-                aside(&mut || found = self.read_blocking(buffer, position));
-                found
-            }
+            _ => blocking(|| self.read_blocking(buffer, position)),
         }
     }
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
+        Some(self.file().as_fd())
+    }
+
+    fn is_recently_written(&self, position: u64) -> bool {
+        self.recent.contains(position, Instant::now())
     }
 }
 
 impl File for OsFile {
     fn write_at(&self, mut buffers: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
+        self.recent.record(position, Instant::now());
         while !buffers.is_empty() {
             let now = &buffers[..buffers.len().min(BUFFERS_PER_WRITE)];
-            match rustix::io::pwritev(&self.0, now, position) {
+            match rustix::io::pwritev(self.file(), now, position) {
                 // A non-empty write that makes no progress would loop forever.
                 Ok(0) if now.iter().any(|buffer| !buffer.is_empty()) => {
                     return Err(io::ErrorKind::WriteZero.into());
@@ -111,78 +123,61 @@ impl File for OsFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        blocking(|| self.file().sync_data())
     }
 
     fn begin_write_back(&self, range: Range<u64>) -> io::Result<()> {
-        write_back::begin(&self.0, range)
+        write_back::begin(self.file(), range)
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.set_len(length)
+        blocking(|| self.file().set_len(length))
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
-        Ok(rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, length)?)
+        Ok(blocking(|| rustix::fs::fallocate(self.file(), rustix::fs::FallocateFlags::empty(), 0, length))?)
     }
 
     fn set_modified(&self, modified: WallTime) -> io::Result<()> {
         let since = Duration::from_millis(u64::try_from(modified.0).unwrap_or(0));
-        self.0.set_modified(UNIX_EPOCH + since)
+        self.file().set_modified(UNIX_EPOCH + since)
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file().metadata()?.len())
     }
 }
 
 impl Disk for OsDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let mut options = fs::OpenOptions::new();
-        options.read(true);
-        match mode {
-            OpenMode::Read => {}
-            OpenMode::Write => _ = options.write(true),
-            OpenMode::Create => _ = options.write(true).create(true).truncate(false),
-            OpenMode::Truncate => _ = options.write(true).create(true).truncate(true),
-        }
-        Ok(Arc::new(OsFile(options.open(path)?)))
+        let flags = match mode {
+            OpenMode::Read => OFlags::RDONLY,
+            OpenMode::Write => OFlags::RDWR,
+            OpenMode::Create => OFlags::RDWR | OFlags::CREATE,
+            OpenMode::Truncate => OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC,
+        };
+        let file = Some(blocking::open(path, flags)?);
+        Ok(Arc::new(OsFile { file, recent: RecentWrites::default(), is_writable: mode != OpenMode::Read }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        blocking(|| fs::rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        blocking::remove_file(path)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir(path)
+        blocking(|| fs::remove_dir(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        let mut entries = Vec::new();
-        // Startup lists thousands of small directories, and this needs half the system calls of
-        // `fs::read_dir`.
-        for entry in rustix::fs::Dir::new(rustix::fs::open(dir, DIRECTORY, Mode::empty())?)? {
-            let entry = entry?;
-            let Ok(name) = entry.file_name().to_str() else { continue };
-            if name == "." || name == ".." {
-                continue;
-            }
-            let (is_link, is_dir) = match entry.file_type() {
-                FileType::Symlink | FileType::Unknown => stat_link(&dir.join(name))?,
-                kind => (false, kind == FileType::Directory),
-            };
-            entries.push(DirEntry { name: name.to_owned(), is_dir, is_link });
-        }
-        entries.sort_unstable();
-        Ok(entries)
+        blocking(|| list(dir))
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        let found = fs::metadata(path)?;
+        let found = blocking(|| fs::metadata(path))?;
         let modified = match found.modified()?.duration_since(UNIX_EPOCH) {
             Ok(after) => i64::try_from(after.as_millis()).unwrap_or(i64::MAX),
             Err(before) => -i64::try_from(before.duration().as_millis()).unwrap_or(i64::MAX),
@@ -191,11 +186,11 @@ impl Disk for OsDisk {
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        fs::create_dir_all(dir)
+        blocking(|| fs::create_dir_all(dir))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        fs::File::open(dir)?.sync_all()
+        blocking(|| fs::File::open(dir)?.sync_all())
     }
 
     fn incarnation(&self, dir: &Path) -> io::Result<Option<String>> {
@@ -218,13 +213,13 @@ impl Disk for OsDisk {
 
     fn space(&self, dir: &Path) -> Option<Space> {
         // Some FUSE and memory file systems report no size.
-        let volume = rustix::fs::statvfs(dir).ok().filter(|volume| volume.f_blocks > 0)?;
+        let volume = blocking(|| rustix::fs::statvfs(dir)).ok().filter(|volume| volume.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
         Some(Space { total_bytes: bytes(volume.f_blocks), usable_bytes: bytes(volume.f_bavail) })
     }
 
     fn back_off(&self) {
-        std::thread::sleep(Duration::from_millis(10));
+        blocking(|| std::thread::sleep(Duration::from_millis(10)));
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
@@ -252,6 +247,26 @@ impl Disk for OsDisk {
 
 /// The flags for opening a directory to list it.
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+
+fn list(dir: &Path) -> io::Result<Vec<DirEntry>> {
+    let mut entries = Vec::new();
+    // Startup lists thousands of small directories, and this needs half the system calls of
+    // `fs::read_dir`.
+    for entry in rustix::fs::Dir::new(rustix::fs::open(dir, DIRECTORY, Mode::empty())?)? {
+        let entry = entry?;
+        let Ok(name) = entry.file_name().to_str() else { continue };
+        if name == "." || name == ".." {
+            continue;
+        }
+        let (is_link, is_dir) = match entry.file_type() {
+            FileType::Symlink | FileType::Unknown => stat_link(&dir.join(name))?,
+            kind => (false, kind == FileType::Directory),
+        };
+        entries.push(DirEntry { name: name.to_owned(), is_dir, is_link });
+    }
+    entries.sort_unstable();
+    Ok(entries)
+}
 
 /// Returns whether the path is a symbolic link, and whether it resolves to a directory. Operators link
 /// partitions to other volumes; a dangling link counts as a file.

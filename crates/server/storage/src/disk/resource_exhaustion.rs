@@ -169,6 +169,10 @@ impl RangeFile for BudgetedFile {
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         self.inner.descriptor()
     }
+
+    fn is_recently_written(&self, position: u64) -> bool {
+        self.inner.is_recently_written(position)
+    }
 }
 
 impl File for BudgetedFile {

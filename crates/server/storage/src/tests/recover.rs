@@ -448,6 +448,7 @@ fn epochs_whose_checkpoint_is_lost_or_damaged_are_found_in_the_batches() {
         let mut log = log(&disk, 3);
         log.stage(now(0), LeaderEpoch(4), batch(&[(0, "a")]), Origin::Client).unwrap();
         log.write_staged(now(0)).unwrap();
+        log.write_epochs().unwrap();
         drop(log);
         let path = Path::new(DATA).join("t-0").join(crate::leader_epochs::FILE_NAME);
         match content {

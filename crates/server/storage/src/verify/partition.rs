@@ -147,7 +147,11 @@ fn segments(
         let path = FileKind::Log.path(dir, *base);
         let mut on_batch = |batch: &BatchInfo, report: &mut Report| {
             let start = hints.log_start.unwrap_or(batch.base_offset).max(batch.base_offset);
-            if start <= batch.last_offset {
+            // The checkpoint gets a new epoch only before its batches are flushed. A start adds the others.
+            let is_pending = !bounds.trusted
+                && batch.base_offset >= synced_end
+                && epochs.starts.last().is_none_or(|last| batch.leader_epoch > last.epoch);
+            if start <= batch.last_offset && !is_pending {
                 checker.on_batch(batch, epochs.at(start), &path, report);
             }
         };

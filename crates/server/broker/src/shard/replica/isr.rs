@@ -11,6 +11,17 @@ use crate::alter_partition_sender::InSyncChange;
 use crate::partition::Role;
 use crate::shard::OnLogStart;
 
+/// How long a follower must repeat a fetch offset before the batch there is suspect.
+const STUCK_MS: i64 = 200;
+
+/// A follower that has repeated a fetch offset below the log end offset.
+pub(super) struct RepeatedFetch {
+    node: NodeId,
+    offset: Offset,
+    /// `None` once it was reported.
+    suspect_at: Option<MonoTime>,
+}
+
 impl HostedReplica {
     /// Records a follower's fetch offset, and expands the ISR if it has caught up. A fetch of another leader epoch
     /// proves nothing, because the follower may have truncated its log since.
@@ -22,15 +33,27 @@ impl HostedReplica {
     ) {
         let Role::Leader { replicas, .. } = &self.standing.role else { return };
         if leader_epoch == self.standing.epoch && replicas.contains(&fetched.node) {
-            // A follower that repeats a fetch may have rejected a corrupt batch.
             let log_end = self.ends().log_end;
-            let is_repeated =
-                fetched.offset < log_end && self.followers.fetch_offset(fetched.node) == Some(fetched.offset);
-            if is_repeated && std::mem::replace(&mut self.suspected, fetched.offset) != fetched.offset {
-                self.shared.suspect(fetched.offset);
+            if fetched.offset < log_end && self.followers.fetch_offset(fetched.node) == Some(fetched.offset) {
+                self.on_repeated_fetch(fetched.node, fetched.offset, now);
             }
             self.followers.fetched(fetched, log_end, now);
             self.maybe_expand_isr();
+        }
+    }
+
+    /// A follower that stays at an offset may have rejected a corrupt batch, so the scrubber checks that one. A
+    /// single repeat is normal: the follower was at the log end offset when it last fetched.
+    fn on_repeated_fetch(&mut self, node: NodeId, offset: Offset, now: Now) {
+        match &mut self.repeated_fetch {
+            Some(first) if self.followers.fetch_offset(first.node) == Some(first.offset) => {
+                if first.node == node && first.suspect_at.take_if(|at| *at <= now.mono).is_some() {
+                    self.shared.suspect(offset);
+                }
+            }
+            other => {
+                *other = Some(RepeatedFetch { node, offset, suspect_at: Some(now.mono.plus_ms(STUCK_MS)) })
+            }
         }
     }
 

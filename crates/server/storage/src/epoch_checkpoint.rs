@@ -1,0 +1,112 @@
+//! Decides when a log writes its leader epoch checkpoint, which costs two fsyncs.
+//!
+//! The first append of a leader epoch does not wait for them, or a broker that is elected for thousands of
+//! partitions would stall for seconds. The next [`crate::flush::SyncJob`] writes the file, and after a crash
+//! before that, recovery reads the new epochs from the batches. Any other change is written at once.
+//!
+//! Invariants:
+//! - The file has a batch's epoch before the recovery point passes the batch, before its segment is deleted,
+//!   and when the log is closed. Checked by `epochs_survive_any_crash_before_their_checkpoint`.
+//! - A job never replaces newer content, and writes nothing once its log is dropped, because another log may
+//!   have the directory by then. Checked by `a_late_job_does_not_write_stale_epochs`.
+
+use std::sync::Arc;
+
+use base::ids::{LeaderEpoch, Offset};
+
+use crate::error::Error;
+use crate::leader_epochs::{self, Epochs};
+use crate::location::LogLocation;
+use crate::log::Log;
+
+/// How the file differs from the leader epoch cache.
+pub(crate) struct EpochCheckpoint {
+    location: Arc<LogLocation>,
+    /// The number of the last [`EpochWrite`].
+    version: u64,
+    /// The cache has changed since that write was created.
+    is_changed: bool,
+    /// An epoch was replaced by a lower one, which recovery would not find.
+    has_decreased: bool,
+    /// Batches were written since the change.
+    is_due: bool,
+}
+
+/// A pending write of the file. It may run on any thread.
+pub(crate) struct EpochWrite {
+    version: u64,
+    epochs: Epochs,
+}
+
+impl EpochCheckpoint {
+    pub(crate) fn new(location: Arc<LogLocation>, is_changed: bool) -> Self {
+        Self { location, version: 0, is_changed, has_decreased: false, is_due: false }
+    }
+
+    pub(crate) fn mark_changed(&mut self, is_changed: bool) {
+        self.is_changed |= is_changed;
+    }
+
+    pub(crate) fn is_due(&self) -> bool {
+        self.is_due
+    }
+}
+
+impl Drop for EpochCheckpoint {
+    fn drop(&mut self) {
+        *self.location.written_epochs() = u64::MAX;
+    }
+}
+
+impl EpochWrite {
+    pub(crate) fn run(&self, location: &LogLocation) -> Result<(), Error> {
+        let mut written = location.written_epochs();
+        if *written < self.version {
+            self.epochs.write(location.disk(), &location.dir().join(leader_epochs::FILE_NAME))?;
+            *written = self.version;
+        }
+        Ok(())
+    }
+}
+
+impl Log {
+    /// Adds an epoch to the cache, unless it is the latest or undefined.
+    pub(crate) fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
+        if epoch.0 >= 0 && self.latest_epoch != Some(epoch) && self.reader.epochs().assign(epoch, start) {
+            self.epoch_checkpoint.has_decreased |= self.latest_epoch.replace(epoch) > Some(epoch);
+            self.epoch_checkpoint.is_changed = true;
+        }
+    }
+
+    /// Must be called before batches are written.
+    pub(crate) fn prepare_epochs_for_append(&mut self) -> Result<(), Error> {
+        let checkpoint = &mut self.epoch_checkpoint;
+        checkpoint.is_due = checkpoint.is_changed;
+        if checkpoint.has_decreased { self.write_epochs() } else { Ok(()) }
+    }
+
+    /// Returns the write for a sync job, if one is due.
+    pub(crate) fn take_due_epochs(&mut self) -> Option<EpochWrite> {
+        self.epoch_checkpoint.is_due.then(|| self.next_epoch_write())
+    }
+
+    /// Persists the leader epoch cache if it has changed.
+    pub(crate) fn write_epochs(&mut self) -> Result<(), Error> {
+        self.epoch_checkpoint.is_due |= self.epoch_checkpoint.is_changed;
+        self.write_due_epochs()
+    }
+
+    /// Persists the epochs of all written batches, without waiting for a sync job.
+    pub(crate) fn write_due_epochs(&mut self) -> Result<(), Error> {
+        let checkpoint = &self.epoch_checkpoint;
+        let is_pending = checkpoint.is_due || *self.location.written_epochs() < checkpoint.version;
+        if is_pending { self.next_epoch_write().run(&self.location) } else { Ok(()) }
+    }
+
+    fn next_epoch_write(&mut self) -> EpochWrite {
+        let checkpoint = &mut self.epoch_checkpoint;
+        (checkpoint.is_changed, checkpoint.has_decreased, checkpoint.is_due) = (false, false, false);
+        checkpoint.version += 1;
+        EpochWrite { version: checkpoint.version, epochs: self.reader.epochs().clone() }
+    }
+}

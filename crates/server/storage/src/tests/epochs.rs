@@ -1,0 +1,86 @@
+//! The leader epoch checkpoint is written after the first append of an epoch, not before it.
+
+use super::*;
+use crate::disk::memory::Crash;
+use crate::disk::read_file;
+use crate::leader_epochs::FILE_NAME;
+
+fn fill(log: &mut Log, epoch: i32, batches: usize) {
+    for _ in 0..batches {
+        log.stage(now(0), LeaderEpoch(epoch), batch(&[(1, "a"), (2, "b")]), Origin::Client).unwrap();
+        log.write_staged(now(0)).unwrap();
+    }
+}
+
+fn stored(disk: &MemoryDisk) -> Option<String> {
+    let bytes = read_file(disk, &Path::new(DATA).join("t-0").join(FILE_NAME)).unwrap();
+    bytes.map(|bytes| String::from_utf8(bytes).unwrap())
+}
+
+#[test]
+fn an_append_leaves_the_checkpoint_to_a_background_job() {
+    let disk = disk();
+    let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
+    log.begin_epoch(LeaderEpoch(3));
+    assert!(log.background_sync_job().is_none(), "an epoch without records is not written");
+    fill(&mut log, 3, 1);
+    assert_eq!(stored(&disk), None);
+    let synced = log.background_sync_job().unwrap().run();
+    log.synced(synced, now(0)).unwrap();
+    assert_eq!(stored(&disk).unwrap(), "0\n1\n3 0\n");
+    assert_eq!(log.ends().durable_end, Offset::ZERO);
+    assert!(log.background_sync_job().is_none());
+}
+
+#[test]
+fn epochs_survive_any_crash_before_their_checkpoint() {
+    const EPOCHS: [(i32, usize); 5] = [(0, 3), (2, 1), (3, 40), (7, 1), (8, 20)];
+    for (flushed, ending) in
+        (0..=EPOCHS.len()).flat_map(|flushed| (0..3).map(move |ending| (flushed, ending)))
+    {
+        let disk = disk();
+        let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
+        for (place, (epoch, batches)) in EPOCHS.into_iter().enumerate() {
+            fill(&mut log, epoch, batches);
+            if place < flushed {
+                let synced = log.sync_job().unwrap().run();
+                log.synced(synced, now(0)).unwrap();
+            }
+        }
+        let (mut expected, recovery_point) = (log.reader().epochs().clone(), log.recovery_point());
+        let recovery = match ending {
+            0 => log.close(now(0)).map(|_| Recovery::NEW).unwrap(),
+            1 => {
+                drop(log);
+                PROCESS_CRASH
+            }
+            _ => {
+                drop(log);
+                disk.crash(Crash::Torn(flushed as u64));
+                disk.create_dir_all(&Path::new(DATA).join("t-0")).unwrap();
+                POWER_LOSS
+            }
+        };
+        let log = open(&disk, small_config(), Recovery { recovery_point, ..recovery }, now(0));
+        expected.truncate_from_end(log.ends().log_end);
+        assert_eq!(log.reader().epochs().to_text(), expected.to_text(), "{flushed} flushed, ending {ending}");
+    }
+}
+
+#[test]
+fn a_late_job_does_not_write_stale_epochs() {
+    let disk = disk();
+    let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
+    fill(&mut log, 0, 1);
+    fill(&mut log, 1, 1);
+    let job = log.background_sync_job().unwrap();
+    log.truncate_to(Offset(2), now(0)).unwrap();
+    log.synced(job.run(), now(0)).unwrap();
+    assert_eq!(stored(&disk).unwrap(), "0\n1\n0 0\n");
+
+    fill(&mut log, 5, 1);
+    let job = log.background_sync_job().unwrap();
+    drop(log);
+    assert!(job.run().is_ok());
+    assert_eq!(stored(&disk).unwrap(), "0\n1\n0 0\n");
+}
