@@ -397,11 +397,9 @@ impl Join {
                         .map(|column| Some(column.evaluate(&row.0)).filter(|value| !value.is_null()));
                     values.collect::<Option<_>>().map(Key::of)
                 };
-                Flow::Table(match (kind, result_store) {
-                    (_, Some(store)) => {
-                        a.join_on_stored(&b, &store, foreign, move |l, r| pair.row(Some(l), Some(r)))
-                    }
-                    (JoinKind::Inner, _) => a.join_on(&b, foreign, move |l, r| pair.row(Some(l), Some(r))),
+                let a = result_store.map_or_else(|| a.clone(), |store| a.materialized(store));
+                Flow::Table(match kind {
+                    JoinKind::Inner => a.join_on(&b, foreign, move |l, r| pair.row(Some(l), Some(r))),
                     _ => a.left_join_on(&b, foreign, keeping_left),
                 })
             }

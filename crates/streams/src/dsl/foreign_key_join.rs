@@ -6,7 +6,8 @@
 //! ```
 //! Both directions use internal topics, because the two tables are partitioned by different keys.
 //!
-//! Invariant: a response is discarded as stale unless its hash matches the current left row.
+//! Invariant: a response is discarded as stale unless its hash matches the current left row. An inner join gets no response
+//! to most subscriptions without a match, so it subscribes again when it discards the deletion of a result.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,11 +17,11 @@ use bytes::{Buf, BufMut, Bytes};
 use super::consumed_and_produced::{Produced, TimestampExtractor};
 use super::graph::{GraphNode, Placement, Role, no_stores, stores};
 use super::store_request::StoreUse;
-use super::table::{KTable, OpenView, TableNode};
+use super::table::{Getter, KTable, OpenView};
 use super::table_source::TableSource;
 use crate::error::BoxError;
 use crate::murmur3::hash128;
-use crate::processor_node::step;
+use crate::processor_node::{Context, Flow, Node, step};
 use crate::serdes::{DefaultSerde, Serde, SerdeRef};
 use crate::source_and_sink::{TopicSink, TopicSource};
 use crate::store::engine::after_prefix;
@@ -156,21 +157,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         join: impl Fn(&V, &R) -> J + Send + Sync + 'static,
     ) -> KTable<K, J> {
         let join = move |value: &V, row: Option<&R>| Some(join(value, row?));
-        self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), false, false)
-    }
-
-    /// Like [`join_on`](Self::join_on), with the result in the named store, so that a row that has lost its match is always
-    /// deleted. Otherwise, as in Kafka Streams, it stays if it changes again before the response arrives: that response is
-    /// stale, and the next subscription gets none.
-    pub fn join_on_stored<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
-        &self,
-        other: &KTable<F, R>,
-        store: &str,
-        foreign_key: impl Fn(&K, &V) -> Option<F> + Send + Sync + 'static,
-        join: impl Fn(&V, &R) -> J + Send + Sync + 'static,
-    ) -> KTable<K, J> {
-        let join = move |value: &V, row: Option<&R>| Some(join(value, row?));
-        self.materialized(store).join_foreign(other, Arc::new(foreign_key), Arc::new(join), false, true)
+        self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), false)
     }
 
     /// Foreign-key left join: like [`join_on`](Self::join_on), but keeps rows without a match.
@@ -181,7 +168,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         join: impl Fn(&V, Option<&R>) -> J + Send + Sync + 'static,
     ) -> KTable<K, J> {
         let join = move |value: &V, row: Option<&R>| Some(join(value, row));
-        self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), true, false)
+        self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), true)
     }
 
     fn join_foreign<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
@@ -190,7 +177,6 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         foreign_key: ForeignKey<K, V, F>,
         join: Join<V, R, J>,
         is_left: bool,
-        reads_result: bool,
     ) -> KTable<K, J> {
         other.table.send_old_values(true);
         self.table.send_old_values(true);
@@ -232,15 +218,12 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let (left, right) = (self.table.view(), other.table.view());
         let own = stores(vec![subscribers.store.clone()]);
 
-        let table =
-            Arc::new(TableSource::new(result_store, &materialized, self.keys.clone(), J::default_serde()));
-        let results = reads_result.then(|| table.view().open);
-        let make = self.subscribe(&other.keys, foreign_key, is_left, results, topic.clone());
-        let read = if reads_result { table.specs() } else { no_stores() };
-        let node = GraphNode::processor(&send, make.0, read, Vec::new()).with_role(make.1);
+        let make = self.subscribe(&other.keys, foreign_key.clone(), is_left, topic.clone());
+        let node = GraphNode::processor(&send, make.0, no_stores(), Vec::new()).with_role(make.1);
         let node = graph.add_below(&[self.place.node], node);
         let produced = Produced::with(other.keys.clone(), subscriptions.clone());
-        let node = graph.add_below(&[node], write_to(&sink, &topic, produced));
+        let node = graph.add_below(&[node], write_to(&sink, &topic, produced.clone()));
+        let retry = (!is_left).then_some(Retry { foreign_key, keys: self.keys.clone(), produced });
         let reader = read_from(&source, &topic, other.keys.clone(), subscriptions);
         let node = graph.add_below(&[node], reader);
         let make = subscribers.receive();
@@ -255,8 +238,10 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let node = graph.add_below(&[node, fan_out], write_to(&response_sink, &response_topic, produced));
         let reader = read_from(&response_source, &response_topic, self.keys.clone(), responses);
         let node = graph.add_below(&[node], reader);
-        let make = resolve_with::<K, V, R, J>(left.open, self.values.clone(), join, topic);
+        let make = resolve_with(left.open, self.values.clone(), join, retry, topic);
         let node = graph.add_below(&[node], GraphNode::processor(&resolve, make, no_stores(), left.stores));
+        let table =
+            Arc::new(TableSource::new(result_store, &materialized, self.keys.clone(), J::default_serde()));
         let mut last = GraphNode::processor(&result, table.make(), table.specs(), Vec::new());
         last.is_versioned = Some(materialized.history.is_some());
         let node = graph.add_below(&[node], last);
@@ -274,12 +259,11 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     }
 
     /// Builds the node that sends subscriptions to the right side.
-    fn subscribe<F: 'static, J: 'static>(
+    fn subscribe<F: 'static>(
         &self,
         foreign_keys: &SerdeRef<F>,
         foreign_key: ForeignKey<K, V, F>,
         is_left: bool,
-        results: Option<OpenView<K, J>>,
         topic: String,
     ) -> (Make, Role) {
         let knows_versions = Arc::new(AtomicBool::new(false));
@@ -290,7 +274,6 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             let (foreign_keys, foreign_key) = (foreign_keys.clone(), foreign_key.clone());
             let knows_versions = versions.load(Ordering::Relaxed);
             let topic = setup.topic(&topic);
-            let mut results = results.as_ref().map(|open| open(setup)).transpose()?;
             let [hashed, keyed, own] = ["vh", "fk", "pk"].map(|part| format!("{topic}-{part}"));
             Ok(step(move |context, flow| {
                 let Some(key) = flow.key::<K>() else {
@@ -314,10 +297,6 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                 if !is_left && new.is_some() && new_key.is_none() {
                     context.drop_record("its foreign key is null");
                 }
-                let has_result = match &mut results {
-                    Some(results) => results(context, key, None)?.is_some(),
-                    None => false,
-                };
                 let primary = keys.serialize(&own, key)?;
                 let partition = Some(context.state.record.partition);
                 let mut say = |to: &Option<F>, instruction| {
@@ -339,9 +318,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                         say(&old_key, Unsubscribe)?;
                         say(&new_key, SubscribeAndTell)
                     }
-                    (Some(_), _) => say(&new_key, if has_result { SubscribeAndTell } else { Subscribe }),
+                    (Some(_), _) => say(&new_key, Subscribe),
                     (None, Some(_)) => say(&old_key, UnsubscribeAndTell),
-                    (None, None) if has_result => say(&None, SubscribeAndTell),
                     (None, None) => Ok(()),
                 }
             }))
@@ -460,33 +438,89 @@ fn answer_at_once<K: 'static, F: 'static, R: 'static>(
     })
 }
 
+/// What an inner join needs to subscribe again.
+struct Retry<K, V, F> {
+    foreign_key: ForeignKey<K, V, F>,
+    keys: SerdeRef<K>,
+    produced: Produced<F, Subscription>,
+}
+
 /// Builds the node that joins a response with its left row.
-fn resolve_with<K: 'static, V: 'static, R: 'static, J: 'static>(
+fn resolve_with<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static>(
     rows: OpenView<K, V>,
     values: SerdeRef<V>,
     join: Join<V, R, J>,
+    retry: Option<Retry<K, V, F>>,
     topic: String,
 ) -> Make {
+    let retry = retry.map(Arc::new);
     Arc::new(move |setup| {
-        let (mut rows, values, join) = (rows(setup)?, values.clone(), join.clone());
-        let hashed = format!("{}-vh", setup.topic(&topic));
-        Ok(step(move |context, flow| {
-            let (Some(key), Some(response)) = (flow.key::<K>(), flow.value::<Response<R>>()) else {
-                return Err("a response without a key or a value".into());
-            };
-            let row = rows(context, key, None)?.map(|(value, _)| value);
-            let hash = match &row {
-                Some(value) => Some(hash128(&values.serialize(&hashed, value)?)),
-                None => None,
-            };
-            if hash != response.hash {
-                context.drop_record("the left row has changed since the subscription");
-                return Ok(());
-            }
-            let joined = row.as_ref().and_then(|row| join(row, response.value.as_ref()));
-            context.forward(&flow.with_value(joined.as_ref()))
+        let topic = setup.topic(&topic);
+        let [hashed, own] = ["vh", "pk"].map(|part| format!("{topic}-{part}"));
+        // This sink is not in the topology, whose description must equal that of Kafka Streams.
+        let sink =
+            |retry: &Retry<K, V, F>| TopicSink::new(Arc::new(move |_, _| topic.clone()), &retry.produced);
+        let retry = retry.as_deref().map(sink).zip(retry.clone());
+        Ok(Box::new(Resolver {
+            rows: rows(setup)?,
+            values: values.clone(),
+            join: join.clone(),
+            retry,
+            hashed,
+            own,
         }))
     })
+}
+
+struct Resolver<K, V, F, R, J> {
+    rows: Getter<K, V>,
+    values: SerdeRef<V>,
+    join: Join<V, R, J>,
+    retry: Option<(TopicSink<F, Subscription>, Arc<Retry<K, V, F>>)>,
+    /// The topic names that the serdes of values and of keys receive.
+    hashed: String,
+    own: String,
+}
+
+impl<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static> Resolver<K, V, F, R, J> {
+    fn current_row(&mut self, context: &mut Context<'_>, key: &K) -> Result<(Option<V>, Hash), BoxError> {
+        let row = (self.rows)(context, key, None)?.map(|(value, _)| value);
+        let bytes = row.as_ref().map(|value| self.values.serialize(&self.hashed, value)).transpose()?;
+        Ok((row, bytes.map(|bytes| hash128(&bytes))))
+    }
+}
+
+impl<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static> Node for Resolver<K, V, F, R, J> {
+    fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
+        let (Some(key), Some(response)) = (flow.key::<K>(), flow.value::<Response<R>>()) else {
+            return Err("a response without a key or a value".into());
+        };
+        let (row, hash) = self.current_row(context, key)?;
+        if hash == response.hash {
+            let joined = row.as_ref().and_then(|row| (self.join)(row, response.value.as_ref()));
+            return context.forward(&flow.with_value(joined.as_ref()));
+        }
+        context.drop_record("the left row has changed since the subscription");
+        if response.value.is_some() || self.retry.is_none() {
+            return Ok(());
+        }
+        // Otherwise every response would be stale, and cause another.
+        if self.current_row(context, key)?.1 != hash {
+            return Err("a foreign-key join needs a serde that gives equal left values equal bytes".into());
+        }
+        let Some((sink, retry)) = &mut self.retry else { return Ok(()) };
+        let Some(foreign_key) = row.as_ref().and_then(|row| (retry.foreign_key)(key, row)) else {
+            return context.forward(&flow.with_value(None::<&J>));
+        };
+        // A deletion here could be wrong: the response to the current row may have come first, from another partition.
+        let subscription = Subscription {
+            hash,
+            instruction: Instruction::SubscribeAndTell,
+            key: retry.keys.serialize(&self.own, key)?,
+            partition: Some(context.state.record.partition),
+        };
+        sink.process(context, &flow.with_key(Some(&foreign_key)).with_value(Some(&subscription)))
+    }
 }
 
 fn write_to<K: 'static, V: 'static>(name: &str, topic: &str, produced: Produced<K, V>) -> GraphNode {

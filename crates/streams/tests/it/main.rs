@@ -6,6 +6,7 @@ mod changed_state;
 mod changed_topics;
 mod cluster;
 mod failures;
+mod foreign_keys;
 mod handover;
 #[cfg(feature = "http")]
 mod http;
