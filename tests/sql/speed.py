@@ -1,10 +1,10 @@
-"""Measures SQL: a scan against DuckDB, a large table on three servers, lookups during updates, and Nexmark against Flink."""
+"""Measures SQL: a scan against DuckDB, a large table on three servers, lookups during updates, many groups, and Nexmark against Flink."""
 import collections
 import json
-import math
 import multiprocessing
 import os
 import random
+import re
 import select
 import statistics
 import subprocess
@@ -15,7 +15,7 @@ from pathlib import Path
 import duckdb
 import harness
 import local
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 PARTITIONS = "PARTITIONS=4"
 
@@ -125,28 +125,62 @@ def lookup(home, broker, _):
     print("lookups, p50 and p99 in ms:", measure_lookups([server], broker, "visits", "totals", keys))
 
 
+def cpu_of_query(server, sql, broker_pid):
+    """Starts a query, and waits until the server is idle again. Returns the CPU seconds of the server and of the broker."""
+    pids = server.process.pid, broker_pid
+    before, recent = [harness.cpu_seconds(pid) for pid in pids], collections.deque(maxlen=7)
+    server.execute(sql)
+    # A checkpoint can follow 2 s after the last record.
+    while len(recent) < recent.maxlen or recent[-1] - recent[0] > 0.06:
+        time.sleep(0.5)
+        recent.append(harness.cpu_seconds(server.process.pid))
+    return [harness.cpu_seconds(pid) - start for pid, start in zip(pids, before, strict=True)]
+
+
+def groups(home, broker, broker_pid):
+    """Each key gets the same number of records, in random order."""
+    count, server, rates = int(os.environ.get("EVENTS", "6000000")), harness.Server(home, "sql", broker), []
+    for keys in (20_000, 2_000_000):
+        numbers = [number % keys for number in range(count)]
+        random.Random(5).shuffle(numbers)
+        server.execute(f"CREATE STREAM s{keys} (id STRING, n BIGINT) WITH (KAFKA_TOPIC='s{keys}', VALUE_FORMAT='JSON', {PARTITIONS});")
+        harness.produce(broker, f"s{keys}", ((None, f'{{"id":"{account(number)}","n":2}}') for number in numbers))
+        ours, brokers = cpu_of_query(server, f"CREATE TABLE t{keys} AS SELECT id, COUNT(*) AS c, SUM(n) AS total FROM s{keys} GROUP BY id;", broker_pid)
+        assert server.connect().execute(f"SELECT COUNT(*), SUM(c), SUM(total) FROM t{keys}").fetchone() == (keys, count, 2 * count)
+        server.execute(f"DROP TABLE t{keys};")
+        rates.append(count / ours)
+        print(f"{keys:,} keys: {rates[-1]:,.0f} records per CPU-second, {count / (ours + brokers):,.0f} with the broker; "
+              f"peak RSS {harness.peak_mib(server.process.pid):.0f} MiB", flush=True)
+    print(f"ratio {rates[1] / rates[0]:.2f}")
+
+
 SOURCES = {
     "person": "id BIGINT, name STRING, city STRING, state STRING, ts BIGINT",
-    "auction": "id BIGINT, seller BIGINT, category BIGINT, item STRING, ts BIGINT",
+    "auction": "id BIGINT, seller BIGINT, category BIGINT, item STRING, expires BIGINT, ts BIGINT",
     "bid": "auction BIGINT, bidder BIGINT, price BIGINT, channel STRING, url STRING, ts BIGINT",
 }
-# Nexmark's queries that both languages express: Ottla's text, and Flink's if it differs.
+# Nexmark's queries that both languages express: Ottla's text, and Flink's if it differs by more than WITHIN.
 NEXMARK = {
     "q0": ("SELECT auction, bidder, price, ts FROM bid", None),
     "q1": ("SELECT auction, bidder, 0.908 * price AS price, ts FROM bid", None),
     "q2": ("SELECT auction, price FROM bid WHERE auction % 123 = 0", None),
     "q3": (("SELECT p.id AS seller, p.name AS name, p.city AS city, a.id AS id FROM auction a JOIN person p WITHIN 1 DAY GRACE PERIOD 1 DAY ON a.seller = p.id "
-           "WHERE a.category = 10 AND p.state IN ('OR', 'ID', 'CA')"),
-           ("SELECT p.id AS seller, p.name AS name, p.city AS city, a.id AS id FROM auction a JOIN person p ON a.seller = p.id "
-           "WHERE a.category = 10 AND p.state IN ('OR', 'ID', 'CA')")),
+            "WHERE a.category = 10 AND p.state IN ('OR', 'ID', 'CA')"), None),
+    "q4": (("SELECT category, AVG(highest) AS price FROM (SELECT a.id AS id, category, CAST(MAX(price) AS DOUBLE) AS highest FROM auction a "
+            "JOIN bid b WITHIN 1 DAY GRACE PERIOD 1 DAY ON a.id = b.auction AND b.ts BETWEEN a.ts AND a.expires GROUP BY a.id, category) x GROUP BY category"), None),
+    "q9": (("SELECT id, item, price FROM (SELECT a.id AS id, item, price, ROW_NUMBER() OVER (PARTITION BY a.id ORDER BY price DESC) AS n FROM auction a "
+            "JOIN bid b WITHIN 1 DAY GRACE PERIOD 1 DAY ON a.id = b.auction AND b.ts BETWEEN a.ts AND a.expires) x WHERE n <= 1"), None),
     "q14": ("SELECT auction, 0.908 * price AS price, CASE WHEN ts % 86400000 < 43200000 THEN 'am' ELSE 'pm' END AS half FROM bid WHERE 0.908 * price > 5000", None),
-    "q17": ("SELECT auction, COUNT(*) AS bids, MIN(price) AS low, MAX(price) AS high, SUM(price) AS total FROM bid GROUP BY auction",
-            "SELECT COALESCE(auction, 0) AS auction, COUNT(*) AS bids, MIN(price) AS low, MAX(price) AS high, SUM(price) AS total FROM bid GROUP BY COALESCE(auction, 0)"),
-    "q20": ("SELECT b.auction AS auction, price, item FROM bid b JOIN auction a WITHIN 1 DAY GRACE PERIOD 1 DAY ON b.auction = a.id WHERE a.category = 10",
-            "SELECT b.auction AS auction, price, item FROM bid b JOIN auction a ON b.auction = a.id WHERE a.category = 10"),
+    "q17": ("SELECT auction, COUNT(*) AS bids, MIN(price) AS low, MAX(price) AS high, SUM(price) AS total FROM bid GROUP BY auction", None),
+    "q18": ("SELECT bidder, auction, price, ts FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY bidder, auction ORDER BY ts DESC, price) AS n FROM bid) x WHERE n <= 1", None),
+    "q19": ("SELECT auction, n, price FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY auction ORDER BY price DESC) AS n FROM bid) x WHERE n <= 10", None),
+    "q20": ("SELECT b.auction AS auction, price, item FROM bid b JOIN auction a WITHIN 1 DAY GRACE PERIOD 1 DAY ON b.auction = a.id WHERE a.category = 10", None),
     "q22": ("SELECT auction, SPLIT(url, '/')[4] AS dir1, SPLIT(url, '/')[5] AS dir2 FROM bid",
             "SELECT auction, SPLIT_INDEX(url, '/', 3) AS dir1, SPLIT_INDEX(url, '/', 4) AS dir2 FROM bid"),
 }
+# The key columns of Ottla's results.
+TABLE_KEYS = {"q4": ["category"], "q9": ["id"], "q17": ["auction"], "q18": ["bidder", "auction"], "q19": ["auction", "n"]}
+STREAM_KEYS = {"q3": ["seller"], "q20": ["auction"]}
 
 
 def nexmark_events(count):
@@ -157,7 +191,8 @@ def nexmark_events(count):
         if number % 50 == 0:
             name, row = "person", {"id": people, "name": f"Person {people}", "city": r.choice(["Bend", "Boise", "Kent"]), "state": r.choice(["OR", "ID", "CA", "WA", "AZ", "WY"])}
         elif number % 50 < 4:
-            name, row = "auction", {"id": auctions, "seller": r.randrange(max(0, people - 100), people), "category": 10 + r.randrange(5), "item": f"item {auctions}"}
+            name, row = "auction", {"id": auctions, "seller": r.randrange(max(0, people - 100), people), "category": 10 + r.randrange(5), "item": f"item {auctions}",
+                                    "expires": ts + r.randrange(300)}
         else:
             name, row = "bid", {"auction": r.randrange(max(0, auctions - 100), auctions), "bidder": r.randrange(people), "price": r.randrange(10_000),
                                 "channel": f"channel-{r.randrange(100)}", "url": f"https://example.com/d{r.randrange(99)}/e{r.randrange(99)}/item.htm"}
@@ -165,47 +200,66 @@ def nexmark_events(count):
     return events
 
 
-def nexmark(home, broker, _):
+def results(broker, topic, key_columns, is_table):
+    """The rows of a stream, or the final rows of a table, with lower-case column names."""
+    consumer, records, ends = Consumer({"bootstrap.servers": broker, "group.id": "speed", "enable.partition.eof": True, "fetch.queue.backoff.ms": 10}), [], 0
+    consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(4)])
+    while ends < 4:
+        batch = consumer.consume(10_000, 0.1)
+        ends += sum(1 for message in batch if message.error())
+        records += [(message.key(), message.value()) for message in batch if not message.error()]
+    consumer.close()
+    rows = collections.Counter()
+    for key, value in dict(records).items() if is_table else records:
+        if value is not None:
+            row = json.loads(value.lower())
+            if key_columns:
+                row |= json.loads(key.lower()) if len(key_columns) > 1 else {key_columns[0]: json.loads(key)}
+            rows[frozenset(row.items())] += 1
+    return rows
+
+
+def nexmark(home, broker, broker_pid):
     events = nexmark_events(int(os.environ.get("EVENTS", "1000000")))
     server, flink_source = harness.Server(home, "sql", broker), Path(__file__).with_name("flink")
     subprocess.run(["mvn", "-q", "-f", flink_source / "pom.xml", "dependency:copy-dependencies", f"-DoutputDirectory={home}/flink"], check=True)
     flink = subprocess.Popen(["java", "-Xmx3g", "-cp", f"{home}/flink/*", flink_source / "Statements.java"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-    consumer = Consumer({"bootstrap.servers": broker, "group.id": "speed"})
 
     def in_flink(sql):
+        """Returns the CPU seconds of Flink and of the broker."""
+        before = [harness.cpu_seconds(pid) for pid in (flink.pid, broker_pid)]
         print(sql, file=flink.stdin, flush=True)
         assert flink.stdout.readline() == "done\n", sql
-
-    def written(topic):
-        return sum(consumer.get_watermark_offsets(TopicPartition(topic, partition))[1] for partition in range(4))
+        return harness.cpu_seconds(flink.pid) - before[0], harness.cpu_seconds(broker_pid) - before[1]
 
     kafka = f"'properties.bootstrap.servers'='{broker}', 'value.format'='json'"
     for name, columns in SOURCES.items():
         server.execute(f"CREATE STREAM {name} ({columns}) WITH (KAFKA_TOPIC='{name}', FORMAT='JSON', {PARTITIONS});")
         harness.produce(broker, name, events[name])
-        in_flink(f"CREATE TABLE {name} ({columns}) WITH ('connector'='kafka', 'topic'='{name}', {kafka}, 'scan.startup.mode'='earliest-offset', 'scan.bounded.mode'='latest-offset')")
+        in_flink(f"CREATE TABLE {name} ({columns.replace('BIGINT', 'BIGINT NOT NULL')}) WITH ('connector'='kafka', 'topic'='{name}', {kafka}, "
+                 "'scan.startup.mode'='earliest-offset', 'scan.bounded.mode'='latest-offset')")
     ratios = []
     for name in sys.argv[2:] or NEXMARK:
-        ours, theirs = NEXMARK[name]
-        is_table, rates = "GROUP BY" in ours, []
-        count = sum(len(events[source]) for source in SOURCES if f" {source} " in f"{ours.split(' FROM')[1].split(' ON ')[0].split(' WHERE ')[0].split(' GROUP ')[0]} ")
+        (sql, in_their_dialect), keys = NEXMARK[name], TABLE_KEYS.get(name)
+        count = sum(len(events.get(source, [])) for source in re.findall(r"(?:FROM|JOIN) (\w+)", sql))
+        primary_key = f"(PRIMARY KEY ({', '.join(keys)}) NOT ENFORCED)" if keys else ""
+        connector = "'upsert-kafka', 'key.format'='json'" if keys else "'kafka'"
         for topic in (f"{name}_warm", f"{name}_flink"):
             server.execute(f"CREATE STREAM {topic} (x INT) WITH (KAFKA_TOPIC='{topic}', VALUE_FORMAT='JSON', {PARTITIONS});")
-            before = harness.cpu_seconds(flink.pid)
-            connector = "'upsert-kafka', 'key.format'='json'" if is_table else "'kafka'"
-            in_flink(f"CREATE TABLE {topic} {'(PRIMARY KEY (auction) NOT ENFORCED) ' * is_table}WITH ('connector'={connector}, 'topic'='{topic}', {kafka}) AS {theirs or ours}")
-        rates.append(count / (harness.cpu_seconds(flink.pid) - before))
-        expected, before = written(f"{name}_flink"), harness.cpu_seconds(server.process.pid)
-        server.execute(f"CREATE {'TABLE' if is_table else 'STREAM'} {name} AS {ours};")
-        harness.until(f"the output of {name}", lambda: written(name.upper()) >= expected, 300, 0.05)  # noqa: B023
-        rates.append(count / (harness.cpu_seconds(server.process.pid) - before))
-        server.execute("TERMINATE ALL;")
-        assert written(name.upper()) == expected > 0
-        ratios.append(rates[1] / rates[0])
-        print(f"{name}: {expected:,} results; records per CPU-second: Ottla {rates[1]:,.0f}, Flink {rates[0]:,.0f}; ratio {ratios[-1]:.2f}", flush=True)
+            theirs = in_flink(f"CREATE TABLE {topic} {primary_key} WITH ('connector'={connector}, 'topic'='{topic}', {kafka}) "
+                              f"AS {in_their_dialect or sql.replace('WITHIN 1 DAY GRACE PERIOD 1 DAY', '')}")
+        kind = "TABLE" if keys else "STREAM"
+        ours = cpu_of_query(server, f"CREATE {kind} {name} AS {sql};", broker_pid)
+        server.execute(f"DROP {kind} {name};")
+        found = results(broker, name.upper(), keys or STREAM_KEYS.get(name), bool(keys))
+        assert found and found == results(broker, f"{name}_flink", None, bool(keys)), f"the results of {name} differ"
+        ratios.append((theirs[0] / ours[0], sum(theirs) / sum(ours)))
+        print(f"{name}: {found.total():,} equal rows; records per CPU-second: Ottla {count / ours[0]:,.0f}, Flink {count / theirs[0]:,.0f}; "
+              f"ratio {ratios[-1][0]:.2f}, with the broker {ratios[-1][1]:.2f}", flush=True)
     flink.kill()
-    print(f"geometric mean {math.prod(ratios) ** (1 / len(ratios)):.2f}")
+    print("geometric mean {:.2f}, with the broker {:.2f}".format(*map(statistics.geometric_mean, zip(*ratios, strict=True))))
 
 
-with harness.node() as started:
-    {"scan": scan, "table": table, "lookup": lookup, "nexmark": nexmark}[sys.argv[1]](*started)
+if __name__ == "__main__":
+    with harness.node() as started:
+        {"scan": scan, "table": table, "lookup": lookup, "groups": groups, "nexmark": nexmark}[sys.argv[1]](*started)
