@@ -72,6 +72,8 @@ pub(crate) struct Source {
     pub(crate) is_filled_by_query: bool,
     /// Whether its columns were guessed from some of its records. A record that does not fit them fails a query.
     pub(crate) is_sampled: bool,
+    /// For how many milliseconds of event time a table shows a window.
+    pub(crate) retention: Option<i64>,
     /// The statement that created it.
     pub(crate) sql: String,
     /// The schema registry for its formats.
@@ -290,6 +292,7 @@ impl Catalog {
             topic_configs: with.topic_configs(),
             is_filled_by_query: false,
             is_sampled: false,
+            retention: None,
             sql: sql.to_owned(),
             schemas: self.schemas.clone(),
             schema,

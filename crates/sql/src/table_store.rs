@@ -37,6 +37,9 @@ pub(crate) struct Checkpoint {
     pub(crate) offsets: Vec<i64>,
     /// When it was last known to have seen every tombstone, in milliseconds since the epoch.
     pub(crate) current_at: i64,
+    /// The highest timestamp below the offsets. Manifests of earlier releases lack it.
+    #[serde(default)]
+    pub(crate) stream_time: i64,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -141,6 +144,11 @@ impl TableStore {
 
     pub(crate) fn expire_below(&self, log_starts: &[i64]) {
         Arc::make_mut(&mut self.write().topic).log_starts = log_starts.into();
+    }
+
+    /// Hides the windows up to this time, and lets merges delete them.
+    pub(crate) fn expire_windows(&self, until: i64) {
+        Arc::make_mut(&mut self.write().topic).expired_until = Some(until);
     }
 
     pub(crate) fn set_partitioning(&self, partitions: usize, window_bytes: usize) {

@@ -35,23 +35,49 @@ impl Zone {
 
     /// Like [`Self::parse`], but also accepts common abbreviations as fixed offsets.
     pub fn parse_in_text(text: &str) -> Option<Self> {
-        let hours = match text {
-            "HST" => -10,
-            "AKST" => -9,
-            "PST" | "AKDT" => -8,
-            "PDT" | "MST" => -7,
-            "MDT" | "CST" => -6,
-            "CDT" | "EST" => -5,
-            "EDT" => -4,
-            "BST" | "WEST" => 1,
-            "CEST" => 2,
-            "EEST" | "MSK" => 3,
-            "JST" | "KST" => 9,
-            "AEST" => 10,
-            "AEDT" => 11,
+        let minutes = match text.to_ascii_uppercase().as_str() {
+            "HST" => -600,
+            "AKST" => -540,
+            "PST" | "AKDT" => -480,
+            "PDT" | "MST" => -420,
+            "MDT" | "CST" => -360,
+            "CDT" | "EST" => -300,
+            "EDT" | "AST" => -240,
+            "NST" => -210,
+            "ADT" => -180,
+            "NDT" => -150,
+            "BST" | "WEST" => 60,
+            "CEST" | "MEST" | "SAST" => 120,
+            "EEST" | "MSK" => 180,
+            "AWST" | "HKT" | "SGT" => 480,
+            "JST" | "KST" => 540,
+            "ACST" => 570,
+            "AEST" => 600,
+            "ACDT" => 630,
+            "AEDT" => 660,
+            "NZST" => 720,
+            "NZDT" => 780,
             _ => return Self::parse(text).ok(),
         };
-        Some(Self::Fixed(hours * 3600))
+        Some(Self::Fixed(minutes * 60))
+    }
+
+    /// Returns the region that an abbreviation for standard time also names in summer, as for `DateTimeFormatter`.
+    pub(crate) fn region_of(abbreviation: &str) -> Option<Self> {
+        let name = match abbreviation.to_ascii_uppercase().as_str() {
+            "AKST" => "America/Anchorage",
+            "PST" => "America/Los_Angeles",
+            "MST" => "America/Denver",
+            "CST" => "America/Chicago",
+            "EST" => "America/New_York",
+            "AST" => "America/Halifax",
+            "NST" => "America/St_Johns",
+            "ACST" => "Australia/Adelaide",
+            "AEST" => "Australia/Sydney",
+            "NZST" => "Pacific/Auckland",
+            _ => return None,
+        };
+        Self::parse(name).ok()
     }
 
     /// Returns the UTC offset in seconds at a timestamp, and its abbreviation.

@@ -1,7 +1,7 @@
 //! Refuses statements that would destroy data, or whose settings would be ignored. Legacy statements are replayed without them.
 
 use super::Engine;
-use crate::catalog::Source;
+use crate::catalog::{Source, Windowing};
 use crate::error::{Error, Result};
 use crate::formats::Format;
 use crate::settings::With;
@@ -45,6 +45,14 @@ _ => None,
                 return Err(Error::statement(format!(
                     "Configuration {name} is invalid: {number} is out of range"
                 )));
+            }
+        }
+        if create.query.is_none() && !self.catalog.has_version_1_plan() {
+            if source.windowing.is_some() && source.schema.keys().is_empty() {
+                return Err(Error::statement("Windowed sources require a key column."));
+            }
+            if let Some(Windowing::Time { size: ..=0, .. }) = source.windowing {
+                return Err(Error::statement("Configuration WINDOW_SIZE is invalid: it must be positive"));
             }
         }
         let has = |name| with.text(name).is_some();

@@ -97,20 +97,36 @@ pub(super) fn is_literal(expression: &Expression) -> bool {
     }
 }
 
+/// The narrowest type that holds a number which is written as text. Beside a DECIMAL, that is a DECIMAL.
+fn number_type(text: &str, beside: &SqlType) -> Option<SqlType> {
+    Some(match text.parse::<i64>().ok().filter(|_| !matches!(beside, SqlType::Decimal { .. })) {
+        Some(number) if i32::try_from(number).is_ok() => SqlType::Integer,
+        Some(_) => SqlType::Bigint,
+        None => {
+            let number = text.parse::<crate::data::decimal::Decimal>().ok()?;
+            SqlType::decimal(number.precision().max(number.scale), number.scale)
+        }
+    })
+}
+
 /// Returns a common type of both. `kind` is the type of `next`, whose literals may still be coerced.
 fn merged(known: &SqlType, kind: &SqlType, next: &Expression) -> Option<SqlType> {
     if let Some(wider) = known.wider_number(kind) {
         return Some(wider);
     }
     let part = |place: usize| next.parts().get(place).map_or(&Expression::Star, |part| *part);
+    // Any item of a constructor can be the text that needs the widest type.
+    let with_parts = |known: &SqlType, kind: &SqlType, first: usize, step: usize| {
+        let others = next.parts().into_iter().skip(first).step_by(step);
+        let common = merged(known, kind, part(first))?;
+        Some(others.fold(common, |common, one| merged(&common, kind, one).unwrap_or(common)))
+    };
     match (known, kind) {
         (known, kind) if known == kind => Some(known.clone()),
-        (SqlType::Decimal { .. }, SqlType::String) => match next {
-            // The text may have more digits than the others.
+        (known, SqlType::String) if known.is_number() => match next {
+            // Text that is no number is reported when it is converted.
             Expression::String(text) => {
-                let number = text.trim().parse::<crate::data::decimal::Decimal>();
-                let Ok(number) = number else { return Some(known.clone()) };
-                known.wider_number(&SqlType::decimal(number.precision().max(number.scale), number.scale))
+                number_type(text.trim(), known).map_or(Some(known.clone()), |own| known.wider_number(&own))
             }
             _ => None,
         },
@@ -119,9 +135,9 @@ fn merged(known: &SqlType, kind: &SqlType, next: &Expression) -> Option<SqlType>
             (matches!(next, Expression::String(_)) || known.is_time()).then(|| known.clone())
         }
         (SqlType::Date, SqlType::Timestamp) | (SqlType::Timestamp, SqlType::Date) => Some(SqlType::Timestamp),
-        (SqlType::Array(a), SqlType::Array(b)) => merged(a, b, part(0)).map(SqlType::array),
+        (SqlType::Array(a), SqlType::Array(b)) => with_parts(a, b, 0, 1).map(SqlType::array),
         (SqlType::Map(k1, v1), SqlType::Map(k2, v2)) => {
-            Some(SqlType::map(merged(k1, k2, part(0))?, merged(v1, v2, part(1))?))
+            Some(SqlType::map(with_parts(k1, k2, 0, 2)?, with_parts(v1, v2, 1, 2)?))
         }
         (SqlType::Struct(a), SqlType::Struct(b)) => {
             let mut fields: Vec<Field> = a.to_vec();
@@ -134,5 +150,20 @@ fn merged(known: &SqlType, kind: &SqlType, next: &Expression) -> Option<SqlType>
             Some(SqlType::Struct(fields.into()))
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::functions::tests::check;
+
+    #[test]
+    fn a_list_has_the_type_that_holds_all_its_literals() {
+        check("ARRAY[1, '2.5']", "[1.0, 2.5]");
+        check("ARRAY[1, '3000000000']", "[1, 3000000000]");
+        check("1 IN ('1.5', '1.0')", "true");
+        check("ARRAY[ARRAY[1], ARRAY['2', '2.5']]", "[[1.0], [2.0, 2.5]]");
+        check("ARRAY[MAP('a':=1), MAP('a':='2', 'b':='2.5')][2]['b']", "2.5");
+        check("ARRAY[STRUCT(a:=1), STRUCT(a:='2.5')][2]->a", "2.5");
     }
 }

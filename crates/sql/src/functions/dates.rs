@@ -155,6 +155,23 @@ mod tests {
     use crate::functions::tests::check;
 
     #[test]
+    fn an_abbreviation_for_standard_time_names_its_region_in_summer() {
+        for (text, zone, expect) in [
+            ("2023-07-04 10 PST", "UTC", "2023-07-04T17"),
+            ("2023-01-04 10 pst", "UTC", "2023-01-04T18"),
+            ("2023-11-05 01 PST", "UTC", "2023-11-05T09"),
+            ("2023-11-05 01 PDT", "UTC", "2023-11-05T08"),
+            ("2023-07-04 10 MST", "America/Phoenix", "2023-07-04T17"),
+            ("2023-01-04 14 NZST", "UTC", "2023-01-04T01"),
+        ] {
+            check(
+                &format!("PARSE_TIMESTAMP('{text}', 'yyyy-MM-dd HH z', '{zone}')"),
+                &format!("{expect}:00:00.000"),
+            );
+        }
+    }
+
+    #[test]
     fn time_goes_on_and_back() {
         check("DATEADD(DAYS, 10, CAST('2020-01-30' AS DATE))", "2020-02-09");
         check("DATEADD(MONTHS, 1, CAST('2020-01-30' AS DATE))", "2020-02-29");

@@ -8,7 +8,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "AS_MAP",
         "(ARRAY<K>, ARRAY<V>) -> MAP<K, V>",
         "A map from an array of keys and an array of values.",
-        |call| Ok(map(call.items(0).iter().cloned().zip(call.items(1).iter().cloned()))),
+        |call| {
+            let values = call.items(1).iter().cloned().chain(std::iter::repeat(Value::Null));
+            Ok(map(call.items(0).iter().cloned().zip(values)))
+        },
     ),
     f(
         "ENTRIES",
@@ -63,6 +66,7 @@ mod tests {
     #[test]
     fn maps_are_taken_apart_and_put_together() {
         check("AS_MAP(ARRAY['a','b'], ARRAY[1,2,3])", "{a=1, b=2}");
+        check("AS_MAP(ARRAY['a','b'], ARRAY[1])", "{a=1, b=null}");
         check("MAP_UNION(MAP('a':=1), MAP('a':=2,'b':=3))", "{a=2, b=3}");
         check("ENTRIES(MAP('b':=1,'a':=2), TRUE)", "[Struct{K=a,V=2}, Struct{K=b,V=1}]");
         check("MAP_KEYS(MAP('b':=1))", "[b]");

@@ -57,7 +57,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     f("CEIL", SAME, "Rounds up to an integer.", |call| Ok(whole(call, f64::ceil, Rounding::Ceiling))),
     f("FLOOR", SAME, "Rounds down to an integer.", |call| Ok(whole(call, f64::floor, Rounding::Floor))),
-    f(
+    n(
         "GEO_DISTANCE",
         "(DOUBLE, DOUBLE, DOUBLE, DOUBLE) -> DOUBLE; (DOUBLE, DOUBLE, DOUBLE, DOUBLE, STRING) -> DOUBLE",
         "The great-circle distance between two latitude-longitude pairs, in KM or MILES.",
@@ -134,9 +134,12 @@ fn rounded(call: &Call<'_>, rounding: Rounding) -> Result<Value, String> {
 
 /// Computes the great-circle distance with the haversine formula.
 fn geo_distance(call: &Call<'_>) -> Result<Value, String> {
-    let radius = match if call.has(4) { call.text(4).to_uppercase() } else { "KM".to_owned() }.as_str() {
-        unit if unit.starts_with("KM") || unit.starts_with("KILO") => 6371.0,
-        unit if unit.starts_with("MI") => 3959.0,
+    if call.arguments[..4].iter().any(Value::is_null) {
+        return Ok(Value::Null);
+    }
+    let radius = match if call.has(4) { call.text(4).trim() } else { "" }.to_uppercase().as_str() {
+        "" | "KM" | "KILOMETER" | "KILOMETERS" | "KILOMETRE" | "KILOMETRES" => 6371.0,
+        "MI" | "MILE" | "MILES" => 3959.0,
         unit => return Err(format!("GeoDistance function units parameter must be KM or MILES, not {unit}")),
     };
     let [lat1, lon1, lat2, lon2] = [0, 1, 2, 3].map(|place| call.f64(place));
@@ -148,12 +151,21 @@ fn geo_distance(call: &Call<'_>) -> Result<Value, String> {
     let (dlat, dlon) = (radians(lat2 - lat1), radians(lon2 - lon1));
     let a =
         (dlat / 2.0).sin().powi(2) + (dlon / 2.0).sin().powi(2) * radians(lat1).cos() * radians(lat2).cos();
-    Ok(Value::Double(2.0 * a.sqrt().asin() * radius))
+    Ok(Value::Double(2.0 * a.min(1.0).sqrt().asin() * radius))
 }
 
 #[cfg(test)]
 mod tests {
     use crate::functions::tests::check;
+
+    #[test]
+    fn a_distance_has_a_known_unit() {
+        for (unit, expect) in [("NULL", "111"), ("''", "111"), ("' Miles '", "69"), ("'millimeters'", "null")]
+        {
+            check(&format!("ROUND(GEO_DISTANCE(0, 0, 0, 1, {unit}))"), expect);
+        }
+        check("GEO_DISTANCE(0, NULL, 0, 1)", "null");
+    }
 
     #[test]
     fn numbers_keep_their_types_where_they_can() {

@@ -1,13 +1,21 @@
 //! Functions of text and bytes.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 
 use super::search::occurrences;
 use super::{Call, Function, f, n, pieces, text_array};
 use crate::budget;
 use crate::data::value::Value;
+
+/// Decodes with or without padding, as Java does.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    GeneralPurposeConfig::new()
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+        .with_decode_allow_trailing_bits(true),
+);
 
 const PAD: &str = "(STRING, INT, STRING) -> STRING; (BYTES, INT, BYTES) -> BYTES";
 const MASK: &str = "(STRING) -> STRING; (STRING, STRING, STRING, STRING, STRING) -> STRING";
@@ -116,19 +124,19 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     f("LPAD", PAD, "Pads on the left, or truncates, to this length.", |call| padded(call, true)),
     n("MASK", MASK, "Replaces letters, digits and other characters by mask characters.", |call| {
-        Ok(masked(call, 1, |_, _| true))
+        masked(call, 1, |_, _| true)
     }),
     n("MASK_KEEP_LEFT", MASK_SOME, "Masks all but the first n characters.", |call| {
-        Ok(masked(call, 2, |place, _| place >= call.i64(1)))
+        masked(call, 2, |place, _| place >= call.i64(1))
     }),
     n("MASK_KEEP_RIGHT", MASK_SOME, "Masks all but the last n characters.", |call| {
-        Ok(masked(call, 2, |place, length| place < length - call.i64(1)))
+        masked(call, 2, |place, length| place < length - call.i64(1))
     }),
     n("MASK_LEFT", MASK_SOME, "Masks the first n characters.", |call| {
-        Ok(masked(call, 2, |place, _| place < call.i64(1)))
+        masked(call, 2, |place, _| place < call.i64(1))
     }),
     n("MASK_RIGHT", MASK_SOME, "Masks the last n characters.", |call| {
-        Ok(masked(call, 2, |place, length| place >= length - call.i64(1)))
+        masked(call, 2, |place, length| place >= length - call.i64(1))
     }),
     f("MD5", "(STRING) -> STRING", "The MD5 digest in hexadecimal digits.", |call| {
         use md5::Digest as _;
@@ -152,6 +160,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "(STRING, STRING, STRING) -> MAP<STRING, STRING>",
         "Splits into entries at the second string, and into key and value at the third.",
         |call| {
+            if call.text(1).is_empty() || call.text(2).is_empty() || call.text(1) == call.text(2) {
+                return Err("the two delimiters must differ, and not be empty".to_owned());
+            }
             let entries =
                 || call.text(0).split(call.text(1)).filter_map(|entry| entry.split_once(call.text(2)));
             budget::reserve(entries().count() * 2 * budget::ITEM)?;
@@ -196,11 +207,15 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Converts text in the given encoding to bytes. In `ascii`, other characters become `?`. With `lenient`, hex
-/// may be written as `0x…` or `X'…'`.
+/// may be written as `0x…` or `X'…'`, and base64 may have whitespace or the alphabet for URLs.
 fn to_bytes(text: &str, encoding: &str, lenient: bool) -> Result<Vec<u8>, String> {
     match encoding.to_lowercase().as_str() {
         "utf8" => Ok(text.as_bytes().to_vec()),
         "ascii" => Ok(text.chars().map(|c| if c.is_ascii() { c as u8 } else { b'?' }).collect()),
+        "base64" if lenient => {
+            let standard = text.replace(char::is_whitespace, "").replace('-', "+").replace('_', "/");
+            to_bytes(&standard, encoding, false)
+        }
         "base64" => BASE64.decode(text).map_err(|error| format!("invalid base64: {error}")),
         "hex" => {
             let mut digits = text;
@@ -215,9 +230,8 @@ fn to_bytes(text: &str, encoding: &str, lenient: bool) -> Result<Vec<u8>, String
                 1 => return Err(format!("invalid hex: {text}")),
                 _ => digits.to_owned(),
             };
-            let pair = |pair: &[u8]| {
-                std::str::from_utf8(pair).ok().and_then(|pair| u8::from_str_radix(pair, 16).ok())
-            };
+            let digit = |byte: u8| char::from(byte).to_digit(16);
+            let pair = |pair: &[u8]| Some((digit(pair[0])? * 16 + digit(pair[1])?) as u8);
             padded
                 .as_bytes()
                 .chunks(2)
@@ -246,7 +260,7 @@ fn number_bytes<const N: usize>(call: &Call<'_>) -> Result<[u8; N], String> {
         .bytes(0)
         .try_into()
         .map_err(|_| format!("Number of bytes must be equal to {N}, but found {}", call.bytes(0).len()))?;
-    match if call.has(1) { call.text(1) } else { "BIG_ENDIAN" } {
+    match if call.has(1) { call.text(1) } else { "BIG_ENDIAN" }.to_uppercase().as_str() {
         "BIG_ENDIAN" => {}
         "LITTLE_ENDIAN" => bytes.reverse(),
         other => return Err(format!("Byte order must be BIG_ENDIAN or LITTLE_ENDIAN, not {other}")),
@@ -258,9 +272,11 @@ fn chr(call: &Call<'_>) -> Result<Value, String> {
     let code = match &call.arguments[0] {
         // Two escapes are a pair that makes one character.
         Value::String(text) => {
-            let units = text.split("\\u").filter(|digits| !digits.is_empty());
-            let units = units.map(|digits| u16::from_str_radix(digits, 16)).collect::<Result<Vec<_>, _>>();
-            let text = units.ok().and_then(|units| String::from_utf16(&units).ok());
+            let unit = |digits: &str| {
+                u16::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 4 && !digits.starts_with('+'))
+            };
+            let units = text.strip_prefix("\\u").and_then(|rest| rest.split("\\u").map(unit).collect());
+            let text = units.and_then(|units: Vec<_>| String::from_utf16(&units).ok());
             return Ok(text.map_or(Value::Null, Value::text));
         }
         _ => call.i64(0),
@@ -304,10 +320,13 @@ fn instr(call: &Call<'_>) -> Result<Value, String> {
     }
     let wanted: Vec<char> = call.text(1).chars().collect();
     let position = if call.has(2) { call.i64(2) } else { 1 };
-    let skipped = if call.has(3) { call.i64(3).max(1) as usize - 1 } else { 0 };
+    let Ok(skipped) = usize::try_from(if call.has(3) { call.i64(3) - 1 } else { 0 }) else {
+        return Ok(Value::Integer(0));
+    };
     let starts = || occurrences(call.text(0).chars(), &wanted).map(|start| start as i64);
     let found = if position < 0 {
-        let last = call.text(0).chars().count() as i64 + position;
+        // A match ends at the position or before it.
+        let last = call.text(0).chars().count() as i64 + position + 1 - wanted.len().max(1) as i64;
         let count = starts().take_while(|start| *start <= last).count();
         count.checked_sub(skipped + 1).and_then(|index| starts().nth(index))
     } else {
@@ -347,13 +366,16 @@ fn padded(call: &Call<'_>, left: bool) -> Result<Value, String> {
 
 /// Masks the characters that `is_masked` selects. The masks for upper case, lower case, digits and other
 /// characters are optional arguments; null keeps the character.
-fn masked(call: &Call<'_>, masks: usize, is_masked: impl Fn(i64, i64) -> bool) -> Value {
-    let Some(text) = call.arguments[0].as_str() else { return Value::Null };
-    let mask = |kind: usize, default: char| match call.arguments.get(masks + kind) {
-        None => Some(default),
-        Some(given) => given.as_str().and_then(|text| text.chars().next()),
+fn masked(call: &Call<'_>, masks: usize, is_masked: impl Fn(i64, i64) -> bool) -> Result<Value, String> {
+    let Some(text) = call.arguments[0].as_str() else { return Ok(Value::Null) };
+    if call.arguments[1..masks].iter().any(|count| count.as_i64().is_none_or(|count| count < 0)) {
+        return Err("the number of characters is null or negative".to_owned());
+    }
+    let mask = |kind: usize, default: char| match call.arguments.get(masks + kind).map(Value::as_str) {
+        None => Ok(Some(default)),
+        Some(given) => given.map(str::parse).transpose().map_err(|_| "a mask must be one character"),
     };
-    let masks = [mask(0, 'X'), mask(1, 'x'), mask(2, 'n'), mask(3, '-')];
+    let masks = [mask(0, 'X')?, mask(1, 'x')?, mask(2, 'n')?, mask(3, '-')?];
     let length = text.chars().count() as i64;
     let one = |(place, c): (usize, char)| {
         let kind = if c.is_uppercase() {
@@ -367,13 +389,13 @@ fn masked(call: &Call<'_>, masks: usize, is_masked: impl Fn(i64, i64) -> bool) -
         };
         if is_masked(place as i64, length) { masks[kind].unwrap_or(c) } else { c }
     };
-    Value::text(text.chars().enumerate().map(one).collect::<String>())
+    Ok(Value::text(text.chars().enumerate().map(one).collect::<String>()))
 }
 
 fn split(call: &Call<'_>) -> Result<Value, String> {
     if let Value::Bytes(bytes) = &call.arguments[0] {
         let separator = call.bytes(1);
-        if separator.is_empty() {
+        if separator.is_empty() && !bytes.is_empty() {
             return pieces(bytes.iter().map(|byte| Ok(Value::Bytes(Bytes::copy_from_slice(&[*byte])))));
         }
         let (mut parts, mut start) = (Vec::new(), 0);
@@ -386,6 +408,9 @@ fn split(call: &Call<'_>) -> Result<Value, String> {
         }
         parts.push(Value::Bytes(bytes.slice(start..)));
         return Ok(super::array(parts));
+    }
+    if call.text(0).is_empty() {
+        return text_array([""]);
     }
     if call.text(1).is_empty() {
         return text_array(call.text(0).chars().map(String::from));
@@ -431,6 +456,34 @@ mod tests {
         check("CHR(75) || CHR('\\u0053')", "KS");
         check("FIELD('b', 'a', 'b')", "2");
         check("CONCAT_WS('-', 'a', NULL, 'b')", "a-b");
+    }
+
+    #[test]
+    fn a_mask_with_a_wrong_argument_reveals_nothing() {
+        for call in
+            ["LEFT('Aa', -1)", "RIGHT('Aa', NULL)", "KEEP_LEFT('Aa', -1)", "LEFT('Aa', 2, '', 'x', 'n', '-')"]
+        {
+            check(&format!("MASK_{call}"), "null");
+        }
+        check("MASK('Aa', 'XY', 'x', 'n', '-')", "null");
+    }
+
+    #[test]
+    fn empty_and_malformed_arguments() {
+        for text in ["", "4b", "\\u4b", "\\u+04b"] {
+            check(&format!("CHR('{text}')"), "null");
+        }
+        check("INSTR('corporate floor', 'or', -2)", "5");
+        check("INSTR('corporate floor', 'or', 1, 0)", "0");
+        check("ARRAY_LENGTH(SPLIT('', ''))", "1");
+        check("ARRAY_LENGTH(SPLIT(TO_BYTES('', 'hex'), TO_BYTES('', 'hex')))", "1");
+        for delimiters in ["'', '='", "'&', ''", "'=', '='"] {
+            check(&format!("SPLIT_TO_MAP('a=1&b=2', {delimiters})"), "null");
+        }
+        check("TO_BYTES('+1', 'hex')", "null");
+        check("FROM_BYTES(TO_BYTES('YQ', 'base64'), 'utf8')", "a");
+        check("ENCODE('-_8 =', 'base64', 'hex')", "fbff");
+        check("INT_FROM_BYTES(TO_BYTES('01000000', 'hex'), 'little_endian')", "1");
     }
 
     #[test]

@@ -25,12 +25,12 @@ pub(super) fn restrict(
     conditions: &[Expression],
     properties: &Properties,
 ) -> Result<()> {
-    if conditions.is_empty() {
-        return Ok(());
-    }
     if scan.source.kind == Kind::Table {
         scan.keys = whole_keys(scope, conditions)?;
         return if scan.keys.is_none() { check_scan(scope, conditions, properties) } else { Ok(()) };
+    }
+    if conditions.is_empty() {
+        return Ok(());
     }
     let of = |name: &str| {
         let slot = scope.named(None, name)[0];
@@ -169,15 +169,18 @@ fn check_scan(scope: &Scope, conditions: &[Expression], properties: &Properties)
     if properties.is("ksql.query.pull.table.scan.enabled", true) {
         return Ok(());
     }
-    let bounds_key =
-        |key: &Expression, other: &Expression| key_slot(scope, key).is_some() && other.slots().is_empty();
-    let is_range = |condition: &&Expression| {
-        matches!(condition, Expression::Compare(how, a, b)
-            if !matches!(how, Comparison::NotEqual | Comparison::Distinct) && (bounds_key(a, b) || bounds_key(b, a)))
-    };
+    let bounded =
+        |key: &Expression, other: &Expression| key_slot(scope, key).filter(|_| other.slots().is_empty());
+    let bounded = conditions.iter().filter_map(|condition| match condition {
+        Expression::Compare(Comparison::NotEqual | Comparison::Distinct, ..) => None,
+        Expression::Compare(_, a, b) => bounded(a, b).or_else(|| bounded(b, a)),
+        _ => None,
+    });
+    let bounded: Vec<_> = bounded.collect();
     let keys: Vec<String> =
         scope.0.iter().filter(|slot| slot.part == Part::Key).map(|slot| quoted(&slot.name)).collect();
-    if conditions.iter().filter(is_range).count() == keys.len()
+    if bounded.len() == keys.len()
+        && BTreeSet::from_iter(bounded).len() == keys.len()
         && properties.is("ksql.query.pull.range.scan.enabled", true)
     {
         return Ok(());

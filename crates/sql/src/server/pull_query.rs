@@ -82,6 +82,11 @@ impl Server {
     ) -> Result<Results> {
         let mut problems = Arc::<Problems>::default();
         let is_lookup = !plan.reads_stream();
+        if !is_lookup && !properties.is("ksql.query.pull.stream.enabled", true) {
+            return Err(Error::statement(
+                "Pull queries on streams are disabled: ksql.query.pull.stream.enabled is false. Add EMIT CHANGES.",
+            ));
+        }
         let inline = match self.fetch_keys(&plan).await? {
             Some(fetched) => {
                 tenant.quotas.pace(QuotaType::Fetch, fetched.0.iter().map(Bytes::len).sum()).await;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use client::ConsumerRecord;
 use tokio::sync::{mpsc, watch};
 
+use super::push_query_registry::PushQuery;
 use super::results::{Found, Results, WAITING};
 use super::tenants::QuerySlot;
 use super::topic_scan::{TopicScan, with_raw};
@@ -48,6 +49,7 @@ impl Server {
         &self,
         query: &Query,
         engine: &Engine,
+        (sql, owner): (String, Option<String>),
         quotas: Arc<Quotas>,
         slot: QuerySlot,
     ) -> Result<Results> {
@@ -85,7 +87,9 @@ impl Server {
         } else {
             self.application(&id, query, engine, stopped, (&quotas, slot)).await?
         };
-        self.0.clients.add(&id, stop);
+        self.0
+            .clients
+            .add(PushQuery { id: id.clone(), sql, owner, problems: results.problems.clone() }, stop);
         results.id = id;
         Ok(results)
     }

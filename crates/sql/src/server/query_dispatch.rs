@@ -40,7 +40,12 @@ impl Server {
         Ok(engine)
     }
 
-    pub(super) async fn query(&self, query: &Query, session: &Session) -> Result<Results, Rejection> {
+    pub(super) async fn query(
+        &self,
+        query: &Query,
+        text: &str,
+        session: &Session,
+    ) -> Result<Results, Rejection> {
         let engine = self.engine_for(query, session).await?;
         self.check_properties(session)?;
         let tenant = self.0.tenants.of_session(session).await;
@@ -58,7 +63,8 @@ impl Server {
             let slot = tenant.slot().await?;
             // If the client leaves meanwhile, the query must still get far enough to clean up after itself.
             let (server, query) = (self.clone(), query.clone());
-            tokio::spawn(async move { server.push(&query, &engine, tenant.quotas, slot).await })
+            let shown = (text.to_owned(), session.user.as_ref().map(|user| user.principal.clone()));
+            tokio::spawn(async move { server.push(&query, &engine, shown, tenant.quotas, slot).await })
                 .await
                 .map_err(|error| Error::server(error.to_string()))??
         };

@@ -35,7 +35,7 @@ pub(super) struct Results {
     pub(super) limit: Option<i64>,
     /// Whether it is a pull query of a table.
     pub(super) is_lookup: bool,
-    problems: Arc<Problems>,
+    pub(super) problems: Arc<Problems>,
     reported: u64,
     server: Server,
 }

@@ -239,6 +239,7 @@ fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) 
     };
     Ok(Source {
         is_sampled: value_format == Format::Json,
+        retention: None,
         ..engine.catalog.declared(&create, &Default::default(), "")?
     })
 }

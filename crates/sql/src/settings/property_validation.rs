@@ -9,13 +9,14 @@ use crate::formats::Format;
 pub(crate) const READ_ONLY_TOPICS: &str = "ksql.readonly.topics";
 pub(crate) const LOG_VALUES: &str = "ksql.logging.processing.rows.include";
 
-const FLAGS: [&str; 7] = [
+const FLAGS: [&str; 8] = [
     LOG_VALUES,
     "ksql.logging.processing.stream.auto.create",
     "ksql.logging.processing.topic.auto.create",
     "ksql.persistence.wrap.single.values",
     "ksql.query.pull.limit.clause.enabled",
     "ksql.query.pull.range.scan.enabled",
+    "ksql.query.pull.stream.enabled",
     "ksql.query.pull.table.scan.enabled",
 ];
 /// A request cannot set these.

@@ -228,6 +228,7 @@ impl Planner<'_> {
         query: &Query,
         is_client: bool,
     ) -> Result<(Relation, Projection)> {
+        query.window.filter(|_| !self.catalog.has_version_1_plan()).map_or(Ok(()), check_window)?;
         let (input, mut names) = (&relation.output, relation.output.scope.clone());
         add_window_bounds(&mut names, query);
         let free_names = is_client || query.window.is_some();
@@ -281,6 +282,20 @@ impl Planner<'_> {
         }
         Ok((result, projection))
     }
+}
+
+/// Plans of version 1 adjust such durations instead.
+fn check_window(window: WindowClause) -> Result<()> {
+    Err(Error::statement(match window.kind {
+        WindowKind::Tumbling { size: ..=0 } => "A window's SIZE must be positive.",
+        WindowKind::Hopping { size, advance } if !(1..=size).contains(&advance) => {
+            "A window's ADVANCE BY must be positive, and at most its SIZE."
+        }
+        _ if window.retention() != window.retention => {
+            "A window's RETENTION must be at least its size plus its GRACE PERIOD."
+        }
+        _ => return Ok(()),
+    }))
 }
 
 fn check_retractable(totals: &Totals, query: &Query) -> Result<()> {

@@ -419,6 +419,7 @@ pub(super) fn as_records(input: Relation, projection: Projection, name: &str) ->
         is_read_only: false,
         is_filled_by_query: false,
         is_sampled: false,
+        retention: None,
         schemas: SchemasRef::default(),
         sql: String::new(),
     };

@@ -9,7 +9,7 @@ use super::projection::{OfKey, Projection, finished, is_skipped};
 use super::source::{TimeOf, key_serde, row_serde};
 use super::topology::{Builder, rows_where};
 use super::{Deliver, Delivered, Planner, Relation, Target};
-use crate::catalog::{Source, check_timestamp, default_format, wrapped_by_default};
+use crate::catalog::{Source, Windowing, check_timestamp, default_format, wrapped_by_default};
 use crate::data::cast::{Cast, cast};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::{Key, Row};
@@ -121,6 +121,9 @@ impl Planner<'_> {
                         source.name
                     )));
                 }
+                if !self.catalog.has_version_1_plan() {
+                    check_windows(relation.output.windowing, &source)?;
+                }
                 let schema = projection.schema();
                 let casts = adapted(&schema, &source.schema)?;
                 let stream = results(builder, relation, projection)?;
@@ -188,6 +191,7 @@ impl Planner<'_> {
             topic_configs: with.topic_configs(),
             is_filled_by_query: true,
             is_sampled: false,
+            retention: create.query.as_ref().and_then(|query| query.window?.retention()),
             schemas: schemas.clone(),
             sql: sql.to_owned(),
         }))
@@ -206,6 +210,23 @@ fn write(stream: &KStream<Key, Row>, source: &Source, throttle: &Arc<Throttle>) 
         }
     }
     Ok(())
+}
+
+/// A window is part of the key, so the readers of a stream could not decode the keys of another kind.
+fn check_windows(results: Option<Windowing>, sink: &Source) -> Result<()> {
+    let shown = |windowing| match windowing {
+        None => "no windows".to_owned(),
+        Some(Windowing::Session) => "session windows".to_owned(),
+        Some(Windowing::Time { size, .. }) => format!("windows of {size} ms"),
+    };
+    let (found, wanted) = (shown(results), shown(sink.windowing));
+    if found == wanted {
+        return Ok(());
+    }
+    Err(Error::statement(format!(
+        "Incompatible windows: the results have {found}, but {} has {wanted}.",
+        sink.name
+    )))
 }
 
 /// Returns the casts from a query's columns to those of the stream that it inserts into.

@@ -265,3 +265,13 @@ pub(crate) enum Statement {
     DropConnector { name: String, if_exists: bool },
     Assert { what: Assert, exists: bool, timeout: Option<i64> },
 }
+
+impl WindowClause {
+    /// Returns the RETENTION, raised so that it covers the window and its GRACE PERIOD.
+    pub(crate) fn retention(&self) -> Option<i64> {
+        let (WindowKind::Tumbling { size }
+        | WindowKind::Hopping { size, .. }
+        | WindowKind::Session { gap: size }) = self.kind;
+        Some(self.retention?.max(size.saturating_add(self.grace.unwrap_or(0))))
+    }
+}

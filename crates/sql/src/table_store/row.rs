@@ -83,12 +83,24 @@ pub(crate) struct Topic {
     pub(crate) partitions: usize,
     /// The bytes at the end of a key that hold its window.
     pub(crate) window_bytes: usize,
+    /// The latest start of a window, or end of a session, that is past its retention.
+    pub(crate) expired_until: Option<i64>,
 }
 
 impl Topic {
-    fn is_default_partition(&self, mut row: &[u8]) -> Option<bool> {
+    /// Returns a row's place, its key and the window of its key.
+    fn split_key<'a>(&self, mut row: &'a [u8]) -> Option<(Place<'static>, (&'a [u8], &'a [u8]))> {
         let (place, _, key) = (take_place(&mut row)?, take_bytes(&mut row)?, take_bytes(&mut row)??);
-        let key = &key[..key.len().checked_sub(self.window_bytes)?];
+        Some((place, key.split_at(key.len().checked_sub(self.window_bytes)?)))
+    }
+
+    fn is_past_retention(&self, row: &[u8]) -> bool {
+        let time = || Some(i64::from_be_bytes(*self.split_key(row)?.1.1.first_chunk()?));
+        self.expired_until.is_some_and(|until| time().is_some_and(|time| time <= until))
+    }
+
+    fn is_default_partition(&self, row: &[u8]) -> Option<bool> {
+        let (place, (key, _)) = self.split_key(row)?;
         (self.partitions > 0)
             .then(|| client::producer::partition_of_key(key, self.partitions).0 == place.partition)
     }
@@ -101,8 +113,9 @@ pub(super) fn current<'a>(versions: &'a [u8], topic: &Topic) -> Option<&'a [u8]>
             .then_with(|| topic.is_default_partition(a).cmp(&topic.is_default_partition(b)))
             .then(of_a.partition.cmp(&of_b.partition))
     })?;
-    (has_value && topic.log_starts.get(place.partition as usize).is_none_or(|start| place.offset >= *start))
-        .then_some(row)
+    let is_in_topic =
+        topic.log_starts.get(place.partition as usize).is_none_or(|start| place.offset >= *start);
+    (has_value && is_in_topic && !topic.is_past_retention(row)).then_some(row)
 }
 
 /// Passes a row of a page to `visit`. `row` must be a slice of `page`.

@@ -243,6 +243,8 @@ corpus! {
     joins_on_four_partitions: "joins.txt", "4";
     partitioners: "partitioners.txt", "4";
     defaults: "defaults.txt", "1";
+    no_record_counts_twice_after_kills: "kills.txt", "1";
+    windows: "windows.txt", "4";
     arithmetic: "arithmetic.txt", "1";
     schema_evolution: "evolution.txt", "1";
     operators: "operators.txt", "4";
@@ -290,6 +292,10 @@ async fn a_push_query_sends_a_line_per_chunk_and_is_cleared_after_a_crash() {
         received
             .push(tokio::time::timeout(TIMEOUT, socket.read_u8()).await.expect(&received).unwrap().into());
     }
+    run.play(
+        "SHOW QUERIES;\n~ \"queryType\":\"PUSH\"\n~ SELECT k FROM t\nSHOW QUERIES EXTENDED;\n~ transient_T_",
+    )
+    .await;
     run.play("TOPICS\n~ transient\nRESTART\nTOPICS\n!~ transient\n--comment\rSHOW TABLES;\n~ \"T\"").await;
 }
 

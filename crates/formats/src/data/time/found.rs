@@ -19,6 +19,8 @@ pub struct Found {
     pub(super) second: Option<u32>,
     pub(super) nanos: Option<u32>,
     zone: Option<Zone>,
+    /// Where the zone's abbreviation is that of standard time.
+    region: Option<Zone>,
 }
 
 impl FieldReader for Found {
@@ -43,6 +45,7 @@ impl FieldReader for Found {
             'X' | 'x' | 'Z' | 'z' | 'V' | 'O' | 'v' => {
                 let end =
                     text.find(|c: char| !(c.is_alphanumeric() || "+-:/_".contains(c))).unwrap_or(text.len());
+                self.region = Zone::region_of(&text[..end]);
                 self.zone = Some(match zone::fixed(&text[..end]) {
                     Some(seconds) => Zone::Fixed(seconds),
                     None => Zone::parse_in_text(&text[..end])?,
@@ -127,6 +130,12 @@ impl Found {
     /// Returns the timestamp. `otherwise` is the zone if the text has none.
     pub fn moment(&self, otherwise: Zone) -> Result<i64, String> {
         let local = i64::from(self.date()?) * DAY + i64::from(self.time()?);
-        Ok(self.zone.as_ref().unwrap_or(&otherwise).at_local(local))
+        let moment = self.zone.as_ref().unwrap_or(&otherwise).at_local(local);
+        // PST in July means Pacific time, but MST in July is meant literally in Arizona.
+        let is_literal = |zone: &Zone| zone.to_local(moment) == local;
+        Ok(match &self.region {
+            Some(region) if !is_literal(region) && !is_literal(&otherwise) => region.at_local(local),
+            _ => moment,
+        })
     }
 }

@@ -20,6 +20,14 @@ impl Registry {
         ))
     }
 
+    /// A new subject of the same name must not inherit the config and the mode.
+    fn delete_settings(&self, subject: &str) -> impl Iterator<Item = Change> {
+        let name = || Some(subject.to_owned());
+        let config = self.own_config(Some(subject)).map(|_| Key::Config { subject: name(), magic: 0 });
+        let mode = self.own_mode(Some(subject)).map(|_| Key::Mode { subject: name(), magic: 0 });
+        config.into_iter().chain(mode).map(Change::delete)
+    }
+
     /// Soft-deletes a version, or permanently deletes a soft-deleted one.
     pub(crate) fn delete_version(
         &self,
@@ -50,7 +58,11 @@ impl Registry {
                 ),
             )),
             (true, true) => {
-                Ok((one.version, [self.retire_ids([one.id]), vec![Change::delete(key)]].concat()))
+                let mut changes = [self.retire_ids([one.id]), vec![Change::delete(key)]].concat();
+                if self.versions(subject, true).len() == 1 {
+                    changes.extend(self.delete_settings(subject));
+                }
+                Ok((one.version, changes))
             }
             (false, _) => {
                 Ok((one.version, vec![Change::new(key, &SchemaValue { deleted: true, ..one.value() })]))
@@ -78,6 +90,7 @@ impl Registry {
         let key = |version: &i32| Key::Schema { subject: subject.to_owned(), version: *version, magic: 1 };
         let mut changes = self.retire_ids(all.iter().map(|one| one.id));
         changes.extend(numbers.iter().map(|version| Change::delete(key(version))));
+        changes.extend(self.delete_settings(subject));
         Ok((numbers, changes))
     }
 }

@@ -1,10 +1,14 @@
 //! SHOW …
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use client::admin::MemberDescription;
 use serde_json::{Value as Json, json};
+use service::http::{Operation, ResourceType};
 
 use super::super::persistent_queries::Health;
+use super::super::push_query_registry::PushQuery;
 use super::super::session::Session;
 use super::super::{Server, unreachable};
 use super::{entity, schema};
@@ -58,7 +62,8 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
             let all = ids.iter().map(|id| {
                 if *extended { super::describe::running(server, id, session) } else { query(server, id) }
             });
-            let all: Vec<Json> = all.collect::<Result<_>>()?;
+            let mut all: Vec<Json> = all.collect::<Result<_>>()?;
+            all.extend(push_queries(server, *extended, session));
             let (kind, field) =
                 if *extended { ("query_descriptions", "queryDescriptions") } else { ("queries", "queries") };
             Ok(entity(kind, text, &[(field, all.into())]))
@@ -123,19 +128,52 @@ fn query(server: &Server, id: &str) -> Result<Json> {
     })
 }
 
+/// Anyone who knows the id of a push query can end it, so only its user and administrators see it.
+fn push_queries(server: &Server, extended: bool, session: &Session) -> impl Iterator<Item = Json> {
+    let user = session.user.as_ref().map(|user| &user.principal);
+    let mut all = server.0.clients.list();
+    all.retain(|query| query.owner.as_ref() == user || session.caller.allows_on_cluster(Operation::Alter));
+    all.into_iter().map(move |PushQuery { id, sql, owner, problems }| {
+        let mut entry = match extended {
+            true => json!({
+                "statementText": sql, "fields": [], "sources": [], "topology": "", "executionPlan": "",
+                "overriddenProperties": {}, "ksqlHostQueryStatus": {}, "queryErrors": [], "tasksMetadata": [],
+            }),
+            false => json!({"queryString": sql, "sinkKafkaTopics": [], "statusCount": {"RUNNING": 1}}),
+        };
+        (entry["id"], entry["queryType"], entry["state"]) = (id.into(), "PUSH".into(), "RUNNING".into());
+        (entry["sinks"], entry["owner"], entry["recordsSetAside"]) =
+            (json!([]), owner.into(), problems.count().into());
+        entry
+    })
+}
+
+/// Returns the topics that each member reads, for each consumer group that the caller may describe.
+async fn topics_of_members(server: &Server, session: &Session) -> Result<Vec<Vec<BTreeSet<Arc<str>>>>> {
+    let groups = server.0.admin.list_consumer_groups(&[], &[]).await.map_err(unreachable)?;
+    let mut ids: Vec<&str> = groups.iter().map(|group| group.group_id.as_str()).collect();
+    ids.retain(|id| session.caller.allows(Operation::Describe, ResourceType::Group, id));
+    let topics = |member: MemberDescription| member.assignment.into_iter().map(|one| one.topic).collect();
+    let described = server.0.admin.describe_consumer_groups(&ids).await.into_values().flatten();
+    Ok(described.map(|group| group.members.into_iter().map(topics).collect()).collect())
+}
+
 async fn topics(server: &Server, all: bool, extended: bool, text: &str, session: &Session) -> Result<Json> {
     let admin = &server.0.admin;
     let mut names = admin.list_topics(all).await.map_err(unreachable)?;
     names.retain(|name| (all || !name.starts_with('_')) && session.caller.sees_topic(name));
     names.sort();
     let found = admin.describe_topics(&names).await.map_err(unreachable)?;
+    let groups = if extended { topics_of_members(server, session).await? } else { Vec::new() };
     let one = |topic: client::admin::TopicDescription| {
         let replicas: Vec<usize> =
             topic.partitions.iter().map(|partition| partition.replicas.len()).collect();
         let mut one = json!({"name": &*topic.name, "replicaInfo": replicas});
         if extended {
-            one["consumerCount"] = 0.into();
-            one["consumerGroupCount"] = 0.into();
+            let readers =
+                groups.iter().map(|members| members.iter().filter(|own| own.contains(&topic.name)).count());
+            one["consumerCount"] = readers.clone().sum::<usize>().into();
+            one["consumerGroupCount"] = readers.filter(|count| *count > 0).count().into();
         }
         one
     };

@@ -217,7 +217,7 @@ impl Connection {
         self.sql.clone_from(&portal.sql);
         self.authenticate().await?;
         let results = match &portal.command {
-            Command::Query(query) => self.server.query(query, &self.session).await?,
+            Command::Query(query) => self.server.query(query, &portal.sql, &self.session).await?,
             other => {
                 let Some(Listing { columns, rows }) =
                     self.listing(other, &portal.sql, &portal.parameters).await?

@@ -62,7 +62,7 @@ pub(super) async fn begin(
             "PRINT has lines of text: ask for application/vnd.ksqlapi.delimited.v1",
         ));
     };
-    server.query(query, session).await.map_err(|rejection| Failure::rejected(rejection, sql, Vec::new()))
+    server.query(query, sql, session).await.map_err(|rejection| Failure::rejected(rejection, sql, Vec::new()))
 }
 
 /// How often a running query reports skipped records.

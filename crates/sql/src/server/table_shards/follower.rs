@@ -449,9 +449,11 @@ impl Table {
                     .push((key[..].into(), row::encode(raw, record.value.as_deref(), &place, &mut scratch)));
             }
         }
+        let latest = records.iter().map(|record| record.timestamp).max().unwrap_or(0);
         let apply = |(shard, held): (&usize, &mut Held)| {
             let next = &mut held.checkpoint.offsets[partition as usize];
             *next = end.max(*next);
+            held.advance_time(latest);
             let growth = if entries[*shard].is_empty() {
                 0
             } else {
@@ -522,6 +524,7 @@ impl Table {
             // Other tables keep a row for as long as their replica exists, like a state store.
             if self.source.windowing.is_some() {
                 held.replica.store.expire_below(&starts);
+                held.advance_time(0);
             }
         }
         self.partitions = partitions;
@@ -530,6 +533,13 @@ impl Table {
 }
 
 impl Held {
+    fn advance_time(&mut self, timestamp: i64) {
+        self.checkpoint.stream_time = self.checkpoint.stream_time.max(timestamp);
+        if let Some(retention) = self.replica.source.retention {
+            self.replica.store.expire_windows(self.checkpoint.stream_time - retention);
+        }
+    }
+
     /// Why it cannot continue from its checkpoint.
     fn invalidity(
         &self,
@@ -538,7 +548,7 @@ impl Held {
         ends: &[i64],
         tombstone_retention: i64,
     ) -> Option<&'static str> {
-        let Checkpoint { topic_id: own, offsets, current_at } = &self.checkpoint;
+        let Checkpoint { topic_id: own, offsets, current_at, .. } = &self.checkpoint;
         if !own.is_empty() && own != topic_id {
             return Some("the topic was recreated");
         }
