@@ -34,6 +34,9 @@ use time_ordered_buffer::{SuppressBuffer, WaitingBuffer};
 use versioned::VersionedStore;
 use window::WindowStore;
 
+/// Window changelogs are retained one day longer than their store.
+pub(crate) const CHANGELOG_LAPSE: i64 = 24 * 3600 * 1000;
+
 /// The store type and its retention.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Layout {
@@ -82,6 +85,16 @@ impl Layout {
     /// Whether the changelog's retention deletes records that the store no longer needs.
     pub(crate) fn expires(&self) -> bool {
         matches!(self, Self::Window { .. } | Self::Session { .. })
+    }
+
+    /// For how long the changelog must keep a record, if it [expires](Self::expires).
+    pub(crate) fn changelog_retention(&self) -> Option<i64> {
+        match self {
+            Self::Window { retention, .. } | Self::Session { retention, .. } => {
+                Some(retention.saturating_add(CHANGELOG_LAPSE))
+            }
+            _ => None,
+        }
     }
 
     /// Describes the arrangement of the engine's keys. A state file can be read only with the same one.
@@ -361,6 +374,11 @@ impl StateStore {
         };
         let committed = saved.and_then(|()| self.engine().map_or(Ok(()), |engine| engine.commit(offset)));
         committed.map_err(|source| Error::store(&self.log().store, source))
+    }
+
+    /// Whether a restart before the next checkpoint would have to restore the whole store.
+    pub(crate) fn is_ahead(&mut self) -> bool {
+        self.engine().is_some_and(|engine| engine.is_ahead())
     }
 
     /// Returns the checkpointed changelog offset, from which restoration resumes.

@@ -92,6 +92,7 @@ pub struct StreamsOptions {
     pub(crate) on_lost: OnLost,
     pub(crate) misplaced_keys: MisplacedKeys,
     pub(crate) validates_timestamps: bool,
+    pub(crate) has_event_time_retention: bool,
     /// How long a committed change may be missing from the local files.
     pub(crate) checkpoint_interval: Duration,
     pub(crate) buffered_records: usize,
@@ -155,7 +156,15 @@ impl StreamsOptions {
         self
     }
 
+    /// Creates the changelogs of windows and sessions without a time limit, and deletes their records as stream time passes.
+    /// Otherwise the brokers delete them by the clock, including the open windows of old records.
+    pub fn event_time_retention(mut self, is_enabled: bool) -> Self {
+        self.has_event_time_retention = is_enabled;
+        self
+    }
+
     /// Writes the files of stores with a changelog at most this often, and not at every commit. A restart restores the rest.
+    /// During a backlog, the interval is 15 times as long.
     pub fn checkpoint_interval(mut self, interval: Duration) -> Self {
         self.checkpoint_interval = interval;
         self
@@ -183,6 +192,7 @@ impl StreamsOptions {
             on_lost: Arc::new(|_, _| Ok(())),
             misplaced_keys: MisplacedKeys::default(),
             validates_timestamps: false,
+            has_event_time_retention: false,
             checkpoint_interval: Duration::ZERO,
             buffered_records: 1000,
             purge_interval: Duration::from_secs(30),

@@ -11,6 +11,7 @@
 
 mod async_steps;
 mod commit_and_purge;
+mod new_partitions;
 mod offset_reset;
 mod placement;
 mod scheduler;
@@ -111,6 +112,8 @@ pub(crate) struct Worker {
     /// By sub-topology.
     progress: Vec<scheduler::Progress>,
     paused: HashSet<TopicPartition>,
+    /// The end of each input before the partition counts were last checked.
+    checked_ends: HashMap<TopicPartition, i64>,
     /// Since when work has been aborted without a commit in between.
     stalled: Option<Instant>,
 }
@@ -152,6 +155,7 @@ impl Worker {
             stages: Arc::default(),
             progress: Vec::new(),
             paused: HashSet::new(),
+            checked_ends: HashMap::new(),
             purged: Instant::now(),
             stalled: None,
             shared,
@@ -369,7 +373,14 @@ impl Worker {
         self.shared.metrics.polls.fetch_add(1, Ordering::Relaxed);
         self.answer_queries(question);
         match records {
-            Ok(records) => self.receive(records)?,
+            Ok(records) => {
+                let has_new_partitions = self.check_partition_counts(&records).await?;
+                self.receive(records)?;
+                if has_new_partitions {
+                    self.membership.rejoin();
+                    return Ok(());
+                }
+            }
             Err(error) => self.reset_out_of_range(error).await?,
         }
         self.process_stages().await?;

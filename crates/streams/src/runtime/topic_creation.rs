@@ -107,7 +107,11 @@ pub(crate) async fn ensure(
 fn new_topic(topic: &InternalTopic, options: &StreamsOptions) -> NewTopic {
     let mut new = NewTopic::new(&topic.name).partitions(topic.partitions);
     new.replication_factor = options.replication_factor;
-    let own = topic.configs.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
+    let is_unlimited = |name| name == "retention.ms" && options.has_event_time_retention;
+    let own = topic
+        .configs
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), if is_unlimited(*name) { "-1" } else { value }.to_owned()));
     new.configs = own.chain(options.topic_configs.clone()).collect();
     new
 }

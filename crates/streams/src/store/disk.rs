@@ -3,11 +3,12 @@
 //! Invariant: a checkpoint in the file names the changelog offset that its entries reflect. A flush between
 //! commits invalidates the checkpoint. A crash loses only state that the changelog can restore.
 
+use std::ops::Bound;
 use std::path::Path;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table, TableDefinition};
 
 use super::engine::{Engine, Order, Visit, bounds, is_range};
 use super::write_buffer::Changes;
@@ -22,8 +23,10 @@ const ORIGIN: TableDefinition<'_, (), &str> = TableDefinition::new("origin");
 /// The page cache size, in bytes.
 const CACHE: usize = 16 * 1024 * 1024;
 
-/// The write buffer is flushed at this many changes without waiting for a commit, to bound memory.
-const CHANGES_MAX: usize = 100_000;
+/// A flush looks for a gap in the file at most once in this many changes, unless the last gap took a run of them.
+const GAP_SEARCH_INTERVAL: usize = 16;
+/// For the key and the value together.
+const ENTRY_BYTES_MAX: usize = 2 << 30;
 
 type Snapshot = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
@@ -95,13 +98,7 @@ impl Disk {
         // Only checkpoints need an fsync: anything later is restored from the changelog.
         write.set_durability(if offset.is_some() { Durability::Immediate } else { Durability::None })?;
         {
-            let mut entries = write.open_table(ENTRIES)?;
-            for (key, value) in self.changes.range(&[], None) {
-                match value {
-                    Some(value) => drop(entries.insert(&**key, &**value)?),
-                    None => drop(entries.remove(&**key)?),
-                }
-            }
+            apply(&self.changes, &mut write.open_table(ENTRIES)?)?;
             let mut offsets = write.open_table(OFFSETS)?;
             match offset {
                 Some(offset) => drop(offsets.insert(CHANGELOG, offset)?),
@@ -114,10 +111,35 @@ impl Disk {
         Ok(())
     }
 
-    fn change(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), BoxError> {
+    fn change(&mut self, key: &[u8], value: Option<[&[u8]; 2]>) -> Result<(), BoxError> {
+        if key.len() + value.map_or(0, |[head, tail]| head.len() + tail.len()) > ENTRY_BYTES_MAX {
+            return Err("an entry is larger than 2 GiB".into());
+        }
         self.changes.insert(key, value);
-        if self.changes.len() >= CHANGES_MAX { self.write_down(None) } else { Ok(()) }
+        if self.changes.is_full() { self.write_down(None) } else { Ok(()) }
     }
+}
+
+/// Writes the changes. Runs of new keys go through a cursor, which is several times faster but cannot replace a value.
+fn apply(changes: &Changes, entries: &mut Table<'_, &[u8], &[u8]>) -> Result<(), BoxError> {
+    let mut changes = changes.all().peekable();
+    while let Some(&(first, _)) = changes.peek() {
+        let mut cursor = entries.lower_bound_mut(Bound::Included(first))?;
+        let (end, mut run) = (cursor.peek_next()?.map(|(key, _)| key.value().to_vec()), 0);
+        while let Some((key, value)) = changes.next_if(|(key, _)| end.as_deref().is_none_or(|end| *key < end))
+        {
+            value.map_or(Ok(()), |value| cursor.insert_before(key, value))?;
+            run += 1;
+        }
+        cursor.close()?;
+        for (key, value) in changes.by_ref().take(if run > 2 { 0 } else { GAP_SEARCH_INTERVAL }) {
+            match value {
+                Some(value) => drop(entries.insert(key, value)?),
+                None => drop(entries.remove(key)?),
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the error means that another thread or process has the file open.
@@ -128,17 +150,21 @@ pub(crate) fn is_open_elsewhere(error: &BoxError) -> bool {
 impl Engine for Disk {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, BoxError> {
         if let Some(change) = self.changes.get(key) {
-            return Ok(change.clone());
+            return Ok(change.map(Bytes::copy_from_slice));
         }
         Ok(self.entries()?.get(key)?.map(|value| Bytes::copy_from_slice(value.value())))
     }
 
     fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), BoxError> {
-        self.change(key, Some(value))
+        self.change(&key, Some([&[], &value]))
+    }
+
+    fn put_stamped(&mut self, key: &[u8], timestamp: i64, value: &[u8]) -> Result<(), BoxError> {
+        self.change(key, Some([&timestamp.to_be_bytes(), value]))
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<(), BoxError> {
-        self.change(Bytes::copy_from_slice(key), None)
+        self.change(key, None)
     }
 
     /// Merges the file and the changes; a change hides the file's entry.
@@ -146,11 +172,11 @@ impl Engine for Disk {
         if !is_range(from, to) {
             return Ok(());
         }
+        let copy = Bytes::copy_from_slice;
         let mut stored = self.entries()?.range(bounds(from, to))?;
         let mut changed = self.changes.range(from, to);
         let mut next_stored = || -> Result<Option<(Bytes, Bytes)>, BoxError> {
             let next = if order == Order::Ascending { stored.next() } else { stored.next_back() };
-            let copy = |data: &[u8]| Bytes::copy_from_slice(data);
             Ok(next.transpose()?.map(|(key, value)| (copy(key.value()), copy(value.value()))))
         };
         let mut next_changed =
@@ -161,8 +187,8 @@ impl Engine for Disk {
                 (None, None) => return Ok(()),
                 (Some(_), None) => std::cmp::Ordering::Less,
                 (None, Some(_)) => std::cmp::Ordering::Greater,
-                (Some((old, _)), Some((new, _))) if order == Order::Ascending => old.cmp(new),
-                (Some((old, _)), Some((new, _))) => (*new).cmp(old),
+                (Some((old, _)), Some((new, _))) if order == Order::Ascending => old[..].cmp(new),
+                (Some((old, _)), Some((new, _))) => (*new).cmp(&old[..]),
             };
             if first.is_le() {
                 let entry = old.take();
@@ -177,7 +203,7 @@ impl Engine for Disk {
                 let entry = new.take();
                 new = next_changed();
                 if let Some((key, Some(value))) = entry
-                    && !visit(key, value)
+                    && !visit(&copy(key), &copy(value))
                 {
                     return Ok(());
                 }
@@ -186,7 +212,7 @@ impl Engine for Disk {
     }
 
     fn commit(&mut self, offset: i64) -> Result<(), BoxError> {
-        if self.changes.len() == 0 && !self.ahead && self.committed == Some(offset) {
+        if self.changes.is_empty() && !self.ahead && self.committed == Some(offset) {
             return Ok(());
         }
         self.write_down(Some(offset))
@@ -194,6 +220,10 @@ impl Engine for Disk {
 
     fn committed(&self) -> Option<i64> {
         self.committed
+    }
+
+    fn is_ahead(&self) -> bool {
+        self.ahead
     }
 }
 

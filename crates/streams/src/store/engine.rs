@@ -5,6 +5,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
+use super::stamped;
 use crate::error::BoxError;
 
 /// The direction of a scan.
@@ -24,6 +25,11 @@ pub(crate) trait Engine: Send + Sync {
     fn delete(&mut self, key: &[u8]) -> Result<(), BoxError>;
     fn scan(&self, from: &[u8], to: Option<&[u8]>, order: Order, visit: Visit<'_>) -> Result<(), BoxError>;
 
+    /// Like [`Self::put`] with the [`stamped`] value.
+    fn put_stamped(&mut self, key: &[u8], timestamp: i64, value: &[u8]) -> Result<(), BoxError> {
+        self.put(Bytes::copy_from_slice(key), stamped(timestamp, value))
+    }
+
     fn delete_range(&mut self, from: &[u8], to: Option<&[u8]>) -> Result<(), BoxError> {
         let mut keys = Vec::new();
         self.scan(from, to, Order::Ascending, &mut |key, _| {
@@ -40,6 +46,11 @@ pub(crate) trait Engine: Send + Sync {
 
     fn committed(&self) -> Option<i64> {
         None
+    }
+
+    /// Whether a flush has invalidated the last checkpoint.
+    fn is_ahead(&self) -> bool {
+        false
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use client::Record;
 
 use super::engine::{Engine, Order, Visit};
-use super::{Log, into_unstamped, stamped};
+use super::{Log, into_unstamped};
 use crate::error::BoxError;
 
 pub(crate) struct KeyValueStore {
@@ -43,7 +43,7 @@ impl KeyValueStore {
         timestamp: i64,
     ) -> Result<(), BoxError> {
         match value {
-            Some(value) => self.engine.put(key.clone(), stamped(timestamp, value)),
+            Some(value) => self.engine.put_stamped(key, timestamp, value),
             None => self.engine.delete(key),
         }
     }

@@ -18,7 +18,7 @@ use client::Record;
 use super::engine::{Engine, Order};
 use super::segments::{Segments, in_segment, in_segment_with, index_prefix};
 use super::stream_time::StreamTime;
-use super::{Log, into_unstamped, number_from_end, stamped, unstamped};
+use super::{Log, into_unstamped, number_from_end, unstamped};
 use crate::error::BoxError;
 
 const SUFFIX: usize = 12;
@@ -139,7 +139,7 @@ impl WindowStore {
         match value {
             Some(value) => {
                 self.segments.add(start);
-                self.engine.put(place.into(), stamped(timestamp, value))?;
+                self.engine.put_stamped(&place, timestamp, value)?;
                 index.map_or(Ok(()), |index| self.engine.put(index.into(), Bytes::new()))?;
             }
             None => {

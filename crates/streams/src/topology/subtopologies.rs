@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Kind, Topics, Topology};
 use crate::error::{Error, Result};
-use crate::store::{Layout, StoreSpec};
+use crate::store::{CHANGELOG_LAPSE, Layout, StoreSpec};
 
 /// The nodes that run in one task, with the full names of their topics.
 #[derive(Clone, Debug, Default)]
@@ -20,9 +20,6 @@ pub(crate) struct Subtopology {
     /// For each store, the source topics whose records reach it.
     pub(crate) store_sources: BTreeMap<String, BTreeSet<String>>,
 }
-
-/// Window changelogs are retained one day longer than their store.
-const CHANGELOG_LAPSE: i64 = 24 * 3600 * 1000;
 
 impl Topology {
     /// Returns all sub-topologies in id order, which follows their first nodes. Source patterns are matched

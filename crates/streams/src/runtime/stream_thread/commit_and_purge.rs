@@ -6,15 +6,20 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::ids::Offset;
-use client::OffsetAndMetadata;
+use client::admin::OffsetSpec;
+use client::{OffsetAndMetadata, TopicPartition};
 
 use super::{Running, Worker};
 use crate::error::Result;
 use crate::runtime::commit_metadata::{CommitMetadata, Committed};
 use crate::runtime::state_checks::progress;
 use crate::runtime::task_and_topic_layout::Layout;
+use crate::store::StateStore;
 use crate::task::TaskId;
 use crate::topology::Topology;
+
+/// A checkpoint of a large store rewrites most of its pages, so during a backlog it waits for this many intervals.
+const BACKLOG_INTERVALS: u32 = 15;
 
 impl Worker {
     /// Commits the processed offsets and the resulting output.
@@ -31,7 +36,10 @@ impl Worker {
 
     /// Persists the stores of the tasks that have no uncommitted work, and whose files have been behind for this long.
     pub(super) fn checkpoint(&mut self, interval: Duration) -> Result<()> {
+        let has_backlog = self.progress.iter().any(|progress| progress.had_backlog_within(interval / 2));
         for running in self.tasks.values_mut().filter(|running| !running.changed) {
+            let can_wait = has_backlog && !running.task.state.stores.iter_mut().any(StateStore::is_ahead);
+            let interval = interval.saturating_mul(if can_wait { BACKLOG_INTERVALS } else { 1 });
             if running.unsaved_since.is_some_and(|since| since.elapsed() >= interval) {
                 running.checkpoint()?;
             }
@@ -111,8 +119,46 @@ impl Worker {
         if self.purged.elapsed() >= self.shared.options.purge_interval {
             self.purged = Instant::now();
             self.purge(&offsets);
+            self.purge_changelogs(changed);
         }
         Ok(())
+    }
+
+    /// Deletes the changelog records of expired windows. A record's timestamp is not before the time from which it expires.
+    fn purge_changelogs(&mut self, committed: &[TaskId]) {
+        let mut starts = Vec::new();
+        for id in committed.iter().filter(|_| self.shared.options.has_event_time_retention) {
+            for store in &mut self.tasks.get_mut(id).expect("the task runs").task.state.stores {
+                let spec = self.shared.topology.store(&store.log().store).filter(|_| store.log().enabled);
+                let Some(retention) = spec.and_then(|spec| spec.layout.changelog_retention()) else {
+                    continue;
+                };
+                let oldest =
+                    store.time().map(|time| time.now.saturating_sub(retention)).filter(|time| *time > 0);
+                let changelog = TopicPartition::new(store.log().topic.clone(), id.partition);
+                starts.extend(oldest.map(|time| (changelog, OffsetSpec::Timestamp(time))));
+            }
+        }
+        if starts.is_empty() {
+            return;
+        }
+        let shared = self.shared.clone();
+        tokio::spawn(async move {
+            let purge = async {
+                let found = shared.admin.list_offsets(&starts).await?.into_iter();
+                let before = found.filter_map(|(changelog, found)| Some((changelog, found.ok()?.offset)));
+                let before: BTreeMap<_, _> = before.filter(|(_, offset)| offset.0 > 0).collect();
+                shared
+                    .admin
+                    .delete_records(&before)
+                    .await?
+                    .into_values()
+                    .try_for_each(|deleted| deleted.map(drop))
+            };
+            if let Err(error) = purge.await {
+                tracing::warn!(%error, "cannot purge expired records from the changelogs");
+            }
+        });
     }
 
     /// Deletes processed records from the repartition topics, which have infinite retention.

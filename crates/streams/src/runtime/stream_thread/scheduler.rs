@@ -70,6 +70,10 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    pub(super) fn had_backlog_within(&self, time: Duration) -> bool {
+        self.backlog_at.is_some_and(|at| at.elapsed() < time)
+    }
+
     /// Returns whether a stage that waits for its loop may process a record now.
     fn admit_to_loop(&mut self, timestamp: i64, is_looped: bool) -> bool {
         if !is_looped && timestamp >= self.loop_horizon {
