@@ -22,7 +22,7 @@ COLUMNS = "g STRING, f INT, v INT, seq BIGINT"
 # Streams s and r, tables t and u, and a table d that is complete before the streams start.
 SOURCES = {"s": "STREAM", "r": "STREAM", "t": "TABLE", "u": "TABLE", "d": "TABLE"}
 KEYS = 12
-# Records with this key or a greater one only close the windows of joins.
+# Records with this key only close the windows of joins.
 CLOSING = 1000
 
 
@@ -166,9 +166,8 @@ class Data:
 
     def close_windows(self):
         self.time += 2 * 3600 * 1000
-        for key in range(CLOSING, CLOSING + 40):
-            for name in "sr":
-                self.send(name, key, self.row() | {"f": key})
+        for name in "sr":
+            self.send(name, CLOSING, self.row() | {"f": CLOSING})
         self.flush()
 
     def flush(self):

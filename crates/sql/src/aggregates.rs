@@ -4,6 +4,7 @@
 
 mod collect;
 mod earliest_latest;
+mod exact;
 mod numeric;
 mod topk;
 
@@ -57,8 +58,9 @@ pub(crate) struct Made<'a> {
     pub(crate) limit: usize,
     /// Whether `undo` will be called.
     pub(crate) retracts: bool,
-    /// In a plan of version 1, STDDEV_SAMP is the variance, and statistics of too few values are 0.
-    pub(crate) is_version_1: bool,
+    /// In a plan of version 1, STDDEV_SAMP is the variance, and statistics of too few values are 0. Before version 3, no state of
+    /// doubles is exact.
+    pub(crate) plan_version: u32,
 }
 
 pub(crate) struct Definition {
@@ -130,7 +132,7 @@ mod tests {
             literals,
             limit: 3,
             retracts: true,
-            is_version_1: false,
+            plan_version: crate::stored_plan::VERSION,
         };
         let aggregate = (find(name).unwrap().make)(&made);
         let show = |state: &Value| crate::data::cast::text(&aggregate.result(state), &result);

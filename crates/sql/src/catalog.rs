@@ -111,7 +111,7 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    fn replays_format_before(&self, format: u32) -> bool {
+    pub(crate) fn replays_format_before(&self, format: u32) -> bool {
         self.replayed_format.is_some_and(|replayed| replayed < format)
     }
 
@@ -122,10 +122,10 @@ impl Catalog {
 
     /// The version of the rules that plan the current statement.
     pub(crate) fn plan_version(&self) -> u32 {
-        self.replaced_version.unwrap_or(if self.replays_format_before(6) {
-            1
-        } else {
-            crate::stored_plan::VERSION
+        self.replaced_version.unwrap_or(match self.replayed_format {
+            Some(..6) => 1,
+            Some(6) => 2,
+            _ => crate::stored_plan::VERSION,
         })
     }
 

@@ -63,6 +63,8 @@ pub(crate) struct Persistent {
     pub(crate) is_paused: bool,
     /// `None` if an earlier release, a server without logins or the server itself stored it.
     pub(crate) owner: Option<Owner>,
+    /// The ids of its input topics and of the command topic, when its statement was stored. Empty before log format 7.
+    pub(crate) topic_ids: BTreeMap<String, String>,
 }
 
 /// An action that the caller must perform for a statement.
@@ -356,6 +358,14 @@ impl Engine {
                  must stay the same. Drop it and create it again."
             )));
         }
+        if !self.catalog.replays_format_before(7)
+            && old.as_ref().is_some_and(|id| self.queries[id].planned.row_rules != planned.row_rules)
+        {
+            return Err(Error::statement(format!(
+                "Cannot replace {word} {name}: its stored rows would not fit. Conditions on a table, HAVING and the columns of \
+                 subqueries must stay the same. Drop it and create it again."
+            )));
+        }
         let prefix = if *kind == Kind::Stream { "CSAS" } else { "CTAS" };
         let id = old.unwrap_or_else(|| self.new_id(&format!("{prefix}_{name}")));
         self.catalog.insert(source);
@@ -380,6 +390,7 @@ impl Engine {
             properties: self.properties.clone(),
             is_paused: false,
             owner: self.owner.clone(),
+            topic_ids: BTreeMap::new(),
         };
         self.queries.insert(id.clone(), query);
         Ok(Effect::Started(id))

@@ -237,8 +237,14 @@ impl Server {
         let read_only = ReadOnlyTopics::new(&properties)?;
         let supervision =
             Supervision { owners: owners.clone(), tenants: tenants.clone(), read_only: read_only.clone() };
-        let queries =
-            Queries::start(&options, tables.peers.id(), state.clone(), processing_log.clone(), supervision);
+        let queries = Queries::start(
+            &options,
+            admin.clone(),
+            tables.peers.id(),
+            state.clone(),
+            processing_log.clone(),
+            supervision,
+        );
         let pull_permits_max = (properties.limit(limits::CONCURRENCY) as usize).min(Semaphore::MAX_PERMITS);
         let inner = Inner {
             options,

@@ -47,8 +47,9 @@ pub(crate) fn aggregation(calls: &[String], groups: &[String], window: Option<Wi
 /// The version of the planning rules. A change that renames a store or an internal topic needs a new version, and must leave the
 /// rules of the older versions in place.
 ///
-/// Version 2 repartitions every input of a store, has three-valued logic and checked integers, and deletes empty groups.
-pub(crate) const VERSION: u32 = 2;
+/// Version 2 repartitions every input of a store, has three-valued logic and checked integers, and deletes empty groups. Version 3 has
+/// exact sums over tables, orders a key's updates across partitions, and keeps state that waits for time in one partition.
+pub(crate) const VERSION: u32 = 3;
 
 /// The plan of a persistent query, as it is stored with its statement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

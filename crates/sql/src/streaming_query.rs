@@ -22,15 +22,17 @@ mod repartition;
 mod sink;
 mod source;
 mod topology;
+mod update_order;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use streams::{BoxError, StreamsBuilder, Topology};
 
 use crate::budget::{Budget, Exceeded};
 use crate::catalog::{Catalog, Source, Windowing};
-use crate::data::value::Row;
+use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::expression::Compiled;
 use crate::processing_errors::Problems;
@@ -38,7 +40,7 @@ use crate::schema::Schema;
 use crate::settings::Properties;
 use crate::stored_plan::Step;
 use crate::syntax::expression::Expression;
-use crate::syntax::statement::{Create, Emit, From, Kind, Query, Relation as Named};
+use crate::syntax::statement::{Create, Emit, From, Kind, Query, Relation as Named, SelectItem};
 use crate::throttle::Throttle;
 pub(crate) use name_resolution::{Part, Scope, Slot};
 use plan::{KeyColumn, Node, Relation};
@@ -83,6 +85,10 @@ pub(crate) struct Planned {
     pub(crate) throttle: Arc<Throttle>,
     /// Describes what its stores hold. A query can take over the state of another one only if this is equal.
     pub(crate) state: Vec<String>,
+    /// The expressions that stored rows have passed through. Under others, those rows could not be retracted.
+    pub(crate) row_rules: Vec<String>,
+    /// What the response to its statement should point out.
+    pub(crate) notes: BTreeSet<&'static str>,
     pub(crate) outline: Step,
 }
 
@@ -97,6 +103,8 @@ struct Planner<'a> {
     /// How many names of each other kind were allocated.
     names: BTreeMap<&'static str, usize>,
     state: Vec<String>,
+    row_rules: Vec<String>,
+    notes: BTreeSet<&'static str>,
     /// Whether the updates of one key can come from several partitions, which must be merged by timestamp.
     merges_partitions: bool,
     guard: Guard,
@@ -110,6 +118,9 @@ pub(crate) const RELATIONS_MAX: usize = 1000;
 struct Guard {
     budget: Budget,
     problems: Arc<Problems>,
+    /// Whether the query's result is a table, which is known once it is planned.
+    computes_table: Arc<AtomicBool>,
+    plan_version: u32,
 }
 
 impl Guard {
@@ -131,9 +142,36 @@ impl Guard {
         }
     }
 
-    fn condition(&self, condition: Compiled) -> impl Fn(&Row) -> bool + Send + Sync + use<> {
+    /// Like [`Self::run`], but an overflow stops a query whose result is a table.
+    fn try_run<T>(
+        &self,
+        work: impl FnOnce() -> Result<T, Exceeded>,
+    ) -> Result<Result<T, Exceeded>, BoxError> {
+        let outcome = match self.computes_table.load(Ordering::Relaxed) {
+            true => self.run_exactly(work),
+            false => Ok(self.budget.run(work).flatten()),
+        };
+        self.problems.collect();
+        outcome
+    }
+
+    fn condition(
+        &self,
+        condition: Compiled,
+    ) -> impl Fn(&Row) -> Result<bool, BoxError> + Send + Sync + use<> {
         let guard = self.clone();
-        move |row| guard.run(|| condition.holds(&row.0)) == Some(true)
+        move |row| {
+            let holds = guard.try_run(|| Ok(condition.holds(&row.0)))?;
+            Ok(holds.map_err(|exceeded| guard.problems.add(exceeded.into())).unwrap_or(false))
+        }
+    }
+
+    /// Returns the key with these columns. State finds keys by their bytes, so equal numbers must have equal bits.
+    fn key(&self, mut columns: Vec<Value>) -> Key {
+        if self.plan_version >= 3 {
+            columns.iter_mut().for_each(crate::data::value::normalize);
+        }
+        Key::of(columns)
     }
 }
 
@@ -162,8 +200,15 @@ pub(crate) fn plan(
         stores: 0,
         names: BTreeMap::new(),
         state: Vec::new(),
+        row_rules: Vec::new(),
+        notes: BTreeSet::new(),
         merges_partitions: false,
-        guard: Guard { budget: Budget::of(properties), problems: Arc::default() },
+        guard: Guard {
+            budget: Budget::of(properties),
+            problems: Arc::default(),
+            computes_table: Arc::default(),
+            plan_version: catalog.plan_version(),
+        },
     };
     let (relation, projection) = planner.select(query, &[], is_client, None)?;
     planner.finish(relation, &projection, target)
@@ -186,6 +231,7 @@ impl Planner<'_> {
             }
             _ => {}
         }
+        self.guard.computes_table.store(output.is_table(), Ordering::Relaxed);
         let writes_stream = !output.is_table() && !matches!(target, Target::Client(_));
         let output_order = if self.merges_partitions || writes_stream && output.is_partitioned {
             streams::OutputOrder::Application
@@ -215,7 +261,7 @@ impl Planner<'_> {
                 .skip(1)
                 .filter_map(|rest| Some(rest.split_once(']')?.0.to_owned()))
                 .filter(|stores| !stores.is_empty())
-                .collect::<std::collections::BTreeSet<_>>(),
+                .collect::<BTreeSet<_>>(),
         );
         self.state.extend(self.reads.iter().map(|source| source.topic.clone()));
         Ok(Planned {
@@ -223,6 +269,8 @@ impl Planner<'_> {
             topology,
             output_order,
             state: self.state,
+            row_rules: self.row_rules,
+            notes: self.notes,
             outline,
             schema: creates.as_ref().map_or_else(|| projection.schema(), |source| source.schema.clone()),
             creates,
@@ -257,6 +305,7 @@ impl Planner<'_> {
         }
         if let Some(filter) = &query.filter {
             let (_, condition) = relation.output.scope.condition(filter, "WHERE", self.catalog)?;
+            self.row_rules.extend(relation.output.is_table().then(|| filter.to_string()));
             relation =
                 relation.then(|input| Node::Filter(input, condition)).labeled("Filter", filter.to_string());
         }
@@ -338,6 +387,11 @@ impl Planner<'_> {
         let alias = from.alias.as_deref().unwrap_or(name);
         let (relation, projection) =
             self.select(query, named, false, ranking::greatest_number(query, alias, filter))?;
+        self.row_rules.extend(query.select.iter().map(|item| match item {
+            SelectItem::All { .. } => "*".to_owned(),
+            SelectItem::AllFields { value } => format!("{value}->*"),
+            SelectItem::One { value, alias, .. } => format!("{value} {alias:?}"),
+        }));
         Ok(self.stream_or_table(projection::as_records(relation, projection, alias), alias))
     }
 
@@ -346,7 +400,8 @@ impl Planner<'_> {
         if !records.output.is_table() {
             return records;
         }
-        self.materialized(records, format!("{name}-{}", self.stores))
+        let is_source = matches!(*records.node, Node::Scan(_));
+        self.materialized(records, format!("{name}-{}", self.stores), is_source)
     }
 
     /// Allocates a name for a store or topic that no filter or projection changes.

@@ -59,7 +59,7 @@ pub(super) fn branches(union: &apache_avro::schema::UnionSchema) -> impl Iterato
     union.variants().iter().filter(|one| !matches!(one, Schema::Null))
 }
 
-fn branch_name(schema: &Schema) -> String {
+pub(super) fn branch_name(schema: &Schema) -> String {
     schema.name().map_or_else(
         || format!("{:?}", apache_avro::schema::SchemaKind::from(schema)).to_lowercase(),
         |name| name.name().to_owned(),

@@ -164,7 +164,10 @@ fn whole(text: &str) -> Option<i64> {
     text.parse().ok().or_else(|| {
         let number =
             text.starts_with(|c: char| c.is_ascii_digit() || c == '-').then(|| text.parse::<f64>().ok());
-        number.flatten().filter(|number| number.abs() < i64::MAX as f64).map(|number| number as i64)
+        number
+            .flatten()
+            .filter(|number| number.abs() < i64::MAX as f64 && number.fract() == 0.0)
+            .map(|number| number as i64)
     })
 }
 

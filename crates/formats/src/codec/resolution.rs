@@ -4,7 +4,7 @@
 //! by number. Unlike in Avro's specification, the writer's aliases count too, so that a running reader survives a rename.
 
 use apache_avro::Schema as Avro;
-use prost_reflect::{Kind, MessageDescriptor};
+use prost_reflect::{EnumDescriptor, Kind, MessageDescriptor};
 use schema::Schema;
 
 use super::adapt::adapt;
@@ -18,6 +18,7 @@ use crate::data::value::Value;
 pub enum Shape<'a> {
     Avro(&'a Avro, &'a avro::Names),
     Protobuf(MessageDescriptor),
+    ProtobufEnum(EnumDescriptor),
     /// It has no fields, or its format has no rules.
     Plain,
 }
@@ -47,10 +48,40 @@ impl<'a> Shape<'a> {
     }
 
     /// Looks through references, optional types, arrays and maps.
+    fn inner_avro(&self) -> Option<&'a Avro> {
+        let Self::Avro(schema, names) = self else { return None };
+        match avro::target(schema, names).ok()? {
+            Avro::Array(array) => Self::Avro(&array.items, names).inner_avro(),
+            Avro::Map(map) => Self::Avro(&map.types, names).inner_avro(),
+            Avro::Union(union) if let [only] = avro::branches(union).collect::<Vec<_>>()[..] => {
+                Self::Avro(only, names).inner_avro()
+            }
+            other => Some(other),
+        }
+    }
+
+    /// Returns the branches of an Avro union of several types, by the names of their fields.
+    fn branches(&self) -> Option<Vec<(String, Self)>> {
+        let (Self::Avro(_, names), Avro::Union(union)) = (self, self.inner_avro()?) else { return None };
+        Some(avro::branches(union).map(|one| (avro::branch_name(one), Self::Avro(one, names))).collect())
+    }
+
+    /// Returns what a Protobuf message has in a field that is not written.
+    fn implicit_value(&self, number: u32, wanted: &SqlType) -> Option<Value> {
+        let Self::Protobuf(message) = self else { return None };
+        let place = message.fields().position(|field| field.number() == number)?;
+        let (Value::Struct(values), SqlType::Struct(fields)) =
+            (protobuf::read(bytes::Bytes::new(), message).ok()?, protobuf::infer(message).ok()?)
+        else {
+            return None;
+        };
+        adapt(&values[place], &fields[place].kind, wanted).ok()
+    }
+
     fn members(&self) -> Vec<Member<'a>> {
         match self {
-            Self::Avro(schema, names) => match avro::target(schema, names) {
-                Ok(Avro::Record(record)) => (record.fields.iter())
+            Self::Avro(_, names) => match self.inner_avro() {
+                Some(Avro::Record(record)) => (record.fields.iter())
                     .map(|field| Member {
                         names: std::iter::once(&field.name).chain(&field.aliases).cloned().collect(),
                         number: None,
@@ -58,11 +89,6 @@ impl<'a> Shape<'a> {
                         shape: Self::Avro(&field.schema, names),
                     })
                     .collect(),
-                Ok(Avro::Array(array)) => Self::Avro(&array.items, names).members(),
-                Ok(Avro::Map(map)) => Self::Avro(&map.types, names).members(),
-                Ok(Avro::Union(union)) if let [only] = avro::branches(union).collect::<Vec<_>>()[..] => {
-                    Self::Avro(only, names).members()
-                }
                 _ => Vec::new(),
             },
             Self::Protobuf(message) => (message.fields())
@@ -72,11 +98,12 @@ impl<'a> Shape<'a> {
                     default: None,
                     shape: match protobuf::entry(&field).map_or(field.kind(), |(_, value)| value.kind()) {
                         Kind::Message(inner) => Self::Protobuf(inner),
+                        Kind::Enum(symbols) => Self::ProtobufEnum(symbols),
                         _ => Self::Plain,
                     },
                 })
                 .collect(),
-            Self::Plain => Vec::new(),
+            Self::ProtobufEnum(_) | Self::Plain => Vec::new(),
         }
     }
 
@@ -119,7 +146,17 @@ pub enum Resolution {
     Record(Vec<Resolution>),
     Array(Box<Resolution>),
     Map(Box<Resolution>, Box<Resolution>),
+    /// One for each branch of the writer's union.
+    Branches(Vec<Resolution>),
+    /// Replaces these values, and resolves the others.
+    Symbols(Vec<(Value, Value)>, Box<Resolution>),
+    /// A Protobuf field has become repeated.
+    Single(Box<Resolution>),
+    Unreadable(String),
 }
+
+/// A position in a schema, with the type of its values.
+type Typed<'a, 'b> = (&'b Shape<'a>, &'b SqlType);
 
 impl Resolution {
     /// Adds to `missing` the reader's Avro fields that have neither a value nor a default.
@@ -128,6 +165,9 @@ impl Resolution {
         (reader, to): (&Shape<'_>, &SqlType),
         missing: &mut Vec<String>,
     ) -> Self {
+        if let Some(resolution) = Self::of_unions((writer, from), (reader, to), missing) {
+            return resolution;
+        }
         match (from, to) {
             (SqlType::Struct(own), SqlType::Struct(wanted)) => {
                 let (written, read) = (writer.members(), reader.members());
@@ -143,6 +183,7 @@ impl Resolution {
                     let Some(place) = find(own, &written, wanted, declared, number) else {
                         let default =
                             declared.and_then(|member| member.shape.default(member.default?, &wanted.kind));
+                        let default = default.or_else(|| reader.implicit_value(number?, &wanted.kind));
                         if default.is_none() && declared.is_some() && matches!(reader, Shape::Avro(..)) {
                             missing.push(wanted.name.clone());
                         }
@@ -151,9 +192,11 @@ impl Resolution {
                     let source = written.iter().find(|member| member.names[0] == own[place].name);
                     let [source, target] =
                         [source, declared].map(|member| member.map_or(&Shape::Plain, |member| &member.shape));
+                    let (source, target) = ((source, &own[place].kind), (target, &wanted.kind));
+                    let compatible = number.and_then(|_| Self::of_wire_types(source, target));
                     Self::Field(
                         place,
-                        Box::new(Self::new((source, &own[place].kind), (target, &wanted.kind), missing)),
+                        Box::new(compatible.unwrap_or_else(|| Self::new(source, target, missing))),
                     )
                 };
                 Self::Record(wanted.iter().map(field).collect())
@@ -166,14 +209,138 @@ impl Resolution {
                 Box::new(Self::new((writer, from), (reader, to), missing)),
             ),
             (SqlType::String, SqlType::Bytes) | (SqlType::Bytes, SqlType::String) => Self::Utf8,
+            (SqlType::String, SqlType::String)
+                if let (Some(Avro::Enum(written)), Some(Avro::Enum(read))) =
+                    (writer.inner_avro(), reader.inner_avro())
+                    && let Some(default) = &read.default =>
+            {
+                let unknown = written.symbols.iter().filter(|symbol| !read.symbols.contains(symbol));
+                let pairs = unknown.map(|symbol| (Value::text(symbol), Value::text(default)));
+                Self::Symbols(pairs.collect(), Box::new(Self::Adapt(from.clone(), to.clone())))
+            }
             _ => Self::Adapt(from.clone(), to.clone()),
         }
+    }
+
+    /// Resolves Avro types of which one is a union. A value goes to the branch of its name, or else to one that it is promoted to.
+    fn of_unions(
+        (writer, from): Typed<'_, '_>,
+        (reader, to): Typed<'_, '_>,
+        missing: &mut Vec<String>,
+    ) -> Option<Self> {
+        let targets =
+            reader.branches().zip(if let SqlType::Struct(wanted) = to { Some(wanted) } else { None });
+        let mut resolve = |name: &str, source: Typed<'_, '_>| {
+            let Some((branches, wanted)) = &targets else { return Self::new(source, (reader, to), missing) };
+            let promotions: &[&str] = match name {
+                "int" => &["long", "float", "double"],
+                "long" => &["float", "double", "int"],
+                "float" => &["double"],
+                "double" => &["float"],
+                "string" => &["bytes"],
+                "bytes" => &["string"],
+                _ => &[],
+            };
+            let mut names = std::iter::once(&name).chain(promotions);
+            let Some((name, shape)) = names.find_map(|name| branches.iter().find(|(own, _)| own == name))
+            else {
+                return Self::Unreadable(format!("the source's union has no branch for {name}"));
+            };
+            let part = |field: &Field| match field.name.eq_ignore_ascii_case(name) {
+                true => Self::new(source, (shape, &field.kind), missing),
+                false => Self::Constant(Value::Null),
+            };
+            Self::Record(wanted.iter().map(part).collect())
+        };
+        match (writer.branches(), from) {
+            (Some(branches), SqlType::Struct(own))
+                if targets.is_some() || !matches!(to, SqlType::Struct(_)) || !reader.members().is_empty() =>
+            {
+                let branches = branches.iter().zip(own.iter());
+                Some(Self::Branches(
+                    branches.map(|((name, shape), field)| resolve(name, (shape, &field.kind))).collect(),
+                ))
+            }
+            (_, SqlType::Array(_)) => targets.is_some().then(|| resolve("array", (writer, from))),
+            (_, SqlType::Map(..)) => targets.is_some().then(|| resolve("map", (writer, from))),
+            _ => writer
+                .inner_avro()
+                .filter(|_| targets.is_some())
+                .map(|one| resolve(&avro::branch_name(one), (writer, from))),
+        }
+    }
+
+    /// Resolves two versions of a Protobuf field whose types differ, but share their encoding.
+    fn of_wire_types((writer, from): Typed<'_, '_>, (reader, to): Typed<'_, '_>) -> Option<Self> {
+        let plain = |from: &SqlType, to: &SqlType| {
+            Self::new((&Shape::Plain, from), (&Shape::Plain, to), &mut Vec::new())
+        };
+        // The values that stand for numbers.
+        let symbols = |shape: &Shape<'_>, kind: &SqlType| match (shape, kind) {
+            (Shape::ProtobufEnum(symbols), SqlType::String) => {
+                Some(symbols.values().map(|one| (one.number(), Value::text(one.name()))).collect::<Vec<_>>())
+            }
+            (_, SqlType::Boolean) => Some(vec![(0, Value::Boolean(false)), (1, Value::Boolean(true))]),
+            _ => None,
+        };
+        let number = |number: i32, kind: &SqlType| {
+            matches!(kind, SqlType::Integer | SqlType::Bigint)
+                .then(|| adapt(&Value::Integer(number), &SqlType::Integer, kind).ok())?
+        };
+        let pairs: Vec<_> = match (from, to, symbols(writer, from), symbols(reader, to)) {
+            (SqlType::Array(from), SqlType::Array(to), ..) => {
+                return Some(Self::Array(Box::new(Self::of_wire_types((writer, from), (reader, to))?)));
+            }
+            (SqlType::Map(k1, from), SqlType::Map(k2, to), ..) => {
+                return Some(Self::Map(
+                    Box::new(plain(k1, k2)),
+                    Box::new(Self::of_wire_types((writer, from), (reader, to))?),
+                ));
+            }
+            (_, SqlType::Array(item), ..) => {
+                let (source, target) = ((writer, from), (reader, &**item));
+                let item = Self::of_wire_types(source, target)
+                    .unwrap_or_else(|| Self::new(source, target, &mut Vec::new()));
+                return Some(Self::Single(Box::new(item)));
+            }
+            (.., Some(written), Some(read)) => {
+                let renamed = |(number, old): (i32, Value)| {
+                    Some((old, read.iter().find(|(own, _)| *own == number)?.1.clone()))
+                };
+                written.into_iter().filter_map(renamed).collect()
+            }
+            (.., Some(written), None) => {
+                written.into_iter().map(|(own, old)| Some((old, number(own, to)?))).collect::<Option<_>>()?
+            }
+            (.., None, Some(read)) => {
+                read.into_iter().map(|(own, new)| Some((number(own, from)?, new))).collect::<Option<_>>()?
+            }
+            _ => return None,
+        };
+        Some(Self::Symbols(pairs, Box::new(plain(from, to))))
     }
 
     pub fn apply(&self, value: &Value) -> Result<Value, String> {
         Ok(match (self, value) {
             (_, Value::Null) => Value::Null,
-            (Self::Adapt(from, to), _) => adapt(value, from, to)?,
+            (Self::Adapt(from, to), _) => {
+                let adapted = adapt(value, from, to)?;
+                let is_integer = matches!(adapted, Value::Integer(_) | Value::Bigint(_));
+                if is_integer && matches!(value, Value::Double(_) | Value::Decimal(_)) && adapted != *value {
+                    return Err(format!("{} does not fit {to}", crate::data::cast::text(value, from)));
+                }
+                adapted
+            }
+            (Self::Branches(branches), Value::Struct(values)) => {
+                let written = branches.iter().zip(values.iter()).find(|(_, value)| !value.is_null());
+                written.map_or(Ok(Value::Null), |(branch, value)| branch.apply(value))?
+            }
+            (Self::Symbols(pairs, others), _) => match pairs.iter().find(|(old, _)| old == value) {
+                Some((_, new)) => new.clone(),
+                None => others.apply(value)?,
+            },
+            (Self::Single(item), _) => Value::Array([item.apply(value)?].into()),
+            (Self::Unreadable(reason), _) => return Err(reason.clone()),
             (Self::Constant(constant), _) => constant.clone(),
             (Self::Utf8, Value::String(text)) => Value::Bytes(text.as_bytes().to_vec().into()),
             (Self::Utf8, Value::Bytes(bytes)) => {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::exact::Exact;
 use super::{Aggregate, Definition, Made};
 use crate::data::cast::convert;
 use crate::data::decimal::{Decimal, Rounding};
@@ -30,22 +31,24 @@ pub(super) const ALL: &[Definition] = &[
         true,
         |made| Box::new(Count { rows: made.kinds.is_empty() }),
     ),
-    plain("SUM", NUMBER, "The sum.", true, |made| Box::new(Sum(made.result.clone()))),
+    plain("SUM", NUMBER, "The sum.", true, Sum::boxed),
     plain(
         "SUM_LIST",
         "(ARRAY<INT>) -> INT; (ARRAY<BIGINT>) -> BIGINT; (ARRAY<DOUBLE>) -> DOUBLE",
         "The sum of all items of arrays.",
         true,
-        |made| Box::new(Sum(made.result.clone())),
+        Sum::boxed,
     ),
     plain("MIN", ORDERED, "The least value.", true, |made| Extreme { greatest: false }.for_input(made)),
     plain("MAX", ORDERED, "The greatest value.", true, |made| Extreme { greatest: true }.for_input(made)),
-    plain("AVG", "(DOUBLE) -> DOUBLE", "The average.", true, |made| Moments::boxed(average, made)),
+    plain("AVG", "(DOUBLE) -> DOUBLE", "The average.", true, |made| {
+        Moments::boxed(average, Exact::Average, made)
+    }),
     plain("STDDEV_SAMP", "(DOUBLE) -> DOUBLE", "The standard deviation of a sample.", true, |made| {
-        Moments::boxed(if made.is_version_1 { variance } else { deviation }, made)
+        Moments::boxed(if made.plan_version == 1 { variance } else { deviation }, Exact::Deviation, made)
     }),
     plain("STDDEV_SAMPLE", "(DOUBLE) -> DOUBLE", "The standard deviation of a sample.", true, |made| {
-        Moments::boxed(deviation, made)
+        Moments::boxed(deviation, Exact::Deviation, made)
     }),
     Definition {
         columns: 2,
@@ -54,7 +57,7 @@ pub(super) const ALL: &[Definition] = &[
             "(DOUBLE, DOUBLE) -> DOUBLE",
             "Pearson's correlation of two columns.",
             true,
-            |_| Box::new(Correlation),
+            |made| if made.plan_version >= 3 { Box::new(Exact::Correlation) } else { Box::new(Correlation) },
         )
     },
 ];
@@ -90,18 +93,30 @@ impl Aggregate for Count {
 
 /// Of numbers or of arrays of them.
 ///
-/// The state is exact: a total outside the range of an integer type is a decimal, until other values bring it back. Earlier
-/// releases stored null after a decimal had overflowed.
+/// The state is exact: a total outside the range of an integer type is a decimal, until other values bring it back. It is
+/// null after a double has overflowed, or a decimal in an earlier release.
 struct Sum(SqlType);
 
 impl Sum {
+    fn boxed(made: &Made<'_>) -> Box<dyn Aggregate> {
+        match made.result {
+            SqlType::Double if made.retracts && made.plan_version >= 3 => Box::new(Exact::Sum),
+            kind => Box::new(Self(kind.clone())),
+        }
+    }
+
     fn plus(&self, state: Value, value: &Value, minus: bool) -> Value {
         match (&state, value) {
             (_, Value::Array(items)) => items.iter().fold(state, |state, item| self.plus(state, item, minus)),
             (Value::Null, _) | (_, Value::Null) => state,
             (Value::Double(a), b) => {
                 let b = b.as_f64().unwrap_or(0.0);
-                Value::Double(if minus { a - b } else { a + b })
+                let sum = if minus { a - b } else { a + b };
+                if sum.is_infinite() && a.is_finite() && b.is_finite() {
+                    Value::Null
+                } else {
+                    Value::Double(sum)
+                }
             }
             (Value::Decimal(_), _) | (_, Value::Decimal(_)) => {
                 let (Some(a), Some(b)) = (state.as_decimal(), value.as_decimal()) else { return state };
@@ -146,7 +161,7 @@ impl Aggregate for Sum {
             (Value::Bigint(sum), Value::Bigint(number)) if let Some(new) = sum.checked_add(*number) => {
                 *sum = new
             }
-            (Value::Double(sum), Value::Double(number)) => *sum += number,
+            (Value::Double(sum), Value::Double(number)) if (*sum + number).is_finite() => *sum += number,
             (state, value) => *state = self.plus(std::mem::take(state), value, false),
         }
     }
@@ -281,10 +296,13 @@ fn deviation(moments: [f64; 3]) -> Option<f64> {
 }
 
 impl Moments {
-    fn boxed(statistic: Statistic, made: &Made<'_>) -> Box<dyn Aggregate> {
+    fn boxed(statistic: Statistic, exact: Exact, made: &Made<'_>) -> Box<dyn Aggregate> {
+        if made.retracts && made.plan_version >= 3 {
+            return Box::new(exact);
+        }
         Box::new(Self {
             statistic,
-            undefined: if made.is_version_1 { Value::Double(0.0) } else { Value::Null },
+            undefined: if made.plan_version == 1 { Value::Double(0.0) } else { Value::Null },
         })
     }
 

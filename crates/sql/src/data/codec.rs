@@ -196,6 +196,32 @@ impl Serde<Key> for Binary {
     }
 }
 
+struct Normalizing;
+
+impl Serde<Key> for Normalizing {
+    fn serialize(&self, topic: &str, key: &Key) -> Result<Bytes, BoxError> {
+        if !key
+            .columns
+            .iter()
+            .any(|value| matches!(value, Value::Double(_) | Value::Array(_) | Value::Struct(_)))
+        {
+            return Binary.serialize(topic, key);
+        }
+        let mut key = key.clone();
+        key.columns.iter_mut().for_each(super::value::normalize);
+        Binary.serialize(topic, &key)
+    }
+
+    fn deserialize(&self, topic: &str, bytes: &Bytes) -> Result<Key, BoxError> {
+        Binary.deserialize(topic, bytes)
+    }
+}
+
+/// Like the default serde, for keys that may not be [normalized](super::value::normalize).
+pub(crate) fn normalizing_keys() -> SerdeRef<Key> {
+    Arc::new(Normalizing)
+}
+
 impl DefaultSerde for Row {
     fn default_serde() -> SerdeRef<Self> {
         Arc::new(Binary)

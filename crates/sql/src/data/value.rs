@@ -42,3 +42,14 @@ pub(crate) fn memory_size(values: &[Value]) -> usize {
     };
     size_of_val(values) + values.iter().map(heap).sum::<usize>()
 }
+
+/// Gives both zeros, and every NaN, the same bits.
+pub(crate) fn normalize(value: &mut Value) {
+    match value {
+        Value::Double(number) => *number = if number.is_nan() { f64::NAN } else { *number + 0.0 },
+        Value::Array(items) | Value::Struct(items) => {
+            std::sync::Arc::make_mut(items).iter_mut().for_each(normalize)
+        }
+        _ => {}
+    }
+}

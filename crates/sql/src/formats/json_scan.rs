@@ -380,7 +380,7 @@ mod tests {
             columns("A INT, `a` BIGINT, TEXT STRING, D DOUBLE, B BOOLEAN, N STRUCT<X DECIMAL(4,2)>");
         let records = [
             r#"{"a": -12, "text":"a long text with é in it","d":1.5e3,"b":true,"n":{"x":1.25},"o":[null]}"#,
-            r#" {"A":1.9,"a":"7","TEXT":"tab\there","Text":2,"d":"NaN","b":"FALSE","x":false,"D":-0} "#,
+            r#" {"A":1.0,"a":"7","TEXT":"tab\there","Text":2,"d":"NaN","b":"FALSE","x":false,"D":-0} "#,
             r#"{"a":1,"TEXT":"x","D":1,"b":true,"a":2,"text":"y","d":2,"B":false,"other member":0}"#,
             r#"{"a":2147483647,"n":null,"text":null,"d":1e999}"#,
             r#"{"A":-2147483648,"a":-999999999999999999,"d":9007199254740.991,"b":true}"#,

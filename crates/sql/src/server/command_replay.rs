@@ -17,8 +17,9 @@ use crate::stored_plan::StoredPlan;
 
 /// Format 2 repartitions join sides whose key formats differ, and is subject to more checks. Format 3 checks the columns
 /// of a source against its registered schemas. Format 4 stores the plan of a query, and writes a bare Avro `bytes` value
-/// without its length. Format 5 adds the owner, which servers of earlier formats ignore. Format 6 has plans of version 2.
-pub(super) const FORMAT: u32 = 6;
+/// without its length. Format 5 adds the owner, which servers of earlier formats ignore. Format 6 has plans of version 2,
+/// and format 7 those of version 3, with the ids of their input topics.
+pub(super) const FORMAT: u32 = 7;
 
 /// A statement in the command topic, with all inputs needed to replay it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -39,6 +40,9 @@ pub(super) struct Entry {
     /// The owner of what the statement creates or assigns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) owner: Option<Owner>,
+    /// See [`crate::engine::Persistent::topic_ids`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) topic_ids: BTreeMap<String, String>,
 }
 
 /// A statement that failed on replay.
@@ -128,6 +132,10 @@ impl State {
                 Effect::Started(id) => {
                     let plan = StoredPlan::new(&engine.queries[id].planned, queries_before);
                     entry.plan.get_or_insert_with(|| plan.clone()).check_continued_by(&plan)?;
+                    engine
+                        .queries
+                        .entry(id.clone())
+                        .and_modify(|query| query.topic_ids = entry.topic_ids.clone());
                 }
                 _ => {}
             }
@@ -277,6 +285,27 @@ mod tests {
                 "store A-2, topic A, topic J, topic Partition-1-repartition, topic Partition-2-repartition, topic t",
                 "store A-1, store Rank-1-First, store Rank-1-Positions, store Rank-1-Rest, store SUBQUERY-2, topic A, \
                  topic Partition-1-repartition, topic R, topic Rank-1-Number-repartition, topic Rank-1-repartition"
+            ]
+        );
+    }
+
+    #[test]
+    fn plans_of_version_3_keep_their_state_names() {
+        let statements = [
+            STREAM,
+            "CREATE TABLE a AS SELECT k, COUNT(*) AS n FROM s GROUP BY k;",
+            "CREATE STREAM j AS SELECT s.k AS k, n FROM s JOIN a ON s.k = a.k;",
+            "CREATE TABLE f AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 1 HOUR) GROUP BY k EMIT FINAL;",
+        ];
+        let plans =
+            written(7, &statements).into_iter().filter_map(|entry| Some(entry.plan?.state.join(", ")));
+        assert_eq!(
+            plans.collect::<Vec<_>>(),
+            [
+                "store Aggregate-Materialize, topic A, topic Aggregate-Materialize-repartition, topic t",
+                "store A-2, store Partition-1-Order, topic A, topic J, topic Partition-1-repartition, \
+                 topic Partition-2-repartition, topic t",
+                "store Aggregate-Materialize, topic F, topic Partition-1-repartition, topic t"
             ]
         );
     }

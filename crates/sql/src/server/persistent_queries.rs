@@ -39,6 +39,8 @@ pub(super) struct Health {
     pub(super) error: Option<String>,
     /// Why the server has paused it.
     pub(super) reason: Option<String>,
+    /// Whether it has failed and is not restarted.
+    pub(super) is_stopped: bool,
 }
 
 impl Health {
@@ -70,6 +72,7 @@ const END_WITHIN: Duration = Duration::from_secs(20);
 impl Queries {
     pub(super) fn start(
         options: &Secured<Options>,
+        admin: Admin,
         server_id: u64,
         state: Shared<State>,
         processing_log: ProcessingLog,
@@ -79,6 +82,7 @@ impl Queries {
         let (ends, ended) = watch::channel(0);
         let runner = Runner {
             options: options.clone(),
+            admin,
             server_id,
             state,
             processing_log,
@@ -193,6 +197,7 @@ struct Runner {
     verdicts: BTreeMap<String, Verdict>,
     failures: BTreeMap<String, Failure>,
     options: Secured<Options>,
+    admin: Admin,
     /// Stays the same across restarts.
     server_id: u64,
     state: Shared<State>,
@@ -354,6 +359,25 @@ impl Runner {
         properties
     }
 
+    /// The offsets of a deleted topic are gone with it, so the application could not tell.
+    async fn check_topic_ids(&self, query: &Persistent) -> crate::Result<()> {
+        if query.topic_ids.is_empty() {
+            return Ok(());
+        }
+        let now = topics::ids(&self.admin, query.topic_ids.keys().cloned()).await?;
+        let mut replaced =
+            now.iter().filter(|(topic, id)| query.topic_ids.get(*topic) != Some(id)).map(|(topic, _)| topic);
+        // In a copy of the cluster, every topic has another id.
+        let is_copy = replaced.clone().any(|topic| *topic == self.options.command_topic());
+        match replaced.next().filter(|_| !is_copy) {
+            None => Ok(()),
+            Some(topic) => Err(crate::Error::server(format!(
+                "The topic {topic} was deleted and created again, so records may be missing and the state is that of the old \
+                 topic. Create the query again, or accept that with CREATE OR REPLACE."
+            ))),
+        }
+    }
+
     /// Starts a query if it is not running, and returns its status.
     async fn looked_after(&mut self, query: &Persistent) -> Health {
         let id = application(&self.options.service_id, &query.id);
@@ -395,7 +419,7 @@ impl Runner {
         let failure = self.failures.get(&query.id);
         if let Some(Failure { error, stopped: Some(_), .. }) = failure {
             let error = format!("{error} The query is stopped; PAUSE and RESUME restart it.");
-            return Health { error: Some(error), ..Health::of("ERROR") };
+            return Health { error: Some(error), is_stopped: true, ..Health::of("ERROR") };
         }
         let health = Health {
             state: match state {
@@ -404,10 +428,13 @@ impl Runner {
                 _ => "REBALANCING",
             },
             error: failure.map(|last| last.error.clone()),
-            reason: None,
+            ..Health::default()
         };
         if state.is_some() || failure.is_some_and(|last| Instant::now() < last.retry_at) {
             return health;
+        }
+        if let Err(error) = self.check_topic_ids(query).await {
+            return Health { error: Some(error.message), ..Health::of("ERROR") };
         }
         let pacing = quotas.clone().map(|quotas| (quotas.clone(), quotas.records_per_poll()));
         let properties = self.properties_of(query);
@@ -492,6 +519,7 @@ pub(super) async fn start(
         .checkpoint_interval(Duration::from_secs(2))
         .set("isolation.level", "read_committed")?
         .validate_timestamps(true)
+        .event_time_retention(true)
         // Only plans of version 1 rely on their inputs' partitions, and they report such keys themselves.
         .misplaced_keys(MisplacedKeys::Warn)
         .on_lost_records(move |input, offsets| {

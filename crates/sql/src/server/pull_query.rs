@@ -87,6 +87,7 @@ impl Server {
                 "Pull queries on streams are disabled: ksql.query.pull.stream.enabled is false. Add EMIT CHANGES.",
             ));
         }
+        plan.scans().iter().try_for_each(|scan| self.check_current(&scan.source))?;
         let inline = match self.fetch_keys(&plan).await? {
             Some(fetched) => {
                 tenant.quotas.pace(QuotaType::Fetch, fetched.0.iter().map(Bytes::len).sum()).await;
@@ -111,6 +112,28 @@ impl Server {
         let mut results = Results::new(self, schema, rows, problems);
         results.is_lookup = is_lookup;
         Ok(results)
+    }
+
+    /// The table of a query that has stopped for good holds partial totals.
+    fn check_current(&self, source: &Source) -> Result<()> {
+        if source.kind != Kind::Table || !source.is_filled_by_query {
+            return Ok(());
+        }
+        let writer = self.read(|state| {
+            state
+                .engine
+                .queries
+                .values()
+                .find(|query| query.sink.name == source.name)
+                .map(|query| query.id.clone())
+        });
+        match writer.filter(|id| self.0.queries.health(id).is_stopped) {
+            None => Ok(()),
+            Some(id) => Err(Error::statement(format!(
+                "{} is incomplete, because its query has stopped. EXPLAIN {id} shows why. To read it anyway, PAUSE {id}.",
+                source.name
+            ))),
+        }
     }
 
     /// Returns the rows of a small lookup, and `None` for any other plan.

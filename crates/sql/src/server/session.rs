@@ -313,7 +313,7 @@ impl Server {
             Ok::<_, Rejection>((engine, effects, state.engine.queries.clone()))
         })?;
         let quotas = self.0.tenants.of_session(session).await.quotas;
-        let (mut dropped, mut fallback) = (None, None);
+        let (mut dropped, mut fallback, mut notes) = (None, None, Vec::new());
         for effect in &effects {
             let (source, query) = match effect {
                 Effect::Created(source) => (source, None),
@@ -326,6 +326,13 @@ impl Server {
             };
             if let Some(query) = query {
                 self.check_dead_letter_topic(&session.caller, &query.properties).await?;
+                notes.extend(query.planned.notes.iter().map(|note| (*note).to_owned()));
+                if query.planned.creates.is_some() && !before.contains_key(&query.id) {
+                    notes.extend(topics::check_unused(&self.0.admin, source).await?);
+                }
+                let inputs = query.planned.reads.iter().map(|source| source.topic.clone());
+                entry.topic_ids =
+                    topics::ids(&self.0.admin, inputs.chain([self.0.options.command_topic()])).await?;
                 if query.properties.get(guarantee::PROPERTY).is_none() {
                     let chosen;
                     (chosen, fallback) = self.default_guarantee(query, before.get(&query.id)).await?;
@@ -356,6 +363,11 @@ impl Server {
             };
             let partitions = topics::ensure(&self.0.admin, source, names_partitions, retention).await?;
             entry.partitions.insert(source.topic.clone(), partitions);
+            if query.is_some_and(|query| {
+                query.planned.reads.iter().chain([source]).any(|one| one.timestamp.is_some())
+            }) {
+                notes.extend(topics::event_time_note(&self.0.admin, &source.topic).await);
+            }
             if session.caller.allows(Operation::Write, ResourceType::Topic, &source.topic)
                 && !self.0.read_only.contains(&source.topic)
             {
@@ -383,7 +395,10 @@ impl Server {
         let mut outcome = self.0.statements.write(&entry, check).await?;
         if let Some(fallback) = fallback {
             tracing::warn!(query = outcome.query, "{fallback}");
-            outcome.message = format!("{}. {fallback}", outcome.message);
+            notes.push(fallback);
+        }
+        if !notes.is_empty() {
+            outcome.message = format!("{}. {}", outcome.message, notes.join(" "));
         }
         let terminated: Vec<_> =
             before.values().filter(|query| !engine.queries.contains_key(&query.id)).collect();

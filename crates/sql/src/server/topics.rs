@@ -1,9 +1,10 @@
 //! The topics behind streams and tables.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::Admin;
-use client::admin::{NewTopic, ResourceType, TopicDescription, TopicName};
+use client::admin::{NewTopic, OffsetSpec, ResourceType, TopicDescription, TopicName};
+use client::{Admin, TopicPartition};
 
 use super::unreachable;
 use crate::catalog::{Source, Windowing};
@@ -25,6 +26,52 @@ pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<Option<TopicD
         Some(Err(error)) if error.code().is_none() => Err(unreachable(error)),
         _ => Ok(None),
     }
+}
+
+/// Returns the ids of those topics that exist.
+pub(super) async fn ids(
+    admin: &Admin,
+    topics: impl Iterator<Item = String>,
+) -> Result<BTreeMap<String, String>> {
+    let found =
+        admin.describe_topics(&topics.map(Arc::from).collect::<Vec<_>>()).await.map_err(unreachable)?;
+    Ok(found.into_iter().flatten().map(|topic| (topic.name.to_string(), topic.id.to_string())).collect())
+}
+
+/// Refuses to fill a table whose topic has records, which its query would never delete. For a stream, returns a note.
+pub(super) async fn check_unused(admin: &Admin, sink: &Source) -> Result<Option<String>> {
+    let (topic, name) = (&sink.topic, &sink.name);
+    let count = describe(admin, topic).await?.map_or(0, |found| found.partitions.len() as i32);
+    let mut sums = [0; 2];
+    for (sum, end) in sums.iter_mut().zip([OffsetSpec::Earliest, OffsetSpec::Latest]).filter(|_| count > 0) {
+        let partitions: Vec<_> =
+            (0..count).map(|index| (TopicPartition::new(topic.as_str(), index), end)).collect();
+        for found in admin.list_offsets(&partitions).await.map_err(unreachable)?.into_values() {
+            *sum += found.map_err(unreachable)?.offset.0;
+        }
+    }
+    match sink.kind {
+        _ if sums[0] == sums[1] => Ok(None),
+        Kind::Stream => {
+            Ok(Some(format!("The topic '{topic}' already has records, which are part of {name} too.")))
+        }
+        Kind::Table => Err(Error::statement(format!(
+            "The topic '{topic}' already has records, which would stay in {name} beside the query's results. Delete the topic \
+             (DROP TABLE … DELETE TOPIC does), or choose another KAFKA_TOPIC."
+        ))),
+    }
+}
+
+/// Returns a note if the broker would delete results because their event time is old.
+pub(super) async fn event_time_note(admin: &Admin, topic: &str) -> Option<String> {
+    let policy = config(admin, topic, "cleanup.policy").await.ok()?;
+    let retention: u64 = config(admin, topic, "retention.ms").await.ok()?.parse().ok()?;
+    policy.contains("delete").then(|| {
+        format!(
+            "Results with an event time more than {} hours ago expire at once; RETENTION_MS changes that.",
+            retention / 3_600_000
+        )
+    })
 }
 
 /// Creates a source's topic if it is missing, and returns its partition count. A new topic keeps records for
@@ -74,7 +121,7 @@ pub(super) async fn ensure(
     };
     let mut new = NewTopic::new(topic).partitions(count);
     new.replication_factor = source.replicas;
-    let mut configs = std::collections::BTreeMap::new();
+    let mut configs = BTreeMap::new();
     configs.extend(
         retention
             .filter(|ms| !(0..=DEFAULT_RETENTION_MS).contains(ms))

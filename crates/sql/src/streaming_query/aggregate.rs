@@ -13,7 +13,7 @@ use streams::{BoxError, EmitStrategy, KGroupedStream, Materialized, SessionWindo
 
 use super::aggregate_calls::{Input, Totals, Used};
 use super::partitioning::Partitioning;
-use super::plan::{Changes, Time};
+use super::plan::{Changes, Route, Time};
 use super::projection::{Item, Projection, assemble, check_not_reserved, items};
 use super::repartition::NULL_GROUP;
 use super::topology::Flow;
@@ -228,7 +228,7 @@ impl Planner<'_> {
         query: &Query,
         is_client: bool,
     ) -> Result<(Relation, Projection)> {
-        query.window.filter(|_| !self.catalog.has_version_1_plan()).map_or(Ok(()), check_window)?;
+        query.window.filter(|_| self.catalog.plan_version() >= 3).map_or(Ok(()), check_window)?;
         let (input, mut names) = (&relation.output, relation.output.scope.clone());
         add_window_bounds(&mut names, query);
         let free_names = is_client || query.window.is_some();
@@ -262,11 +262,14 @@ impl Planner<'_> {
             store: format!("{}-Materialize", if is_first { "Aggregate" } else { &name }),
         };
         let keyed = if input.is_table() { relation } else { self.keyed_for_grouping(relation, &groups)? };
+        let is_gathered = query.emit == Some(Emit::Final) && self.catalog.plan_version() >= 3;
+        let keyed = if is_gathered { self.in_partition_of_key(keyed, Route::OnePartition) } else { keyed };
         let mut result = keyed.then(|input| Node::Aggregate(input, operator));
         let output = &mut result.output;
         (output.scope, output.keys, output.changes, output.time) =
             (scope, keys, Changes::Update, Time::Derived);
-        (output.partitioning, output.is_partitioned) = (Partitioning::ByKey, false);
+        (output.partitioning, output.is_partitioned) =
+            (if is_gathered { Partitioning::Unknown } else { Partitioning::ByKey }, false);
         output.windowing = window.map(|kind| match kind {
             WindowKind::Session { .. } => Windowing::Session,
             WindowKind::Tumbling { size } => Windowing::Time { size, hops: false },
@@ -278,13 +281,14 @@ impl Planner<'_> {
             result = result.then(|input| Node::Filter(input, having));
         }
         if let Some(having) = &query.having {
+            self.row_rules.push(having.to_string());
             result = result.labeled("Filter", having.to_string());
         }
         Ok((result, projection))
     }
 }
 
-/// Plans of version 1 adjust such durations instead.
+/// Plans before version 3 adjust such durations instead.
 fn check_window(window: WindowClause) -> Result<()> {
     Err(Error::statement(match window.kind {
         WindowKind::Tumbling { size: ..=0 } => "A window's SIZE must be positive.",
@@ -411,11 +415,11 @@ fn in_windows(
 /// Groups a table. An updated row is retracted from its old group and added to its new one.
 fn grouped_table(table: &streams::KTable<Key, Row>, aggregation: Aggregation, guard: Guard) -> Flow {
     let Aggregation { groups, totals, store, .. } = aggregation;
-    let calls = totals.clone();
+    let (calls, own) = (totals.clone(), guard.clone());
     let entry = Arc::new(move |row: &Row| {
         let mut key = Vec::new();
         crate::expression::project(&groups, &row.0, &mut key)?;
-        Ok((Key::of(key), calls.arguments(row, 1)?))
+        Ok((own.key(key), calls.arguments(row, 1)?))
     });
     let (trial, own) = (entry.clone(), guard.clone());
     let table = table.try_filter(move |_, row| {

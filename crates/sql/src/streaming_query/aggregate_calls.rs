@@ -80,7 +80,7 @@ impl Used {
             literals: &literals,
             limit,
             retracts: input == Input::Updates,
-            is_version_1: catalog.has_version_1_plan(),
+            plan_version: catalog.plan_version(),
         };
         let aggregate: Arc<dyn Aggregate> = (definition.make)(&made).into();
         let cast = |(from, to): (&Compiled, &SqlType)| {
@@ -114,6 +114,9 @@ impl Used {
         let wider = match *kind {
             SqlType::Integer => SqlType::Bigint,
             SqlType::Decimal { precision, scale } => SqlType::decimal(38.max(precision + 10), scale),
+            SqlType::Double => {
+                return Err(Error::statement(format!("{} overflows its type {kind}.", self.shown)));
+            }
             _ => SqlType::decimal(38, 0),
         };
         let argument = &self.shown[name.len() + 1..self.shown.len() - 1];

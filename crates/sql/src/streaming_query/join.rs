@@ -15,18 +15,19 @@ use streams::{JoinWindows, KStream, KTable};
 
 use super::join_condition::{self, Condition, Equality};
 use super::placement::{self, Placement, Route};
-use super::plan::{Output, Time};
+use super::plan::{self, Output, Time};
 use super::topology::{Builder, Flow};
 use super::{KeyColumn, Node, Part, Planner, Relation, Scope, Slot};
 use crate::catalog::Windowing;
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::expression::Compiled;
-use crate::syntax::expression::Expression;
+use crate::syntax::expression::{Comparison, Expression};
 use crate::syntax::statement::{self, JoinKind, Within};
 
 /// The grace period if WITHIN specifies none: the former default of Kafka Streams.
 const GRACE: i64 = 86_400_000;
+const DEFAULT_GRACE: &str = "Its outer join has no GRACE PERIOD, so a row without a match is emitted only after 24 hours of event time.";
 
 fn ms(millis: i64) -> Duration {
     Duration::from_millis(millis.max(0) as u64)
@@ -150,6 +151,9 @@ impl Planner<'_> {
         if !is_legacy && !is_foreign {
             check_windows(left, right)?;
         }
+        if self.catalog.plan_version() >= 3 && left.windowing.is_some() && !is_foreign {
+            check_window_equalities(left, right, &scope, &mut residual, join.kind)?;
+        }
         if is_left_key && !self.catalog.has_version_1_plan() {
             // The record has a key also where this column of an earlier outer join is null.
             let optional = left.keys.iter().zip(&of_left).filter(|(key, value)| key.optional.contains(value));
@@ -160,7 +164,15 @@ impl Planner<'_> {
         }
         let residual = residual.into_iter().reduce(|a, b| Expression::And(Box::new(a), Box::new(b)));
         let residual = residual.map(|residual| scope.compile(&residual)).transpose()?;
-        let method = method(left, right, join, is_foreign.then_some(&of_left), is_chained)?;
+        let mut method = method(left, right, join, is_foreign.then_some(&of_left), is_chained)?;
+        let mut route = plan::Route::ByKey;
+        if let Method::Within(within) = &mut method
+            && join.kind != JoinKind::Inner
+            && self.catalog.plan_version() >= 3
+        {
+            self.notes.extend(within.grace.is_none().then_some(DEFAULT_GRACE));
+            (within.grace, route) = (within.grace.or(Some(GRACE)), plan::Route::OnePartition);
+        }
         if join.kind == JoinKind::Full && (on.len() > 1 || residual.is_some() && left.is_table()) {
             return Err(Error::statement(format!(
                 "Invalid join condition: a FULL OUTER JOIN of tables has one row for each key, so it supports only one \
@@ -206,8 +218,8 @@ impl Planner<'_> {
         let sides = match self.catalog.has_version_1_plan() {
             true => [left_input, right_input],
             false => [
-                self.keyed_for_join(left_input, new_keys[0])?,
-                self.keyed_for_join(right_input, new_keys[1])?,
+                self.keyed_for_join(left_input, new_keys[0], route)?,
+                self.keyed_for_join(right_input, new_keys[1], route)?,
             ],
         };
         output.partitioning = sides[0].output.partitioning;
@@ -269,6 +281,51 @@ fn check_windows(left: &Output, right: &Output) -> Result<()> {
         )),
         _ => Err(Error::statement("Can not join windowed source to non-windowed source.")),
     }
+}
+
+/// The window is part of the key, so only rows of equal windows meet. A join of tables must say so, and so must one that compares
+/// window bounds in another way.
+fn check_window_equalities(
+    left: &Output,
+    right: &Output,
+    scope: &Scope,
+    residual: &mut Vec<Expression>,
+    kind: JoinKind,
+) -> Result<()> {
+    let size = |side: &Output| match side.windowing {
+        Some(Windowing::Time { size, .. }) => Some(size),
+        _ => None,
+    };
+    if size(left) != size(right) && (left.placement.is_none() || right.placement.is_none()) {
+        return Err(Error::statement(
+            "Incompatible windowed subqueries: their windows must have the same size.",
+        ));
+    }
+    let is_left = |slot: usize| slot < left.scope.0.len();
+    let is_bound = |slot: &usize| crate::schema::is_window_bound(&scope.0[*slot].name);
+    let equates = |condition: &Expression, bound: &str| {
+        matches!(condition, Expression::Compare(Comparison::Equal, a, b)
+            if matches!((&**a, &**b), (Expression::Slot(a), Expression::Slot(b))
+                if is_left(*a) != is_left(*b) && scope.0[*a].name == bound && scope.0[*b].name == bound))
+    };
+    let compares_bounds = |condition: &Expression| {
+        [true, false]
+            .iter()
+            .all(|side| condition.slots().into_iter().filter(is_bound).any(|slot| is_left(slot) == *side))
+    };
+    let bounds = if size(left).is_some() { &["WINDOWSTART"][..] } else { &["WINDOWSTART", "WINDOWEND"] };
+    if (right.is_table() || residual.iter().any(compares_bounds))
+        && let Some(bound) =
+            bounds.iter().find(|bound| !residual.iter().any(|condition| equates(condition, bound)))
+    {
+        return Err(Error::statement(format!(
+            "Invalid join condition: only rows of equal windows can be joined, so ON needs an equality between the {bound} of \
+             both sides."
+        )));
+    }
+    residual
+        .retain(|condition| kind != JoinKind::Full || !bounds.iter().any(|bound| equates(condition, bound)));
+    Ok(())
 }
 
 fn method(
@@ -372,7 +429,8 @@ impl Join {
         };
         let (left, right) = (routed(left, to_left), routed(right, to_right));
         let matches = residual.map(|residual| {
-            let (holds, pair) = (builder.guard.condition(residual), pair.clone());
+            let (guard, pair) = (builder.guard.clone(), pair.clone());
+            let holds = move |row: &Row| guard.run(|| residual.holds(&row.0)) == Some(true);
             Arc::new(move |left: &Row, right: &Row| holds(&pair.row(Some(left), Some(right)))) as Matches
         });
         let (own_pair, own_matches) = (pair.clone(), matches.clone());
@@ -391,11 +449,12 @@ impl Join {
                 _ => a.left_join_table(&b, keeping_left),
             }),
             (Flow::Table(a), Flow::Table(b), Method::ForeignKey(columns)) => {
+                let guard = builder.guard.clone();
                 let foreign = move |_: &Key, row: &Row| {
                     let values = columns
                         .iter()
                         .map(|column| Some(column.evaluate(&row.0)).filter(|value| !value.is_null()));
-                    values.collect::<Option<_>>().map(Key::of)
+                    values.collect::<Option<_>>().map(|columns| guard.key(columns))
                 };
                 let a = result_store.map_or_else(|| a.clone(), |store| a.materialized(store));
                 Flow::Table(match kind {

@@ -5,7 +5,7 @@
 //! instead; see [`placement`](super::placement).
 
 use super::Planner;
-use super::plan::{Node, Relation};
+use super::plan::{Node, Relation, Route};
 use super::repartition::{NullKeys, rekeyed};
 use crate::error::Result;
 use crate::syntax::expression::Expression;
@@ -20,24 +20,30 @@ pub(super) enum Partitioning {
 
 impl Planner<'_> {
     /// Repartitions records by the key that they have, unless they are in its partition.
-    pub(super) fn in_partition_of_key(&mut self, relation: Relation) -> Relation {
-        if relation.output.partitioning == Partitioning::ByKey || self.catalog.has_version_1_plan() {
+    pub(super) fn in_partition_of_key(&mut self, relation: Relation, route: Route) -> Relation {
+        let route = if self.catalog.plan_version() >= 3 { route } else { Route::ByKey };
+        if relation.output.partitioning == Partitioning::ByKey && route != Route::OnePartition
+            || self.catalog.has_version_1_plan()
+        {
             return relation;
         }
         let name = self.next_name("Partition");
         let keys = relation.output.keys.iter().map(|key| relation.output.scope.shown(&key.candidates[0]));
         let detail = keys.collect::<Vec<_>>().join(", ");
-        let mut relation = relation.then(|input| Node::Repartition(input, name));
-        relation.output.partitioning = Partitioning::ByKey;
+        let mut relation = relation.then(|input| Node::Repartition(input, name, route));
+        // A later join needs as many partitions as its other side has.
+        relation.output.partitioning =
+            if route == Route::OnePartition { Partitioning::Unknown } else { Partitioning::ByKey };
         relation.labeled("Repartition", detail)
     }
 
     /// Makes a table of the updates in a relation.
-    pub(super) fn materialized(&mut self, mut updates: Relation, store: String) -> Relation {
+    pub(super) fn materialized(&mut self, mut updates: Relation, store: String, is_source: bool) -> Relation {
         // Two producers, or one before and after partitions were added, can write one key to two partitions.
         self.merges_partitions |=
             updates.output.partitioning == Partitioning::Unknown && !self.catalog.has_version_1_plan();
-        updates = self.in_partition_of_key(updates);
+        updates =
+            self.in_partition_of_key(updates, if is_source { Route::LatestUpdates } else { Route::ByKey });
         updates.then(|input| Node::Materialize(input, store))
     }
 
@@ -62,11 +68,12 @@ impl Planner<'_> {
         &mut self,
         side: Relation,
         new_keys: Option<&[Expression]>,
+        route: Route,
     ) -> Result<Relation> {
         let side = match new_keys {
             Some(keys) => rekeyed(side, keys, NullKeys::Removed, &self.guard)?,
             None => side,
         };
-        Ok(self.in_partition_of_key(side))
+        Ok(self.in_partition_of_key(side, route))
     }
 }

@@ -39,10 +39,20 @@ pub(super) enum Node {
     Explode(Relation, Explode),
     Rekey(Relation, Arc<Rekey>),
     /// Sends the records through the internal topic of this name.
-    Repartition(Relation, String),
+    Repartition(Relation, String, Route),
     Join(Box<Join>),
     Aggregate(Relation, Aggregation),
     Rank(Relation, Arc<Ranking>),
+}
+
+/// How records pass through a repartition topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    ByKey,
+    /// Also drops an update of a table that another partition of the input has superseded.
+    LatestUpdates,
+    /// Stream time advances only in a partition that gets records, so results that wait for it share one.
+    OnePartition,
 }
 
 /// What a record does to the rows before it.
@@ -145,7 +155,7 @@ impl Relation {
             | Node::Filter(input, _)
             | Node::Explode(input, _)
             | Node::Rekey(input, _)
-            | Node::Repartition(input, _)
+            | Node::Repartition(input, ..)
             | Node::Aggregate(input, _)
             | Node::Rank(input, _) => vec![input.outline()],
         };

@@ -340,7 +340,33 @@ pub(super) fn project(
     is_client: bool,
 ) -> Result<Projection> {
     let items = items(&relation.scope, relation.new_keys(), select, catalog, is_client, is_client)?;
-    assemble(items, &relation.keys, &relation.scope.kinds(), &relation.scope, is_client)
+    let (keys, items) = match catalog.plan_version() >= 3 && !is_client {
+        true => without_optional_keys(relation.keys.clone(), items),
+        false => (relation.keys.clone(), items),
+    };
+    assemble(items, &keys, &relation.scope.kinds(), &relation.scope, is_client)
+}
+
+/// A column of an outer join's missing side is null where the key is not, so it is a value. If no other column names the key, that
+/// is ROWKEY.
+fn without_optional_keys(mut keys: Vec<KeyColumn>, mut items: Vec<Item>) -> (Vec<KeyColumn>, Vec<Item>) {
+    for (number, key) in keys.iter_mut().enumerate() {
+        let is_selected = |key: &KeyColumn| items.iter().any(|item| key.candidates.contains(&item.value));
+        let was_selected = is_selected(key);
+        if was_selected {
+            key.candidates.retain(|candidate| !key.optional.contains(candidate));
+        }
+        if was_selected && !is_selected(key) {
+            let mut names = (0..)
+                .map(|suffix| if suffix == 0 { "ROWKEY".to_owned() } else { format!("ROWKEY_{suffix}") });
+            let name =
+                names.find(|name| items.iter().all(|item| item.name != *name)).expect("they are endless");
+            // The values of key columns are never computed, so any expression that is not selected will do.
+            key.candidates = vec![Expression::Slot(usize::MAX - number)];
+            items.push(Item { name, value: key.candidates[0].clone(), at: 0 });
+        }
+    }
+    (keys, items)
 }
 
 /// Moves the window of a `Windowed` key into the SQL key.
@@ -380,11 +406,7 @@ pub(super) fn finished(flow: Flow, projection: &Projection, guard: &Guard) -> KS
     };
     let guard = guard.clone();
     if let Flow::Stream(stream) = flow {
-        return stream.try_map_values(move |row| {
-            let outcome = guard.budget.run(|| project(row)).flatten();
-            guard.problems.collect();
-            Ok(outcome?)
-        });
+        return stream.try_map_values(move |row| Ok(guard.try_run(|| project(row))??));
     }
     let or_skipped = move |row: &Row| {
         let outcome = guard.run_exactly(|| project(row));

@@ -10,12 +10,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streams::{BoxError, KStream, Processor, ProcessorContext, Record, StoreBuilder};
+use streams::{BoxError, KStream, Processor, ProcessorContext, Record, Repartitioned, StoreBuilder};
 
 use super::partitioning::Partitioning;
 use super::plan::{Changes, KeyColumn, Node, Relation, Time};
 use super::projection::GENERATED;
-use super::topology::{Builder, Flow, repartitioned};
+use super::repartition::NULL_VALUE;
+use super::topology::{Builder, Flow};
 use super::{Guard, Part, Planner, Slot};
 use crate::data::sort_key::{self, Order};
 use crate::data::types::SqlType;
@@ -161,19 +162,22 @@ impl Ranking {
         let (ranking, store) = (self.clone(), positions.clone());
         let changes =
             records.process(move || Locate { ranking: ranking.clone(), positions: store.clone() }, before);
-        let changes = repartitioned(&changes, &self.name);
+        let changes = builder.repartitioned(&changes, Repartitioned::named(&self.name));
         let (ranking, names) = (self.clone(), (first.clone(), rest.clone()));
         let rank = move || Rank { ranking: ranking.clone(), first: names.0.clone(), rest: names.1.clone() };
         let rows = match self.is_number_in_key {
-            true => repartitioned(&changes.process(rank, after), &format!("{}-Number", self.name)),
+            true => builder.repartitioned(
+                &changes.process(rank, after),
+                Repartitioned::named(format!("{}-Number", self.name)),
+            ),
             false => changes.process_values(rank, after),
         };
         if self.order_by.is_empty() { Flow::Stream(rows) } else { Flow::Table(rows.to_table()) }
     }
 
     /// Returns a row's partition and position. The rows of a table are told apart by their keys.
-    fn locate(&self, key: Option<&Key>, row: &Row) -> Option<(Key, Value)> {
-        let (partition, position) = self.guard.run(|| {
+    fn locate(&self, key: Option<&Key>, row: &Row) -> Result<Option<(Key, Value)>, BoxError> {
+        let located = self.guard.try_run(|| {
             let mut position = Vec::new();
             for (value, order) in &self.order_by {
                 sort_key::put_ordered(&mut position, &value.evaluate(&row.0), *order);
@@ -183,13 +187,17 @@ impl Ranking {
                 let bounds = key.window.iter().flat_map(|window| [window.start, window.end]);
                 bounds.for_each(|time| sort_key::put_i64(&mut position, time));
             }
-            (self.partition_by.iter().map(|value| value.evaluate(&row.0)).collect::<Vec<_>>(), position)
+            Ok((self.partition_by.iter().map(|value| value.evaluate(&row.0)).collect::<Vec<_>>(), position))
         })?;
+        let Ok((partition, position)) = located.map_err(|exceeded| self.guard.problems.add(exceeded.into()))
+        else {
+            return Ok(None);
+        };
         if partition.iter().any(Value::is_null) {
             self.guard.problems.add("a row is left out, because a column of PARTITION BY is null".to_owned());
-            return None;
+            return Ok(None);
         }
-        Some((Key::of(partition), Value::Bytes(position.into())))
+        Ok(Some((self.guard.key(partition), Value::Bytes(position.into()))))
     }
 }
 
@@ -206,7 +214,11 @@ impl Processor<Key, Row, Key, Row> for Locate {
         record: Record<'_, Key, Row>,
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
-        let new = record.value.and_then(|row| Some((self.ranking.locate(record.key, row)?, row)));
+        let new = match record.value {
+            Some(row) => self.ranking.locate(record.key, row)?.zip(Some(row)),
+            None if self.ranking.input == Changes::Append => return Err(NULL_VALUE.into()),
+            None => None,
+        };
         let mut old = None;
         if let Some(key) = record.key.filter(|_| self.ranking.input == Changes::Update) {
             let mut store = context.key_value_store::<Key, Row>(&self.positions)?;

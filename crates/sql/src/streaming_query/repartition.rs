@@ -15,6 +15,7 @@ use crate::expression::Compiled;
 use crate::syntax::expression::Expression;
 
 pub(super) const NULL_GROUP: &str = "a row is left out, because a column of GROUP BY is null";
+pub(super) const NULL_VALUE: &str = "a record of a stream is left out, because its value is null";
 
 /// How to treat records whose new key is null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,17 +98,15 @@ impl Processor<Key, Row, Key, Row> for Rekeying {
     ) -> Result<(), BoxError> {
         let rekey = &*self.0;
         if rekey.nulls != NullKeys::Kept && record.value.is_none() {
-            return Ok(());
+            return Err(NULL_VALUE.into());
         }
-        let columns = rekey.guard.budget.run(|| rekey.key(&record)).flatten();
-        rekey.guard.problems.collect();
-        let columns = columns?;
+        let columns = rekey.guard.try_run(|| rekey.key(&record))??;
         let has_null = columns.iter().any(Value::is_null);
         match rekey.nulls {
             NullKeys::Dropped if has_null => Err(NULL_GROUP.into()),
             NullKeys::Removed if has_null => context.forward(Record { key: None, ..record }),
             _ if columns.is_empty() => context.forward(Record { key: None, ..record }),
-            _ => context.forward(record.with_key(&Key::of(columns))),
+            _ => context.forward(record.with_key(&rekey.guard.key(columns))),
         }
     }
 }
@@ -157,7 +156,9 @@ pub(super) fn partitioned(
     let keys = keys.iter().filter(|key| **key != Expression::Null);
     let keys = keys.map(|key| relation.output.scope.resolve(key, "PARTITION BY", catalog));
     let keys = keys.collect::<Result<Vec<_>>>()?;
-    if !keys.is_empty() && relation.output.has_keys(&keys) {
+    let mut columns = relation.output.keys.iter().zip(&keys);
+    let may_be_null = guard.plan_version >= 3 && columns.any(|(column, key)| column.optional.contains(key));
+    if !keys.is_empty() && relation.output.has_keys(&keys) && !may_be_null {
         return Ok(relation);
     }
     let mut relation = rekeyed(relation, &keys, NullKeys::Kept, guard)?;

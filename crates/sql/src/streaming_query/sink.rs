@@ -96,7 +96,7 @@ impl Planner<'_> {
                 let is_table = relation.output.is_table();
                 let marks: Arc<[_]> = projection.marks().into();
                 let stream = results(builder, relation, projection)?;
-                let stream = if is_table { stream } else { rows_where(&stream, |_| true) };
+                let stream = if is_table { stream } else { rows_where(&stream, |_| Ok(true)) };
                 let end: KStream<Key, Row> = stream
                     .process(move || Delivering { deliver: deliver.clone(), marks: marks.clone() }, &[]);
                 drop(end);
@@ -121,7 +121,7 @@ impl Planner<'_> {
                         source.name
                     )));
                 }
-                if !self.catalog.has_version_1_plan() {
+                if self.catalog.plan_version() >= 3 {
                     check_windows(relation.output.windowing, &source)?;
                 }
                 let schema = projection.schema();

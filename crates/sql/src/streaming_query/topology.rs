@@ -4,10 +4,13 @@
 
 use std::sync::Arc;
 
-use streams::{DefaultSerde, KStream, KTable, Materialized, Repartitioned, StreamsBuilder, Windowed};
+use streams::{
+    BoxError, DefaultSerde, KStream, KTable, Materialized, Repartitioned, StreamsBuilder, Windowed,
+};
 
-use super::plan::{Node, Relation};
+use super::plan::{Node, Relation, Route};
 use super::{Guard, projection, source};
+use crate::data::codec::normalizing_keys;
 use crate::data::value::{Key, Row};
 use crate::error::Result;
 use crate::throttle::Throttle;
@@ -42,15 +45,24 @@ impl Builder {
                 let holds = self.guard.condition(condition);
                 match self.flow(input)? {
                     Flow::Stream(stream) => Flow::Stream(rows_where(&stream, holds)),
-                    Flow::Table(table) => Flow::Table(table.filter(move |_, row| holds(row))),
-                    Flow::Windows(table) => Flow::Windows(table.filter(move |_, row| holds(row))),
+                    Flow::Table(table) => Flow::Table(table.try_filter(move |_, row| holds(row))),
+                    Flow::Windows(table) => Flow::Windows(table.try_filter(move |_, row| holds(row))),
                 }
             }
             Node::Explode(input, explode) => {
                 Flow::Stream(explode.build(&self.stream(input)?, self.guard.clone()))
             }
             Node::Rekey(input, rekey) => Flow::Stream(rekey.build(&self.stream(input)?)),
-            Node::Repartition(input, name) => Flow::Stream(repartitioned(&self.stream(input)?, &name)),
+            Node::Repartition(input, name, route) => {
+                let stream = self.stream(input)?;
+                Flow::Stream(match route {
+                    Route::ByKey => self.repartitioned(&stream, Repartitioned::named(name)),
+                    Route::OnePartition => {
+                        self.repartitioned(&stream, Repartitioned::named(name).partitions(1))
+                    }
+                    Route::LatestUpdates => super::update_order::latest_updates(self, &stream, &name),
+                })
+            }
             Node::Join(join) => join.build(self)?,
             Node::Aggregate(input, aggregation) => aggregation.build(&self.flow(input)?, self.guard.clone()),
             Node::Rank(input, ranking) => ranking.build(&self.flow(input)?, self),
@@ -63,29 +75,36 @@ impl Builder {
             _ => unreachable!("the planner gives this operator records, not a table"),
         }
     }
-}
 
-/// The internal key encoding gives equal keys equal bytes, whatever their format or schema version was.
-pub(super) fn repartitioned(stream: &KStream<Key, Row>, name: &str) -> KStream<Key, Row> {
-    stream.with_key_serde(Key::default_serde()).repartition(Repartitioned::named(name))
+    /// The internal key encoding gives equal keys equal bytes, whatever their format or schema version was.
+    pub(super) fn repartitioned(
+        &self,
+        stream: &KStream<Key, Row>,
+        topic: Repartitioned,
+    ) -> KStream<Key, Row> {
+        let keys = if self.guard.plan_version >= 3 { normalizing_keys() } else { Key::default_serde() };
+        stream.with_key_serde(keys).repartition(topic)
+    }
 }
 
 struct Where<F>(Arc<F>);
 
-impl<F: Fn(&Row) -> bool + Send + Sync + 'static> streams::Processor<Key, Row, Key, Row> for Where<F> {
+impl<F: Fn(&Row) -> Result<bool, BoxError> + Send + Sync + 'static> streams::Processor<Key, Row, Key, Row>
+    for Where<F>
+{
     fn process(
         &mut self,
         record: streams::Record<'_, Key, Row>,
         context: &mut streams::ProcessorContext<'_, Key, Row>,
-    ) -> Result<(), streams::BoxError> {
-        if record.value.is_some_and(&*self.0) { context.forward(record) } else { Ok(()) }
+    ) -> Result<(), BoxError> {
+        if record.value.map_or(Ok(false), &*self.0)? { context.forward(record) } else { Ok(()) }
     }
 }
 
 /// Like `KStream::filter`, but a null value satisfies no condition.
 pub(super) fn rows_where(
     stream: &KStream<Key, Row>,
-    holds: impl Fn(&Row) -> bool + Send + Sync + 'static,
+    holds: impl Fn(&Row) -> Result<bool, BoxError> + Send + Sync + 'static,
 ) -> KStream<Key, Row> {
     let holds = Arc::new(holds);
     stream.process_values(move || Where(holds.clone()), &[])

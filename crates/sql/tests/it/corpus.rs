@@ -13,6 +13,7 @@
 //! | `SCATTER topic 20 key \| value` | 20 records with `{n}` from 0, in partitions that do not follow from their keys |
 //! | `ABORT topic key \| value` | a record in an aborted transaction |
 //! | `GROW topic 6`, `TRUNCATE topic 8`, `SEEK group topic 8` | more partitions; a start offset or a group's offset for partition 0 |
+//! | `RECREATE topic 4`, `START topic` | a new topic of that name; the start offset of partition 0 |
 //! | `COPY topic 1`, `HEALTH` | the first record of partition 0 again in partition 1; the health check |
 //! | `CONFIG topic name`, `TOPICS`, `RESTART` | a topic's config, all topics, `kill -9` of the server |
 //! | `= text`, `~ text`, `!~ text` | the result is, contains or lacks the text; a read is repeated until it does |
@@ -21,6 +22,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime};
 
 use base::ids::Offset;
+use client::admin::{NewTopic, OffsetSpec, TopicName};
 use client::{Admin, ClientOptions, Producer, Record, TopicPartition};
 use serde_json::json;
 
@@ -96,6 +98,11 @@ impl Run {
                 transaction.send(record(rest)).await.unwrap().await.unwrap();
                 transaction.abort().await.unwrap();
             }
+            ("RECREATE", _) => {
+                admin.delete_topics(&[TopicName::Name(name.into())]).await.unwrap().remove(0).unwrap();
+                let topic = NewTopic::new(name).partitions(rest.parse().unwrap());
+                admin.create_topics(&[topic], false).await.unwrap().remove(0).unwrap();
+            }
             ("GROW", _) => admin.create_partitions(name, rest.parse().unwrap(), &[]).await.unwrap(),
             ("TRUNCATE", _) => drop(admin.delete_records(&first(name, rest)).await.unwrap()),
             ("SEEK", (topic, offset)) => {
@@ -165,14 +172,23 @@ impl Run {
                 (200, String::new())
             }
             "HEALTH" => ask(sql, "GET", "/healthcheck", "").await,
-            "SCATTER" | "ABORT" | "GROW" | "TRUNCATE" | "SEEK" | "COPY" => {
+            "SCATTER" | "ABORT" | "GROW" | "TRUNCATE" | "SEEK" | "COPY" | "RECREATE" => {
                 self.change_topic(&admin, verb, name, rest).await;
+                // Its metadata may be out of date.
+                self.producer = Producer::builder(&self.node.address).build().await.unwrap();
                 (200, String::new())
             }
             "CONFIG" => {
                 let entries =
                     admin.describe_config(client::admin::ResourceType::Topic, name, false).await.unwrap();
                 (200, entries.into_iter().find(|entry| entry.name == rest).unwrap().value.unwrap())
+            }
+            "START" => {
+                let found = admin
+                    .list_offsets(&[(TopicPartition::new(name, 0), OffsetSpec::Earliest)])
+                    .await
+                    .unwrap();
+                (200, found.into_values().next().unwrap().unwrap().offset.to_string())
             }
             "TOPICS" => (200, admin.list_topics(true).await.unwrap().join(" ")),
             "RESTART" => {
@@ -200,7 +216,7 @@ impl Run {
         while let Some(action) = lines.next() {
             let expected: Vec<_> =
                 std::iter::from_fn(|| lines.next_if(|line| line.starts_with(['=', '~', '!']))).collect();
-            let is_read = ["SELECT", "GET", "SHOW", "EXPLAIN", "TOPICS", "HEALTH"]
+            let is_read = ["SELECT", "GET", "SHOW", "EXPLAIN", "TOPICS", "HEALTH", "START"]
                 .iter()
                 .any(|verb| action.starts_with(verb));
             let deadline = Instant::now() + if failures.is_empty() { patience() } else { patience() / 10 };
@@ -245,6 +261,9 @@ corpus! {
     defaults: "defaults.txt", "1";
     no_record_counts_twice_after_kills: "kills.txt", "1";
     windows: "windows.txt", "4";
+    outer_joins: "outer.txt", "4";
+    state_stays_exact: "state.txt", "4";
+    growth: "growth.txt", "1";
     arithmetic: "arithmetic.txt", "1";
     schema_evolution: "evolution.txt", "1";
     operators: "operators.txt", "4";

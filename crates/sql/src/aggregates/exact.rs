@@ -1,0 +1,204 @@
+//! Statistics of doubles from sums without rounding. A rounded sum keeps the error of a large value after that is retracted, and a
+//! difference of rounded squares can be all error.
+//!
+//! ```text
+//! state   rows | +∞ | −∞ | NaN | Σx | Σx² | Σy | Σy² | Σxy      as far as the statistic needs them
+//! number  exponent i32 | mantissa, big-endian                   mantissa × 2^exponent
+//! ```
+
+use num_bigint::{BigInt, Sign};
+
+use super::Aggregate;
+use crate::data::value::Value;
+
+#[derive(Clone, Default)]
+struct Number {
+    mantissa: BigInt,
+    exponent: i32,
+}
+
+impl Number {
+    fn new(mantissa: BigInt, exponent: i32) -> Self {
+        match mantissa.trailing_zeros() {
+            Some(zeros) => Self { mantissa: mantissa >> zeros, exponent: exponent + zeros as i32 },
+            None => Self::default(),
+        }
+    }
+
+    /// Of a finite double.
+    fn of(number: f64) -> Self {
+        let (exponent, fraction) =
+            ((number.to_bits() >> 52 & 0x7ff) as i32, (number.to_bits() & ((1 << 52) - 1)) as i64);
+        let mantissa = fraction | i64::from(exponent > 0) << 52;
+        Self::new((if number < 0.0 { -mantissa } else { mantissa }).into(), exponent.max(1) - 1075)
+    }
+
+    fn read(value: &Value) -> Self {
+        match value {
+            Value::Bytes(bytes) if let Some((exponent, mantissa)) = bytes.split_first_chunk() => Self {
+                mantissa: BigInt::from_signed_bytes_be(mantissa),
+                exponent: i32::from_be_bytes(*exponent),
+            },
+            _ => Self::default(),
+        }
+    }
+
+    fn write(&self) -> Value {
+        Value::Bytes([&self.exponent.to_be_bytes()[..], &self.mantissa.to_signed_bytes_be()].concat().into())
+    }
+
+    /// Adds `other` times `sign`.
+    fn plus(&self, other: &Self, sign: i8) -> Self {
+        let exponent = self.exponent.min(other.exponent);
+        let [a, b] = [self, other].map(|number| &number.mantissa << (number.exponent - exponent));
+        Self::new(a + b * sign, exponent)
+    }
+
+    fn times(&self, other: &Self) -> Self {
+        Self::new(&self.mantissa * &other.mantissa, self.exponent + other.exponent)
+    }
+
+    /// Returns the mantissa, rounded to a double of at most 2^64, and an even exponent.
+    fn rounded(&self) -> (f64, i32) {
+        let shift = self.mantissa.bits().saturating_sub(63);
+        // The mantissa is odd, so a shift drops a bit that must break a tie.
+        let top =
+            u64::try_from(self.mantissa.magnitude() >> shift).expect("it has 63 bits") | u64::from(shift > 0);
+        let (sign, exponent) =
+            (if self.mantissa.sign() == Sign::Minus { -1.0 } else { 1.0 }, self.exponent + shift as i32);
+        (sign * top as f64 * f64::from(1 + (exponent & 1)), exponent & !1)
+    }
+}
+
+/// Multiplies by a power of two, which may itself be out of range.
+fn scaled(number: f64, exponent: i32) -> f64 {
+    [exponent / 3, exponent / 3, exponent - exponent / 3 * 2]
+        .into_iter()
+        .fold(number, |number, part| number * 2_f64.powi(part))
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Exact {
+    Sum,
+    Average,
+    Deviation,
+    Correlation,
+}
+
+fn numbers(state: &Value) -> [Number; 9] {
+    let fields = if let Value::Struct(fields) = state { &fields[..] } else { &[] };
+    std::array::from_fn(|place| fields.get(place).map(Number::read).unwrap_or_default())
+}
+
+impl Exact {
+    fn combined(self, state: &Value, terms: impl IntoIterator<Item = Number>, sign: i8) -> Value {
+        let count = match self {
+            Self::Sum | Self::Average => 5,
+            Self::Deviation => 6,
+            Self::Correlation => 9,
+        };
+        Value::Struct(
+            numbers(state)
+                .iter()
+                .take(count)
+                .zip(terms)
+                .map(|(sum, term)| sum.plus(&term, sign).write())
+                .collect(),
+        )
+    }
+
+    fn changed(self, state: Value, arguments: &[Value], sign: i8) -> Value {
+        if let Value::Array(items) = &arguments[0] {
+            return items.chunks(1).fold(state, |state, item| self.changed(state, item, sign));
+        }
+        let (Some(x), Some(y)) = (arguments[0].as_f64(), arguments.get(1).map_or(Some(0.0), Value::as_f64))
+        else {
+            return state;
+        };
+        let counts = [true, x == f64::INFINITY, x == f64::NEG_INFINITY, x.is_nan() || !y.is_finite()];
+        let counts = counts.map(|counts| Number::new(u8::from(counts).into(), 0));
+        let [x, y] =
+            [x, y].map(|number| if number.is_finite() { Number::of(number) } else { Number::default() });
+        self.combined(
+            &state,
+            counts.into_iter().chain([x.clone(), x.times(&x), y.clone(), y.times(&y), x.times(&y)]),
+            sign,
+        )
+    }
+}
+
+impl Aggregate for Exact {
+    fn add(&self, state: Value, arguments: &[Value]) -> Value {
+        self.changed(state, arguments, 1)
+    }
+
+    fn undo(&self, state: Value, arguments: &[Value]) -> Value {
+        self.changed(state, arguments, -1)
+    }
+
+    fn merge(&self, earlier: Value, later: Value) -> Value {
+        self.combined(&earlier, numbers(&later), 1)
+    }
+
+    fn fits(&self, state: &Value) -> bool {
+        !self.result(state).as_f64().is_some_and(f64::is_infinite)
+            || numbers(state)[1..3].iter().any(|count| count.mantissa.sign() != Sign::NoSign)
+    }
+
+    fn result(&self, state: &Value) -> Value {
+        let [rows, positive, negative, undefined, x, xx, y, yy, xy] = numbers(state);
+        let special =
+            [(positive, f64::INFINITY), (negative, f64::NEG_INFINITY), (undefined, f64::NAN)].into_iter();
+        let special: f64 = special
+            .filter(|(count, _)| count.mantissa.sign() != Sign::NoSign)
+            .map(|(_, number)| number)
+            .sum();
+        let moment =
+            |products: &Number, a: &Number, b: &Number| rows.times(products).plus(&a.times(b), -1).rounded();
+        let (count, (sum, exponent)) = (scaled(rows.rounded().0, rows.rounded().1), x.rounded());
+        Value::Double(match self {
+            Self::Sum | Self::Average if special != 0.0 => special,
+            Self::Sum => scaled(sum, exponent),
+            Self::Average if count > 0.0 => scaled(sum / count, exponent),
+            Self::Average | Self::Deviation if count < 2.0 => return Value::Null,
+            Self::Deviation if special == 0.0 => {
+                let (squares, exponent) = moment(&xx, &x, &x);
+                scaled((squares / (count * (count - 1.0))).sqrt(), exponent / 2)
+            }
+            Self::Correlation if special == 0.0 => {
+                let (both, of_x, of_y) = (moment(&xy, &x, &y), moment(&xx, &x, &x), moment(&yy, &y, &y));
+                scaled(both.0 / (of_x.0 * of_y.0).sqrt(), both.1 - (of_x.1 + of_y.1) / 2).clamp(-1.0, 1.0)
+            }
+            _ => f64::NAN,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retracted_value_leaves_no_trace() {
+        for outlier in [1e18, -1e308, 5e-324, 0.1, f64::INFINITY, f64::NAN] {
+            for (statistic, expected) in [(Exact::Sum, -7.5), (Exact::Average, -2.5), (Exact::Deviation, 1.0)]
+            {
+                let add = |state, number| statistic.add(state, &[Value::Double(number)]);
+                let state = [-1.5, outlier, -2.5, -3.5].into_iter().fold(statistic.initial(), add);
+                let state = statistic.undo(state, &[Value::Double(outlier)]);
+                assert_eq!(statistic.result(&state).as_f64(), Some(expected), "{outlier}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_sum_of_two_values_is_rounded_like_their_addition() {
+        let values =
+            [0.0, 0.1, -0.3, 1.0, 2_f64.powi(-53), 3e-16, 1e308, -1e-300, 5e-324, f64::MAX, f64::INFINITY];
+        for (a, b) in values.into_iter().flat_map(|a| values.map(|b| (a, b))) {
+            let state = Exact::Sum.add(Exact::Sum.add(Value::Null, &[Value::Double(a)]), &[Value::Double(b)]);
+            assert_eq!(Exact::Sum.result(&state).as_f64(), Some(a + b), "{a} {b}");
+            assert_eq!(Exact::Sum.fits(&state), (a + b).is_finite() || a.max(b).is_infinite());
+        }
+    }
+}
