@@ -299,6 +299,13 @@ impl Planner<'_> {
             return Err(Error::statement(format!("{clause} is only supported in a SELECT without EMIT.")));
         }
         let mut relation = self.joined(query, &[named, &query.named].concat())?;
+        // Its store would hold a second copy of the first rows, only so that WHERE could see what they replace.
+        if let Node::Materialize(_, store) = &mut *relation.node
+            && self.catalog.plan_version() >= 3
+            && ranking::keeps_all_first_rows(query)
+        {
+            *store = None;
+        }
         let is_windowed_table = relation.output.windowing.is_some() && relation.output.is_table();
         if query.joins.is_empty() && is_windowed_table && !is_client && !ranking::has_row_number(query) {
             return Err(Error::statement("KSQL does not support persistent queries on windowed tables."));

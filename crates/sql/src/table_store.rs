@@ -52,12 +52,15 @@ struct Manifest {
     is_removed: bool,
 }
 
+/// Most keys fit into the nodes of the memtable, which spares a cache miss for each comparison.
+type Key = smallvec::SmallVec<[u8; 32]>;
+
 /// A key, and the versions of its row.
-pub(crate) type Entry = (Box<[u8]>, Box<[u8]>);
+pub(crate) type Entry = (Key, Box<[u8]>);
 
 #[derive(Default)]
 struct Contents {
-    memtable: BTreeMap<Box<[u8]>, Box<[u8]>>,
+    memtable: BTreeMap<Key, Box<[u8]>>,
     runs: Vec<Arc<Run>>,
     topic: Arc<row::Topic>,
 }

@@ -296,6 +296,7 @@ mod tests {
             "CREATE TABLE a AS SELECT k, COUNT(*) AS n FROM s GROUP BY k;",
             "CREATE STREAM j AS SELECT s.k AS k, n FROM s JOIN a ON s.k = a.k;",
             "CREATE TABLE f AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 1 HOUR) GROUP BY k EMIT FINAL;",
+            "CREATE TABLE r AS SELECT * FROM (SELECT k, ROW_NUMBER() OVER (ORDER BY k) AS p FROM s) WHERE p < 3;",
         ];
         let plans =
             written(7, &statements).into_iter().filter_map(|entry| Some(entry.plan?.state.join(", ")));
@@ -305,7 +306,8 @@ mod tests {
                 "store Aggregate-Materialize, topic A, topic Aggregate-Materialize-repartition, topic t",
                 "store A-2, store Partition-1-Order, topic A, topic J, topic Partition-1-repartition, \
                  topic Partition-2-repartition, topic t",
-                "store Aggregate-Materialize, topic F, topic Partition-1-repartition, topic t"
+                "store Aggregate-Materialize, topic F, topic Partition-1-repartition, topic t",
+                "store Rank-1-First, topic R, topic Rank-1-Number-repartition, topic Rank-1-repartition, topic t"
             ]
         );
     }

@@ -44,7 +44,7 @@ impl Planner<'_> {
             updates.output.partitioning == Partitioning::Unknown && !self.catalog.has_version_1_plan();
         updates =
             self.in_partition_of_key(updates, if is_source { Route::LatestUpdates } else { Route::ByKey });
-        updates.then(|input| Node::Materialize(input, store))
+        updates.then(|input| Node::Materialize(input, Some(store)))
     }
 
     /// Prepares a stream for an aggregate, which repartitions it if it gets a new key.

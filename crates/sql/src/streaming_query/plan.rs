@@ -33,8 +33,8 @@ pub(super) enum Node {
     Scan(Scan),
     /// The records of a subquery's result, with the columns that a source would have.
     Subquery(Relation, Projection, Columns),
-    /// The table whose updates the records are, in the store of this name.
-    Materialize(Relation, String),
+    /// The table whose updates the records are, in the store of this name if it needs one.
+    Materialize(Relation, Option<String>),
     Filter(Relation, Compiled),
     Explode(Relation, Explode),
     Rekey(Relation, Arc<Rekey>),

@@ -24,7 +24,7 @@ use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::expression::Compiled;
 use crate::syntax::expression::{At, Comparison, Expression, Over};
-use crate::syntax::statement::{Query, SelectItem};
+use crate::syntax::statement::{From, Query, SelectItem};
 
 /// The first rows of a partition are one record of a changelog.
 const TOP_MAX: i64 = 1000;
@@ -76,6 +76,22 @@ pub(super) fn greatest_number(subquery: &Query, alias: &str, filter: Option<&Exp
         if let Expression::Integer(limit) = *limit { Some(i64::from(limit) - less) } else { None }
     };
     filter?.clone().conjuncts().into_iter().filter_map(bound).min()
+}
+
+/// Whether a query only selects columns from all rows that the ROW_NUMBER of its subquery lets through.
+pub(super) fn keeps_all_first_rows(query: &Query) -> bool {
+    let From::Query(subquery) = &query.from.from else { return false };
+    let top =
+        greatest_number(subquery, query.from.alias.as_deref().unwrap_or("SUBQUERY"), query.filter.as_ref());
+    let is_only_limit = match &query.filter {
+        Some(Expression::Compare(Comparison::Equal, ..)) => top == Some(1),
+        Some(Expression::Compare(..)) => top.is_some(),
+        _ => false,
+    };
+    is_only_limit
+        && query.group_by.is_none()
+        && !super::aggregate::has_aggregates(query)
+        && !has_row_number(query)
 }
 
 impl Planner<'_> {

@@ -38,7 +38,8 @@ impl Builder {
                 let results = projection::finished(self.flow(input)?, &projection, &self.guard);
                 Flow::Stream(source::with_columns(&results, columns, None))
             }
-            Node::Materialize(input, store) => {
+            Node::Materialize(input, None) => Flow::Table(self.stream(input)?.to_table()),
+            Node::Materialize(input, Some(store)) => {
                 Flow::Table(self.stream(input)?.materialized(Materialized::named(store)).to_table())
             }
             Node::Filter(input, condition) => {

@@ -7,7 +7,7 @@ type Record = (u8, Option<u8>, i32, i64);
 fn apply(store: &TableStore, offset: usize, (key, value, partition, timestamp): Record) {
     let place = Place { partition, offset: offset as i64, timestamp, headers: &[] };
     let versions = row::encode(&[key], value.as_ref().map(std::slice::from_ref), &place, &mut Vec::new());
-    store.apply([([key].into(), versions)].into_iter());
+    store.apply([([key][..].into(), versions)].into_iter());
 }
 
 fn checkpoint(offset: usize) -> Checkpoint {
