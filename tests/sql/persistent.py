@@ -13,6 +13,7 @@ from collections import Counter
 from pathlib import Path
 
 import duckdb
+import psycopg
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewPartitions
 from harness import Server, local, node
@@ -189,6 +190,14 @@ def can_overflow(data, sql):
     return "SUM(v)" in sql and any(sum(bool(row) and row["v"] == 2_000_000_000 for _, row, _ in rows) > 1 for rows in data.rows.values())
 
 
+def rows_of(connection, name):
+    """The table of a query that has stopped cannot be read. The result then equals no other."""
+    try:
+        return Counter(connection.execute(f"SELECT * FROM {name}").fetchall())
+    except psycopg.ProgrammingError as error:
+        return Counter([str(error)])
+
+
 def compare(server, data, cases, restart, seconds):
     """Waits for the cases to have DuckDB's results. Returns the differences of the others, and how many have overflowed."""
     database, deadline, overflows = data.database(), time.time() + seconds, 0
@@ -200,7 +209,7 @@ def compare(server, data, cases, restart, seconds):
         differences = {}
         with server.connect() as connection:
             for name in list(expected):
-                found = Counter(connection.execute(f"SELECT * FROM {name}").fetchall())
+                found = rows_of(connection, name)
                 query = server.execute(f"EXPLAIN {cases[name]['id']};")[0]["queryDescription"]
                 errors = [error["errorMessage"] for error in query["queryErrors"]]
                 has_overflowed = query["state"] == "ERROR" and "overflows its type" in errors[0] and can_overflow(data, cases[name]["ours"])

@@ -89,18 +89,18 @@ pub(crate) struct Topic {
 
 impl Topic {
     /// Returns a row's place, its key and the window of its key.
-    fn split_key<'a>(&self, mut row: &'a [u8]) -> Option<(Place<'static>, (&'a [u8], &'a [u8]))> {
+    fn split_key<'a>(&self, mut row: &'a [u8]) -> Option<(Place<'static>, [&'a [u8]; 2])> {
         let (place, _, key) = (take_place(&mut row)?, take_bytes(&mut row)?, take_bytes(&mut row)??);
-        Some((place, key.split_at(key.len().checked_sub(self.window_bytes)?)))
+        Some((place, key.split_at(key.len().checked_sub(self.window_bytes)?).into()))
     }
 
     fn is_past_retention(&self, row: &[u8]) -> bool {
-        let time = || Some(i64::from_be_bytes(*self.split_key(row)?.1.1.first_chunk()?));
+        let time = || Some(i64::from_be_bytes(*self.split_key(row)?.1[1].first_chunk()?));
         self.expired_until.is_some_and(|until| time().is_some_and(|time| time <= until))
     }
 
     fn is_default_partition(&self, row: &[u8]) -> Option<bool> {
-        let (place, (key, _)) = self.split_key(row)?;
+        let (place, [key, _]) = self.split_key(row)?;
         (self.partitions > 0)
             .then(|| client::producer::partition_of_key(key, self.partitions).0 == place.partition)
     }

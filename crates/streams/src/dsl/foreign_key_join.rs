@@ -472,11 +472,13 @@ fn resolve_with<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static>(
     })
 }
 
+type RetryWithSink<K, V, F> = (TopicSink<F, Subscription>, Arc<Retry<K, V, F>>);
+
 struct Resolver<K, V, F, R, J> {
     rows: Getter<K, V>,
     values: SerdeRef<V>,
     join: Join<V, R, J>,
-    retry: Option<(TopicSink<F, Subscription>, Arc<Retry<K, V, F>>)>,
+    retry: Option<RetryWithSink<K, V, F>>,
     /// The topic names that the serdes of values and of keys receive.
     hashed: String,
     own: String,
