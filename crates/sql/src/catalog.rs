@@ -72,6 +72,8 @@ pub(crate) struct Source {
     pub(crate) is_filled_by_query: bool,
     /// Whether its columns were guessed from some of its records. A record that does not fit them fails a query.
     pub(crate) is_sampled: bool,
+    /// For how many milliseconds of event time a table shows a window.
+    pub(crate) retention: Option<i64>,
     /// The statement that created it.
     pub(crate) sql: String,
     /// The schema registry for its formats.
@@ -109,7 +111,7 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    fn replays_format_before(&self, format: u32) -> bool {
+    pub(crate) fn replays_format_before(&self, format: u32) -> bool {
         self.replayed_format.is_some_and(|replayed| replayed < format)
     }
 
@@ -120,10 +122,10 @@ impl Catalog {
 
     /// The version of the rules that plan the current statement.
     pub(crate) fn plan_version(&self) -> u32 {
-        self.replaced_version.unwrap_or(if self.replays_format_before(6) {
-            1
-        } else {
-            crate::stored_plan::VERSION
+        self.replaced_version.unwrap_or(match self.replayed_format {
+            Some(..6) => 1,
+            Some(6) => 2,
+            _ => crate::stored_plan::VERSION,
         })
     }
 
@@ -290,6 +292,7 @@ impl Catalog {
             topic_configs: with.topic_configs(),
             is_filled_by_query: false,
             is_sampled: false,
+            retention: None,
             sql: sql.to_owned(),
             schemas: self.schemas.clone(),
             schema,

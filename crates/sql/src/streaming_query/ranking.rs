@@ -10,12 +10,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streams::{BoxError, KStream, Processor, ProcessorContext, Record, StoreBuilder};
+use streams::{BoxError, KStream, Processor, ProcessorContext, Record, Repartitioned, StoreBuilder};
 
 use super::partitioning::Partitioning;
 use super::plan::{Changes, KeyColumn, Node, Relation, Time};
 use super::projection::GENERATED;
-use super::topology::{Builder, Flow, repartitioned};
+use super::repartition::NULL_VALUE;
+use super::topology::{Builder, Flow};
 use super::{Guard, Part, Planner, Slot};
 use crate::data::sort_key::{self, Order};
 use crate::data::types::SqlType;
@@ -23,7 +24,7 @@ use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::expression::Compiled;
 use crate::syntax::expression::{At, Comparison, Expression, Over};
-use crate::syntax::statement::{Query, SelectItem};
+use crate::syntax::statement::{From, Query, SelectItem};
 
 /// The first rows of a partition are one record of a changelog.
 const TOP_MAX: i64 = 1000;
@@ -75,6 +76,22 @@ pub(super) fn greatest_number(subquery: &Query, alias: &str, filter: Option<&Exp
         if let Expression::Integer(limit) = *limit { Some(i64::from(limit) - less) } else { None }
     };
     filter?.clone().conjuncts().into_iter().filter_map(bound).min()
+}
+
+/// Whether a query only selects columns from all rows that the ROW_NUMBER of its subquery lets through.
+pub(super) fn keeps_all_first_rows(query: &Query) -> bool {
+    let From::Query(subquery) = &query.from.from else { return false };
+    let top =
+        greatest_number(subquery, query.from.alias.as_deref().unwrap_or("SUBQUERY"), query.filter.as_ref());
+    let is_only_limit = match &query.filter {
+        Some(Expression::Compare(Comparison::Equal, ..)) => top == Some(1),
+        Some(Expression::Compare(..)) => top.is_some(),
+        _ => false,
+    };
+    is_only_limit
+        && query.group_by.is_none()
+        && !super::aggregate::has_aggregates(query)
+        && !has_row_number(query)
 }
 
 impl Planner<'_> {
@@ -161,19 +178,22 @@ impl Ranking {
         let (ranking, store) = (self.clone(), positions.clone());
         let changes =
             records.process(move || Locate { ranking: ranking.clone(), positions: store.clone() }, before);
-        let changes = repartitioned(&changes, &self.name);
+        let changes = builder.repartitioned(&changes, Repartitioned::named(&self.name));
         let (ranking, names) = (self.clone(), (first.clone(), rest.clone()));
         let rank = move || Rank { ranking: ranking.clone(), first: names.0.clone(), rest: names.1.clone() };
         let rows = match self.is_number_in_key {
-            true => repartitioned(&changes.process(rank, after), &format!("{}-Number", self.name)),
+            true => builder.repartitioned(
+                &changes.process(rank, after),
+                Repartitioned::named(format!("{}-Number", self.name)),
+            ),
             false => changes.process_values(rank, after),
         };
         if self.order_by.is_empty() { Flow::Stream(rows) } else { Flow::Table(rows.to_table()) }
     }
 
     /// Returns a row's partition and position. The rows of a table are told apart by their keys.
-    fn locate(&self, key: Option<&Key>, row: &Row) -> Option<(Key, Value)> {
-        let (partition, position) = self.guard.run(|| {
+    fn locate(&self, key: Option<&Key>, row: &Row) -> Result<Option<(Key, Value)>, BoxError> {
+        let located = self.guard.try_run(|| {
             let mut position = Vec::new();
             for (value, order) in &self.order_by {
                 sort_key::put_ordered(&mut position, &value.evaluate(&row.0), *order);
@@ -183,13 +203,17 @@ impl Ranking {
                 let bounds = key.window.iter().flat_map(|window| [window.start, window.end]);
                 bounds.for_each(|time| sort_key::put_i64(&mut position, time));
             }
-            (self.partition_by.iter().map(|value| value.evaluate(&row.0)).collect::<Vec<_>>(), position)
+            Ok((self.partition_by.iter().map(|value| value.evaluate(&row.0)).collect::<Vec<_>>(), position))
         })?;
+        let Ok((partition, position)) = located.map_err(|exceeded| self.guard.problems.add(exceeded.into()))
+        else {
+            return Ok(None);
+        };
         if partition.iter().any(Value::is_null) {
             self.guard.problems.add("a row is left out, because a column of PARTITION BY is null".to_owned());
-            return None;
+            return Ok(None);
         }
-        Some((Key::of(partition), Value::Bytes(position.into())))
+        Ok(Some((self.guard.key(partition), Value::Bytes(position.into()))))
     }
 }
 
@@ -206,7 +230,11 @@ impl Processor<Key, Row, Key, Row> for Locate {
         record: Record<'_, Key, Row>,
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
-        let new = record.value.and_then(|row| Some((self.ranking.locate(record.key, row)?, row)));
+        let new = match record.value {
+            Some(row) => self.ranking.locate(record.key, row)?.zip(Some(row)),
+            None if self.ranking.input == Changes::Append => return Err(NULL_VALUE.into()),
+            None => None,
+        };
         let mut old = None;
         if let Some(key) = record.key.filter(|_| self.ranking.input == Changes::Update) {
             let mut store = context.key_value_store::<Key, Row>(&self.positions)?;
