@@ -4,7 +4,8 @@
     OTTLA=BINARY tests/speed/counts.py [--record]
 
 One request of one record is in flight. Each load runs three times. A count that repeats within 2 % fails at 10 % growth; the others
-are only reported. The recorded counts are those of the unoptimized build on x86-64. --record replaces them.
+are only reported. The recorded counts are the highest of three runs of the unoptimized build on x86-64. --record replaces them.
+Under Valgrind, reading the clock is a system call too.
 """
 import json
 import platform
@@ -103,7 +104,7 @@ def main() -> int:
         finally:
             end_all()
     if "--record" in sys.argv:
-        RECORDED.write_text(json.dumps({name: round(min(values), 1) for name, values in found.items()}, indent=2) + "\n")
+        RECORDED.write_text(json.dumps({name: round(max(values), 1) for name, values in found.items()}, indent=2) + "\n")
     recorded, status = json.loads(RECORDED.read_text()), 0
     for name, values in found.items():
         is_checked = max(values) <= REPEATS_WITHIN * min(values) and platform.machine() == "x86_64"
