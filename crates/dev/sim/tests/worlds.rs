@@ -83,12 +83,13 @@ fn transactions_keep_their_promises() {
 #[test]
 fn share_groups_keep_their_promises() {
     let mut accepted = 0;
-    for seed in 0..CLUSTERS {
+    // A run may accept almost nothing, so the total needs more seeds than the other worlds.
+    for seed in 0..2 * CLUSTERS {
         let outcome = run::<cluster::queues::World>(seed);
         accepted += outcome.counts.accepted;
         check(seed, outcome);
     }
-    assert!(accepted > 100, "{accepted}");
+    assert!(accepted > 200, "{accepted}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::node::Node;
 fn a_counter_is_described_by_the_name_that_its_format_expects() {
     let script = r#"
         ottla server 2>server.log >/dev/null &
-        until grep -q serving server.log; do sleep 0.1; done
+        until grep -qs serving server.log; do sleep 0.1; done
         ottla kafka-topics --list
         curl -sf localhost:9644/metrics >plain
         curl -sf localhost:9644/metrics -H 'Accept: application/openmetrics-text' >open"#;
@@ -30,7 +30,7 @@ fn a_counter_is_described_by_the_name_that_its_format_expects() {
 fn no_field_starts_a_line_of_the_log() {
     let script = r#"
         ottla server --override $'unknown\\nFORGED\\rFORGED\u2028FORGED=1' --override group.initial.rebalance.delay.ms=0 2>server.log >/dev/null &
-        until grep -q serving server.log; do sleep 0.1; done
+        until grep -qs serving server.log; do sleep 0.1; done
         echo a | ottla kafka-console-producer --topic t
         ottla kafka-console-consumer --topic t --group $'g\nFORGED' --from-beginning --max-messages 1 >/dev/null 2>&1
         cat server.log"#;
@@ -47,7 +47,7 @@ fn no_field_starts_a_line_of_the_log() {
 fn idle_connections_to_the_metrics_port_leave_descriptors_for_kafka_clients() {
     let script = r#"
         (ulimit -n 256; exec ottla server 2>server.log >/dev/null) &
-        until grep -q serving server.log; do sleep 0.1; done
+        until grep -qs serving server.log; do sleep 0.1; done
         for _ in $(seq 260); do exec {socket}<>/dev/tcp/127.0.0.1/9644; first=${first:-$socket}; done
         timeout 60 ottla kafka-topics --bootstrap-server 127.0.0.1:9092 --create --topic t
         curl -sf -m 60 localhost:9644/healthz
