@@ -84,12 +84,12 @@ fn transactions_keep_their_promises() {
 fn share_groups_keep_their_promises() {
     let mut accepted = 0;
     // A run may accept almost nothing, so the total needs more seeds than the other worlds.
-    for seed in 0..2 * CLUSTERS {
+    for seed in 0..3 * CLUSTERS {
         let outcome = run::<cluster::queues::World>(seed);
         accepted += outcome.counts.accepted;
         check(seed, outcome);
     }
-    assert!(accepted > 200, "{accepted}");
+    assert!(accepted > 300, "{accepted}");
 }
 
 #[test]
