@@ -212,7 +212,7 @@ impl Fetch {
         let wait = match &self.open.news {
             Some(changes) => {
                 changes.wait(waker);
-                // After the registration, so that no expedition is missed.
+                // After the registration, so that a concurrent `expedite_follower_fetches` is not missed.
                 deadline = broker.follower_deadline_limit(now).map_or(deadline, |limit| limit.min(deadline));
                 WakeCondition::News(changes.clone())
             }

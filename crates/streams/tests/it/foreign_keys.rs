@@ -1,4 +1,4 @@
-//! Foreign-key joins whose left rows change while responses are under way.
+//! Foreign-key joins whose left rows change while subscription responses are in flight.
 
 use std::collections::BTreeMap;
 

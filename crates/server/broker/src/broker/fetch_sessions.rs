@@ -55,8 +55,8 @@ impl Broker {
         }
     }
 
-    /// Returns the latest deadline for a follower's fetch. The wait doubles from the last expedition on, because
-    /// the follower's metadata may lag by any time.
+    /// Returns the latest deadline for a follower's fetch. After `expedite_follower_fetches` the wait backs
+    /// off exponentially, because the follower's metadata may lag by any time.
     pub(crate) fn follower_deadline_limit(&self, now: Now) -> Option<MonoTime> {
         let at = match self.expedited_at.load(Ordering::SeqCst) {
             NEVER => return None,
