@@ -44,15 +44,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         match rights.topic(Operation::Delete, topic).and_then(|()| find(call.broker, topic, *index)) {
             Ok(handle) => {
                 let (offset, deadline) = (Offset(*offset), call.now.mono.plus_ms(request.timeout_ms.into()));
-                let (shard, slot) = (handle.shard.clone(), handle.slot);
-                let visit =
-                    Box::new(move |log: &mut Log, _| advance_log_start(log, offset, &handle, deadline, part));
+                let (shard, slot, broker) = (handle.shard.clone(), handle.slot, call.broker.clone());
+                let visit = Box::new(move |log: &mut Log, _| {
+                    let before = log.ends().log_start;
+                    advance_log_start(log, offset, &handle, deadline, part)?;
+                    if log.ends().log_start > before {
+                        broker.expedite_follower_fetches();
+                    }
+                    Ok(())
+                });
                 call.gathered.push(&shard, Op::Visit(slot, visit));
             }
             Err(code) => part.complete(Err(code)),
         }
     }
-    call.broker.expedite_follower_fetches();
     Ok(())
 }
 

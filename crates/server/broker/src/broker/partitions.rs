@@ -119,7 +119,7 @@ impl Broker {
 
     /// Returns all hosted partitions, in no particular order.
     pub fn partitions(&self) -> Vec<PartitionHandle> {
-        let mut all = Vec::with_capacity(self.partition_count());
+        let mut all = Vec::new();
         self.partitions.0.iter().for_each(|stripe| all.extend(stripe.read().values().cloned()));
         all
     }

@@ -3,8 +3,8 @@
 //! Invariant: an AlterPartition entry is accepted only from the partition's leader, and only if its leader
 //! epoch and partition epoch equal the controller's from before the request. So a deposed leader, or one that
 //! has missed an ISR change, cannot change the ISR with this request. The controller also changes an ISR
-//! without its leader, for example when it fences a broker or handles AssignReplicasToDirs. If a request
-//! lists a partition twice, both entries can be accepted.
+//! without its leader, for example when it fences a broker or handles AssignReplicasToDirs. A second
+//! entry for a partition is rejected, because the first may have changed the partition epoch.
 //! `alter_partition_requires_the_current_leader_and_partition_epochs` tests the epoch checks, but not a
 //! sender that is not the leader.
 
@@ -34,11 +34,19 @@ impl Brokers<'_> {
         if let Err(refusal) = self.check_epoch(leader, BrokerEpoch(request.broker_epoch)) {
             return (Vec::new(), AlterPartitionResponse { error_code: refusal.code, ..Default::default() });
         }
-        let mut records = Vec::new();
+        let (mut records, mut seen) = (Vec::new(), BTreeSet::new());
         let topics = request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter();
-            let partitions =
-                partitions.map(|data| self.alter(leader, TopicId(topic.topic_id), data, &mut records));
+            let partitions = topic.partitions.iter().map(|data| {
+                let result = match seen.insert((topic.topic_id, data.partition_index)) {
+                    true => self.alter(leader, TopicId(topic.topic_id), data, &mut records),
+                    false => Err(ErrorCode::INVALID_REQUEST),
+                };
+                result.unwrap_or_else(|error_code| response::PartitionData {
+                    partition_index: data.partition_index,
+                    error_code,
+                    ..Default::default()
+                })
+            });
             response::TopicData { topic_id: topic.topic_id, partitions: partitions.collect() }
         });
         let response = AlterPartitionResponse { topics: topics.collect(), ..Default::default() };
@@ -46,20 +54,6 @@ impl Brokers<'_> {
     }
 
     fn alter(
-        &self,
-        leader: NodeId,
-        topic: TopicId,
-        data: &PartitionData,
-        records: &mut Vec<MetadataRecord>,
-    ) -> response::PartitionData {
-        self.try_alter(leader, topic, data, records).unwrap_or_else(|error_code| response::PartitionData {
-            partition_index: data.partition_index,
-            error_code,
-            ..Default::default()
-        })
-    }
-
-    fn try_alter(
         &self,
         leader: NodeId,
         topic: TopicId,

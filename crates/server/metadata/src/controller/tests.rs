@@ -383,7 +383,7 @@ fn alter_partition_requires_the_current_leader_and_partition_epochs() {
             ..Default::default()
         };
         let topics =
-            vec![alter_partition_request::TopicData { topic_id: topic, partitions: vec![partition] }];
+            vec![alter_partition_request::TopicData { topic_id: topic, partitions: vec![partition; 2] }];
         let request = AlterPartitionRequest { broker_id: 1, broker_epoch: broker.epoch.0, topics };
         let ControllerReply::AlterPartition(reply) = harness.call(ControllerVerb::AlterPartition(request))
         else {
@@ -391,6 +391,7 @@ fn alter_partition_requires_the_current_leader_and_partition_epochs() {
         };
         let code = reply.topics[0].partitions[0].error_code;
         assert_eq!((reply.error_code, code), (ErrorCode::NONE, expect), "{leader_epoch} {partition_epoch}");
+        assert_eq!(reply.topics[0].partitions[1].error_code, ErrorCode::INVALID_REQUEST, "a repeated entry");
     };
     // Newer epochs than the controller's.
     check(1, 0, ErrorCode::NOT_CONTROLLER);

@@ -1,10 +1,13 @@
 //! Collects the aborted transactions for a `read_committed` fetch.
 
+use std::sync::Arc;
+
 use base::ids::Offset;
 
 use super::LogReader;
 use crate::error::Error;
 use crate::index::AbortedTransaction;
+use crate::segment::Segment;
 
 impl LogReader {
     /// Returns the aborted transactions that overlap `[from, up_to)`.
@@ -48,19 +51,19 @@ impl LogReader {
 
     /// Returns the base offset of the first segment from `from` on whose transaction index cannot be read.
     pub fn find_unreadable_transaction_index(&self, from: Offset) -> Option<Offset> {
-        let (segments, first) = {
-            let view = self.view();
-            (view.segments.clone(), view.segment_of(from))
-        };
+        let (segments, first) = self.segments_from(from);
         segments[first..].iter().find(|segment| segment.aborted().is_err()).map(|segment| segment.base())
+    }
+
+    /// Returns the segments, and the index of the one that contains `from`.
+    fn segments_from(&self, from: Offset) -> (Arc<[Arc<Segment>]>, usize) {
+        let view = self.view();
+        (view.segments.clone(), view.segment_of(from))
     }
 
     /// Returns the offset after the last batch that starts within a read of `bytes` bytes from `from`.
     fn end_of_read(&self, from: Offset, bytes: usize) -> Result<Option<Offset>, Error> {
-        let (segments, first) = {
-            let view = self.view();
-            (view.segments.clone(), view.segment_of(from))
-        };
+        let (segments, first) = self.segments_from(from);
         for segment in &segments[first..] {
             let size = segment.size();
             let Some(batch) = segment.find(from, size)? else { continue };
@@ -78,10 +81,7 @@ impl LogReader {
     }
 
     fn try_aborted(&self, from: Offset, up_to: Offset) -> Result<Vec<AbortedTransaction>, Error> {
-        let (segments, first) = {
-            let view = self.view();
-            (view.segments.clone(), view.segment_of(from))
-        };
+        let (segments, first) = self.segments_from(from);
         let mut found = Vec::new();
         for segment in &segments[first..] {
             for transaction in segment.aborted()? {

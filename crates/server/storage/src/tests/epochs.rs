@@ -68,6 +68,17 @@ fn epochs_survive_any_crash_before_their_checkpoint() {
 }
 
 #[test]
+fn epochs_are_written_before_their_segment_is_deleted() {
+    let disk = disk();
+    let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
+    fill(&mut log, 3, 40);
+    let oldest = log.segments()[0].clone();
+    assert_eq!(stored(&disk), None);
+    log.schedule_file_deletion(crate::file_names::FileKind::Log, &oldest, now(0)).unwrap();
+    assert_eq!(stored(&disk).unwrap(), "0\n1\n3 0\n");
+}
+
+#[test]
 fn a_late_job_does_not_write_stale_epochs() {
     let disk = disk();
     let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
