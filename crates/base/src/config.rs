@@ -56,6 +56,30 @@ pub mod disk_limits {
     }
 }
 
+/// The balancer keeps its state in the names of dynamic broker configs, because Kafka hides the values of configs that it
+/// does not know.
+#[doc(hidden)]
+pub mod balancer_records {
+    /// Followed by `FACTOR.PARTITION.TOPIC`: the replication factor of a partition under repair.
+    pub const FACTOR: &str = "ottla.balancer.factor.";
+    /// Followed by the id of a broker whose round has not ended.
+    pub const ROUND: &str = "ottla.balancer.round.";
+    /// Followed by a time. It is written only to be read back.
+    pub const BARRIER: &str = "ottla.balancer.barrier.";
+
+    /// Returns whether a config is one of these records.
+    pub fn is_record(name: &str) -> bool {
+        [FACTOR, ROUND, BARRIER].iter().any(|prefix| name.starts_with(prefix))
+    }
+
+    /// Returns the topic, partition and replication factor of a [`FACTOR`] record.
+    pub fn parse_factor(name: &str) -> Option<(&str, i32, usize)> {
+        let (factor, rest) = name.strip_prefix(FACTOR)?.split_once('.')?;
+        let (index, topic) = rest.split_once('.')?;
+        Some((topic, index.parse().ok()?, factor.parse().ok()?))
+    }
+}
+
 /// Read-only broker configs that DescribeConfigs returns only when they are requested by name, with one finding per line.
 pub mod health_keys {
     /// Problems of the broker and its replicas.

@@ -5,6 +5,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use base::config::Properties;
+use base::config::balancer_records::ROUND;
 use broker::broker::Broker;
 use operations::balance::Balancer;
 use operations::{Session, Target};
@@ -77,15 +78,20 @@ async fn run(broker: &Broker, target: &Target, configured: &Notify) {
             Ok(Some(wanted)) => wanted,
             other => {
                 let mut found = Vec::from_iter(other.err());
-                if let Some(balancer) = kept.take().filter(Balancer::is_interrupted) {
-                    let session = Session::new(target.clone());
-                    let reverted = async { balancer.revert(session.admin().await?).await }.await;
+                let interrupted = kept.take().filter(Balancer::is_interrupted);
+                let is_unfinished = interrupted.is_some() || has_unfinished_round(broker);
+                if is_unfinished {
+                    let reverted = revert(broker, target, interrupted).await;
                     found.extend(
                         reverted.err().map(|error| format!("balancer: its moves were not reverted: {error}")),
                     );
                 }
                 report(broker, &mut problems, found);
-                changed.await;
+                // After a restart, the record of its round may arrive with a later metadata update.
+                tokio::select! {
+                    () = configured.notified() => {}
+                    () = tokio::time::sleep(RETRY), if is_unfinished => {}
+                }
                 continue;
             }
         };
@@ -102,6 +108,19 @@ async fn run(broker: &Broker, target: &Target, configured: &Notify) {
         let message = round.await.err().map(|error| error.message).unwrap_or_default();
         report(broker, &mut problems, message.lines().map(|line| format!("balancer: {line}")).collect());
     }
+}
+
+fn has_unfinished_round(broker: &Broker) -> bool {
+    broker.layers().effective().contains_key(&format!("{ROUND}{}", broker.node()))
+}
+
+async fn revert(broker: &Broker, target: &Target, interrupted: Option<Balancer>) -> operations::Result<()> {
+    let session = Session::new(target.clone());
+    let admin = session.admin().await?;
+    if let Some(balancer) = interrupted {
+        balancer.revert(admin).await?;
+    }
+    Balancer::revert_unfinished(admin, broker.node()).await
 }
 
 /// Returns the effective values of the balancer's settings. Other dynamic configs with its prefix are its own records.

@@ -150,6 +150,7 @@ pub fn findings(broker: &Broker, now: Now) -> Vec<Finding> {
     add(Check::InternalTopics, Scope::Cluster, cluster_problems(&image));
     add(Check::Backup, Scope::Cluster, Vec::from_iter(lock(&state.backup).problem(broker, now)));
     add(Check::Moves, Scope::Cluster, moves::blocked(&image).collect());
+    add(Check::Moves, Scope::Cluster, Vec::from_iter(moves::unfinished_repairs(&image)));
     add(Check::Moves, Scope::Cluster, lock(&state.balancer_problems).clone());
     add(Check::DeadLetters, Scope::Cluster, state.dead_letters.problems(broker));
     let partitions = [
@@ -194,7 +195,10 @@ fn node_findings(broker: &Broker, now: Now) -> Vec<Finding> {
         let scope = if is_expired == Some(false) { Scope::Replica } else { Scope::Node };
         add(Check::Controller, scope, Some("no active controller is known".to_owned()));
     } else if is_expired == Some(true) {
-        let text = "no controller has responded within broker.session.timeout.ms";
+        let text = match image.broker(broker.node()) {
+            Some(_) => "no controller has responded within broker.session.timeout.ms",
+            None => "the broker was unregistered: stop it, or restart it to register it again",
+        };
         add(Check::Controller, Scope::Node, Some(text.to_owned()));
     }
     if image.broker(broker.node()).is_some_and(|own| own.fenced) {
@@ -232,7 +236,7 @@ fn replica_findings(broker: &Broker) -> Vec<Finding> {
             .partition(shared.topic_id, shared.index)
             .is_some_and(|partition| partition.leader != NodeId::NONE)
     };
-    let waiting = "lost records and waits for a complete replica to lead (kafka-leader-election --election-type unclean elects another one)";
+    let waiting = "lost records and waits for a complete replica to lead: start the other replicas' brokers, and only if that does not help, run kafka-leader-election --election-type unclean";
     let damage = [
         finding(&partitions, "a segment file was removed; restart the broker to re-fetch it", |one| {
             one.has_removed_segment.load(Ordering::Relaxed)

@@ -12,6 +12,7 @@ use metadata::controller::ControllerSettings;
 use metadata::features;
 use metadata::format::{EmptyFormat, format_empty};
 use metadata::node::NodeSettings;
+use metadata::node::recovery::StoredMetadata;
 use protocol::messages::broker_registration_request::{
     BrokerRegistrationRequest, Listener as BrokerListener,
 };
@@ -44,6 +45,16 @@ pub(crate) fn format_empty_dirs(
              --config server.properties, with the ID in meta.properties of a controller"
         ));
     }
+    let is_dynamic_quorum = config.voters.is_empty() && config.bootstrap_servers.len() > 1;
+    if is_dynamic_quorum && dirs.iter().all(|dir| dir.meta().is_none()) {
+        let dirs = config.log_dirs.join(", ");
+        return Err(format!(
+            "{dirs}: not formatted, and controller.quorum.bootstrap.servers names other controllers. Mount this node's volume. \
+             For a new node of a running cluster: ottla storage format --cluster-id ID --config server.properties \
+             --no-initial-controllers; for a new cluster, use --initial-controllers or --standalone"
+        ));
+    }
+    check_no_disk_is_missing(dirs, config, now)?;
     if config.voters.len() > 1 && dirs.iter().all(|dir| dir.meta().is_none()) {
         let dirs = config.log_dirs.join(", ");
         return Err(format!(
@@ -62,6 +73,29 @@ pub(crate) fn format_empty_dirs(
         tracing::info!(%path, "formatted");
     }
     Ok(())
+}
+
+/// An empty directory is a new disk only if all replicas are in the others. Otherwise it may be the mount point of a disk
+/// that is not mounted, whose sole replicas would start again at offset 0.
+fn check_no_disk_is_missing(dirs: &[LogDir], config: &NodeConfig, now: Now) -> Result<(), String> {
+    let home = dirs.iter().find(|dir| dir.path() == Path::new(&config.metadata_log_dir));
+    let home = home.filter(|dir| dir.meta().is_some_and(|meta| meta.directory_id.is_some()));
+    let Some((home, unformatted)) = home.zip(dirs.iter().find(|dir| dir.meta().is_none())) else {
+        return Ok(());
+    };
+    let present: Vec<_> = dirs.iter().filter_map(|dir| dir.meta()?.directory_id).collect();
+    let missing = StoredMetadata::new(home.disk().clone(), home.path(), Vec::new())
+        .and_then(|stored| stored.replicas_outside(&present, now))
+        .map_err(|error| error.to_string())?;
+    let Some(example) = missing.first() else { return Ok(()) };
+    Err(format!(
+        "{}: not formatted, and {} replicas of this node, such as {example}, are in none of its other directories. Mount the \
+         disk. If it was replaced: ottla storage format --cluster-id {} --config server.properties --ignore-formatted \
+         --no-initial-controllers",
+        unformatted.path().display(),
+        missing.len(),
+        home.meta().and_then(|meta| meta.cluster_id.as_deref()).unwrap_or("ID")
+    ))
 }
 
 /// Returns the settings of this node's replica of the metadata log.

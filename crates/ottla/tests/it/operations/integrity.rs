@@ -6,7 +6,7 @@ use std::path::Path;
 
 use testkit::eventually;
 
-use super::rig::{CONTROLLER, Rig, TIMEOUT};
+use super::rig::{CONTROLLER, Rig, TIMEOUT, ottla};
 
 const ALL: [i32; 3] = [1, 2, 3];
 
@@ -266,4 +266,55 @@ fn segments_copied_into_a_younger_topic_are_consumed_once() {
     rig.start(&[1]);
     let (_, output) = rig.try_tool("kafka-console-consumer --topic recovered --partition 0 --from-beginning --max-messages 4 --timeout-ms 5000");
     assert!(output.contains("a total of 3 messages"), "{output}");
+}
+
+#[test]
+fn the_mount_point_of_a_missing_disk_is_not_formatted() {
+    let rig = Rig::new(1, 1, "");
+    let [disk, away, added] = ["disk", "away", "added"].map(|name| rig.home.path().join(name));
+    let dirs = format!("log.dirs={},{}", disk.display(), rig.dir(1).display());
+    rig.set(1, &format!("{dirs} metadata.log.dir={}", rig.dir(1).display()));
+    let mut rig = rig.started();
+    rig.create("t", "1");
+    rig.write(3, 10);
+    rig.end(1, "-TERM");
+    // A new disk beside the others needs no command.
+    rig.set(1, &format!("{dirs},{}", added.display()));
+    rig.start(&[1]);
+    rig.end(1, "-TERM");
+    assert!(disk.join("t-0").exists() && added.join("meta.properties").exists());
+
+    fs::rename(&disk, &away).unwrap();
+    for _ in 0..2 {
+        rig.spawn(1);
+        rig.await_log(1, "1 replicas of this node, such as t-0, are in none of its other directories");
+        rig.end(1, "-KILL");
+    }
+    let advice =
+        rig.log(1).split_once("If it was replaced: ottla ").unwrap().1.lines().next().unwrap().to_owned();
+    let (is_ok, said) = ottla(&advice.replace("server.properties", &rig.file(1)));
+    assert!(is_ok, "{said}");
+    rig.start(&[1]);
+    rig.write(1, 10);
+
+    // The old disk turns up after all. Its records have the offsets of the new ones, so they are kept aside.
+    rig.end(1, "-TERM");
+    rig.set(1, &format!("{dirs},{},{}", added.display(), away.display()));
+    rig.start(&[1]);
+    rig.await_status(true, "bytes of stray partitions in 1 folders");
+}
+
+#[test]
+fn an_empty_replica_does_not_win_an_automatic_unclean_election() {
+    let mut rig = Rig::new(1, 2, "unclean.leader.election.enable=true").started();
+    rig.create("t", "1:2");
+    rig.write(3, 10);
+    rig.end(2, "-TERM");
+    rig.end(1, "-TERM");
+    fs::remove_dir_all(rig.dir(2).join("t-0")).unwrap();
+    rig.start(&[2]);
+    rig.await_log(2, "were removed or shortened");
+    rig.start(&[1]);
+    rig.await_isr(&[1, 2]);
+    rig.await_records(&[1, 2], 3);
 }

@@ -108,6 +108,44 @@ fn a_wiped_majority_of_static_voters_is_rebuilt_from_one_survivor() {
 }
 
 #[test]
+fn a_voter_without_its_volume_does_not_found_another_cluster() {
+    let mut rig = combined(false);
+    rig.end(3, "-TERM");
+    fs::remove_dir_all(rig.dir(3)).unwrap();
+    rig.spawn(3);
+    rig.await_log(3, "not formatted, and controller.quorum.bootstrap.servers names other controllers");
+}
+
+#[test]
+fn describing_a_damaged_log_names_the_damage_and_changes_nothing() {
+    let mut rig = Rig::new(1, 1, "").started();
+    rig.create("t", "1");
+    rig.end(1, "-TERM");
+    let segment = rig.files(1, "__cluster_metadata-0", ".log").remove(0);
+    let mut bytes = fs::read(&segment).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle..middle + 64].fill(0xee);
+    fs::write(&segment, &bytes).unwrap();
+    let said = documented(&rig, 1, "recover-quorum --config server.properties");
+    assert!(said.contains("Damaged: the log is unreadable from offset"), "{said}");
+    assert!(fs::read(&segment).unwrap() == bytes && rig.files(1, "", "-stray").is_empty());
+}
+
+#[test]
+fn every_in_sync_replica_on_another_voter_stays_eligible() {
+    let mut rig = combined(false);
+    rig.create("u", "2:3");
+    let isr = || rig.tool("kafka-topics --describe --topic u");
+    eventually("broker 1 knows the topic", TIMEOUT, isr, |it| it.contains("Isr: 2,3"));
+    ALL.into_iter().for_each(|id| rig.signal(id, "-STOP"));
+    ALL.into_iter().for_each(|id| rig.end(id, "-KILL"));
+    documented(&rig, 1, "recover-quorum --config server.properties --execute");
+    rig.start(&[1]);
+    let described = rig.tool("kafka-topics --describe --topic u");
+    assert!(described.contains("Elr: 3,2"), "{described}");
+}
+
+#[test]
 fn a_controller_restored_from_an_old_copy_is_rebuilt_from_a_broker() {
     let mut rig = Rig::new(1, 1, "").started();
     let (own, copy) = (rig.dir(CONTROLLER), rig.home.path().join("copy"));

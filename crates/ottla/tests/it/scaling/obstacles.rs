@@ -7,7 +7,7 @@ use base::error_code::ErrorCode;
 use serde_json::Value;
 use testkit::eventually;
 
-use super::{assignments, await_moves, cluster};
+use super::{assert_unthrottled, assignments, await_moves, cluster, spawn};
 use crate::operations::rig::{CONTROLLER, Rig, TIMEOUT, batch, program};
 
 const BALANCER: &str = "ottla.balancer.interval.ms=300 ottla.balancer.lost.broker.timeout.ms=500";
@@ -213,6 +213,8 @@ fn the_balancer_obeys_its_dynamic_configs_and_keeps_the_throttles_of_others() {
     rig.await_status(false, "the move is stuck: the new replica's lag has not fallen");
 
     assert!(!rig.try_tool(&format!("{ALL_BROKERS} ottla.balancer.enable=no")).0);
+    let (is_ok, said) = rig.try_tool(&format!("{ALL_BROKERS} ottla.balancer.enabled=false"));
+    assert!(!is_ok && said.contains("Unknown dynamic broker config"), "{said}");
     rig.tool(&format!("{ALL_BROKERS} ottla.balancer.enable=false"));
     rig.await_log(1, "its moves in flight were reverted");
     rig.await_status(true, "healthy");
@@ -222,4 +224,68 @@ fn the_balancer_obeys_its_dynamic_configs_and_keeps_the_throttles_of_others() {
     rig.await_log(1, "the cluster is balanced");
     eventually("broker 3 has replicas", TIMEOUT, || assignments(&rig, "t"), |all| all.concat().contains(&3));
     await_own_throttles(&rig);
+}
+
+/// Returns three brokers, the first of which was restarted while its balancer moved replicas to the third.
+fn restarted_during_a_round() -> Rig {
+    let settings = "ottla.balancer.enable=true ottla.balancer.throttle=1000 replica.fetch.max.bytes=100000";
+    let mut rig = Rig::new(1, 3, &format!("{BALANCER} {settings}"));
+    [CONTROLLER, 1, 2, 3].into_iter().for_each(|id| rig.format(id));
+    rig.start(&[CONTROLLER, 1, 2]);
+    rig.create("t", "1:2,2:1,1:2,2:1,1:2,2:1");
+    write(&rig, "t", 240);
+    rig.start(&[3]);
+    await_moves(&rig);
+    // Otherwise broker 2 could take the round over.
+    rig.tool("kafka-configs --alter --entity-type brokers --entity-name 1 --add-config ottla.balancer.interval.ms=600000");
+    rig.tool("kafka-configs --alter --entity-type brokers --entity-name 2 --add-config ottla.balancer.interval.ms=600000");
+    rig.end(1, "-TERM");
+    rig.start(&[1]);
+    await_moves(&rig);
+    rig
+}
+
+#[test]
+fn a_round_is_reverted_after_a_restart_of_its_broker() {
+    let rig = restarted_during_a_round();
+    rig.tool(&format!("{ALL_BROKERS} ottla.balancer.enable=false"));
+    assert_unthrottled(&rig);
+    eventually(
+        "the moves are reverted",
+        TIMEOUT,
+        || assignments(&rig, "t"),
+        |all| !all.concat().contains(&3),
+    );
+}
+
+#[test]
+fn a_round_is_finished_after_a_restart_of_its_broker() {
+    let rig = restarted_during_a_round();
+    rig.tool("kafka-configs --alter --entity-type brokers --entity-name 1 --add-config ottla.balancer.interval.ms=300,ottla.balancer.throttle=100MB");
+    rig.await_log(1, "the cluster is balanced");
+    assert_unthrottled(&rig);
+    let records = || rig.tool("kafka-configs --describe --entity-type brokers --entity-default");
+    eventually("the round's record is deleted", TIMEOUT, records, |it| !it.contains("round"));
+}
+
+#[test]
+fn a_cancelled_repair_fails_the_status_until_it_is_finished() {
+    let checkpoints = "log.initial.task.delay.ms=0 log.flush.offset.checkpoint.interval.ms=200";
+    let rig = Rig::new(1, 2, &format!("{checkpoints} replica.fetch.max.bytes=100000"));
+    let disk = rig.home.path().join("disk");
+    rig.set(2, &format!("log.dirs={},{1} metadata.log.dir={1}", disk.display(), rig.dir(2).display()));
+    let rig = rig.started();
+    rig.create("t", "1:2");
+    write(&rig, "t", 240);
+    fs::rename(&disk, rig.home.path().join("away")).unwrap();
+    rig.await_status(false, "t-0: 1 leads, 2 has it in a failed log directory");
+    let mut repair = spawn(&rig, "balance --execute --sample 0 --throttle 1000");
+    let list = || rig.tool("kafka-reassign-partitions --list");
+    eventually("the replica is added again", TIMEOUT, list, |it| it.contains("adding: 2"));
+    repair.kill().and_then(|()| repair.wait()).unwrap();
+    assert!(cluster(&rig, "balance --cancel").0);
+    rig.await_status(false, "t-0: a repair removed a replica");
+    let (is_ok, said) = cluster(&rig, "balance --execute --sample 0");
+    assert!(is_ok, "{said}");
+    eventually("the repair is finished", TIMEOUT, || rig.try_tool("status").1, |it| !it.contains("a repair"));
 }

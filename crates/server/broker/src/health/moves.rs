@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use base::ids::NodeId;
+use base::config::balancer_records;
+use base::ids::{NodeId, PartitionIndex};
 use base::time::MonoTime;
-use metadata::image::{Image, Partition};
+use metadata::image::{Image, Partition, Resource};
 
 use super::{name_examples, partitions_where};
 use crate::broker::Broker;
@@ -95,6 +96,18 @@ pub(super) fn blocked(image: &Image) -> impl Iterator<Item = String> {
     ]
     .into_iter()
     .flatten()
+}
+
+/// Names the partitions whose lost replica was removed for a repair, and not added again.
+pub(super) fn unfinished_repairs(image: &Image) -> Option<String> {
+    let records = image.config(&Resource::broker(""));
+    let short = records.keys().filter_map(|name| {
+        let (topic, index, factor) = balancer_records::parse_factor(name)?;
+        let partition = image.topic_by_name(topic)?.partition(PartitionIndex(index))?;
+        (partition.replicas.len() < factor).then(|| format!("{topic}-{index}"))
+    });
+    let what = "a repair removed a replica and has not added it again: run `ottla cluster balance --execute`";
+    name_examples(short.collect(), what)
 }
 
 fn window_ms(broker: &Broker) -> i64 {

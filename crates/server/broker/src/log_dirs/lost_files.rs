@@ -119,10 +119,10 @@ impl LogDirs {
 
 type Extents = BTreeMap<TopicPartition, Extent>;
 
-/// A crash during a move between directories leaves two logs of a partition: the longer one counts.
+/// Of two logs of a partition, the one with the later leader epoch counts, or else the longer one.
 fn extents(found: &Found) -> Extents {
     let mut logs: Vec<_> = found.logs.iter().collect();
-    logs.sort_by_key(|log| log.ends().log_end);
+    logs.sort_by_key(|log| (log.reader().latest_epoch(), log.ends().log_end));
     let extents = logs.into_iter().map(|log| {
         let ends = log.ends();
         (

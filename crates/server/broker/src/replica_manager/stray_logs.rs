@@ -82,8 +82,9 @@ impl Hosting {
 
     /// Claims the log found at startup for this partition. A log with another topic id is renamed as a stray.
     ///
-    /// A crash during a move between directories can leave two logs. The longer one wins, because later
-    /// appends went to only one of them; on a tie, the one in the assigned directory.
+    /// An interrupted move, or a failed directory that works again, can leave two logs. If one contains the
+    /// other, it wins and the other is deleted. If they have diverged, the one in the assigned directory wins,
+    /// or else the one with the later leader epoch, and the other is kept as a stray.
     pub(super) fn claim_startup_log(
         &mut self,
         name: &TopicPartition,
@@ -101,13 +102,24 @@ impl Hosting {
             topic.partition(name.partition).and_then(|partition| partition.directory(self.broker.node()));
         let is_assigned =
             |log: &Log| self.dir_of(&log.dir()).and_then(|dir| self.dirs[dir].state.id()) == assigned;
-        own.sort_by_key(|log| (log.ends().log_end, is_assigned(log)));
-        let newest = own.pop();
-        for older in own {
-            tracing::warn!(partition = %name, dir = %older.dir().display(), "deleting the old copy of a moved replica");
-            self.rename_log_dir(name, &older.reader(), DirKind::Deleted, now);
+        let rank = |log: &Log| {
+            let contains_all = own.iter().all(|other| contains(log, other));
+            (contains_all, is_assigned(log), log.reader().latest_epoch(), log.ends().log_end)
+        };
+        let best = (0..own.len()).max_by_key(|index| rank(&own[*index]))?;
+        let current = own.swap_remove(best);
+        for other in own {
+            let dir = other.dir();
+            let kind = if contains(&current, &other) {
+                tracing::warn!(partition = %name, dir = %dir.display(), "deleting the old copy of a moved replica");
+                DirKind::Deleted
+            } else {
+                tracing::error!(partition = %name, dir = %dir.display(), "renaming a second copy of the replica, which has other records, as a stray");
+                DirKind::Stray
+            };
+            self.rename_log_dir(name, &other.reader(), kind, now);
         }
-        newest.map(|log| *log)
+        Some(*current)
     }
 
     pub(super) fn adopt_existing(&mut self, mut log: Log, new: NewPartition<'_>) {
@@ -130,4 +142,11 @@ impl Hosting {
             }
         }
     }
+}
+
+/// Returns whether `other` is a prefix of `log`. Two logs agree up to any record that has the same leader epoch
+/// in both.
+fn contains(log: &Log, other: &Log) -> bool {
+    let (end, last) = (other.ends().log_end, other.ends().log_end.plus(-1));
+    end <= log.ends().log_end && log.reader().epoch_of(last) == other.reader().epoch_of(last)
 }

@@ -295,14 +295,52 @@ fn a_requested_directory_does_not_hide_a_log_in_an_offline_one() {
 impl Node {
     /// Leaves an empty log of `t-0` in `/a`, as a previous process does.
     fn find_at_startup(&mut self, number: u128) {
+        self.find_log("/a", number, &[]);
+    }
+
+    /// Leaves a log of `t-0` with one record for each of these leader epochs.
+    fn find_log(&mut self, dir: &str, number: u128, epochs: &[i32]) {
         let spec = LogSpec {
             disk: self.disk.shared(),
-            dir: "/a/t-0".into(),
+            dir: Path::new(dir).join("t-0"),
             topic_partition: TopicPartition::new("t", 0),
             topic_id: Some(TopicId(id(number))),
             config: Arc::default(),
         };
-        self.hosting.found(Box::new(Log::create(spec, NOW).expect("the disk has no faults")));
+        let mut log = Log::create(spec, NOW).expect("the disk has no faults");
+        for epoch in epochs {
+            let mut batch = BatchBuilder::new(Compression::None);
+            batch.append(5, None, Some(b"v"), &[]);
+            log.stage(NOW, LeaderEpoch(*epoch), batch.finish(), Origin::Client).expect("a good batch");
+            log.write_staged(NOW).expect("the disk has no faults");
+        }
+        self.hosting.found(Box::new(log));
+    }
+}
+
+#[test]
+fn of_two_copies_only_a_prefix_of_the_other_is_deleted() {
+    // The epochs in each directory, the assigned directory, and what becomes of each copy.
+    for (a, b, assigned, expected) in [
+        (&[0, 0][..], &[0, 0][..], b'a', ["t-0", "-delete"]),
+        (&[0, 0], &[0, 0], b'b', ["-delete", "t-0"]),
+        (&[0], &[0, 0, 1], b'a', ["-delete", "t-0"]),
+        (&[], &[0], b'a', ["-delete", "t-0"]),
+        (&[0, 1], &[0, 0, 0], b'a', ["t-0", "-stray"]),
+        (&[0, 0], &[0, 1, 1], b'a', ["t-0", "-stray"]),
+        (&[0, 1], &[0, 0, 0], b'c', ["t-0", "-stray"]),
+    ] {
+        let mut node = Node::new();
+        node.find_log("/a", 1, a);
+        node.find_log("/b", 1, b);
+        let [name, MetadataRecord::Partition(partition)] = topic("t", 1) else { panic!("a partition") };
+        let partition =
+            PartitionRecord { directories: vec![id(assigned.into())], leader_epoch: 1, ..partition };
+        node.publish([name, MetadataRecord::Partition(partition)]);
+        for (dir, ending) in ["/a", "/b"].into_iter().zip(expected) {
+            let found = partitions_in(&node.disk, dir);
+            assert!(found[0].ends_with(&format!("{ending} of 1")), "{a:?} {b:?}: {dir} has {found:?}");
+        }
     }
 }
 

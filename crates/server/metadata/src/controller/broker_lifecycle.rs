@@ -21,6 +21,7 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::broker_registration_change_record::BrokerRegistrationChangeRecord;
+use protocol::records::partition_change_record::PartitionChangeRecord;
 use protocol::records::register_broker_record::{BrokerEndpoint, BrokerFeature, RegisterBrokerRecord};
 use protocol::records::unregister_broker_record::UnregisterBrokerRecord;
 
@@ -365,6 +366,9 @@ impl Brokers<'_> {
 }
 
 /// Returns the records that fence these brokers, for a quorum that is rebuilt while no controller runs.
+///
+/// They leave each ISR at the same high watermark. So where the ISR ends below `min.insync.replicas`, all of them join
+/// the ELR, and not only the last ones.
 pub(crate) fn fence_offline(
     mut state: State,
     brokers: impl Iterator<Item = NodeId>,
@@ -372,6 +376,7 @@ pub(crate) fn fence_offline(
     epoch: LeaderEpoch,
 ) -> Result<Vec<MetadataRecord>, ReplayError> {
     let (mut all, defaults) = (Vec::new(), Defaults { unclean: false, min_insync_replicas: 1 });
+    let before = state.image().clone();
     for id in brokers {
         let Some(broker) = state.image().broker(id).filter(|broker| !broker.fenced) else { continue };
         let records = Brokers { state: &state, next_offset, defaults }.fence(broker);
@@ -380,6 +385,21 @@ pub(crate) fn fence_offline(
             next_offset = next_offset.next();
         }
         all.extend(records);
+    }
+    for topic in state.image().topics() {
+        for (index, partition) in topic.partitions.iter().filter(|(_, partition)| !partition.elr.is_empty()) {
+            let was_in_sync = before.partition(topic.id, *index).into_iter().flat_map(|earlier| &earlier.isr);
+            let dropped = was_in_sync.filter(|id| !partition.isr.contains(id) && !partition.elr.contains(id));
+            let elr: Vec<_> = partition.elr.iter().chain(dropped).map(|id| id.0).collect();
+            if elr.len() > partition.elr.len() {
+                all.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
+                    partition_id: index.0,
+                    topic_id: topic.id.0,
+                    eligible_leader_replicas: Some(elr),
+                    ..Default::default()
+                }));
+            }
+        }
     }
     Ok(all)
 }

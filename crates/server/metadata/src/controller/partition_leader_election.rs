@@ -18,7 +18,8 @@
 //! records. Tested by `with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_records`.
 //!
 //! A replica in [`DirectoryId::LOST`] is known to lack records. It never joins the ELR, and is the last
-//! choice in an unclean election.
+//! choice in an unclean election. While a complete replica may return, only ElectLeaders or the periodic unclean
+//! election chooses it, so that it does not win by starting first.
 
 use base::ids::{DirectoryId, NodeId, PartitionIndex, TopicId};
 use base::uuid::Uuid;
@@ -371,7 +372,11 @@ impl<'a> Election<'a> {
             return Leader::Unclean(*last);
         }
         let allows_unclean = self.unclean || *election_type == ElectionType::Unclean;
-        let lost = || replicas.iter().find(|id| partition.is_lost(**id) && self.is_active(**id));
+        let lost = || {
+            let allows_lost =
+                *election_type == ElectionType::Unclean || replicas.iter().all(|id| partition.is_lost(*id));
+            replicas.iter().find(|id| allows_lost && partition.is_lost(**id) && self.is_active(**id))
+        };
         let any = replicas.iter().find(|id| can_lead(id)).or_else(lost).filter(|_| allows_unclean);
         any.map_or(Leader::Offline, |id| Leader::Unclean(*id))
     }

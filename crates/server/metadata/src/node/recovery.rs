@@ -6,21 +6,22 @@
 //!  reset    a node's log ─► quarantine; the node fetches the quorum's log at its next start
 //! ```
 //! Invariant: none deletes the log that it replaces, which stays in the log directory as a `-stray`
-//! folder. But `rebuild` first loads the surviving log, and `reset` the node's own, as a startup does. That
-//! can truncate a torn tail, or discard a log that its latest snapshot supersedes.
+//! folder. Crash recovery runs only on copies, so describing a damaged log does not truncate it.
 //!
 //! The caller must hold the locks of the log directories.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::ids::{LeaderEpoch, NodeId, Offset};
+use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use base::time::Now;
 use protocol::records::leader_change_message::LeaderChangeMessage;
 use quorum::control_records::control_batch;
 use quorum::{ControlRecord, Endpoint, ReplicaKey, Voter, VoterSet};
 use storage::append::Origin;
+use storage::disk::memory::MemoryDisk;
 use storage::disk::{Disk, rename_dir};
+use storage::file_names::TopicPartition;
 use storage::log::Log;
 use storage::meta_properties::MetaProperties;
 
@@ -53,6 +54,8 @@ pub struct Summary {
     pub last_epoch: LeaderEpoch,
     /// Its log end offset.
     pub log_end: Offset,
+    /// The offset that the node knew to be committed. It is above `log_end` if the log is damaged.
+    pub committed: Offset,
     /// The names of its topics.
     pub topics: Vec<String>,
     /// The ids of its voters.
@@ -78,24 +81,47 @@ impl StoredMetadata {
         Ok(Self { disk, metadata_dir: metadata_dir.to_owned(), cluster_id, key, static_voters })
     }
 
-    /// Loads the log, with the crash recovery of a start, and describes it.
+    /// Describes what the log holds after the crash recovery of a start, without changing it.
     ///
     /// # Errors
     /// There is no log, or it cannot be loaded.
     pub fn summary(&self, now: Now) -> Result<Summary, Error> {
-        let dir = log_dir(&self.metadata_dir);
-        self.disk.metadata(&dir).map_err(|error| io_error("open", &dir, error))?;
-        let (log, loaded, committed) = self.load(&dir, now)?;
+        let (log, loaded, _) = self.load_copy(now)?;
+        let committed = Committed::read(&self.disk, &log_dir(&self.metadata_dir))?;
         let is_static = loaded.history.voters_offset().is_none();
         let in_log = loaded.history.voters().iter().map(|voter| voter.key.id).collect();
         Ok(Summary {
             last_epoch: loaded.last_epoch,
             log_end: log.ends().log_end,
+            committed: committed.offset(),
             topics: loaded.state.image().topics().map(|topic| topic.name.to_string()).collect(),
             voters: if is_static { self.static_voters.clone() } else { in_log },
             is_static,
             halt_reason: committed.halt_reason()?,
         })
+    }
+
+    /// Returns the replicas of this node that the metadata places in a log directory other than `present`.
+    ///
+    /// # Errors
+    /// The log cannot be loaded.
+    pub fn replicas_outside(&self, present: &[DirectoryId], now: Now) -> Result<Vec<TopicPartition>, Error> {
+        let dir = log_dir(&self.metadata_dir);
+        if self.disk.metadata(&dir).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
+            return Ok(Vec::new());
+        }
+        let reserved =
+            [DirectoryId::MIGRATING, DirectoryId::UNASSIGNED, DirectoryId::LOST, DirectoryId::FULL];
+        let is_absent = |id: DirectoryId| !present.contains(&id) && !reserved.contains(&id);
+        let ((_, loaded, _), mut outside) = (self.load_copy(now)?, Vec::new());
+        for topic in loaded.state.image().topics() {
+            for (index, partition) in topic.partitions.iter() {
+                if partition.directory(self.key.id).is_some_and(is_absent) {
+                    outside.push(TopicPartition::new(topic.name.as_ref(), index.0));
+                }
+            }
+        }
+        Ok(outside)
     }
 
     /// Makes this controller lead with the records of `source`, which may be this copy. With dynamic voters it
@@ -128,7 +154,7 @@ impl StoredMetadata {
         }
         let staging = self.files().unused_stray(now);
         source.files().copy_log(&*self.disk, &staging)?;
-        let (mut log, loaded, mut committed) = self.load(&staging, now)?;
+        let (mut log, loaded, mut committed) = self.load(&self.disk, &staging, now)?;
         committed.set(committed.offset().min(log.ends().log_end))?;
         let state = source.files().read_state();
         let seen = state.ok().flatten().map_or(loaded.last_epoch, |state| state.leader_epoch);
@@ -186,9 +212,18 @@ impl StoredMetadata {
         self.quarantine(now)
     }
 
-    fn load(&self, dir: &Path, now: Now) -> Result<(Log, Loaded, Committed), Error> {
-        let committed = Committed::read(&self.disk, dir)?;
-        let (mut log, files) = open_log(&self.disk, dir, None, committed.offset(), now)?;
+    /// Loads a copy of the log that is held in memory.
+    fn load_copy(&self, now: Now) -> Result<(Log, Loaded, Committed), Error> {
+        let (dir, copy) = (log_dir(&self.metadata_dir), MemoryDisk::new().shared());
+        self.disk.metadata(&dir).map_err(|error| io_error("open", &dir, error))?;
+        let dir = std::path::absolute(&dir).map_err(|error| io_error("open", &dir, error))?;
+        self.files().copy_log(&*copy, &dir)?;
+        self.load(&copy, &dir, now)
+    }
+
+    fn load(&self, disk: &Arc<dyn Disk>, dir: &Path, now: Now) -> Result<(Log, Loaded, Committed), Error> {
+        let committed = Committed::read(disk, dir)?;
+        let (mut log, files) = open_log(disk, dir, None, committed.offset(), now)?;
         let loaded = load::load(&mut log, &files, &self.cluster_id, None, now)?;
         Ok((log, loaded, committed))
     }

@@ -1,19 +1,23 @@
 //! Balances at intervals, and replaces the replicas of failed log directories and of brokers that stay down.
+//!
+//! Invariant: a round is recorded in the cluster's configs from before its first move until its throttles are removed. So a
+//! broker that restarts in between finishes or reverts its round, and another one finishes it if that broker stays down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use base::config::Properties;
+use base::config::balancer_records::ROUND;
 use base::ids::NodeId;
 use client::TopicPartition;
-use client::admin::Admin;
+use client::admin::{Admin, ConfigChange, ResourceType};
 
-use super::{DEFAULT_THROTTLE, Goal, Plan, cluster_layout, execute, parse_rate, refuse};
+use super::{DEFAULT_THROTTLE, Goal, Plan, cluster_layout, execute, parse_rate, recreate, refuse, throttle};
 use crate::{Error, Result, take_flag};
 
 const MAX_SAMPLE: Duration = Duration::from_secs(30);
 
-/// The continuous balancer of one broker. Only that of the running broker with the lowest id acts.
+/// The continuous balancer of one broker. Only that of the running broker with the lowest id starts rounds.
 #[derive(Clone, Debug)]
 pub struct Balancer {
     interval: Duration,
@@ -76,6 +80,19 @@ impl Balancer {
         execute::cancel_where(admin, |partition| own.contains(partition)).await.map(drop)
     }
 
+    /// Reverts the moves of the round that the broker `own` has left unfinished, also before a restart.
+    ///
+    /// # Errors
+    /// Those of [`cancel`](super::cancel).
+    pub async fn revert_unfinished(admin: &Admin, own: NodeId) -> Result<()> {
+        if unfinished_rounds(admin).await?.contains(&own) {
+            let marked = throttle::marked_moves(admin).await?;
+            execute::cancel_where(admin, |partition| marked.contains(partition)).await?;
+            record_rounds(admin, &[own], ConfigChange::Delete).await?;
+        }
+        Ok(())
+    }
+
     /// The time between two rounds.
     pub fn interval(&self) -> Duration {
         self.interval
@@ -107,7 +124,9 @@ impl Balancer {
             cluster_layout::registered(admin).await?.into_iter().filter(|id| !up.contains(id)).collect();
         self.down_since.retain(|id, _| down.contains(id));
         down.iter().for_each(|id| _ = self.down_since.entry(*id).or_insert_with(Instant::now));
-        if up.first() != Some(&own) {
+        let mut unfinished = unfinished_rounds(admin).await?;
+        unfinished.retain(|id| *id == own || !up.contains(id));
+        if up.first() != Some(&own) && !unfinished.contains(&own) {
             return Ok(());
         }
         let (lost, absent): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
@@ -123,16 +142,20 @@ impl Balancer {
         let (moves, mut obstacles) = (plan.moves(), plan.target.obstacles.clone());
         // An operator's reassignment keeps its throttle, unless replicas are lost.
         let is_due = moves.iter().any(|one| one.is_repair)
-            || absent.is_empty() && (self.executing.is_some() || !moves.is_empty() && !plan.is_resumed());
+            || absent.is_empty() && (!unfinished.is_empty() || !moves.is_empty() && !plan.is_resumed());
         if is_due && is_enabled() {
             log(&format!(
                 "reassigning {} partitions, {} bytes to copy, lost brokers {lost_ids:?}",
                 moves.len(),
                 plan.bytes()
             ));
+            record_rounds(admin, &[own], recreate::present()).await?;
+            unfinished.retain(|id| *id != own);
+            unfinished.push(own);
             self.executing = Some(moves.iter().map(|one| one.partition.clone()).collect());
             obstacles.extend(execute::run(admin, moves, self.throttle, |_| {}, &is_enabled).await?);
             self.executing = None;
+            record_rounds(admin, &unfinished, ConfigChange::Delete).await?;
             if !is_enabled() {
                 log("disabled: its moves in flight were reverted");
             } else if obstacles.is_empty() {
@@ -141,4 +164,15 @@ impl Balancer {
         }
         refuse(&obstacles)
     }
+}
+
+/// Returns the brokers whose round has begun and not ended.
+async fn unfinished_rounds(admin: &Admin) -> Result<Vec<NodeId>> {
+    let configs = admin.describe_config(ResourceType::Broker, "", false).await?;
+    Ok(configs.iter().filter_map(|entry| entry.name.strip_prefix(ROUND)?.parse().ok().map(NodeId)).collect())
+}
+
+async fn record_rounds(admin: &Admin, brokers: &[NodeId], change: ConfigChange) -> Result<()> {
+    let changes: Vec<_> = brokers.iter().map(|id| (format!("{ROUND}{id}"), change.clone())).collect();
+    Ok(admin.alter_config(ResourceType::Broker, "", &changes).await?)
 }

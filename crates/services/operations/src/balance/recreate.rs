@@ -1,12 +1,12 @@
 //! Recreates a replica of a failed log directory on its own broker: one reassignment removes it, and the next adds it again.
 //!
 //! Invariant: the partition's replication factor is recorded before the replica is removed, and until it is back, so the plan
-//! after an interruption adds it again. The record is the name of a cluster-wide broker config, because Kafka hides the
-//! values of configs that it does not know.
+//! after an interruption adds it again. The record is the name of a cluster-wide broker config.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use base::config::balancer_records::{BARRIER, FACTOR, parse_factor};
 use base::ids::NodeId;
 use client::TopicPartition;
 use client::admin::{Admin, ConfigChange, ResourceType};
@@ -15,18 +15,11 @@ use super::cluster_layout::describe;
 use super::execute::{METADATA_LAG, Move, POLL_INTERVAL};
 use crate::{Error, ErrorKind, Result, time};
 
-/// Followed by `FACTOR.PARTITION.TOPIC`.
-const FACTOR: &str = "ottla.balancer.factor.";
-
 /// Returns the replication factors that were recorded.
 pub(super) async fn recorded_factors(admin: &Admin) -> Result<BTreeMap<TopicPartition, usize>> {
-    let parse = |name: &str| {
-        let (factor, rest) = name.strip_prefix(FACTOR)?.split_once('.')?;
-        let (index, topic) = rest.split_once('.')?;
-        Some((TopicPartition::new(topic, index.parse::<i32>().ok()?), factor.parse().ok()?))
-    };
     let configs = admin.describe_config(ResourceType::Broker, "", false).await?;
-    Ok(configs.iter().filter_map(|entry| parse(&entry.name)).collect())
+    let records = configs.iter().filter_map(|entry| parse_factor(&entry.name));
+    Ok(records.map(|(topic, index, factor)| (TopicPartition::new(topic, index), factor)).collect())
 }
 
 /// Removes the lost replicas of these moves, and returns once their brokers know that.
@@ -77,7 +70,7 @@ pub(super) async fn forget_finished(admin: &Admin) -> Result<()> {
 
 /// Waits until a broker has applied all earlier metadata, by writing a config and reading it back from that broker.
 async fn await_metadata(admin: &Admin, broker: NodeId) -> Result<()> {
-    let (name, since) = (format!("ottla.balancer.barrier.{}", time::now_ms()), Instant::now());
+    let (name, since) = (format!("{BARRIER}{}", time::now_ms()), Instant::now());
     let resource = broker.to_string();
     admin.alter_config(ResourceType::Broker, &resource, &[(name.clone(), present())]).await?;
     let mut is_applied = false;
@@ -94,6 +87,6 @@ fn record(partition: &TopicPartition, factor: usize) -> String {
     format!("{FACTOR}{factor}.{}.{}", partition.partition, partition.topic)
 }
 
-fn present() -> ConfigChange {
+pub(super) fn present() -> ConfigChange {
     ConfigChange::Set("true".to_owned())
 }

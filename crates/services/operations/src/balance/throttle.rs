@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
+use client::TopicPartition;
 use client::admin::{Admin, ConfigChange, ConfigEntry, ConfigSource, ResourceType};
 
 use super::execute::Move;
@@ -112,6 +113,20 @@ fn replace_own(list: &[&str], own: impl IntoIterator<Item = String>) -> Vec<Stri
         }
     }
     result
+}
+
+/// Returns the partitions in flight that this module has throttled.
+pub(super) async fn marked_moves(admin: &Admin) -> Result<BTreeSet<TopicPartition>> {
+    let mut moving = BTreeSet::from_iter(admin.list_reassignments().await?.into_keys());
+    for topic in BTreeSet::from_iter(moving.iter().map(|partition| partition.topic.clone())) {
+        let configs = admin.describe_config(ResourceType::Topic, &topic, false).await?;
+        let list = entries(&configs, REPLICAS[1]);
+        let others = replace_own(&list, []);
+        let own = list.iter().filter(|entry| !others.iter().any(|other| other == *entry));
+        let marked: BTreeSet<i32> = own.filter_map(|entry| entry.split_once(':')?.0.parse().ok()).collect();
+        moving.retain(|one| one.topic != topic || marked.contains(&one.partition.0));
+    }
+    Ok(moving)
 }
 
 /// Removes its throttles, also those of an interrupted run, except where their topic is still being reassigned.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base::config::definition::Kind;
 use base::config::dynamic::{self, Scope};
-use base::config::{BROKER, ConfigError, Properties};
+use base::config::{BROKER, ConfigError, Properties, balancer_records};
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use metadata::image::{Resource, ResourceType};
@@ -84,6 +84,7 @@ pub(super) fn check_broker_replacement(call: &Call<'_>, resource: &ResourceChang
 }
 
 fn check_proposed(broker: &Broker, name: &str, proposed: &Properties, scope: Scope) -> Outcome {
+    check_no_unknown_added(broker, name, proposed)?;
     let checked = if scope == Scope::AllBrokers || name.parse() == Ok(broker.node().0) {
         dynamic::check(&broker.layers(), proposed, scope).and_then(|()| {
             broker
@@ -96,6 +97,20 @@ fn check_proposed(broker: &Broker, name: &str, proposed: &Properties, scope: Sco
         dynamic::check_values(proposed, scope)
     };
     checked.map_err(|error: ConfigError| invalid(error.to_string()))
+}
+
+/// Kafka stores unknown configs for its plugins. No plugin reads one that starts with `ottla.`, so it would have no effect.
+fn check_no_unknown_added(broker: &Broker, name: &str, proposed: &Properties) -> Outcome {
+    let current = broker.image().config(&Resource::broker(name));
+    let unknown = proposed.keys().find(|key| {
+        key.starts_with("ottla.")
+            && BROKER.get(key).is_none()
+            && !balancer_records::is_record(key)
+            && current.get(key.as_str()).is_none()
+    });
+    unknown.map_or(Ok(()), |key| {
+        Err(Refusal::new(ErrorCode::INVALID_CONFIG, format!("Unknown dynamic broker config: {key}")))
+    })
 }
 
 /// A controller does not know another broker's directories, so it can only uncordon them.

@@ -88,6 +88,11 @@ pub(super) fn reset(arguments: &Arguments, config: &NodeConfig, console: &mut Co
     }
     report_quarantine(own.reset(now()).map_err(failure)?, console);
     console.line(format_args!("Node {} fetches the quorum's metadata at its next start.", config.node_id));
+    if config.roles.controller {
+        console.line(format_args!(
+            "Start it only while the other controllers have a leader: with an empty log it would vote for a stale one."
+        ));
+    }
     Ok(())
 }
 
@@ -102,6 +107,12 @@ fn describe(dir: &Path, summary: &Summary, console: &mut Console) {
     let more = if topics.len() > TOPICS_SHOWN { ", ..." } else { "" };
     let named = topics[..topics.len().min(TOPICS_SHOWN)].join(", ");
     console.line(format_args!("{}: epoch {last_epoch}, end offset {log_end}", dir.display()));
+    if summary.committed > *log_end {
+        console.line(format_args!(
+            "Damaged: the log is unreadable from offset {log_end}, but {} was committed. Prefer another node's log.",
+            summary.committed
+        ));
+    }
     console.line(format_args!("Voters: {}", voters.join(", ")));
     console.line(format_args!("Topics ({}): {named}{more}", topics.len()));
     if let Some(reason) = &summary.halt_reason {
