@@ -60,7 +60,7 @@ pub mod disk_limits {
 /// does not know.
 #[doc(hidden)]
 pub mod balancer_records {
-    /// Followed by `FACTOR.PARTITION.TOPIC`: the replication factor of a partition under repair.
+    /// Followed by `FACTOR.PARTITION.TOPIC_ID.TOPIC`: the replication factor of a partition under repair.
     pub const FACTOR: &str = "ottla.balancer.factor.";
     /// Followed by the id of a broker whose round has not ended.
     pub const ROUND: &str = "ottla.balancer.round.";
@@ -72,11 +72,12 @@ pub mod balancer_records {
         [FACTOR, ROUND, BARRIER].iter().any(|prefix| name.starts_with(prefix))
     }
 
-    /// Returns the topic, partition and replication factor of a [`FACTOR`] record.
-    pub fn parse_factor(name: &str) -> Option<(&str, i32, usize)> {
+    /// Returns the topic, its id, the partition and the replication factor of a [`FACTOR`] record.
+    pub fn parse_factor(name: &str) -> Option<(&str, &str, i32, usize)> {
         let (factor, rest) = name.strip_prefix(FACTOR)?.split_once('.')?;
-        let (index, topic) = rest.split_once('.')?;
-        Some((topic, index.parse().ok()?, factor.parse().ok()?))
+        let (index, rest) = rest.split_once('.')?;
+        let (id, topic) = rest.split_once('.')?;
+        Some((topic, id, index.parse().ok()?, factor.parse().ok()?))
     }
 }
 

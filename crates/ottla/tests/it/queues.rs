@@ -233,7 +233,10 @@ fn dead_letters_wait_for_their_topic_across_a_restart() {
             context(1)
         ),
     ] {
-        let letter = letter.replace('\t', &format!(",__dlq.errors.topic.id:{}\t", member.topic_id));
+        let letter = letter.replace(
+            '\t',
+            &format!(",__dlq.errors.topic.id:{},__dlq.errors.leader.epoch:0\t", member.topic_id),
+        );
         assert!(letters.lines().any(|line| line == letter), "{letters}");
     }
 }
@@ -453,4 +456,100 @@ fn a_dead_letter_is_copied_up_to_its_topics_limit() {
         .collect();
     assert_eq!(letters, [(true, false), (false, true)]);
     rig.await_log(1, "a dead letter has no key and value");
+}
+
+#[test]
+fn a_corrupt_batch_is_repaired_before_it_is_delivered() {
+    let rig = Rig::replicated(&format!("{SMALL_TOPICS} ottla.scrub.bytes.per.second=0"));
+    configure(&rig, "");
+    rig.write(1, 1_000);
+    rig.await_records(&[1, 2, 3], 1);
+    let segment = rig.files(1, "t-0", ".log").remove(0);
+    let intact = std::fs::read(&segment).unwrap();
+    let file = std::fs::File::options().write(true).open(&segment).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&file, b"!", 500).unwrap();
+    // A restart would verify the batch, and the latest appends are served from memory.
+    rig.write(40, 100_000);
+    let mut member = Member::join(&rig, "a");
+    let fetch = || member.send(&[], 1, 1_000).unwrap();
+    let data = eventually("a record is delivered", TIMEOUT, fetch, |it| !it.acquired_records.is_empty());
+    assert_eq!((data.acquired_records[0].first_offset, data.acquired_records[0].delivery_count), (0, 1));
+    assert!(std::fs::read(&segment).unwrap().starts_with(&intact), "it was delivered before the repair");
+}
+
+#[test]
+fn status_names_a_group_whose_state_is_lost() {
+    let mut rig = single("");
+    configure(&rig, "");
+    rig.write(1, 10);
+    assert_eq!(Member::join(&rig, "a").fetch(1), [(0, 0, 1)]);
+    rig.end(1, "-TERM");
+    for index in 0..2 {
+        std::fs::remove_dir_all(rig.dir(1).join(format!("__share_group_state-{index}"))).unwrap();
+    }
+    rig.start(&[1]);
+    eventually("the broker leads", TIMEOUT, || rig.leader(), |leader| *leader == 1);
+    let mut member = Member::join(&rig, "a");
+    let status = || {
+        member.send(&[], 1, 100).unwrap();
+        rig.try_tool("status")
+    };
+    eventually("the group is named", TIMEOUT, status, |(is_ok, said)| {
+        !is_ok && said.contains("share group g gets no records")
+    });
+    heartbeat(&rig, "a", -1);
+    let reset = "kafka-share-groups --group g --topic t --reset-offsets --to-earliest --execute";
+    eventually("the offsets are reset", TIMEOUT, || rig.try_tool(reset), |(is_ok, _)| *is_ok);
+    assert_eq!(Member::join(&rig, "b").fetch(1), [(0, 0, 1)]);
+    rig.await_status(true, "healthy");
+}
+
+#[test]
+fn a_redrive_notices_that_offsets_were_reused() {
+    let mut rig = single("");
+    configure(&rig, "errors.deadletterqueue.topic.name=dlq.t,");
+    rig.tool("kafka-topics --create --topic dlq.t --config errors.deadletterqueue.group.enable=true");
+    let await_letters = |rig: &Rig, end: i64| {
+        let offsets = || rig.tool("kafka-get-offsets --topic dlq.t");
+        eventually("the dead letters are written", TIMEOUT, offsets, |it| {
+            it.trim() == format!("dlq.t:0:{end}")
+        });
+    };
+    let reject = |rig: &Rig, member: &'static str, count: usize, end: i64| {
+        rig.write(count, 10);
+        let mut member = Member::join(rig, member);
+        let all: Vec<_> = member.fetch(100).iter().map(|(first, last, _)| (*first, *last, REJECT)).collect();
+        assert_eq!(member.acknowledge(&all), ErrorCode::NONE);
+        await_letters(rig, end);
+        heartbeat(rig, member.id, -1);
+    };
+    let lose = |rig: &mut Rig, folder: &str| {
+        rig.end(1, "-TERM");
+        std::fs::remove_dir_all(rig.dir(1).join(folder)).unwrap();
+        rig.start(&[1]);
+        rig.await_status(true, "every replica has lost files");
+    };
+    let redrive = |rig: &Rig, is_ok: bool, expected: &[&str]| {
+        let (has_succeeded, said) = rig.try_tool("queue redrive g --yes");
+        assert!(has_succeeded == is_ok && expected.iter().all(|text| said.contains(text)), "{said}");
+    };
+    // The first two letters stand for records that are gone. The next two have the same offsets.
+    reject(&rig, "a", 2, 2);
+    lose(&mut rig, "t-0");
+    reject(&rig, "b", 2, 4);
+    redrive(&rig, false, &["redriven: 2.", "cannot be redriven: 2."]);
+
+    // Five new letters, of which two are of the redriven records, take the offsets of those that were redriven.
+    lose(&mut rig, "dlq.t-0");
+    reject(&rig, "c", 3, 5);
+    redrive(&rig, true, &["redriven: 5."]);
+    redrive(&rig, true, &["redriven: 0."]);
+
+    reject(&rig, "d", 1, 11);
+    let file = rig.home.path().join("delete.json");
+    std::fs::write(&file, r#"{"version":1,"partitions":[{"topic":"dlq.t","partition":0,"offset":7}]}"#)
+        .unwrap();
+    rig.tool(&format!("kafka-delete-records --offset-json-file {}", file.display()));
+    redrive(&rig, false, &["redriven: 4.", "2 records were deleted"]);
+    redrive(&rig, true, &["redriven: 0."]);
 }

@@ -6,6 +6,10 @@
 //! ```
 //! [`Cleaning::begin`] persists a log's first cleaner checkpoint before any segment is swapped, so that
 //! recovery knows that the log is compacted.
+//!
+//! Invariant: no replica removes a tombstone or a transaction marker while another one is out of the ISR. That one may
+//! have the older records, and would serve deleted keys and aborted records for good. Tested by
+//! `an_absent_replica_still_gets_tombstones`.
 
 use std::path::Path;
 use std::sync::mpsc::channel;
@@ -51,7 +55,14 @@ impl<F: FnMut()> Cleaning<'_, F> {
     /// The log has changed since it was planned, or the disk failed.
     pub fn begin(&mut self, plan: Cleanable) -> Result<CleanJob, CleanError> {
         let (job, now) = self.visit(move |log, now| Ok((log.clean_job(&plan, now), now)))?;
-        let job = job.ok_or(CleanError::Aborted)?;
+        let mut job = job.ok_or(CleanError::Aborted)?;
+        let (image, (topic, index)) = (self.broker.image(), self.handle.shared.replica());
+        if image
+            .partition(topic, index)
+            .is_none_or(|partition| partition.isr.len() < partition.replicas.len())
+        {
+            job.retain_expired();
+        }
         // Without its index entry, an aborted record would replace the committed ones of its key for good.
         let (reader, mut offset) = (self.handle.shared.reader(), plan.first_dirty);
         while offset < plan.first_uncleanable {

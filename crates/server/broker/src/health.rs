@@ -27,7 +27,7 @@ use storage::quarantine;
 use crate::broker::Broker;
 use crate::partition::{Health, PartitionHandle, PartitionShared};
 use crate::repair_state::Repair;
-use crate::share::DeadLetterHealth;
+use crate::share::{DeadLetterHealth, LostState};
 pub use backup::max_age_ms as backup_max_age_ms;
 
 /// A high watermark that has not moved for this long, with records waiting, is stalled.
@@ -110,6 +110,7 @@ pub struct HealthState {
     backup: Mutex<backup::BackupAge>,
     balancer_problems: Mutex<Vec<String>>,
     pub(crate) dead_letters: DeadLetterHealth,
+    pub(crate) lost_share_state: LostState,
 }
 
 impl HealthState {
@@ -153,6 +154,7 @@ pub fn findings(broker: &Broker, now: Now) -> Vec<Finding> {
     add(Check::Moves, Scope::Cluster, Vec::from_iter(moves::unfinished_repairs(&image)));
     add(Check::Moves, Scope::Cluster, lock(&state.balancer_problems).clone());
     add(Check::DeadLetters, Scope::Cluster, state.dead_letters.problems(broker));
+    add(Check::Integrity, Scope::Cluster, state.lost_share_state.problems(now.mono));
     let partitions = [
         name_examples(partitions_where(&image, |one| one.leader == NodeId::NONE), "no leader"),
         name_examples(

@@ -10,6 +10,7 @@
 mod dead_letter_health;
 mod dead_letters;
 pub(crate) mod group_state;
+mod lost_state;
 mod partition_persistence;
 mod read;
 pub(crate) mod request;
@@ -38,6 +39,7 @@ use crate::coordinator_runtime::{self, CoordinatorQueue, Leading, Logged, OnEffe
 use crate::mpsc_queue::Queue;
 use crate::shard::Op;
 pub(crate) use dead_letter_health::DeadLetterHealth;
+pub(crate) use lost_state::LostState;
 use state_client::StateCall;
 use worker::Message;
 pub use worker::{Event, GroupCounts, ShareStatistics, ShareWorker};

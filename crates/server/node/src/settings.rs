@@ -20,6 +20,7 @@ use protocol::messages::controller_registration_request::{
     ControllerRegistrationRequest, Feature as ControllerFeature, Listener as ControllerListener,
 };
 use quorum::{Endpoint, ReplicaKey, Timing, Voter, VoterSet};
+use storage::inventory::Recorded;
 use storage::log_dir::LogDir;
 
 /// Adapts the node's random source to the controller's `Random` trait.
@@ -84,9 +85,17 @@ fn check_no_disk_is_missing(dirs: &[LogDir], config: &NodeConfig, now: Now) -> R
         return Ok(());
     };
     let present: Vec<_> = dirs.iter().filter_map(|dir| dir.meta()?.directory_id).collect();
-    let missing = StoredMetadata::new(home.disk().clone(), home.path(), Vec::new())
+    let mut missing = StoredMetadata::new(home.disk().clone(), home.path(), Vec::new())
         .and_then(|stored| stored.replicas_outside(&present, now))
         .map_err(|error| error.to_string())?;
+    if missing.is_empty() {
+        // The metadata log may have been reset.
+        let recorded = Recorded::read(&**home.disk(), home.path()).map_err(|error| error.to_string())?;
+        missing.extend(recorded.unwrap_or_default().logs.into_keys());
+        missing.retain(|name| {
+            dirs.iter().all(|dir| dir.disk().metadata(&dir.path().join(name.dir_name())).is_err())
+        });
+    }
     let Some(example) = missing.first() else { return Ok(()) };
     Err(format!(
         "{}: not formatted, and {} replicas of this node, such as {example}, are in none of its other directories. Mount the \

@@ -1,12 +1,13 @@
 //! Redrives the dead letters of a share group (KIP-1191) to the topics they came from.
 //!
 //! Invariant: progress is stored only after the records it covers were acknowledged, so an interrupted run may redrive a record
-//! twice but never skips one.
+//! twice but never skips one. The progress has the leader epoch of the last dead letter, so one that takes an earlier offset
+//! after a truncation still counts as new.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use client::admin::ResourceType;
-use client::{Admin, ConsumerRecord, Offset, Record, TopicPartition};
+use client::{Admin, ConsumerRecord, LeaderEpoch, OffsetAndMetadata, OffsetSpec, Record, TopicPartition};
 use serde_json::{Value as Json, json};
 
 use crate::records::{Query, Scan, Span, Writer};
@@ -24,6 +25,9 @@ const FUTURE_MS_MAX: i64 = 3_600_000;
 
 /// The topic, partition and offset of the record that a dead letter stands for.
 type Origin = (TopicPartition, i64);
+
+/// The position after the last dead letter that a run has seen in each partition.
+type Progress = BTreeMap<TopicPartition, OffsetAndMetadata>;
 
 /// The consumer group whose offsets in the dead-letter topic record how far `group` has been redriven.
 pub fn progress_group(group: &str) -> String {
@@ -54,22 +58,34 @@ pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool)
     let (admin, progress) = (session.admin().await?, progress_group(group));
     let mut offsets = stored_progress(admin, &progress, topic).await?;
     let partitions = snapshot::layout_of(admin, topic).await?.partitions.into_keys();
-    let from = |index| offsets.get(&TopicPartition::new(topic, index)).map_or(0, |offset| offset.0);
+    let mut run = Run { session, group, layouts: HashMap::new(), seen: HashSet::new(), failed: Vec::new() };
+    run.pass_deleted(&mut offsets).await?;
+    let last_seen = offsets.iter().map(|(partition, next)| (partition.clone(), next.offset.0 - 1));
+    let last_seen = read_originals(session, last_seen.filter(|(_, offset)| *offset >= 0).collect()).await?;
+    let from = |index| {
+        let partition = TopicPartition::new(topic, index);
+        let Some(next) = offsets.get(&partition) else { return 0 };
+        let is_intact =
+            last_seen.get(&(partition, next.offset.0 - 1)).is_some_and(|last| is_seen(&offsets, last));
+        if is_intact { next.offset.0 } else { 0 }
+    };
     let spans = partitions.map(|index| Span::new(index, from(index), i64::MAX)).collect();
     let mut scan =
         Scan::open(session, Query { topic: topic.to_owned(), resume: Some(spans), ..Query::default() })
             .await?;
-    let mut run = Run { session, group, layouts: HashMap::new(), seen: HashSet::new(), failed: Vec::new() };
     let mut counts = BTreeMap::<String, u64>::new();
-    while let Some(letters) = scan.next().await? {
+    while let Some(mut letters) = scan.next().await? {
+        letters.retain(|letter| !is_seen(&offsets, letter));
         if letters.is_empty() {
             continue;
         }
-        offsets.extend(
-            letters
-                .iter()
-                .map(|letter| (TopicPartition::new(topic, letter.partition.0), letter.offset.next())),
-        );
+        for letter in &letters {
+            let next = OffsetAndMetadata {
+                leader_epoch: letter.leader_epoch,
+                ..OffsetAndMetadata::new(letter.offset.next())
+            };
+            offsets.insert(TopicPartition::new(topic, letter.partition.0), next);
+        }
         let records = run.resolve(letters).await?;
         records.iter().for_each(|record| *counts.entry(record.topic.to_string()).or_default() += 1);
         if !dry_run {
@@ -93,22 +109,31 @@ pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool)
     }))
 }
 
-async fn stored_progress(
-    admin: &Admin,
-    progress: &str,
-    topic: &str,
-) -> Result<BTreeMap<TopicPartition, Offset>> {
-    let committed = admin.list_consumer_group_offsets(&[progress]).await.into_values().next().transpose()?;
-    let own = committed.into_iter().flatten().filter(|(partition, _)| *partition.topic == *topic);
-    Ok(own.map(|(partition, committed)| (partition, committed.offset)).collect())
+/// Offsets that an operator has set have no leader epoch.
+fn is_seen(progress: &Progress, letter: &ConsumerRecord) -> bool {
+    progress.get(&TopicPartition::new(letter.topic.clone(), letter.partition.0)).is_some_and(|next| {
+        letter.offset < next.offset
+            && (next.leader_epoch == LeaderEpoch::NONE || letter.leader_epoch <= next.leader_epoch)
+    })
 }
 
-async fn store_progress(
-    admin: &Admin,
-    progress: &str,
-    offsets: &BTreeMap<TopicPartition, Offset>,
-) -> Result<()> {
-    let stored = admin.alter_consumer_group_offsets(progress, offsets).await;
+async fn stored_progress(admin: &Admin, progress: &str, topic: &str) -> Result<Progress> {
+    let committed = admin.list_consumer_group_offsets(&[progress]).await.into_values().next().transpose()?;
+    let own = committed.into_iter().flatten().filter(|(partition, _)| *partition.topic == *topic);
+    let own = own.map(|(partition, committed)| {
+        (
+            partition,
+            OffsetAndMetadata {
+                leader_epoch: committed.leader_epoch,
+                ..OffsetAndMetadata::new(committed.offset)
+            },
+        )
+    });
+    Ok(own.collect())
+}
+
+async fn store_progress(admin: &Admin, progress: &str, offsets: &Progress) -> Result<()> {
+    let stored = admin.commit_consumer_group_offsets(progress, offsets).await;
     let stored = stored.and_then(|results| results.into_values().collect());
     stored.map_err(|error| {
         Error::from(error)
@@ -121,12 +146,33 @@ struct Run<'a> {
     group: &'a str,
     /// `None` for a topic that does not exist.
     layouts: HashMap<String, Option<Topic>>,
-    /// A leader that fails over may write a dead letter twice.
-    seen: HashSet<Origin>,
+    /// A leader that fails over may write a dead letter twice. The topic id and the leader epoch tell apart the records of one
+    /// origin.
+    seen: HashSet<(Origin, [Option<String>; 2])>,
     failed: Vec<Json>,
 }
 
 impl Run<'_> {
+    /// Reports the records that were deleted from the dead-letter topic before a run saw them, and moves the progress past them.
+    async fn pass_deleted(&mut self, progress: &mut Progress) -> Result<()> {
+        let wanted: Vec<_> =
+            progress.keys().map(|partition| (partition.clone(), OffsetSpec::Earliest)).collect();
+        for (partition, start) in self.session.admin().await?.list_offsets(&wanted).await? {
+            let start = start?.offset;
+            if let Some(next) = progress.get_mut(&partition).filter(|next| next.offset < start) {
+                let reason = format!(
+                    "From here, {} records were deleted before they were redriven.",
+                    start.0 - next.offset.0
+                );
+                self.failed.push(
+                    json!({"partition": partition.partition.0, "offset": next.offset.0, "reason": reason}),
+                );
+                next.offset = start;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the records to produce for these dead letters, in their order.
     async fn resolve(&mut self, letters: Vec<ConsumerRecord>) -> Result<Vec<Record>> {
         let mut own = Vec::new();
@@ -135,17 +181,18 @@ impl Run<'_> {
             if header(&letter, "group").is_some_and(|group| group != self.group) {
                 continue;
             }
+            let identity = ["topic.id", "leader.epoch"].map(|name| header(&letter, name));
             match origin(&letter) {
                 None => self.fail(&letter, format!("Its {HEADER_PREFIX}* headers are missing or invalid.")),
                 Some((partition, _)) if !self.exists(&partition).await? => {
                     self.fail(&letter, format!("Partition {partition} does not exist."))
                 }
-                Some(origin) if self.seen.insert(origin.clone()) => own.push((origin, letter)),
+                Some(origin) if self.seen.insert((origin.clone(), identity)) => own.push((origin, letter)),
                 Some(_) => {}
             }
         }
         let wanted = own.iter().filter(|(_, letter)| !has_copy(letter)).map(|(origin, _)| origin.clone());
-        let mut originals = read_originals(self.session, wanted.collect()).await?;
+        let originals = read_originals(self.session, wanted.collect()).await?;
         let mut records = Vec::new();
         for (origin, letter) in own {
             // The topic may have been deleted and created again. Without an id in the dead letter, only a much younger record shows that.
@@ -154,8 +201,11 @@ impl Run<'_> {
                 None => original.timestamp <= letter.timestamp.saturating_add(FUTURE_MS_MAX),
                 id => id == topic_id,
             };
-            match originals.remove(&origin).filter(is_plausible) {
-                Some(original) => records.push(again(original, &origin.0)),
+            let has_epoch = |original: &ConsumerRecord| {
+                header(&letter, "leader.epoch").is_none_or(|epoch| epoch == original.leader_epoch.to_string())
+            };
+            match originals.get(&origin).filter(|original| is_plausible(original) && has_epoch(original)) {
+                Some(original) => records.push(again(original.clone(), &origin.0)),
                 None if has_copy(&letter) => records.push(without_context(again(letter, &origin.0))),
                 None => self.fail(
                     &letter,

@@ -14,6 +14,7 @@ use protocol::messages::offset_delete_request::{
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use protocol::messages::offset_fetch_response::OffsetFetchResponse;
 
+use crate::OffsetAndMetadata;
 use crate::admin::Admin;
 use crate::admin::coordinators::{CoordinatorHandler, GroupOutcome, GroupOutcomes};
 use crate::cluster::Cluster;
@@ -57,6 +58,20 @@ impl Admin {
         &self,
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<PartitionResults> {
+        let offsets =
+            offsets.iter().map(|(partition, offset)| (partition.clone(), OffsetAndMetadata::new(*offset)));
+        self.commit_consumer_group_offsets(group, &offsets.collect()).await
+    }
+
+    /// Like [`Admin::alter_consumer_group_offsets`], with each offset's leader epoch and metadata.
+    ///
+    /// # Errors
+    /// If the coordinator does not respond in time.
+    pub async fn commit_consumer_group_offsets(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
     ) -> Result<PartitionResults> {
         self.call_coordinator(group, &Commit(offsets)).await
     }
@@ -148,7 +163,7 @@ fn known(rows: impl Iterator<Item = (TopicPartition, ErrorCode, CommittedOffset)
     .collect()
 }
 
-struct Commit<'a>(&'a BTreeMap<TopicPartition, Offset>);
+struct Commit<'a>(&'a BTreeMap<TopicPartition, OffsetAndMetadata>);
 
 impl CoordinatorHandler for Commit<'_> {
     type Output = PartitionResults;
@@ -163,12 +178,12 @@ impl CoordinatorHandler for Commit<'_> {
     ) -> Result<GroupOutcomes<PartitionResults>> {
         let connection = cluster.connection(node).await?;
         let version = connection.version_of::<OffsetCommitRequest>()?.min(LAST_VERSION_WITH_NAMES);
-        let row = |(partition, offset): (&TopicPartition, &Offset)| {
+        let row = |(partition, offset): (&TopicPartition, &OffsetAndMetadata)| {
             let row = OffsetCommitRequestPartition {
                 partition_index: partition.partition.0,
-                committed_offset: offset.0,
-                committed_leader_epoch: LeaderEpoch::NONE.0,
-                committed_metadata: Some(String::new()),
+                committed_offset: offset.offset.0,
+                committed_leader_epoch: offset.leader_epoch.0,
+                committed_metadata: Some(offset.metadata.clone()),
             };
             (partition.topic.clone(), row)
         };

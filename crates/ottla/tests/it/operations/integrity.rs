@@ -285,7 +285,12 @@ fn the_mount_point_of_a_missing_disk_is_not_formatted() {
     assert!(disk.join("t-0").exists() && added.join("meta.properties").exists());
 
     fs::rename(&disk, &away).unwrap();
-    for _ in 0..2 {
+    for has_metadata in [true, true, false] {
+        if !has_metadata {
+            assert!(
+                ottla(&format!("storage reset-metadata -c {} --execute --accept-data-loss", rig.file(1))).0
+            );
+        }
         rig.spawn(1);
         rig.await_log(1, "1 replicas of this node, such as t-0, are in none of its other directories");
         rig.end(1, "-KILL");
@@ -317,4 +322,38 @@ fn an_empty_replica_does_not_win_an_automatic_unclean_election() {
     rig.start(&[1]);
     rig.await_isr(&[1, 2]);
     rig.await_records(&[1, 2], 3);
+}
+
+#[test]
+fn an_absent_replica_still_gets_tombstones() {
+    let mut rig = Rig::new(1, 2, "log.cleaner.backoff.ms=50").started();
+    rig.tool(
+        "kafka-topics --create --topic t --replica-assignment 1:2 --config cleanup.policy=compact --config segment.ms=1 \
+         --config delete.retention.ms=1 --config min.cleanable.dirty.ratio=0",
+    );
+    let produce = |rig: &Rig, arguments: &str| rig.tool(&format!("produce t {arguments}"));
+    // Each round of the cleaner removes the previous value of `filler`.
+    let clean_twice = |rig: &Rig| {
+        for _ in 0..3 {
+            produce(rig, "--key filler x");
+            produce(rig, "--key filler x");
+            eventually("the log is compacted", TIMEOUT, || keys(rig), |it| it.matches("filler").count() <= 2);
+        }
+    };
+    fn keys(rig: &Rig) -> String {
+        rig.tool("consume t --output json")
+    }
+    produce(&rig, "--key deleted x");
+    rig.await_records(&[1, 2], 1);
+    rig.end(2, "-TERM");
+    produce(&rig, "--key deleted --tombstone");
+    clean_twice(&rig);
+    assert_eq!(keys(&rig).matches("deleted").count(), 1, "only the tombstone is left");
+    rig.start(&[2]);
+    rig.await_isr(&[1, 2]);
+    let clean = || {
+        clean_twice(&rig);
+        keys(&rig)
+    };
+    eventually("the tombstone expires", TIMEOUT, clean, |it| !it.contains("deleted"));
 }

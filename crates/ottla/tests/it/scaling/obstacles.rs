@@ -285,7 +285,13 @@ fn a_cancelled_repair_fails_the_status_until_it_is_finished() {
     repair.kill().and_then(|()| repair.wait()).unwrap();
     assert!(cluster(&rig, "balance --cancel").0);
     rig.await_status(false, "t-0: a repair removed a replica");
+    // A record of an earlier topic of this name has no effect.
+    rig.create("again", "1");
+    rig.tool(&format!("{ALL_BROKERS} ottla.balancer.factor.2.0.b3R0bGEtb3JhY2xlLTAwMQ.again=true"));
     let (is_ok, said) = cluster(&rig, "balance --execute --sample 0");
     assert!(is_ok, "{said}");
     eventually("the repair is finished", TIMEOUT, || rig.try_tool("status").1, |it| !it.contains("a repair"));
+    assert_eq!(assignments(&rig, "again")[0].len(), 1);
+    let records = || rig.tool("kafka-configs --describe --entity-type brokers --entity-default");
+    eventually("both records are deleted", TIMEOUT, records, |it| !it.contains("factor"));
 }

@@ -102,8 +102,11 @@ pub(super) fn blocked(image: &Image) -> impl Iterator<Item = String> {
 pub(super) fn unfinished_repairs(image: &Image) -> Option<String> {
     let records = image.config(&Resource::broker(""));
     let short = records.keys().filter_map(|name| {
-        let (topic, index, factor) = balancer_records::parse_factor(name)?;
-        let partition = image.topic_by_name(topic)?.partition(PartitionIndex(index))?;
+        let (topic, id, index, factor) = balancer_records::parse_factor(name)?;
+        let partition = image
+            .topic_by_name(topic)
+            .filter(|topic| topic.id.to_string() == id)?
+            .partition(PartitionIndex(index))?;
         (partition.replicas.len() < factor).then(|| format!("{topic}-{index}"))
     });
     let what = "a repair removed a replica and has not added it again: run `ottla cluster balance --execute`";

@@ -144,9 +144,11 @@ impl Hosting {
     }
 }
 
-/// Returns whether `other` is a prefix of `log`. Two logs agree up to any record that has the same leader epoch
-/// in both.
+/// Returns whether `log` has all appends and deletions of `other`. Two logs agree up to any record that has the same
+/// leader epoch in both.
 fn contains(log: &Log, other: &Log) -> bool {
     let (end, last) = (other.ends().log_end, other.ends().log_end.plus(-1));
-    end <= log.ends().log_end && log.reader().epoch_of(last) == other.reader().epoch_of(last)
+    end <= log.ends().log_end
+        && other.ends().log_start <= log.ends().log_start
+        && log.reader().epoch_of(last) == other.reader().epoch_of(last)
 }

@@ -295,11 +295,11 @@ fn a_requested_directory_does_not_hide_a_log_in_an_offline_one() {
 impl Node {
     /// Leaves an empty log of `t-0` in `/a`, as a previous process does.
     fn find_at_startup(&mut self, number: u128) {
-        self.find_log("/a", number, &[]);
+        self.find_log("/a", number, &[], 0);
     }
 
-    /// Leaves a log of `t-0` with one record for each of these leader epochs.
-    fn find_log(&mut self, dir: &str, number: u128, epochs: &[i32]) {
+    /// Leaves a log of `t-0` with one record for each of these leader epochs, of which `deleted` are deleted.
+    fn find_log(&mut self, dir: &str, number: u128, epochs: &[i32], deleted: i64) {
         let spec = LogSpec {
             disk: self.disk.shared(),
             dir: Path::new(dir).join("t-0"),
@@ -314,8 +314,21 @@ impl Node {
             log.stage(NOW, LeaderEpoch(*epoch), batch.finish(), Origin::Client).expect("a good batch");
             log.write_staged(NOW).expect("the disk has no faults");
         }
+        log.set_high_watermark(Offset(deleted));
+        log.advance_log_start(Offset(deleted)).expect("the offset is committed");
         self.hosting.found(Box::new(log));
     }
+}
+
+#[test]
+fn a_longer_copy_that_has_missed_a_deletion_is_stale() {
+    let mut node = Node::new();
+    node.find_log("/a", 1, &[0, 0], 1);
+    node.find_log("/b", 1, &[0, 0, 0], 0);
+    let [name, MetadataRecord::Partition(partition)] = topic("t", 1) else { panic!("a partition") };
+    let partition = PartitionRecord { directories: vec![id(b'a'.into())], leader_epoch: 1, ..partition };
+    node.publish([name, MetadataRecord::Partition(partition)]);
+    assert_eq!(partitions_in(&node.disk, "/a"), ["t-0 of 1"]);
 }
 
 #[test]
@@ -331,8 +344,8 @@ fn of_two_copies_only_a_prefix_of_the_other_is_deleted() {
         (&[0, 1], &[0, 0, 0], b'c', ["t-0", "-stray"]),
     ] {
         let mut node = Node::new();
-        node.find_log("/a", 1, a);
-        node.find_log("/b", 1, b);
+        node.find_log("/a", 1, a, 0);
+        node.find_log("/b", 1, b, 0);
         let [name, MetadataRecord::Partition(partition)] = topic("t", 1) else { panic!("a partition") };
         let partition =
             PartitionRecord { directories: vec![id(assigned.into())], leader_epoch: 1, ..partition };

@@ -24,7 +24,7 @@ use ::share::partition::{DeadLetters, SharePartition};
 use base::config::group::check_dead_letter_topic;
 use base::config::{Properties, TopicConfig};
 use base::error_code::ErrorCode;
-use base::ids::{PartitionIndex, TopicId};
+use base::ids::{Offset, PartitionIndex, TopicId};
 use base::time::Now;
 use bytes::Bytes;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -80,7 +80,7 @@ impl Write {
             .dead_letters()
             .flat_map(|letters| letters.offsets.clone().map(move |offset| (offset, letters.clone())));
         for (offset, letters) in letters.take(RECORDS_MAX) {
-            let context = context_headers(key, &log.topic, offset, &letters);
+            let context = context_headers(key, log, offset, &letters);
             let original = if source.settings().copies_records {
                 originals.take(offset, now).map_err(|code| format!("cannot read offset {offset}: {code}"))?
             } else {
@@ -93,7 +93,7 @@ impl Write {
             let fits = |(key, value, headers): &(Option<Bytes>, Option<Bytes>, Vec<_>)| {
                 batch.size_with(now.wall.0, key.as_deref(), value.as_deref(), headers) <= max_bytes
             };
-            let letter = copy.unwrap_or((None, None, context.to_vec()));
+            let letter = copy.unwrap_or((None, None, context.clone()));
             let (key, value, headers) = match fits(&letter) {
                 true => letter,
                 false if !batch.is_empty() => break,
@@ -153,14 +153,19 @@ pub(super) fn destination(broker: &Broker, name: &str) -> Result<(TopicId, Topic
     }
 }
 
-fn context_headers(key: &Key, topic: &str, offset: i64, letters: &DeadLetters) -> [RecordHeader; 7] {
+fn context_headers(
+    key: &Key,
+    log: &PartitionShared,
+    offset: i64,
+    letters: &DeadLetters,
+) -> Vec<RecordHeader> {
     let message = if letters.is_exhausted {
         "Offset delivery count exceeded the threshold."
     } else {
         "Offset rejected by client."
     };
-    [
-        RecordHeader::new("__dlq.errors.topic", topic.to_owned()),
+    let mut headers = vec![
+        RecordHeader::new("__dlq.errors.topic", log.topic.to_string()),
         RecordHeader::new("__dlq.errors.partition", key.partition.0.to_string()),
         RecordHeader::new("__dlq.errors.offset", offset.to_string()),
         RecordHeader::new("__dlq.errors.group", key.group.to_string()),
@@ -168,7 +173,11 @@ fn context_headers(key: &Key, topic: &str, offset: i64, letters: &DeadLetters) -
         RecordHeader::new("__dlq.errors.message", message),
         // Not in KIP-1191. It distinguishes the source from a later topic of the same name.
         RecordHeader::new("__dlq.errors.topic.id", key.topic_partition().0.to_string()),
-    ]
+    ];
+    // Nor is this one. It distinguishes the record from one that takes its offset after a truncation.
+    let epoch = log.reader().epoch_of(Offset(offset));
+    headers.extend(epoch.map(|epoch| RecordHeader::new("__dlq.errors.leader.epoch", epoch.to_string())));
+    headers
 }
 
 /// Reads source records in ascending order, decoding each log batch once.

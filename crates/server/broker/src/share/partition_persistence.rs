@@ -256,6 +256,7 @@ impl Delivery {
                 self.read_as_leader(services.state_client)
             }
             Completion::Loaded(Ok(stored)) => {
+                services.broker.health().lost_share_state.on_loaded(&self.address.key, now.mono);
                 let Some(state) =
                     self.lowered.take().filter(|lowered| lowered.state_epoch == stored.state_epoch)
                 else {
@@ -274,6 +275,13 @@ impl Delivery {
             Completion::Loaded(Err(refusal)) if is_retriable(refusal.code) => {
                 self.warn(now, "cannot read the state of a share partition; retrying", &refusal.to_string());
                 self.read_as_leader(services.state_client);
+            }
+            // The coordinator's response for a share partition that it does not know.
+            Completion::Inspected(Err(refusal)) | Completion::Loaded(Err(refusal))
+                if refusal.code == ErrorCode::INVALID_REQUEST =>
+            {
+                services.broker.health().lost_share_state.on_missing(&self.address.key, now.mono);
+                self.failure = Some(for_client(refusal));
             }
             Completion::Summarized(Err(refusal))
             | Completion::Inspected(Err(refusal))

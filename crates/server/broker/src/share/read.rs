@@ -1,5 +1,8 @@
-//! Reads a partition's log and acquires records from it. Only batch headers are read, unless the group delays
-//! records by a header.
+//! Reads a partition's log and acquires records from it. Records are decoded only if the group delays them by a
+//! header.
+//!
+//! Invariant: a batch's checksum is verified before its records are acquired or copied. A consumer rejects a corrupt batch,
+//! which would complete records that other replicas have intact.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +14,9 @@ use base::config::group::OffsetReset;
 use base::error_code::ErrorCode;
 use base::ids::Offset;
 use base::time::Now;
+use bytes::Bytes;
 use storage::read::{AbortedTransaction, ReadError};
+use wire::batch::Batch;
 use wire::compress::Decompressors;
 use wire::piece::Piece;
 use wire::record::{Record, Records};
@@ -125,6 +130,15 @@ pub(super) fn unreadable(log: &PartitionShared, offset: i64, error: &io::Error) 
     }
 }
 
+/// Returns a batch whose checksum is right. Message formats 0 and 1 are not checked.
+fn verified(piece: &Piece, batch: &LogBatch) -> io::Result<Bytes> {
+    let bytes = slice(piece, batch.bytes.clone()).to_bytes()?;
+    match batch.first_offset.is_none() || Batch::parse(&bytes).is_ok_and(|batch| batch.is_crc_valid()) {
+        true => Ok(bytes),
+        false => Err(io::Error::new(io::ErrorKind::InvalidData, "the batch fails its checksum")),
+    }
+}
+
 /// Returns the records of a batch. One that cannot be decoded has none: consumers get it unchanged and report
 /// the error.
 pub(super) fn records_of(
@@ -132,7 +146,7 @@ pub(super) fn records_of(
     batch: &LogBatch,
     decompressors: &mut Decompressors,
 ) -> io::Result<impl Iterator<Item = Record> + use<>> {
-    let bytes = slice(piece, batch.bytes.clone()).to_bytes()?;
+    let bytes = verified(piece, batch)?;
     Ok(Records::new(&bytes, decompressors, BATCH_LIMIT).into_iter().flatten().map_while(Result::ok))
 }
 
@@ -209,6 +223,9 @@ impl ShareRead<'_> {
         is_aborted: bool,
         acquisition: &mut Acquisition,
     ) -> io::Result<bool> {
+        if self.partition.next_offset(cursor).is_some_and(|next| next < batch.end_offset) {
+            verified(piece, batch)?;
+        }
         let first = batch.first_offset.unwrap_or(cursor).max(cursor);
         self.partition.skip(cursor..first);
         if batch.has_no_data || is_aborted {

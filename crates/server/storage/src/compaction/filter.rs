@@ -63,6 +63,8 @@ pub(crate) struct Filter<'a> {
     pub(crate) last_records: &'a HashMap<ProducerId, LastRecord>,
     pub(crate) transactions: CleanedTransactions,
     pub(crate) now_ms: i64,
+    /// No tombstone or marker counts as expired.
+    pub(crate) retains_expired: bool,
     pub(crate) delete_retention_ms: i64,
     /// Whether the current segment retains tombstones of magic 0 and 1, which have no delete horizon.
     pub(crate) retain_legacy_tombstones: bool,
@@ -115,7 +117,7 @@ impl Filter<'_> {
             Err(id) => return Err(format!("unknown compression type id: {id}")),
         };
         let horizon = batch.delete_horizon();
-        let retain_tombstones = horizon.is_none_or(|horizon| self.now_ms < horizon);
+        let retain_tombstones = !self.is_expired(&batch);
         let mut kept: Vec<RecordView<'_>> = Vec::new();
         let mut has_tombstones = false;
         for record in RecordViews::new(&batch, uncompressed).map_err(|error| error.to_string())? {
@@ -139,6 +141,10 @@ impl Filter<'_> {
         Ok(FilterResult::Rewritten)
     }
 
+    fn is_expired(&self, batch: &Batch<'_>) -> bool {
+        !self.retains_expired && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms)
+    }
+
     /// Returns whether a record is retained. The caller sets `has_value` for an unexpired tombstone too.
     fn retains_record(&self, offset: Offset, key: Option<&[u8]>, has_value: bool) -> bool {
         if offset >= self.map_end {
@@ -156,8 +162,7 @@ impl Filter<'_> {
             let committed = marker_of(bytes)?.map(|marker| marker.committed);
             let marker = self.transactions.on_control(batch, committed);
             self.retained_aborts.extend(marker.retained);
-            let expired = batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
-            (marker.discardable && expired, marker.discardable)
+            (marker.discardable && self.is_expired(batch), marker.discardable)
         } else {
             (self.transactions.on_data(batch), false)
         };

@@ -87,6 +87,7 @@ pub struct CleanJob {
     pub(super) last_records: HashMap<ProducerId, LastRecord>,
     pub(super) cancelled: CancelToken,
     pub(super) now: WallTime,
+    pub(super) retains_expired: bool,
 }
 
 /// A compaction whose offset map is built. It produces the cleaned segments one at a time.
@@ -112,6 +113,11 @@ pub struct CleanDone {
 }
 
 impl CleanJob {
+    /// Makes the job keep tombstones and transaction markers, even if their delete horizon has passed.
+    pub fn retain_expired(&mut self) {
+        self.retains_expired = true;
+    }
+
     /// Builds the offset map from the dirty section of the log.
     ///
     /// # Errors
@@ -209,6 +215,7 @@ impl CleanRound {
             last_records: &self.job.last_records,
             transactions: std::mem::take(&mut self.transactions),
             now_ms: self.job.now.0,
+            retains_expired: self.job.retains_expired,
             delete_retention_ms: self.job.config.delete_retention_ms,
             retain_legacy_tombstones: true,
             retained_aborts: Vec::new(),
@@ -216,7 +223,8 @@ impl CleanRound {
             compressors: std::mem::take(&mut self.codecs.1),
         };
         for source in &sources {
-            filter.retain_legacy_tombstones = source.modified()?.0 > self.legacy_horizon_ms;
+            filter.retain_legacy_tombstones =
+                self.job.retains_expired || source.modified()?.0 > self.legacy_horizon_ms;
             let written = copy(source, &mut filter, &mut output, buffer, &mut throttle)?;
             self.stats.bytes_read += source.size();
             self.stats.bytes_written += written;

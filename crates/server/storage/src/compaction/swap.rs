@@ -53,6 +53,7 @@ impl Log {
             last_records,
             cancelled: self.cleaning.begin(),
             now: now.wall,
+            retains_expired: false,
         })
     }
 

@@ -46,6 +46,19 @@ pub(super) struct Partition {
 
 pub(super) type Described = BTreeMap<TopicPartition, TopicPartitionDescription>;
 
+/// Describes those of the topics that exist.
+pub(super) async fn describe_topics(
+    admin: &Admin,
+    names: &[std::sync::Arc<str>],
+) -> Result<Vec<client::admin::TopicDescription>> {
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    let is_deleted = |error: &client::Error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    let topics = admin.describe_topics(names).await?.into_iter();
+    topics.filter(|topic| !topic.as_ref().is_err_and(is_deleted)).map(|topic| Ok(topic?)).collect()
+}
+
 /// Describes the partitions of these topics, or of all. Topics that have been deleted are left out.
 pub(super) async fn describe(admin: &Admin, topics: Option<Vec<std::sync::Arc<str>>>) -> Result<Described> {
     let names = match topics {
@@ -53,14 +66,7 @@ pub(super) async fn describe(admin: &Admin, topics: Option<Vec<std::sync::Arc<st
         None => admin.list_topics(true).await?,
     };
     let mut described = Described::new();
-    if names.is_empty() {
-        return Ok(described);
-    }
-    for topic in admin.describe_topics(&names).await? {
-        let topic = match topic {
-            Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
-            topic => topic?,
-        };
+    for topic in describe_topics(admin, &names).await? {
         described.extend(
             topic
                 .partitions

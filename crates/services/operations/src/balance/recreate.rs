@@ -3,7 +3,8 @@
 //! Invariant: the partition's replication factor is recorded before the replica is removed, and until it is back, so the plan
 //! after an interruption adds it again. The record is the name of a cluster-wide broker config.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Instant;
 
 use base::config::balancer_records::{BARRIER, FACTOR, parse_factor};
@@ -11,15 +12,32 @@ use base::ids::NodeId;
 use client::TopicPartition;
 use client::admin::{Admin, ConfigChange, ResourceType};
 
-use super::cluster_layout::describe;
+use super::cluster_layout::{describe, describe_topics};
 use super::execute::{METADATA_LAG, Move, POLL_INTERVAL};
 use crate::{Error, ErrorKind, Result, time};
 
 /// Returns the replication factors that were recorded.
 pub(super) async fn recorded_factors(admin: &Admin) -> Result<BTreeMap<TopicPartition, usize>> {
+    Ok(records(admin).await?.into_values().flatten().collect())
+}
+
+/// Returns each record by its name, with `None` if its topic was deleted.
+async fn records(admin: &Admin) -> Result<BTreeMap<String, Option<(TopicPartition, usize)>>> {
     let configs = admin.describe_config(ResourceType::Broker, "", false).await?;
-    let records = configs.iter().filter_map(|entry| parse_factor(&entry.name));
-    Ok(records.map(|(topic, index, factor)| (TopicPartition::new(topic, index), factor)).collect())
+    let parsed: Vec<_> =
+        configs.iter().filter_map(|entry| Some((&entry.name, parse_factor(&entry.name)?))).collect();
+    let ids = topic_ids(admin, parsed.iter().map(|(_, (topic, ..))| Arc::from(*topic)).collect()).await?;
+    let records = parsed.into_iter().map(|(name, (topic, id, index, factor))| {
+        let exists = ids.get(topic).is_some_and(|current| current == id);
+        (name.clone(), exists.then(|| (TopicPartition::new(topic, index), factor)))
+    });
+    Ok(records.collect())
+}
+
+/// Returns the ids of those topics that exist.
+async fn topic_ids(admin: &Admin, names: BTreeSet<Arc<str>>) -> Result<BTreeMap<Arc<str>, String>> {
+    let topics = describe_topics(admin, &Vec::from_iter(names)).await?;
+    Ok(topics.into_iter().map(|topic| (topic.name, topic.id.to_string())).collect())
 }
 
 /// Removes the lost replicas of these moves, and returns once their brokers know that.
@@ -28,7 +46,12 @@ pub(super) async fn remove_lost(admin: &Admin, moves: &[Move]) -> Result<()> {
     if moves.is_empty() {
         return Ok(());
     }
-    let records: Vec<_> = moves.iter().map(|one| (record(&one.partition, one.to.len()), present())).collect();
+    let ids = topic_ids(admin, moves.iter().map(|one| one.partition.topic.clone()).collect()).await?;
+    let record = |one: &&Move| {
+        let (topic, index) = (&one.partition.topic, one.partition.partition);
+        Some((format!("{FACTOR}{}.{index}.{}.{topic}", one.to.len(), ids.get(topic)?), present()))
+    };
+    let records: Vec<_> = moves.iter().filter_map(record).collect();
     admin.alter_config(ResourceType::Broker, "", &records).await?;
     let remaining = |one: &Move| one.from.iter().copied().filter(|id| !one.recreated.contains(id)).collect();
     let targets = moves.iter().map(|one| (one.partition.clone(), Some(remaining(one)))).collect();
@@ -54,17 +77,18 @@ pub(super) async fn remove_lost(admin: &Admin, moves: &[Move]) -> Result<()> {
 
 /// Deletes the records of the partitions that have their replicas again, or were deleted.
 pub(super) async fn forget_finished(admin: &Admin) -> Result<()> {
-    let factors = recorded_factors(admin).await?;
-    if factors.is_empty() {
+    let mut records = records(admin).await?;
+    if records.is_empty() {
         return Ok(());
     }
     let (in_flight, described) = (admin.list_reassignments().await?, describe(admin, None).await?);
-    let finished = factors.iter().filter(|(partition, factor)| {
-        !in_flight.contains_key(partition)
-            && described.get(partition).is_none_or(|row| row.replicas.len() >= **factor)
+    records.retain(|_, record| {
+        record.as_ref().is_none_or(|(partition, factor)| {
+            !in_flight.contains_key(partition)
+                && described.get(partition).is_none_or(|row| row.replicas.len() >= *factor)
+        })
     });
-    let changes: Vec<_> =
-        finished.map(|(partition, factor)| (record(partition, *factor), ConfigChange::Delete)).collect();
+    let changes: Vec<_> = records.into_keys().map(|name| (name, ConfigChange::Delete)).collect();
     Ok(admin.alter_config(ResourceType::Broker, "", &changes).await?)
 }
 
@@ -81,10 +105,6 @@ async fn await_metadata(admin: &Admin, broker: NodeId) -> Result<()> {
     admin.alter_config(ResourceType::Broker, &resource, &[(name, ConfigChange::Delete)]).await?;
     let message = || format!("The metadata of broker {broker} lags behind the controller's.");
     is_applied.then_some(()).ok_or_else(|| Error::new(ErrorKind::Unavailable, message()))
-}
-
-fn record(partition: &TopicPartition, factor: usize) -> String {
-    format!("{FACTOR}{factor}.{}.{}", partition.partition, partition.topic)
 }
 
 pub(super) fn present() -> ConfigChange {
