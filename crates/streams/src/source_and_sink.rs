@@ -76,12 +76,19 @@ pub(crate) struct TopicSink<K, V> {
     keys: SerdeRef<K>,
     values: SerdeRef<V>,
     partitioner: Option<Partitioner<K, V>>,
+    partitions_max: Option<i32>,
 }
 
 impl<K, V> TopicSink<K, V> {
     pub(crate) fn new(topic: TopicName<K, V>, produced: &Produced<K, V>) -> Self {
-        let Produced { keys, values, partitioner, .. } = produced;
-        Self { topic, keys: keys.clone(), values: values.clone(), partitioner: partitioner.clone() }
+        let Produced { keys, values, partitioner, partitions_max, .. } = produced;
+        Self {
+            topic,
+            keys: keys.clone(),
+            values: values.clone(),
+            partitioner: partitioner.clone(),
+            partitions_max: *partitions_max,
+        }
     }
 }
 
@@ -115,8 +122,9 @@ impl<K: 'static, V: 'static> Node for TopicSink<K, V> {
         if let (None, Some(bytes)) = (partition, &key_bytes) {
             let routing = key.map(|key| self.keys.routing_key(key)).transpose()?.flatten();
             let by = routing.as_deref().unwrap_or_else(|| self.keys.partitioned_by(bytes));
-            if routing.is_some() || by.len() < bytes.len() {
-                partition = Some(client::producer::partition_of_key(by, count()? as usize).0);
+            if routing.is_some() || by.len() < bytes.len() || self.partitions_max.is_some() {
+                let count = count()?.min(self.partitions_max.unwrap_or(i32::MAX));
+                partition = Some(client::producer::partition_of_key(by, count as usize).0);
             }
         }
         let value = to_bytes(&*self.values, &topic, value)?;

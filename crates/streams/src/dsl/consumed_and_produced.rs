@@ -158,14 +158,21 @@ pub struct Produced<K, V> {
     pub(crate) keys: SerdeRef<K>,
     pub(crate) values: SerdeRef<V>,
     pub(crate) partitioner: Option<Partitioner<K, V>>,
+    pub(crate) partitions_max: Option<i32>,
     pub(crate) name: Option<String>,
 }
 
 impl<K, V> Clone for Produced<K, V> {
     fn clone(&self) -> Self {
-        let Self { keys, values, partitioner, name } = self;
+        let Self { keys, values, partitioner, partitions_max, name } = self;
         let (partitioner, name) = (partitioner.clone(), name.clone());
-        Self { keys: keys.clone(), values: values.clone(), partitioner, name }
+        Self {
+            keys: keys.clone(),
+            values: values.clone(),
+            partitioner,
+            partitions_max: *partitions_max,
+            name,
+        }
     }
 }
 
@@ -178,7 +185,7 @@ impl<K: DefaultSerde, V: DefaultSerde> Default for Produced<K, V> {
 impl<K, V> Produced<K, V> {
     /// Creates options with these key and value serdes.
     pub fn with(keys: SerdeRef<K>, values: SerdeRef<V>) -> Self {
-        Self { keys, values, partitioner: None, name: None }
+        Self { keys, values, partitioner: None, partitions_max: None, name: None }
     }
 
     /// Sets a custom partitioner, which receives the key, the value and the number of partitions.
@@ -187,6 +194,12 @@ impl<K, V> Produced<K, V> {
         partitioner: impl Fn(Option<&K>, Option<&V>, i32) -> i32 + Send + Sync + 'static,
     ) -> Self {
         self.partitioned_if(move |key, value, count| Some(partitioner(key, value, count)))
+    }
+
+    /// Hashes keys to at most this many partitions, so that they stay in place when the topic gets more.
+    pub fn partitions_max(mut self, count: i32) -> Self {
+        self.partitions_max = Some(count.max(1));
+        self
     }
 
     pub(crate) fn partitioned_if(

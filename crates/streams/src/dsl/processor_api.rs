@@ -232,6 +232,12 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
         (record.partition >= 0).then_some((&record.topic, record.partition, record.offset))
     }
 
+    /// Returns the timestamp that the input record has in its topic, whatever the timestamp extractor has made of it.
+    pub fn log_timestamp(&self) -> Option<i64> {
+        let record = &self.context.state.record;
+        (record.partition >= 0).then_some(record.log_timestamp)
+    }
+
     fn store(&self, name: &str) -> Result<(usize, Arc<str>), BoxError> {
         self.stores.get(name).cloned().ok_or_else(|| {
             let node = &self.context.plan.names[self.context.node];

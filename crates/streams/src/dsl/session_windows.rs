@@ -273,6 +273,10 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         if session.end < close_time {
             context.drop_late_record("its session is closed");
         } else {
+            // It is aggregated, but counts as late if it may belong to a session that has expired or was emitted as final.
+            let reopens = self.closing.is_some() && near.iter().any(|(other, _)| other.end < close_time);
+            context.state.late +=
+                u64::from(reopens || session.start == time && (time - gap).max(0) < close_time);
             if session != alone {
                 for (other, value) in near {
                     self.store.put(context, &bytes, other, None, time)?;

@@ -341,8 +341,9 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         }
         let found = !partners.is_empty();
         let is_closed = to.saturating_add(self.side.windows.grace) < stream_time;
-        // Count it as late: its matches may have expired.
-        context.state.late += u64::from(!found && is_closed);
+        // Count it as late: some or all of its matches may have expired.
+        let is_late = is_closed && (!found || from < self.other.oldest(context));
+        context.state.late += u64::from(is_late);
         for (start, other, _) in partners {
             self.no_longer_waits(context, &bytes, (&other, start), time)?;
             let joined = (self.side.join)(Some(value), Some(&other));

@@ -269,6 +269,11 @@ impl<K, A> TypedWindows<K, A> {
         Error::store(&self.topic, source)
     }
 
+    /// Returns the start of the oldest window that has not expired.
+    pub(crate) fn oldest(&self, context: &mut Context<'_>) -> i64 {
+        context.state.stores[self.store].window().oldest()
+    }
+
     pub(crate) fn fetch_one(
         &self,
         context: &mut Context<'_>,

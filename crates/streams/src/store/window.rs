@@ -76,7 +76,7 @@ impl WindowStore {
     }
 
     /// Returns the earliest window start that has not expired.
-    fn oldest(&self) -> i64 {
+    pub(crate) fn oldest(&self) -> i64 {
         self.time.horizon().saturating_sub(self.retention).saturating_add((!self.by_time).into()).max(0)
     }
 
