@@ -12,8 +12,8 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::data::cast::{self, fitted, show_double};
-use crate::data::decimal::Decimal;
-use crate::data::types::{Field, SqlType};
+use crate::data::decimal::{Decimal, Rounding};
+use crate::data::types::{Field, SqlType, is_spelling_of};
 use crate::data::value::Value;
 
 /// The members of an object, each with its raw JSON text.
@@ -59,8 +59,7 @@ pub fn read_fields(text: &str, columns: &[Field]) -> Result<Vec<Value>, String> 
     let mut values = vec![Value::Null; columns.len()];
     for (place, column) in columns.iter().enumerate() {
         let exact = fields.iter().rfind(|(name, _)| *name == column.name);
-        let found =
-            exact.or_else(|| fields.iter().rfind(|(name, _)| name.eq_ignore_ascii_case(&column.name)));
+        let found = exact.or_else(|| fields.iter().rfind(|(name, _)| is_spelling_of(name, &column.name)));
         if let Some((_, raw)) = found {
             let wrong = |error| format!("the field {}: {error}", column.name);
             values[place] = read_value(raw.get(), &column.kind).map_err(wrong)?;
@@ -96,8 +95,8 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
                 return plain(raw).map(Value::text);
             }
             // A non-string value becomes its compact JSON text.
-            let value: serde_json::Value = serde_json::from_str(raw).map_err(|error| error.to_string())?;
-            Ok(Value::text(if value.is_number() { raw.to_owned() } else { value.to_string() }))
+            serde_json::from_str::<&RawValue>(raw).map_err(|error| error.to_string())?;
+            Ok(Value::text(compact(raw)))
         }
         SqlType::Boolean => match plain(raw)?.to_lowercase().as_str() {
             "true" => Ok(Value::Boolean(true)),
@@ -114,7 +113,8 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
             None => cast::parse(&plain(raw)?, kind),
         },
         SqlType::Time => match whole(&plain(raw)?) {
-            Some(millis) => millis.try_into().map(Value::Time).map_err(|_| wrong()),
+            Some(millis @ 0..86_400_000) => Ok(Value::Time(millis as i32)),
+            Some(_) => Err(wrong()),
             None => cast::parse(&plain(raw)?, kind),
         },
         SqlType::Timestamp => match whole(&plain(raw)?) {
@@ -139,7 +139,12 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
                 .map(|all| Value::Array(all.into()))
         }
         SqlType::Map(key, value) => {
-            let Object(fields) = object(raw).map_err(|_| wrong())?;
+            let Object(mut fields) = object(raw).map_err(|_| wrong())?;
+            // As for columns, the last member of a name counts.
+            let mut names = std::collections::BTreeSet::new();
+            fields.reverse();
+            fields.retain(|(name, _)| names.insert(name.clone()));
+            fields.reverse();
             let entry = |(name, one): (Cow<'_, str>, &RawValue)| {
                 let key = if **key == SqlType::String { Value::text(name) } else { cast::parse(&name, key)? };
                 Ok((key, read_value(one.get(), value)?))
@@ -155,19 +160,12 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
     }
 }
 
-/// Parses an integer, truncating any fraction.
+/// Parses an integer, which may be written with an exponent or a fraction of zeros.
 fn whole(text: &str) -> Option<i64> {
-    if let Ok(number) = text.parse() {
-        return Some(number);
-    }
-    let text = text.trim();
     text.parse().ok().or_else(|| {
-        let number =
-            text.starts_with(|c: char| c.is_ascii_digit() || c == '-').then(|| text.parse::<f64>().ok());
-        number
-            .flatten()
-            .filter(|number| number.abs() < i64::MAX as f64 && number.fract() == 0.0)
-            .map(|number| number as i64)
+        let number: Decimal = text.trim().parse().ok()?;
+        let integer = number.rescaled(0, Rounding::Floor);
+        i64::try_from(&integer.unscaled).ok().filter(|_| integer == number)
     })
 }
 

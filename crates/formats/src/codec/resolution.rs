@@ -10,7 +10,7 @@ use schema::Schema;
 use super::adapt::adapt;
 use super::wire_format::Prepared;
 use super::{avro, avro_json, protobuf};
-use crate::data::types::{Field, SqlType};
+use crate::data::types::{Field, SqlType, is_spelling_of};
 use crate::data::value::Value;
 
 /// A position in a schema.
@@ -33,7 +33,7 @@ struct Member<'a> {
 
 impl Member<'_> {
     fn is_named(&self, name: &str) -> bool {
-        self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
+        self.names.iter().any(|own| is_spelling_of(own, name))
     }
 }
 
@@ -64,6 +64,16 @@ impl<'a> Shape<'a> {
     fn branches(&self) -> Option<Vec<(String, Self)>> {
         let (Self::Avro(_, names), Avro::Union(union)) = (self, self.inner_avro()?) else { return None };
         Some(avro::branches(union).map(|one| (avro::branch_name(one), Self::Avro(one, names))).collect())
+    }
+
+    /// Returns how many units of an Avro time make a millisecond.
+    fn units_per_milli(&self) -> Option<i64> {
+        match self.inner_avro()? {
+            Avro::TimeMillis | Avro::TimestampMillis | Avro::LocalTimestampMillis => Some(1),
+            Avro::TimeMicros | Avro::TimestampMicros | Avro::LocalTimestampMicros => Some(1000),
+            Avro::TimestampNanos | Avro::LocalTimestampNanos => Some(1_000_000),
+            _ => None,
+        }
     }
 
     /// Returns what a Protobuf message has in a field that is not written.
@@ -153,6 +163,11 @@ pub enum Resolution {
     /// A Protobuf field has become repeated.
     Single(Box<Resolution>),
     Unreadable(String),
+    /// A time becomes a BIGINT in the reader's unit. Both are in units per millisecond.
+    TimeUnits {
+        written: i64,
+        read: i64,
+    },
 }
 
 /// A position in a schema, with the type of its values.
@@ -174,8 +189,8 @@ impl Resolution {
                 let field = |wanted: &Field| {
                     let mut named = read.iter().filter(|member| member.is_named(&wanted.name));
                     let exact = read.iter().find(|member| member.names[0] == wanted.name);
-                    let declared = exact
-                        .or_else(|| named.find(|member| member.names[0].eq_ignore_ascii_case(&wanted.name)));
+                    let declared =
+                        exact.or_else(|| named.find(|member| is_spelling_of(&member.names[0], &wanted.name)));
                     let declared =
                         declared.or_else(|| read.iter().find(|member| member.is_named(&wanted.name)));
                     let number =
@@ -209,6 +224,12 @@ impl Resolution {
                 Box::new(Self::new((writer, from), (reader, to), missing)),
             ),
             (SqlType::String, SqlType::Bytes) | (SqlType::Bytes, SqlType::String) => Self::Utf8,
+            (_, SqlType::Bigint)
+                if let (Some(written), Some(read)) = (writer.units_per_milli(), reader.units_per_milli())
+                    && written != read =>
+            {
+                Self::TimeUnits { written, read }
+            }
             (SqlType::String, SqlType::String)
                 if let (Some(Avro::Enum(written)), Some(Avro::Enum(read))) =
                     (writer.inner_avro(), reader.inner_avro())
@@ -341,6 +362,15 @@ impl Resolution {
             },
             (Self::Single(item), _) => Value::Array([item.apply(value)?].into()),
             (Self::Unreadable(reason), _) => return Err(reason.clone()),
+            (Self::TimeUnits { written, read }, _) => {
+                let time = value
+                    .as_i64()
+                    .map(|time| (i128::from(time) * i128::from(*read)).div_euclid((*written).into()));
+                Value::Bigint(
+                    time.and_then(|time| time.try_into().ok())
+                        .ok_or("the time is out of range for its unit")?,
+                )
+            }
             (Self::Constant(constant), _) => constant.clone(),
             (Self::Utf8, Value::String(text)) => Value::Bytes(text.as_bytes().to_vec().into()),
             (Self::Utf8, Value::Bytes(bytes)) => {
@@ -378,6 +408,6 @@ fn find(
         member.is_named(&wanted.name) || declared.is_some_and(|declared| declared.is_named(&member.names[0]))
     };
     (own.iter().position(|field| field.name == wanted.name))
-        .or_else(|| own.iter().position(|field| field.name.eq_ignore_ascii_case(&wanted.name)))
+        .or_else(|| own.iter().position(|field| is_spelling_of(&field.name, &wanted.name)))
         .or_else(|| written.iter().find(is_alias).and_then(place_of))
 }

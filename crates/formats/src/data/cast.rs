@@ -12,6 +12,16 @@ pub type Cast = Arc<dyn Fn(&Value) -> Result<Value, String> + Send + Sync>;
 
 /// Returns the conversion for a CAST, or `None` if the types have none.
 pub fn cast(from: &SqlType, to: &SqlType) -> Option<Cast> {
+    cast_with(from, to, &|scalar, _, _| scalar)
+}
+
+/// Like [`cast`], but `wrap` can replace each conversion between scalar types, also inside containers.
+pub fn cast_with(
+    from: &SqlType,
+    to: &SqlType,
+    wrap: &dyn Fn(Cast, &SqlType, &SqlType) -> Cast,
+) -> Option<Cast> {
+    let cast = |from: &SqlType, to: &SqlType| cast_with(from, to, wrap);
     if from == to {
         return Some(Arc::new(|value| Ok(value.clone())));
     }
@@ -59,8 +69,8 @@ pub fn cast(from: &SqlType, to: &SqlType) -> Option<Cast> {
             Arc::new(move |value| Ok(Value::text(text(value, &from))))
         }
         _ if is_allowed(from, to) => {
-            let to = to.clone();
-            Arc::new(move |value| convert(value, &to))
+            let kind = to.clone();
+            wrap(Arc::new(move |value| convert(value, &kind)), from, to)
         }
         _ => return None,
     };
@@ -112,7 +122,9 @@ pub fn convert(value: &Value, to: &SqlType) -> Result<Value, String> {
         SqlType::Decimal { precision, scale } => {
             fitted(&value.as_decimal().ok_or_else(wrong)?, *precision, *scale)?
         }
-        SqlType::Date => Value::Date(value.as_i64().ok_or_else(wrong)?.div_euclid(DAY) as i32),
+        SqlType::Date => Value::Date(
+            value.as_i64().and_then(|time| time.div_euclid(DAY).try_into().ok()).ok_or_else(wrong)?,
+        ),
         SqlType::Time => Value::Time(value.as_i64().ok_or_else(wrong)?.rem_euclid(DAY) as i32),
         SqlType::Timestamp => match value {
             Value::Date(days) => Value::Timestamp(i64::from(*days) * DAY),
@@ -167,7 +179,9 @@ pub fn double(text: &str) -> Option<f64> {
         "NaN" => Some(f64::NAN),
         "Infinity" | "+Infinity" => Some(f64::INFINITY),
         "-Infinity" => Some(f64::NEG_INFINITY),
-        text if text.ends_with(|c: char| c.is_ascii_digit() || c == '.') => text.parse().ok(),
+        text if text.ends_with(|c: char| c.is_ascii_digit() || c == '.') => {
+            text.parse().ok().filter(|number: &f64| number.is_finite())
+        }
         _ => None,
     }
 }

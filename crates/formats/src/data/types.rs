@@ -178,3 +178,10 @@ impl fmt::Display for SqlType {
 pub fn shown(kind: Option<&SqlType>) -> String {
     kind.map_or_else(|| "null".to_owned(), SqlType::to_string)
 }
+
+/// Whether a field's name in the data stands for this column. SQL converts unquoted names to upper case by the rules of Unicode.
+#[inline]
+pub fn is_spelling_of(name: &str, column: &str) -> bool {
+    name.eq_ignore_ascii_case(column)
+        || !name.is_ascii() && name.chars().flat_map(char::to_uppercase).eq(column.chars())
+}
