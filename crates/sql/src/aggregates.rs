@@ -58,6 +58,8 @@ pub(crate) struct Made<'a> {
     pub(crate) limit: usize,
     /// Whether `undo` will be called.
     pub(crate) retracts: bool,
+    /// Whether `merge` gets states whose rows have arrived in any order.
+    pub(crate) has_sessions: bool,
     /// In a plan of version 1, STDDEV_SAMP is the variance, and statistics of too few values are 0. Before version 3, no state of
     /// doubles is exact.
     pub(crate) plan_version: u32,
@@ -127,6 +129,7 @@ mod tests {
         }));
         let (kinds, result) = resolved(name, &kinds).unwrap();
         let made = Made {
+            has_sessions: false,
             kinds: &kinds[..1],
             result: &result,
             literals,

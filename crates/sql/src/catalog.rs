@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::data::types::{Field, SqlType};
 use crate::data::user_function::UserFunction;
+use crate::data::value::{Key, Row};
 use crate::error::{Error, Result, did_you_mean};
 use crate::formats::schema_registry::{SchemasRef, subject};
 use crate::formats::{Codec, Encoding, Format, check, codec};
@@ -74,6 +75,10 @@ pub(crate) struct Source {
     pub(crate) is_sampled: bool,
     /// For how many milliseconds of event time a table shows a window.
     pub(crate) retention: Option<i64>,
+    /// The partitions that its query writes to. A key that moved to a new one could lose against its old row.
+    pub(crate) pinned_partitions: Option<i32>,
+    /// The key and the value of the row that an aggregate without GROUP BY has until its query writes one.
+    pub(crate) initial_row: Option<(Key, Row)>,
     /// The statement that created it.
     pub(crate) sql: String,
     /// The schema registry for its formats.
@@ -125,6 +130,7 @@ impl Catalog {
         self.replaced_version.unwrap_or(match self.replayed_format {
             Some(..6) => 1,
             Some(6) => 2,
+            Some(7) => 3,
             _ => crate::stored_plan::VERSION,
         })
     }
@@ -293,6 +299,8 @@ impl Catalog {
             is_filled_by_query: false,
             is_sampled: false,
             retention: None,
+            pinned_partitions: None,
+            initial_row: None,
             sql: sql.to_owned(),
             schemas: self.schemas.clone(),
             schema,

@@ -63,7 +63,8 @@ pub(crate) struct Persistent {
     pub(crate) is_paused: bool,
     /// `None` if an earlier release, a server without logins or the server itself stored it.
     pub(crate) owner: Option<Owner>,
-    /// The ids of its input topics and of the command topic, when its statement was stored. Empty before log format 7.
+    /// The ids of its inputs, its table and the command topic, when its statement was stored. Before log format 7, they are those
+    /// that a server first saw, and empty until then.
     pub(crate) topic_ids: BTreeMap<String, String>,
 }
 
@@ -362,8 +363,8 @@ impl Engine {
             && old.as_ref().is_some_and(|id| self.queries[id].planned.row_rules != planned.row_rules)
         {
             return Err(Error::statement(format!(
-                "Cannot replace {word} {name}: its stored rows would not fit. Conditions on a table, HAVING and the columns of \
-                 subqueries must stay the same. Drop it and create it again."
+                "Cannot replace {word} {name}: its stored rows would not fit. Conditions on a table, HAVING, EMIT FINAL, the \
+                 columns of subqueries, and the functions that these, joins and aggregates call must stay the same. Drop it and create it again."
             )));
         }
         let prefix = if *kind == Kind::Stream { "CSAS" } else { "CTAS" };

@@ -452,11 +452,13 @@ impl<'a> Compiler<'a> {
     fn cast(&mut self, value: &Expression, kind: &SqlType, overflow: Overflow) -> Result<Compiled> {
         let inside = self.compile(value)?;
         let Some(from) = &inside.kind else { return Ok(Compiled::constant(Some(kind.clone()), Value::Null)) };
-        let Some(cast) = cast::cast(from, kind) else {
+        let checked = |cast, from: &SqlType, to: &SqlType| {
+            let narrows = from.is_number() && cast::widen(from, to).is_none();
+            if narrows { arithmetic::in_range(cast, to, overflow) } else { cast }
+        };
+        let Some(cast) = cast::cast_with(from, kind, &checked) else {
             return Err(Error::statement(format!("Cast of {from} to {kind} is not supported")));
         };
-        let narrows = from.is_number() && cast::widen(from, kind).is_none();
-        let cast = if narrows { arithmetic::in_range(cast, kind, overflow) } else { cast };
         let (cast, run) = (bounded(cast, from, kind), inside.run);
         Ok(Compiled::new(kind.clone(), move |env| {
             Ok(cast(&run(env)?).unwrap_or_else(|error| {

@@ -187,9 +187,12 @@ impl<'a> Context<'a> {
                 let decoded = |reader: Reader<'a>| {
                     let mut decoder = Decoder::new(scan)?;
                     Ok(pipeline(Box::new(move |sink| {
+                        let mut is_empty = true;
                         reader(&mut |record| {
+                            is_empty = false;
                             decoder.decode(&record, self.resources.problems)?.map_or(Ok(()), &mut *sink)
-                        })
+                        })?;
+                        decoder.initial_row().filter(|_| is_empty).map_or(Ok(()), |row| sink(&row))
                     })))
                 };
                 return self.resources.storage.open(scan, count)?.into_iter().map(decoded).collect();

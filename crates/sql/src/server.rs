@@ -32,9 +32,11 @@ mod results;
 mod schema_access;
 mod schema_registry;
 mod session;
+mod sink_retention;
 mod statement_inputs;
 mod table_shards;
 mod tenants;
+mod topic_ids;
 mod topic_scan;
 mod topics;
 mod undeclared_topics;
@@ -274,6 +276,7 @@ impl Server {
         server.spawn(server.0.tables.clone().maintain(server.0.state.clone()));
         server.spawn(server.0.tables.halts.clone().maintain(server.0.state.clone(), server.0.owners.clone()));
         server.spawn(server.0.tenants.clone().maintain());
+        server.spawn(topic_ids::maintain(Arc::downgrade(&server.0)));
         server.clear_abandoned_queries();
         if let Err(error) = server.create_processing_log().await {
             tracing::warn!(%error, "cannot create the processing log");

@@ -48,8 +48,9 @@ pub(crate) fn aggregation(calls: &[String], groups: &[String], window: Option<Wi
 /// rules of the older versions in place.
 ///
 /// Version 2 repartitions every input of a store, has three-valued logic and checked integers, and deletes empty groups. Version 3 has
-/// exact sums over tables, orders a key's updates across partitions, and keeps state that waits for time in one partition.
-pub(crate) const VERSION: u32 = 3;
+/// exact sums over tables, orders a key's updates across partitions, and keeps state that waits for time in one partition. Version 4
+/// checks the expressions of joins for overflow, orders updates by their record timestamps, and pins the partitions of a table's keys.
+pub(crate) const VERSION: u32 = 4;
 
 /// The plan of a persistent query, as it is stored with its statement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -12,6 +12,9 @@ pub(crate) mod aggregate_calls;
 pub(crate) mod explode;
 mod join;
 mod join_condition;
+mod join_overflow;
+pub(crate) mod join_time;
+mod lost_nulls;
 mod name_resolution;
 mod partitioning;
 mod placement;
@@ -35,6 +38,7 @@ use crate::catalog::{Catalog, Source, Windowing};
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::expression::Compiled;
+use crate::functions::user_defined::fingerprints;
 use crate::processing_errors::Problems;
 use crate::schema::Schema;
 use crate::settings::Properties;
@@ -124,13 +128,6 @@ struct Guard {
 }
 
 impl Guard {
-    /// For steps that cannot pass an error to the application's handler.
-    fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
-        let outcome = self.budget.run(work);
-        self.problems.collect();
-        outcome.map_err(|exceeded| self.problems.add(exceeded.into())).ok()
-    }
-
     /// For steps that compute a table. If it skipped the record that overflows, it would show a partial total.
     fn run_exactly<T>(
         &self,
@@ -142,7 +139,7 @@ impl Guard {
         }
     }
 
-    /// Like [`Self::run`], but an overflow stops a query whose result is a table.
+    /// For any other step. An overflow stops a query whose result is a table.
     fn try_run<T>(
         &self,
         work: impl FnOnce() -> Result<T, Exceeded>,
@@ -311,7 +308,11 @@ impl Planner<'_> {
             return Err(Error::statement("KSQL does not support persistent queries on windowed tables."));
         }
         if let Some(filter) = &query.filter {
-            let (_, condition) = relation.output.scope.condition(filter, "WHERE", self.catalog)?;
+            let (resolved, condition) = relation.output.scope.condition(filter, "WHERE", self.catalog)?;
+            if relation.output.is_table() {
+                self.check_repeatable(&resolved, "WHERE on a table")?;
+                self.pin_functions(filter);
+            }
             self.row_rules.extend(relation.output.is_table().then(|| filter.to_string()));
             relation =
                 relation.then(|input| Node::Filter(input, condition)).labeled("Filter", filter.to_string());
@@ -353,6 +354,7 @@ impl Planner<'_> {
             };
             let right = self.relation(&join.right, named, size, query.filter.as_ref())?;
             relation = self.join(relation, right, join, index > 0)?;
+            self.pin_functions(&join.on);
             let kinds = relation.output.scope.kinds();
             self.state.push(format!("{:?} {} {:?} {kinds:?}", join.kind, join.on, join.within));
         }
@@ -386,6 +388,7 @@ impl Planner<'_> {
                 Some(place) => (&named[place].1, &**name, &named[..place]),
                 None => {
                     let source = self.catalog.source(name).map_err(|error| error.at(from.at.0))?.clone();
+                    self.notes.extend(source.initial_row.is_some().then_some(aggregate::NO_INITIAL_ROW));
                     let records = self.scan(&source, from.alias.as_ref().unwrap_or(name), window_size)?;
                     return Ok(self.stream_or_table(records, &source.name));
                 }
@@ -394,6 +397,12 @@ impl Planner<'_> {
         let alias = from.alias.as_deref().unwrap_or(name);
         let (relation, projection) =
             self.select(query, named, false, ranking::greatest_number(query, alias, filter))?;
+        self.notes.extend(projection.initial_row.is_some().then_some(aggregate::NO_INITIAL_ROW));
+        for item in &query.select {
+            if let SelectItem::AllFields { value } | SelectItem::One { value, .. } = item {
+                self.pin_functions(value);
+            }
+        }
         self.row_rules.extend(query.select.iter().map(|item| match item {
             SelectItem::All { .. } => "*".to_owned(),
             SelectItem::AllFields { value } => format!("{value}->*"),
@@ -409,6 +418,22 @@ impl Planner<'_> {
         }
         let is_source = matches!(*records.node, Node::Scan(_));
         self.materialized(records, format!("{name}-{}", self.stores), is_source)
+    }
+
+    /// Makes the definitions of an expression's functions part of [`Planned::row_rules`].
+    fn pin_functions(&mut self, expression: &Expression) {
+        self.row_rules.extend(fingerprints(expression, self.catalog).iter().map(u64::to_string));
+    }
+
+    /// An old row is evaluated again to retract it, so the expression must give the same result each time.
+    fn check_repeatable(&self, expression: &Expression, clause: &str) -> Result<()> {
+        match expression.volatile_call().filter(|_| self.catalog.plan_version() >= 4) {
+            None => Ok(()),
+            Some(name) => Err(Error::statement(format!(
+                "{clause} cannot call {name}: its result changes, so updated and deleted rows would stay. Call it in the \
+                 SELECT of a subquery, which stores one result for each update, or in a query without EMIT."
+            ))),
+        }
     }
 
     /// Allocates a name for a store or topic that no filter or projection changes.

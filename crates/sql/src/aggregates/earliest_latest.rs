@@ -1,5 +1,7 @@
 //! EARLIEST_BY_OFFSET and LATEST_BY_OFFSET: the first or last values in the order of the topic.
 
+use std::sync::atomic::{AtomicI64, Ordering};
+
 use super::{Aggregate, Definition, Made};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
@@ -18,10 +20,10 @@ pub(super) const ALL: &[Definition] = &[
     definition(
         "EARLIEST_BY_OFFSET",
         "The first value or first n values; pass FALSE to include nulls.",
-        |made| Box::new(ByOffset::new(made, false)),
+        |made| ByOffset::new(made, false).for_input(made),
     ),
     definition("LATEST_BY_OFFSET", "The last value or last n values; pass FALSE to include nulls.", |made| {
-        Box::new(ByOffset::new(made, true))
+        ByOffset::new(made, true).for_input(made)
     }),
 ];
 
@@ -43,6 +45,10 @@ impl ByOffset {
         let is_single = count.is_none();
         debug_assert!(is_single || matches!(made.result, SqlType::Array(_)), "several values are an array");
         Self { latest, count: count.unwrap_or(1), is_single, ignores_nulls }
+    }
+
+    fn for_input(self, made: &Made<'_>) -> Box<dyn Aggregate> {
+        if made.has_sessions && made.plan_version >= 4 { Box::new(InSessions(self)) } else { Box::new(self) }
     }
 }
 
@@ -71,5 +77,52 @@ impl Aggregate for ByOffset {
             return state.clone();
         }
         state.as_array().and_then(|items| items.first()).cloned().unwrap_or_default()
+    }
+}
+
+/// The records of two sessions can alternate in the topic, so each value of the state is `sequence number | value`.
+struct InSessions(ByOffset);
+
+/// The numbers follow the clock, so that they also grow after a restart or on another server.
+fn next_sequence_number() -> i64 {
+    static LAST: AtomicI64 = AtomicI64::new(0);
+    LAST.fetch_max(crate::clock_and_random::now().saturating_mul(1_000_000), Ordering::Relaxed);
+    LAST.fetch_add(1, Ordering::Relaxed)
+}
+
+fn items(state: &Value) -> &[Value] {
+    state.as_array().map_or(&[], |items| items)
+}
+
+fn field(item: &Value, place: usize) -> Value {
+    if let Value::Struct(fields) = item {
+        fields.get(place).cloned().unwrap_or_default()
+    } else {
+        Value::Null
+    }
+}
+
+impl Aggregate for InSessions {
+    fn initial(&self) -> Value {
+        self.0.initial()
+    }
+
+    fn add(&self, state: Value, arguments: &[Value]) -> Value {
+        if arguments[0].is_null() && self.0.ignores_nulls {
+            return state;
+        }
+        let last = items(&state).last().and_then(|item| field(item, 0).as_i64()).unwrap_or(0);
+        let number = Value::Bigint(next_sequence_number().max(last.saturating_add(1)));
+        self.0.add(state, &[Value::Struct([number, arguments[0].clone()].into())])
+    }
+
+    fn merge(&self, earlier: Value, later: Value) -> Value {
+        let mut all = [items(&earlier), items(&later)].concat();
+        all.sort_by_key(|item| field(item, 0).as_i64());
+        self.0.merge(self.initial(), Value::Array(all.into()))
+    }
+
+    fn result(&self, state: &Value) -> Value {
+        self.0.result(&Value::Array(items(state).iter().map(|item| field(item, 1)).collect()))
     }
 }

@@ -274,9 +274,10 @@ fn combined<const N: usize>(a: &Value, b: [f64; N], sign: f64) -> Value {
 /// The count, the sum, and the sum of squared deviations from the mean; the function computes the result.
 ///
 /// The stored state has a fourth field, its format. Format 1 lacks it and holds the plain sum of squares, which loses all
-/// precision when the values are large and close together.
+/// precision when the values are large and close together. The state is null after an overflow.
 struct Moments {
     statistic: Statistic,
+    uses_deviations: bool,
     /// The result for too few values.
     undefined: Value,
 }
@@ -302,6 +303,7 @@ impl Moments {
         }
         Box::new(Self {
             statistic,
+            uses_deviations: matches!(exact, Exact::Deviation),
             undefined: if made.plan_version == 1 { Value::Double(0.0) } else { Value::Null },
         })
     }
@@ -318,12 +320,19 @@ impl Moments {
     }
 
     /// Chan's pairwise update. A negative count removes values.
-    fn combine(mut stored: Value, [count_b, sum_b, deviations_b]: [f64; 3]) -> Value {
+    fn combine(&self, mut stored: Value, [count_b, sum_b, deviations_b]: [f64; 3]) -> Value {
+        if stored.is_null() {
+            return stored;
+        }
         let [count_a, sum_a, deviations_a] = Self::read(&stored);
         let (count, delta) = (count_a + count_b, sum_b * count_a - sum_a * count_b);
         let weight = count_a * count_b * count;
         let between = if weight == 0.0 { 0.0 } else { delta * delta / weight };
         let combined = [count, sum_a + sum_b, deviations_a + deviations_b + between, 2.0];
+        let overflows = !combined[1].is_finite() || self.uses_deviations && !combined[2].is_finite();
+        if overflows && sum_a.is_finite() && sum_b.is_finite() {
+            return Value::Null;
+        }
         if let Value::Struct(fields) = &mut stored
             && let Some(fields) = Arc::get_mut(fields).filter(|fields| fields.len() == combined.len())
         {
@@ -340,15 +349,19 @@ impl Aggregate for Moments {
     }
 
     fn add(&self, state: Value, arguments: &[Value]) -> Value {
-        Self::combine(state, Self::of(arguments))
+        self.combine(state, Self::of(arguments))
     }
 
     fn undo(&self, state: Value, arguments: &[Value]) -> Value {
-        Self::combine(state, Self::of(arguments).map(|number| -number))
+        self.combine(state, Self::of(arguments).map(|number| -number))
     }
 
     fn merge(&self, earlier: Value, later: Value) -> Value {
-        Self::combine(earlier, Self::read(&later))
+        if later.is_null() { later } else { self.combine(earlier, Self::read(&later)) }
+    }
+
+    fn fits(&self, state: &Value) -> bool {
+        !state.is_null()
     }
 
     fn result(&self, state: &Value) -> Value {
@@ -397,7 +410,7 @@ mod tests {
 
     #[test]
     fn variance_keeps_its_precision_and_continues_format_1() {
-        let moments = Moments { statistic: variance, undefined: Value::Null };
+        let moments = Moments { statistic: variance, uses_deviations: true, undefined: Value::Null };
         let add = |state, number| moments.add(state, &[Value::Double(number)]);
         let large = [1e12, 1e12 + 1.0, 1e12 + 2.0].into_iter().fold(moments.initial(), add);
         for state in [large, add(state([2.0, 3.0, 5.0]), 3.0)] {

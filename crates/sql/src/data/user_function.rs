@@ -14,6 +14,10 @@ pub(crate) struct UserFunction {
     pub(crate) body: Body,
     /// The operations of one call, including those of the functions that it calls.
     pub(crate) cost: usize,
+    /// Whether it reads the clock or is random.
+    pub(crate) is_volatile: bool,
+    /// Differs if its text does, or that of a function that it calls. It is not stored.
+    pub(crate) fingerprint: u64,
     /// Its CREATE FUNCTION statement. A Rust function has none.
     pub(crate) sql: Option<String>,
 }

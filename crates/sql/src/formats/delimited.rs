@@ -90,7 +90,10 @@ fn parse(text: &str, quoted: bool, kind: &SqlType) -> Result<Value, String> {
     Ok(match kind {
         SqlType::Bytes => Value::Bytes(BASE64.decode(text).map_err(|error| error.to_string())?.into()),
         SqlType::Date => Value::Date(small()?),
-        SqlType::Time => Value::Time(small()?),
+        SqlType::Time => match small()? {
+            millis @ 0..86_400_000 => Value::Time(millis),
+            _ => return Err(format!("'{text}' is out of range for TIME")),
+        },
         SqlType::Timestamp => Value::Timestamp(number()?),
         // Databases export booleans as digits. Words are read as by CAST.
         SqlType::Boolean if ["0", "1"].contains(&text.trim()) => Value::Boolean(text.trim() == "1"),

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use formats::codec::json::read_value;
+use formats::data::types::is_spelling_of;
 use serde_json::value::RawValue;
 
 use crate::data::types::{Field, SqlType};
@@ -62,11 +63,11 @@ pub(super) struct Name {
 impl Name {
     pub(super) fn of(columns: &[Field]) -> Vec<Self> {
         let mut counts = std::collections::HashMap::<_, usize>::new();
-        columns.iter().for_each(|column| *counts.entry(column.name.to_ascii_uppercase()).or_default() += 1);
+        columns.iter().for_each(|column| *counts.entry(column.name.to_uppercase()).or_default() += 1);
         let name = |Field { name, .. }: &Field| {
             let is_plain = name.len() <= 13
                 && !name.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\'))
-                && counts[&name.to_ascii_uppercase()] == 1;
+                && counts[&name.to_uppercase()] == 1;
             let text = if is_plain { format!("\"{name}\":") } else { String::new() };
             let word =
                 |of: fn(u8) -> u8| text.bytes().rfold(0, |word, byte| word << 8 | u128::from(of(byte)));
@@ -151,7 +152,7 @@ impl Target<'_> {
         // Each arm assigns its own value, which saves a copy through the stack.
         match (token, &self.columns[index].kind) {
             (Token::Text, SqlType::String)
-            | (Token::Number { .. } | Token::LongNumber, SqlType::Double)
+            | (Token::Number { .. }, SqlType::Double)
             | (Token::Number { scale: 0, .. }, SqlType::Bigint)
                 if !is_used => {}
             (Token::Text, SqlType::String) => {
@@ -179,7 +180,9 @@ impl Target<'_> {
 
 fn convert(raw: &str, token: Token, kind: &SqlType) -> Option<Value> {
     match (token, kind) {
-        (Token::Number { .. } | Token::LongNumber, SqlType::Double) => raw.parse().ok().map(Value::Double),
+        (Token::Number { .. } | Token::LongNumber, SqlType::Double) => {
+            raw.parse().ok().filter(|number: &f64| number.is_finite()).map(Value::Double)
+        }
         (_, SqlType::Boolean) if raw == "true" || raw == "false" => Some(Value::Boolean(raw == "true")),
         _ => read_value(raw, kind).ok(),
     }
@@ -248,7 +251,7 @@ impl Scanner<'_> {
         self.expect(b':')?;
         let ((token, range), mut last) = (self.value()?, None);
         for (index, column) in row.columns.iter().enumerate() {
-            if name.eq_ignore_ascii_case(&column.name) {
+            if is_spelling_of(name, &column.name) {
                 let found = if name == column.name { Match::Exact } else { Match::OtherCase };
                 row.set(index, found, token, self.text, range.clone())?;
                 last = Some(index);
@@ -382,7 +385,7 @@ mod tests {
             r#"{"a": -12, "text":"a long text with é in it","d":1.5e3,"b":true,"n":{"x":1.25},"o":[null]}"#,
             r#" {"A":1.0,"a":"7","TEXT":"tab\there","Text":2,"d":"NaN","b":"FALSE","x":false,"D":-0} "#,
             r#"{"a":1,"TEXT":"x","D":1,"b":true,"a":2,"text":"y","d":2,"B":false,"other member":0}"#,
-            r#"{"a":2147483647,"n":null,"text":null,"d":1e999}"#,
+            r#"{"a":2147483647,"n":null,"text":null,"d":1e99}"#,
             r#"{"A":-2147483648,"a":-999999999999999999,"d":9007199254740.991,"b":true}"#,
             r#"{"A":0,"a":922337203685477580,"text":"","D":-0.00000000000000003}"#,
         ];

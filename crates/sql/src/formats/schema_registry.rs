@@ -267,11 +267,22 @@ impl Registered {
         let reader = self.encoding.schema_id.or(self.encoding.reader_id).map(|id| self.schemas.0.schema(id));
         let reader = reader.transpose().map_err(|error| error.message)?.map(Prepared::new);
         let name = message.as_ref().map(|message| message.full_name());
+        let declared = reader.as_ref().map(|reader| Shape::of(reader, self.encoding.full_name.as_deref()));
+        let other_message =
+            name.filter(|name| matches!(&declared, Some(Shape::Protobuf(own)) if own.full_name() != *name));
         let reader = reader.as_ref().map_or(Shape::Plain, |reader| Shape::of(reader, name));
         let writer = message.clone().map_or_else(|| Shape::of(&writer, None), Shape::Protobuf);
         let (mut missing, whole) = (Vec::new(), self.whole_key(kind));
         let resolution =
             Resolution::new((&writer, kind), (&reader, whole.unwrap_or(&self.row_type())), &mut missing);
+        let resolution = match (resolution, other_message) {
+            (Resolution::Record(parts), Some(name))
+                if parts.iter().all(|part| matches!(part, Resolution::Constant(_))) =>
+            {
+                Resolution::Unreadable(format!("the message {name} has none of the source's columns"))
+            }
+            (resolution, _) => resolution,
+        };
         let resolution = if whole.is_some() { Resolution::Record(vec![resolution]) } else { resolution };
         let problem = (!missing.is_empty()).then(|| {
             format!(

@@ -143,7 +143,8 @@ fn moved(millis: i64, call: &Call<'_>, sign: i64) -> Result<i64, String> {
 }
 
 fn date_moved(call: &Call<'_>, sign: i64) -> Result<Value, String> {
-    Ok(Value::Date(moved(call.i64(2) * DAY, call, sign)?.div_euclid(DAY) as i32))
+    let days = moved(call.i64(2) * DAY, call, sign)?.div_euclid(DAY);
+    days.try_into().map(Value::Date).map_err(|_| "the date is out of range".to_owned())
 }
 
 fn time_moved(call: &Call<'_>, sign: i64) -> Result<Value, String> {

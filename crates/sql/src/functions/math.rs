@@ -118,6 +118,9 @@ fn whole(call: &Call<'_>, real: fn(f64) -> f64, rounding: Rounding) -> Value {
 fn rounded(call: &Call<'_>, rounding: Rounding) -> Result<Value, String> {
     let places = if call.has(1) { Some(call.i64(1) as i32) } else { None };
     Ok(match (&call.arguments[0], places) {
+        (Value::Double(number), None) if !(i64::MIN as f64..i64::MAX as f64).contains(number) => {
+            return Err(format!("{number:e} is out of range for BIGINT"));
+        }
         (Value::Double(number), None) => match Decimal::from_f64(*number) {
             Some(exact) if rounding == Rounding::HalfCeiling => Value::Bigint(round_half_up(&exact)),
             _ => Value::Bigint(*number as i64),

@@ -1,5 +1,6 @@
 //! User-defined scalar functions: CREATE FUNCTION, and closures of a program that embeds the server.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
@@ -44,6 +45,8 @@ impl Function {
             result,
             body,
             cost: 1,
+            is_volatile: false,
+            fingerprint: 0,
             sql: None,
         }))
     }
@@ -103,13 +106,16 @@ pub(crate) fn define(create: &CreateFunction, catalog: &Catalog, sql: &str) -> R
         });
     }
     let (result, body) = (catalog.resolve(&create.result)?, scope.resolve(&create.body, "RETURN", catalog)?);
-    let cost = cost(&body);
+    let (cost, is_volatile) = (cost(&body), body.volatile_call().is_some());
     if cost > COST_MAX {
         return Err(Error::statement(format!(
             "With the functions that it calls, {} has more than {COST_MAX} operations.",
             create.name
         )));
     }
+    let mut hasher = DefaultHasher::new();
+    (format!("{:?} {result} {}", scope.kinds(), scope.shown(&body)), fingerprints(&body, catalog))
+        .hash(&mut hasher);
     let wrong = |error: Error| Error {
         message: format!("{} RETURNS {result}: {}", create.name, error.message),
         ..error
@@ -126,8 +132,21 @@ pub(crate) fn define(create: &CreateFunction, catalog: &Catalog, sql: &str) -> R
         result,
         body,
         cost,
+        is_volatile,
+        fingerprint: hasher.finish(),
         sql: Some(sql.to_owned()),
     })
+}
+
+/// Returns the fingerprints of the user-defined functions that an expression calls.
+pub(crate) fn fingerprints(expression: &Expression, catalog: &Catalog) -> Vec<u64> {
+    let own = match expression {
+        Expression::UserCall(function, _) => Some(function),
+        Expression::Call { name, .. } => catalog.functions.get(name),
+        _ => None,
+    };
+    let others = expression.parts().into_iter().flat_map(|part| fingerprints(part, catalog));
+    own.map(|function| function.fingerprint).into_iter().chain(others).collect()
 }
 
 fn cost(expression: &Expression) -> usize {

@@ -86,6 +86,17 @@ impl Decoder {
             .map(|()| &self.value.2[..]))
     }
 
+    /// See [`Source::initial_row`].
+    pub(super) fn initial_row(&self) -> Option<Vec<Value>> {
+        let (key, Row(mut values)) = self.source.initial_row.clone()?;
+        self.columns.complete(
+            &mut values,
+            Some(&key),
+            &Place { timestamp: 0, partition: 0, offset: -1, headers: &[] },
+        );
+        Some(values)
+    }
+
     fn read(&mut self, record: &RawRecord<'_>) -> Result<(), BoxError> {
         let key = match (record.key, &self.windowed_key, &mut self.key) {
             (None, ..) => None,

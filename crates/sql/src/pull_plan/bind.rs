@@ -15,9 +15,10 @@ use crate::settings::Properties;
 use crate::streaming_query::RELATIONS_MAX;
 use crate::streaming_query::aggregate::{Grouping, add_window_bounds, has_aggregates, is_call};
 use crate::streaming_query::aggregate_calls::{Input, Used};
+use crate::streaming_query::join_time;
 use crate::streaming_query::projection::{Item, items};
 use crate::streaming_query::{Columns, Part, Scope, Slot, explode};
-use crate::syntax::expression::{Arithmetic, Expression, Over};
+use crate::syntax::expression::{Expression, Over};
 use crate::syntax::print::quoted;
 use crate::syntax::statement::{self, From, Kind, Query, Relation, SelectItem, WindowKind};
 
@@ -186,21 +187,9 @@ impl Binder<'_> {
                 .at(join.right.at.0));
         }
         let scope = Scope([&left.scope.0[..], &right.scope.0].concat());
-        let mut conditions = scope.condition(&join.on, "JOIN ON", self.catalog)?.0.conjuncts();
-        if let Some(within) = join.within {
-            let times =
-                (row_time(&left.scope, "WITHIN")?, left.scope.0.len() + row_time(&right.scope, "WITHIN")?);
-            let bound = |how, millis| {
-                Box::new(Expression::Arithmetic(
-                    how,
-                    Box::new(Expression::Slot(times.0)),
-                    Box::new(Expression::Bigint(millis)),
-                ))
-            };
-            let (low, high) =
-                (bound(Arithmetic::Subtract, within.before), bound(Arithmetic::Add, within.after));
-            conditions.push(Expression::Between(Box::new(Expression::Slot(times.1)), low, high));
-        }
+        let on = scope.condition(&join.on, "JOIN ON", self.catalog)?.0;
+        let within = join.within.map(|within| join_time::condition(&scope, left.scope.0.len(), &on, within));
+        let conditions = on.conjuncts().into_iter().chain(within.transpose()?).collect();
         Ok(Plan::new(Node::Join(Join { left, right, kind: join.kind, keys: Vec::new(), conditions }), scope))
     }
 
@@ -314,7 +303,7 @@ impl Binder<'_> {
             (name, arguments) if is_aggregate(name) => {
                 let call =
                     Expression::Call { name: name.to_owned(), arguments: arguments.to_vec(), at: over.at };
-                let used = Used::new(&call, scope, self.catalog, self.properties, Input::Batch)?;
+                let used = Used::new(&call, scope, self.catalog, self.properties, (Input::Batch, false))?;
                 let kind = used.result.clone();
                 (WindowFunction::Aggregate(used), kind)
             }

@@ -9,17 +9,19 @@ use tokio::sync::watch;
 use super::schema_access::SchemaAccess;
 use super::statement_inputs::{Facts, Subjects};
 use super::table_shards::membership::Announcement;
-use crate::engine::{Effect, Engine, Owner};
+use crate::engine::{Effect, Engine, Owner, Persistent};
 use crate::error::{Error, Result};
 use crate::formats::schema_registry::SchemasRef;
 use crate::settings::Properties;
 use crate::stored_plan::StoredPlan;
+use crate::syntax::statement::Kind;
 
 /// Format 2 repartitions join sides whose key formats differ, and is subject to more checks. Format 3 checks the columns
 /// of a source against its registered schemas. Format 4 stores the plan of a query, and writes a bare Avro `bytes` value
 /// without its length. Format 5 adds the owner, which servers of earlier formats ignore. Format 6 has plans of version 2,
-/// and format 7 those of version 3, with the ids of their input topics.
-pub(super) const FORMAT: u32 = 7;
+/// and format 7 those of version 3, with the ids of their input topics. Format 8 has plans of version 4, and entries that add
+/// those ids to older queries.
+pub(super) const FORMAT: u32 = 8;
 
 /// A statement in the command topic, with all inputs needed to replay it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -43,6 +45,9 @@ pub(super) struct Entry {
     /// See [`crate::engine::Persistent::topic_ids`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) topic_ids: BTreeMap<String, String>,
+    /// The same for queries that were stored without them, by query id. Such an entry has no statement.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) added_topic_ids: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 /// A statement that failed on replay.
@@ -140,6 +145,11 @@ impl State {
                 _ => {}
             }
         }
+        for (id, topic_ids) in &entry.added_topic_ids {
+            if let Some(query) = engine.queries.get_mut(id).filter(|query| query.topic_ids.is_empty()) {
+                query.topic_ids = topic_ids.clone();
+            }
+        }
         engine.catalog.schemas = self.schemas.clone();
         engine.catalog.replayed_format = None;
         entry.subjects = facts.subjects();
@@ -155,6 +165,7 @@ impl State {
             {
                 let is_id_given = engine.next_query == self.engine.next_query;
                 super::internal_topics::check_new(&engine.queries[id], is_id_given, &engine)?;
+                check_topic_not_shared(&engine.queries[id], &engine)?;
             }
         }
         Ok((engine, effects))
@@ -192,6 +203,22 @@ impl State {
 
     pub(super) fn outcome(&self, id: &str) -> Option<&Result<Outcome>> {
         self.outcomes.iter().rfind(|(known, _)| known == id).map(|(_, outcome)| outcome)
+    }
+}
+
+/// The rows of a table would be replaced by the other query's records.
+fn check_topic_not_shared(new: &Persistent, engine: &Engine) -> Result<()> {
+    let collides = |other: &&Persistent| {
+        other.id != new.id
+            && other.sink.topic == new.sink.topic
+            && [other.sink.kind, new.sink.kind].contains(&Kind::Table)
+    };
+    match engine.queries.values().find(collides) {
+        None => Ok(()),
+        Some(_) => Err(Error::statement(format!(
+            "Another query writes the topic '{}', and a table cannot share it. Choose another KAFKA_TOPIC.",
+            new.sink.topic
+        ))),
     }
 }
 

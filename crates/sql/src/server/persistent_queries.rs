@@ -24,7 +24,7 @@ use super::owners::{self, Owners, Verdict};
 use super::processing_log::ProcessingLog;
 use super::read_only_topics::ReadOnlyTopics;
 use super::tenants::Tenants;
-use super::{Options, guarantee, topics};
+use super::{Options, guarantee, topic_ids, topics};
 use crate::engine::Persistent;
 use crate::settings::{Properties, session_limits};
 use crate::state_dir;
@@ -46,6 +46,10 @@ pub(super) struct Health {
 impl Health {
     fn of(state: &'static str) -> Self {
         Self { state, ..Self::default() }
+    }
+
+    fn stopped(error: String) -> Self {
+        Self { error: Some(error), is_stopped: true, ..Self::of("ERROR") }
     }
 }
 
@@ -236,7 +240,7 @@ impl Runner {
     }
 
     async fn round(&mut self, change: u64) {
-        let wanted: Vec<Persistent> = self
+        let mut wanted: Vec<Persistent> = self
             .state
             .read()
             .unwrap_or_else(PoisonError::into_inner)
@@ -280,10 +284,17 @@ impl Runner {
             self.ends.send_replace(change);
         }
         self.check_owners(&wanted).await;
+        self.check_topic_ids(&wanted).await;
         self.wait_for_stops().await;
+        // A source is older than those that are computed from it.
+        wanted.sort_by_key(|query| (query.planned.creates.is_none(), query.sink.id));
+        let mut incomplete = BTreeMap::new();
         for query in wanted {
-            let fares = self.looked_after(&query).await;
-            health.insert(query.id.clone(), fares);
+            let status = self.looked_after(&query, &incomplete).await;
+            if status.is_stopped && query.planned.creates.is_some() {
+                incomplete.insert(query.sink.name.clone(), query.id.clone());
+            }
+            health.insert(query.id, status);
         }
         *self.health.write().unwrap_or_else(PoisonError::into_inner) = health;
     }
@@ -301,6 +312,16 @@ impl Runner {
             if tokio::time::timeout_at(deadline, &mut task).await.is_err() {
                 self.stopping.insert(id, (task, deadline));
             }
+        }
+    }
+
+    /// Stops the running queries of which a topic was created again. The next start reports that.
+    async fn check_topic_ids(&mut self, wanted: &[Persistent]) {
+        let running: Vec<_> = wanted.iter().filter(|query| self.running.contains_key(&query.id)).collect();
+        let replaced =
+            tokio::time::timeout(ROUND, topic_ids::replaced(&self.admin, &self.options, &running)).await;
+        if let Ok(Ok(replaced)) = replaced {
+            replaced.into_iter().for_each(|(id, _)| self.stop(id));
         }
     }
 
@@ -359,27 +380,8 @@ impl Runner {
         properties
     }
 
-    /// The offsets of a deleted topic are gone with it, so the application could not tell.
-    async fn check_topic_ids(&self, query: &Persistent) -> crate::Result<()> {
-        if query.topic_ids.is_empty() {
-            return Ok(());
-        }
-        let now = topics::ids(&self.admin, query.topic_ids.keys().cloned()).await?;
-        let mut replaced =
-            now.iter().filter(|(topic, id)| query.topic_ids.get(*topic) != Some(id)).map(|(topic, _)| topic);
-        // In a copy of the cluster, every topic has another id.
-        let is_copy = replaced.clone().any(|topic| *topic == self.options.command_topic());
-        match replaced.next().filter(|_| !is_copy) {
-            None => Ok(()),
-            Some(topic) => Err(crate::Error::server(format!(
-                "The topic {topic} was deleted and created again, so records may be missing and the state is that of the old \
-                 topic. Create the query again, or accept that with CREATE OR REPLACE."
-            ))),
-        }
-    }
-
-    /// Starts a query if it is not running, and returns its status.
-    async fn looked_after(&mut self, query: &Persistent) -> Health {
+    /// Starts a query if it is not running, and returns its status. `incomplete` has the sources whose queries have stopped.
+    async fn looked_after(&mut self, query: &Persistent, incomplete: &BTreeMap<String, String>) -> Health {
         let id = application(&self.options.service_id, &query.id);
         if query.is_paused {
             suspension::resume(|work| work == id);
@@ -388,6 +390,14 @@ impl Runner {
         if let Some(reason) = self.reason_to_pause(query, &id) {
             self.stop(&query.id);
             return Health { reason: Some(reason), ..Health::of("PAUSED") };
+        }
+        if let Some((name, writer)) =
+            query.planned.reads.iter().find_map(|source| incomplete.get_key_value(&source.name))
+        {
+            self.stop(&query.id);
+            return Health::stopped(format!(
+                "Its input {name} is incomplete, because the query {writer} has stopped. It continues when that runs again or is paused."
+            ));
         }
         let quotas = match &query.owner {
             Some(owner) => Some(self.supervision.tenants.of(owner).await.quotas),
@@ -418,8 +428,7 @@ impl Runner {
         }
         let failure = self.failures.get(&query.id);
         if let Some(Failure { error, stopped: Some(_), .. }) = failure {
-            let error = format!("{error} The query is stopped; PAUSE and RESUME restart it.");
-            return Health { error: Some(error), is_stopped: true, ..Health::of("ERROR") };
+            return Health::stopped(format!("{error} The query is stopped; PAUSE and RESUME restart it."));
         }
         let health = Health {
             state: match state {
@@ -433,8 +442,15 @@ impl Runner {
         if state.is_some() || failure.is_some_and(|last| Instant::now() < last.retry_at) {
             return health;
         }
-        if let Err(error) = self.check_topic_ids(query).await {
-            return Health { error: Some(error.message), ..Health::of("ERROR") };
+        match topic_ids::replaced(&self.admin, &self.options, &[query]).await.map(|mut found| found.pop()) {
+            Ok(None) => {}
+            Ok(Some((_, topic))) => {
+                return Health::stopped(format!(
+                    "The topic {topic} was deleted and created again, so records may be missing and the state is that of the old \
+                     topic. Create the query again, or accept that with CREATE OR REPLACE."
+                ));
+            }
+            Err(error) => return Health { error: Some(error.message), ..Health::of("ERROR") },
         }
         let pacing = quotas.clone().map(|quotas| (quotas.clone(), quotas.records_per_poll()));
         let properties = self.properties_of(query);

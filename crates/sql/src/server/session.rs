@@ -11,8 +11,8 @@ use super::command_replay::{Entry, FORMAT, Outcome};
 use super::permissions::Rejection;
 use super::undeclared_topics::named_sources;
 use super::{
-    Server, entities, guarantee, headless, internal_topics, persistent_queries, schema_registry, topics,
-    unreachable,
+    Server, entities, guarantee, headless, internal_topics, persistent_queries, schema_registry,
+    sink_retention, topic_ids, topics, unreachable,
 };
 use crate::engine::{Effect, Engine, Owner, Persistent};
 use crate::error::{Error, ErrorKind, Result};
@@ -330,9 +330,6 @@ impl Server {
                 if query.planned.creates.is_some() && !before.contains_key(&query.id) {
                     notes.extend(topics::check_unused(&self.0.admin, source).await?);
                 }
-                let inputs = query.planned.reads.iter().map(|source| source.topic.clone());
-                entry.topic_ids =
-                    topics::ids(&self.0.admin, inputs.chain([self.0.options.command_topic()])).await?;
                 if query.properties.get(guarantee::PROPERTY).is_none() {
                     let chosen;
                     (chosen, fallback) = self.default_guarantee(query, before.get(&query.id)).await?;
@@ -347,15 +344,12 @@ impl Server {
             } else {
                 None
             };
-            let retention = match (
-                window.and_then(|window| window.retention),
-                query.and_then(|query| query.planned.reads.first()),
-            ) {
-                (None, Some(input)) => topics::config(&self.0.admin, &input.topic, "retention.ms")
-                    .await
-                    .ok()
-                    .and_then(|ms| ms.parse().ok()),
-                (retention, _) => retention,
+            let retention = match query {
+                Some(query) => {
+                    sink_retention::needed(&self.0.admin, query, window.and_then(|window| window.retention))
+                        .await
+                }
+                None => None,
             };
             let names_partitions = match statement {
                 Statement::Create(create) => With::read(&create.settings)?.text("PARTITIONS").is_some(),
@@ -363,10 +357,11 @@ impl Server {
             };
             let partitions = topics::ensure(&self.0.admin, source, names_partitions, retention).await?;
             entry.partitions.insert(source.topic.clone(), partitions);
-            if query.is_some_and(|query| {
-                query.planned.reads.iter().chain([source]).any(|one| one.timestamp.is_some())
-            }) {
-                notes.extend(topics::event_time_note(&self.0.admin, &source.topic).await);
+            if let Some(query) = query {
+                entry.topic_ids = topic_ids::read(&self.0.admin, &self.0.options, query).await?;
+            }
+            if let Some((query, needed)) = query.zip(retention) {
+                notes.extend(sink_retention::note(&self.0.admin, query, needed).await);
             }
             if session.caller.allows(Operation::Write, ResourceType::Topic, &source.topic)
                 && !self.0.read_only.contains(&source.topic)

@@ -62,18 +62,6 @@ pub(super) async fn check_unused(admin: &Admin, sink: &Source) -> Result<Option<
     }
 }
 
-/// Returns a note if the broker would delete results because their event time is old.
-pub(super) async fn event_time_note(admin: &Admin, topic: &str) -> Option<String> {
-    let policy = config(admin, topic, "cleanup.policy").await.ok()?;
-    let retention: u64 = config(admin, topic, "retention.ms").await.ok()?.parse().ok()?;
-    policy.contains("delete").then(|| {
-        format!(
-            "Results with an event time more than {} hours ago expire at once; RETENTION_MS changes that.",
-            retention / 3_600_000
-        )
-    })
-}
-
 /// Creates a source's topic if it is missing, and returns its partition count. A new topic keeps records for
 /// at least `retention` milliseconds, unless the WITH clause says otherwise. Without `names_partitions`, the
 /// source's count is only the topic's earlier one and is not enforced.
@@ -125,6 +113,7 @@ pub(super) async fn ensure(
     configs.extend(
         retention
             .filter(|ms| !(0..=DEFAULT_RETENTION_MS).contains(ms))
+            .filter(|_| source.kind == Kind::Stream || source.windowing.is_some())
             .map(|ms| ("retention.ms", ms.to_string())),
     );
     if source.kind == Kind::Table {

@@ -238,6 +238,8 @@ fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) 
         query: None,
     };
     Ok(Source {
+        pinned_partitions: None,
+        initial_row: None,
         is_sampled: value_format == Format::Json,
         retention: None,
         ..engine.catalog.declared(&create, &Default::default(), "")?

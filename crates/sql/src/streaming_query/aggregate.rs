@@ -19,6 +19,7 @@ use super::repartition::NULL_GROUP;
 use super::topology::Flow;
 use super::{Guard, KeyColumn, Node, Part, Planner, Relation, Scope, Slot};
 use crate::aggregates;
+use crate::budget::Budget;
 use crate::catalog::{Catalog, Windowing};
 use crate::data::types::SqlType;
 use crate::data::value::{Key, Row, Value};
@@ -49,6 +50,9 @@ fn ms(millis: i64) -> Duration {
 
 const ONLY_SELECT: &str =
     "Window bounds column WINDOWSTART can only be used in the SELECT clause of windowed aggregations";
+
+pub(super) const NO_INITIAL_ROW: &str =
+    "For this query, an aggregate without GROUP BY has no row before its first record.";
 
 /// The default grace period of windows, except with EMIT FINAL.
 const GRACE: i64 = 86_400_000;
@@ -104,6 +108,8 @@ impl Grouping {
         }
         let having =
             query.having.as_ref().map(|having| input.resolve(having, "HAVING", catalog)).transpose()?;
+        let has_sessions =
+            query.window.is_some_and(|window| matches!(window.kind, WindowKind::Session { .. }));
         let mut used: Vec<Used> = Vec::new();
         for expression in items.iter().map(|item| &item.value).chain(&having) {
             collect(expression, &mut |call| {
@@ -111,7 +117,7 @@ impl Grouping {
                     return Err(Error::statement(ONLY_SELECT));
                 }
                 if !used.iter().any(|known| known.call == *call) {
-                    used.push(Used::new(call, input, catalog, properties, rows)?);
+                    used.push(Used::new(call, input, catalog, properties, (rows, has_sessions))?);
                 }
                 Ok(())
             })?;
@@ -138,7 +144,7 @@ impl Grouping {
             };
             let slot = Box::new(Expression::Slot(used.len()));
             has_rows = Some(Expression::Compare(Comparison::Greater, slot, Box::new(Expression::Bigint(0))));
-            used.push(Used::new(&count, input, catalog, properties, rows)?);
+            used.push(Used::new(&count, input, catalog, properties, (rows, has_sessions))?);
         }
 
         // The columns of the aggregated rows.
@@ -241,23 +247,35 @@ impl Planner<'_> {
         let rows = if input.is_table() { Input::Updates } else { Input::Appends };
         let Grouping { groups, totals, having, items, scope, keys } =
             Grouping::of(&names, items, query, self.catalog, self.properties, is_client, rows)?;
-        let projection = assemble(items, &keys, &scope.kinds(), &scope, is_client)?;
+        let mut projection = assemble(items, &keys, &scope.kinds(), &scope, is_client)?;
+        having.iter().try_for_each(|having| self.check_repeatable(having, "HAVING"))?;
         let having = having.map(|having| scope.compile(&having)).transpose()?;
+        if query.group_by.is_none() && query.window.is_none() && !is_client {
+            projection.initial_row = initial_row(&totals, having.as_ref(), &projection);
+            // A table that HAVING has emptied would look like one without input.
+            if having.is_some() && projection.initial_row.take().is_some() {
+                self.notes.insert(NO_INITIAL_ROW);
+            }
+        }
         if input.is_table() {
             check_retractable(&totals, query)?;
+            let mut evaluated = groups.iter().chain(totals.0.iter().map(|used| &used.call));
+            evaluated.try_for_each(|one| self.check_repeatable(one, "An aggregate over a table"))?;
         }
         let shown: Vec<_> =
             groups.iter().chain(totals.0.iter().map(|used| &used.call)).map(|one| names.shown(one)).collect();
         let (window, stored) =
             (query.window.map(|window| window.kind), input.is_table().then(|| names.kinds()));
         self.state.push(format!("{shown:?} {window:?} {stored:?}"));
+        groups.iter().chain(totals.0.iter().map(|used| &used.call)).for_each(|one| self.pin_functions(one));
+        self.row_rules.extend((query.emit == Some(Emit::Final)).then(|| "EMIT FINAL".to_owned()));
         let (by, calls) = shown.split_at(groups.len());
         let name = self.next_name("Aggregate");
         let is_first = name == "Aggregate-1" || self.catalog.has_version_1_plan();
         let operator = Aggregation {
             groups: groups.iter().map(|group| names.compile(group)).collect::<Result<_>>()?,
             totals: Arc::new(totals),
-            window: query.window,
+            window: query.window.map(|window| with_delay(window, query.emit, input.delay)),
             emit: query.emit,
             store: format!("{}-Materialize", if is_first { "Aggregate" } else { &name }),
         };
@@ -282,10 +300,35 @@ impl Planner<'_> {
         }
         if let Some(having) = &query.having {
             self.row_rules.push(having.to_string());
+            self.pin_functions(having);
             result = result.labeled("Filter", having.to_string());
         }
         Ok((result, projection))
     }
+}
+
+/// Returns the result of an aggregate without GROUP BY for no input.
+fn initial_row(totals: &Totals, having: Option<&Compiled>, projection: &Projection) -> Option<(Key, Row)> {
+    let key = Key::of(vec![Value::Integer(1)]);
+    let Row(results) = totals.results(&key, None, &totals.initial()).ok()?;
+    let values: Vec<Compiled> = projection.values.iter().map(|(_, value)| value.clone()).collect();
+    let row = Budget::run_parameter(&Expression::Null, || {
+        let mut row = Vec::new();
+        crate::expression::project(&values, &results, &mut row).ok()?;
+        having.is_none_or(|having| having.holds(&results)).then_some(Row(row))
+    });
+    // An expression that fails, such as a division by the count, is null. No record has caused that.
+    crate::expression::problems();
+    Some((key, row.ok()??))
+}
+
+fn grace(window: &WindowClause, emit: Option<Emit>) -> i64 {
+    window.grace.unwrap_or(if emit == Some(Emit::Final) { 0 } else { GRACE })
+}
+
+/// Keeps the windows open for the rows that an outer join of the query holds back.
+fn with_delay(window: WindowClause, emit: Option<Emit>, delay: i64) -> WindowClause {
+    WindowClause { grace: Some(grace(&window, emit).saturating_add(delay)), ..window }
 }
 
 /// Plans before version 3 adjust such durations instead.
@@ -384,7 +427,7 @@ fn in_windows(
     let add = move |_: &Key, row: &Row, states: Row| add.add_within(&own, row, states);
     let is_final = emit == Some(Emit::Final);
     let strategy = if is_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
-    let grace = clause.grace.unwrap_or(if is_final { 0 } else { GRACE });
+    let grace = grace(clause, emit);
     let kept = |size: i64| {
         clause.retention.map_or(store.clone(), |retention| {
             store.clone().retention(ms(retention.max(size.saturating_add(grace))))

@@ -40,7 +40,7 @@ impl Used {
         scope: &Scope,
         catalog: &Catalog,
         properties: &Properties,
-        input: Input,
+        (input, has_sessions): (Input, bool),
     ) -> Result<Self> {
         let Expression::Call { name, arguments, at } = call else { unreachable!("it is an aggregate") };
         let definition = aggregates::find(name).expect("it is an aggregate");
@@ -79,6 +79,7 @@ impl Used {
             result: &result,
             literals: &literals,
             limit,
+            has_sessions,
             retracts: input == Input::Updates,
             plan_version: catalog.plan_version(),
         };

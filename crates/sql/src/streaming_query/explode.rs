@@ -1,7 +1,10 @@
 //! Table functions. Each input row produces as many rows as the longest function result.
 
-use streams::KStream;
+use std::sync::Arc;
 
+use streams::{BoxError, KStream, Processor, ProcessorContext, Record};
+
+use super::repartition::NULL_VALUE;
 use super::{Guard, Node, Part, Relation, Scope, Slot};
 use crate::budget;
 use crate::catalog::Catalog;
@@ -44,14 +47,27 @@ impl Explode {
     }
 
     pub(super) fn build(self, stream: &KStream<Key, Row>, guard: Guard) -> KStream<Key, Row> {
-        stream.flat_map_values(move |row: &Row| {
-            let (rows, guard, start) = (guard.run(|| self.rows(&row.0)), guard.clone(), budget::output());
+        let explode = Arc::new(self);
+        stream.process_values(move || Exploding(explode.clone(), guard.clone()), &[])
+    }
+}
+
+struct Exploding(Arc<Explode>, Guard);
+
+impl Processor<Key, Row, Key, Row> for Exploding {
+    fn process(
+        &mut self,
+        record: Record<'_, Key, Row>,
+        context: &mut ProcessorContext<'_, Key, Row>,
+    ) -> Result<(), BoxError> {
+        let (Self(explode, guard), row) = (self, record.value.ok_or(NULL_VALUE)?);
+        let (rows, start) = (guard.try_run(|| Ok(explode.rows(&row.0)))??, budget::output());
+        for row in rows {
             // A task holds all results of one record until the last is computed, so they share a budget.
-            rows.into_iter().flatten().take_while(move |_| {
-                let admitted = guard.budget.admit((budget::output() - start) as usize);
-                admitted.map_err(|exceeded| guard.problems.add(exceeded.into())).is_ok()
-            })
-        })
+            guard.budget.admit((budget::output() - start) as usize)?;
+            context.forward(record.with_value(&row))?;
+        }
+        Ok(())
     }
 }
 

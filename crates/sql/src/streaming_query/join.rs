@@ -14,6 +14,8 @@ use std::time::Duration;
 use streams::{JoinWindows, KStream, KTable};
 
 use super::join_condition::{self, Condition, Equality};
+use super::join_overflow::{Residual, checked_foreign_key};
+use super::join_time;
 use super::placement::{self, Placement, Route};
 use super::plan::{self, Output, Time};
 use super::topology::{Builder, Flow};
@@ -103,6 +105,8 @@ pub(super) struct Join {
     residual: Option<Compiled>,
     /// The store for the result of an inner foreign-key join, except in a plan of version 1.
     result_store: Option<String>,
+    /// Whether its foreign key is computed, and so can overflow.
+    checks_foreign_key: bool,
 }
 
 /// How the matches of a record are found.
@@ -118,8 +122,8 @@ enum Method {
 impl Planner<'_> {
     pub(super) fn join(
         &mut self,
-        left_input: Relation,
-        right_input: Relation,
+        mut left_input: Relation,
+        mut right_input: Relation,
         join: &statement::Join,
         is_chained: bool,
     ) -> Result<Relation> {
@@ -162,7 +166,15 @@ impl Planner<'_> {
                     Expression::Not(Box::new(Expression::IsNull(Box::new(value.clone()))))
                 }));
         }
+        if let Some(within) = join.within.filter(|_| left.time_spread > 0) {
+            let on = scope.condition(&join.on, "JOIN ON", self.catalog)?.0;
+            residual.push(join_time::condition(&scope, left.scope.0.len(), &on, within)?);
+        }
         let residual = residual.into_iter().reduce(|a, b| Expression::And(Box::new(a), Box::new(b)));
+        if left.is_table() {
+            let mut evaluated = of_left.iter().chain(&residual);
+            evaluated.try_for_each(|one| self.check_repeatable(one, "A join of tables"))?;
+        }
         let residual = residual.map(|residual| scope.compile(&residual)).transpose()?;
         let mut method = method(left, right, join, is_foreign.then_some(&of_left), is_chained)?;
         let mut route = plan::Route::ByKey;
@@ -173,6 +185,16 @@ impl Planner<'_> {
             self.notes.extend(within.grace.is_none().then_some(DEFAULT_GRACE));
             (within.grace, route) = (within.grace.or(Some(GRACE)), plan::Route::OnePartition);
         }
+        if right.is_table() && !left.is_table() {
+            join_time::check_lookup(left, right)?;
+            self.notes.extend(join_time::lookup_note(&self.reads));
+        }
+        let (time_spread, delay) = match &mut method {
+            Method::Within(within) if self.catalog.plan_version() >= 4 => {
+                join_time::widen(within, join.kind, left, right, GRACE)
+            }
+            _ => (left.time_spread, left.delay),
+        };
         if join.kind == JoinKind::Full && (on.len() > 1 || residual.is_some() && left.is_table()) {
             return Err(Error::statement(format!(
                 "Invalid join condition: a FULL OUTER JOIN of tables has one row for each key, so it supports only one \
@@ -213,8 +235,28 @@ impl Planner<'_> {
             }
             None => {}
         }
-        let mut output =
-            Output { scope, keys, placement, time: Time::Derived, is_partitioned: false, ..left.clone() };
+        let mut output = Output {
+            scope,
+            keys,
+            placement,
+            time: Time::Derived,
+            time_spread,
+            delay,
+            is_unordered: is_foreign && self.catalog.plan_version() >= 4
+                || left.is_unordered
+                || right.is_unordered,
+            is_partitioned: false,
+            ..left.clone()
+        };
+        let checks_foreign_key = is_foreign
+            && self.catalog.plan_version() >= 4
+            && of_left.iter().any(|one| !matches!(one, Expression::Slot(_)));
+        // A new key step counts them itself.
+        for (side, _) in
+            [&mut left_input, &mut right_input].into_iter().zip(new_keys).filter(|(_, keys)| keys.is_none())
+        {
+            side.count_null_values();
+        }
         let sides = match self.catalog.has_version_1_plan() {
             true => [left_input, right_input],
             false => [
@@ -235,6 +277,7 @@ impl Planner<'_> {
             pair,
             residual,
             result_store,
+            checks_foreign_key,
         }));
         let within = join
             .within
@@ -421,6 +464,7 @@ impl Join {
             pair,
             residual,
             result_store,
+            checks_foreign_key,
         } = self;
         let (left, right) = (builder.flow(left)?, builder.flow(right)?);
         let routed = |flow, route: Option<Route>| match route {
@@ -428,10 +472,18 @@ impl Join {
             None => flow,
         };
         let (left, right) = (routed(left, to_left), routed(right, to_right));
-        let matches = residual.map(|residual| {
-            let (guard, pair) = (builder.guard.clone(), pair.clone());
-            let holds = move |row: &Row| guard.run(|| residual.holds(&row.0)) == Some(true);
-            Arc::new(move |left: &Row, right: &Row| holds(&pair.row(Some(left), Some(right)))) as Matches
+        let left = match &method {
+            Method::ForeignKey(columns) if checks_foreign_key => {
+                checked_foreign_key(left, columns, &builder.guard)
+            }
+            _ => left,
+        };
+        let residual =
+            residual.map(|condition| Residual::new(condition, &builder.guard, [pair.left, pair.right]));
+        let matches = residual.clone().map(|residual| {
+            let pair = pair.clone();
+            Arc::new(move |left: &Row, right: &Row| residual.holds(&pair.row(Some(left), Some(right))))
+                as Matches
         });
         let (own_pair, own_matches) = (pair.clone(), matches.clone());
         let keeping_left = move |left: &Row, right: Option<&Row>| {
@@ -440,7 +492,7 @@ impl Join {
                 right.filter(|right| own_matches.as_ref().is_none_or(|matches| matches(left, right))),
             )
         };
-        Ok(match (left, right, method) {
+        let joined = match (left, right, method) {
             (Flow::Stream(a), Flow::Stream(b), Method::Within(within)) => {
                 Flow::Stream(streams(&a, &b, within, kind, pair, matches))
             }
@@ -467,6 +519,10 @@ impl Join {
             }
             (Flow::Table(a), Flow::Table(b), _) => Flow::Table(tables(&a, &b, kind, pair, matches)),
             _ => unreachable!("the planner has checked the sides"),
+        };
+        Ok(match residual {
+            Some(residual) => residual.checked(joined),
+            None => joined,
         })
     }
 }

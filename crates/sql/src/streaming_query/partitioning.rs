@@ -48,16 +48,18 @@ impl Planner<'_> {
     }
 
     /// Prepares a stream for an aggregate, which repartitions it if it gets a new key.
-    pub(super) fn keyed_for_grouping(&self, stream: Relation, groups: &[Expression]) -> Result<Relation> {
+    pub(super) fn keyed_for_grouping(&self, mut stream: Relation, groups: &[Expression]) -> Result<Relation> {
         let output = &stream.output;
         let is_key = output.has_keys(groups) && output.windowing.is_none();
         if is_key && self.catalog.has_version_1_plan() {
             output.placement.iter().for_each(super::placement::Placement::group_in_place);
+            stream.count_null_values();
             return Ok(stream);
         }
         // An outer join also passes on records without a key, which only a new key step counts.
         let is_exact = output.keys.iter().all(|key| key.optional.is_empty());
         if is_key && is_exact && output.partitioning == Partitioning::ByKey {
+            stream.count_null_values();
             return Ok(stream);
         }
         rekeyed(stream, groups, NullKeys::Dropped, &self.guard)

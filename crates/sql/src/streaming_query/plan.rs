@@ -103,6 +103,12 @@ pub(super) struct Output {
     pub(super) keys: Vec<KeyColumn>,
     pub(super) changes: Changes,
     pub(super) time: Time,
+    /// By how much a row's time can exceed the ROWTIME of one of its sources, after joins of streams.
+    pub(super) time_spread: i64,
+    /// For how much event time the query's own outer joins hold a row back.
+    pub(super) delay: i64,
+    /// Whether its rows have passed a foreign-key join, for which no other input waits.
+    pub(super) is_unordered: bool,
     pub(super) windowing: Option<Windowing>,
     pub(super) partitioning: Partitioning,
     /// Where the default partitioner would put the keys. Unknown for the result of a subquery.
@@ -140,6 +146,16 @@ impl Relation {
     pub(super) fn then(self, node: impl FnOnce(Self) -> Node) -> Self {
         let output = self.output.clone();
         Self::new(node(self), output)
+    }
+
+    /// Reports the records of a stream whose value is null, for an operator that drops them.
+    pub(super) fn count_null_values(&mut self) {
+        match &mut *self.node {
+            _ if self.output.is_table() => {}
+            Node::Scan(scan) => scan.columns.counts_null_values = true,
+            Node::Subquery(_, _, columns) => columns.counts_null_values = true,
+            _ => {}
+        }
     }
 
     pub(super) fn labeled(self, operator: &str, detail: String) -> Self {

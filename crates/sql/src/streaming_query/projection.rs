@@ -43,6 +43,8 @@ pub(crate) struct Projection {
     pub(super) values: Vec<(Field, Compiled)>,
     /// For client queries: the part of the key that each value comes from, if any.
     marks: Vec<Option<OfKey>>,
+    /// The result for no input, of an aggregate without GROUP BY.
+    pub(super) initial_row: Option<(Key, Row)>,
 }
 
 impl Projection {
@@ -329,7 +331,12 @@ pub(super) fn assemble(
     if values.is_empty() {
         return Err(Error::statement("The projection contains no value columns."));
     }
-    Ok(Projection { keys: fields, values, marks: if is_client { marks } else { Vec::new() } })
+    Ok(Projection {
+        keys: fields,
+        values,
+        marks: if is_client { marks } else { Vec::new() },
+        initial_row: None,
+    })
 }
 
 /// The SELECT of a query without aggregates.
@@ -442,6 +449,8 @@ pub(super) fn as_records(input: Relation, projection: Projection, name: &str) ->
         is_filled_by_query: false,
         is_sampled: false,
         retention: None,
+        pinned_partitions: None,
+        initial_row: None,
         schemas: SchemasRef::default(),
         sql: String::new(),
     };
@@ -456,6 +465,7 @@ pub(super) fn as_records(input: Relation, projection: Projection, name: &str) ->
         keys: keys.collect(),
         value: source.value,
         placement: None,
+        time_spread: 0,
         is_partitioned: false,
         ..relation.clone()
     };

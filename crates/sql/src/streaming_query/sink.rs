@@ -8,7 +8,7 @@ use super::plan::Output;
 use super::projection::{OfKey, Projection, finished, is_skipped};
 use super::source::{TimeOf, key_serde, row_serde};
 use super::topology::{Builder, rows_where};
-use super::{Deliver, Delivered, Planner, Relation, Target};
+use super::{Deliver, Delivered, Planner, Relation, Target, lost_nulls};
 use crate::catalog::{Source, Windowing, check_timestamp, default_format, wrapped_by_default};
 use crate::data::cast::{Cast, cast};
 use crate::data::types::{Field, SqlType};
@@ -19,7 +19,6 @@ use crate::schema::Schema;
 use crate::schema_inference;
 use crate::settings::With;
 use crate::syntax::statement::{Create, Kind};
-use crate::throttle::Throttle;
 
 /// Sets each record's timestamp from a column, and drops records without one.
 struct Timed(Arc<TimeOf>);
@@ -103,9 +102,9 @@ impl Planner<'_> {
                 Ok(None)
             }
             Target::Create { create, sql } => {
-                let source = self.created(&relation.output, projection.schema(), create, sql)?;
+                let source = self.created(&relation.output, projection, create, sql)?;
                 let stream = results(builder, relation, projection)?;
-                write(&stream, &source, &builder.throttle)?;
+                write(&stream, &source, builder)?;
                 Ok(Some(source))
             }
             Target::Insert(source) => {
@@ -126,6 +125,9 @@ impl Planner<'_> {
                 }
                 let schema = projection.schema();
                 let casts = adapted(&schema, &source.schema)?;
+                if self.catalog.plan_version() >= 4 {
+                    check_not_rounded(&schema, &source.schema)?;
+                }
                 let stream = results(builder, relation, projection)?;
                 let stream = if casts.iter().all(Option::is_none) {
                     stream
@@ -138,15 +140,21 @@ impl Planner<'_> {
                         Ok(Row(row.0.iter().zip(&casts).map(one).collect::<Result<_, _>>()?))
                     })
                 };
-                write(&stream, &source, &builder.throttle)?;
+                write(&stream, &source, builder)?;
                 Ok(None)
             }
         }
     }
 
     /// Returns the source that `CREATE … AS SELECT` creates.
-    fn created(&self, relation: &Output, schema: Schema, create: &Create, sql: &str) -> Result<Source> {
-        let with = With::read(&create.settings)?;
+    fn created(
+        &self,
+        relation: &Output,
+        projection: &Projection,
+        create: &Create,
+        sql: &str,
+    ) -> Result<Source> {
+        let (with, schema) = (With::read(&create.settings)?, projection.schema());
         let key = with.encoding(true, || match relation.key.format {
             Format::None => Ok(Encoding::new(default_format(self.properties, true)?)),
             _ => Ok(relation.key.inherited()),
@@ -174,6 +182,10 @@ impl Planner<'_> {
         }
         let prefix = self.properties.get("ksql.output.topic.name.prefix").unwrap_or_default();
         let topic = with.text("KAFKA_TOPIC").unwrap_or_else(|| format!("{prefix}{}", create.name));
+        let pinned_partitions =
+            (self.catalog.sources.get(&create.name).and_then(|replaced| replaced.pinned_partitions))
+                .or(self.catalog.partitions.get(&topic).copied())
+                .filter(|_| create.kind == Kind::Table && self.catalog.plan_version() >= 4);
         let number = |name: &str| with.number(name);
         Ok(self.catalog.with_length_prefix(Source {
             id: self.catalog.id_of(&create.name),
@@ -192,15 +204,23 @@ impl Planner<'_> {
             is_filled_by_query: true,
             is_sampled: false,
             retention: create.query.as_ref().and_then(|query| query.window?.retention()),
+            pinned_partitions,
+            initial_row: projection.initial_row.clone(),
             schemas: schemas.clone(),
             sql: sql.to_owned(),
         }))
     }
 }
 
-fn write(stream: &KStream<Key, Row>, source: &Source, throttle: &Arc<Throttle>) -> Result<()> {
-    let produced =
-        Produced::with(throttle.writing(key_serde(source, None)?), throttle.writing(row_serde(source)?));
+fn write(stream: &KStream<Key, Row>, source: &Source, builder: &Builder) -> Result<()> {
+    let Builder { guard, throttle, .. } = builder;
+    let mut produced = Produced::with(
+        throttle.writing(lost_nulls::keys(key_serde(source, None)?, source, guard)),
+        throttle.writing(lost_nulls::values(row_serde(source)?, source, guard)),
+    );
+    if let Some(count) = source.pinned_partitions {
+        produced = produced.partitions_max(count);
+    }
     match &source.timestamp {
         None => stream.to_with(&source.topic, produced),
         Some(column) => {
@@ -227,6 +247,27 @@ fn check_windows(results: Option<Windowing>, sink: &Source) -> Result<()> {
         "Incompatible windows: the results have {found}, but {} has {wanted}.",
         sink.name
     )))
+}
+
+/// Refuses an implicit cast that can lose digits.
+fn check_not_rounded(result: &Schema, sink: &Schema) -> Result<()> {
+    for (from, to) in result.values().iter().zip(&sink.values()) {
+        let rounds = match (&from.kind, &to.kind) {
+            (SqlType::Decimal { scale, .. }, SqlType::Decimal { scale: kept, .. }) => scale > kept,
+            (SqlType::Decimal { precision, .. }, SqlType::Double) => *precision > f64::DIGITS,
+            (SqlType::Bigint, SqlType::Double) => true,
+            _ => false,
+        };
+        if rounds {
+            return Err(Error::statement(format!(
+                "The column {name} is {}, and the sink's {kind} would round it. To accept that, select CAST(… AS {kind}) AS {name}.",
+                from.kind,
+                name = from.name,
+                kind = to.kind
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the casts from a query's columns to those of the stream that it inserts into.

@@ -15,17 +15,21 @@ use streams::{
 use super::partitioning::Partitioning;
 use super::placement::{Check, Placement};
 use super::plan::{Changes, Node, Output, Time};
+use super::repartition::NULL_VALUE;
 use super::topology::Builder;
-use super::{KeyColumn, Part, Planner, Relation, Scope, Slot};
+use super::{Guard, KeyColumn, Part, Planner, Relation, Scope, Slot};
 use crate::catalog::{Source, TimestampColumn, Windowing};
 use crate::data::time::Pattern;
 use crate::data::value::{Key, Row, Span, Value};
 use crate::data::zone::UTC;
 use crate::error::{Error, Result};
 use crate::formats::Codec;
+use crate::processing_errors::Problems;
 use crate::schema::{PSEUDO, Role, Schema};
 use crate::syntax::expression::Expression;
 use crate::syntax::statement::{Kind, Query, SelectItem};
+
+const NULL_KEY: &str = "a record of a table is left out, because its key is null";
 
 /// The serde for a topic's keys, including any window suffix.
 pub(crate) struct KeySerde {
@@ -148,6 +152,8 @@ pub(crate) struct Columns {
     window_size: Option<i64>,
     is_windowed: bool,
     keys: usize,
+    is_table: bool,
+    pub(super) counts_null_values: bool,
 }
 
 /// A record's metadata.
@@ -185,6 +191,8 @@ impl Columns {
             window_size,
             is_windowed: source.windowing.is_some(),
             keys: keys.len(),
+            is_table: source.kind == Kind::Table,
+            counts_null_values: false,
         };
         let key = |(place, key): (usize, crate::data::types::Field)| {
             KeyColumn::new(Expression::Slot(first_key + place), key.kind)
@@ -237,6 +245,7 @@ struct AddColumns {
     columns: Arc<Columns>,
     /// `None` for the result of a subquery.
     check: Option<Check>,
+    problems: Arc<Problems>,
     buffer: Row,
 }
 
@@ -246,6 +255,12 @@ impl Processor<Key, Row, Key, Row> for AddColumns {
         record: Record<'_, Key, Row>,
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
+        // Later steps drop these records, but their timestamps still count.
+        if self.columns.is_table && record.key.is_none() {
+            self.problems.add(NULL_KEY.to_owned());
+        } else if self.columns.counts_null_values && record.value.is_none() {
+            self.problems.add(NULL_VALUE.to_owned());
+        }
         let Some(row) = record.value else { return context.forward(record) };
         if self.check.is_none() && super::projection::is_skipped(row) {
             return Ok(());
@@ -289,7 +304,7 @@ pub(super) fn used_columns(query: &Query, source: &Source) -> Vec<bool> {
 /// Reads the topic of a source.
 pub(super) struct Scan {
     source: Arc<Source>,
-    columns: Columns,
+    pub(super) columns: Columns,
     used_columns: Vec<bool>,
     /// That of the source that it will be joined with.
     window_size: Option<i64>,
@@ -318,6 +333,9 @@ impl Planner<'_> {
                 .timestamp
                 .as_ref()
                 .map_or(Time::RecordTimestamp, |time| Time::Column(time.column.clone())),
+            time_spread: 0,
+            delay: 0,
+            is_unordered: false,
             windowing: source.windowing,
             partitioning: Partitioning::Unknown,
             placement: Some(placement),
@@ -351,7 +369,12 @@ impl Scan {
                 None => record.timestamp,
             });
         }
-        Ok(with_columns(&builder.streams.stream_with(source.topic.clone(), consumed), columns, Some(check)))
+        Ok(with_columns(
+            &builder.streams.stream_with(source.topic.clone(), consumed),
+            columns,
+            Some(check),
+            &builder.guard,
+        ))
     }
 }
 
@@ -360,10 +383,16 @@ pub(super) fn with_columns(
     stream: &KStream<Key, Row>,
     columns: Columns,
     check: Option<Check>,
+    guard: &Guard,
 ) -> KStream<Key, Row> {
-    let columns = Arc::new(columns);
+    let (columns, problems) = (Arc::new(columns), guard.problems.clone());
     stream.process_values(
-        move || AddColumns { columns: columns.clone(), check: check.clone(), buffer: Row::default() },
+        move || AddColumns {
+            columns: columns.clone(),
+            check: check.clone(),
+            problems: problems.clone(),
+            buffer: Row::default(),
+        },
         &[],
     )
 }

@@ -24,6 +24,19 @@ pub(super) enum Flow {
     Windows(KTable<Windowed<Key>, Row>),
 }
 
+impl Flow {
+    pub(super) fn filtered(
+        self,
+        holds: impl Fn(&Row) -> Result<bool, BoxError> + Send + Sync + 'static,
+    ) -> Self {
+        match self {
+            Self::Stream(stream) => Self::Stream(rows_where(&stream, holds)),
+            Self::Table(table) => Self::Table(table.try_filter(move |_, row| holds(row))),
+            Self::Windows(table) => Self::Windows(table.try_filter(move |_, row| holds(row))),
+        }
+    }
+}
+
 pub(super) struct Builder {
     pub(super) streams: StreamsBuilder,
     pub(super) guard: Guard,
@@ -36,20 +49,13 @@ impl Builder {
             Node::Scan(scan) => Flow::Stream(scan.build(self)?),
             Node::Subquery(input, projection, columns) => {
                 let results = projection::finished(self.flow(input)?, &projection, &self.guard);
-                Flow::Stream(source::with_columns(&results, columns, None))
+                Flow::Stream(source::with_columns(&results, columns, None, &self.guard))
             }
             Node::Materialize(input, None) => Flow::Table(self.stream(input)?.to_table()),
             Node::Materialize(input, Some(store)) => {
                 Flow::Table(self.stream(input)?.materialized(Materialized::named(store)).to_table())
             }
-            Node::Filter(input, condition) => {
-                let holds = self.guard.condition(condition);
-                match self.flow(input)? {
-                    Flow::Stream(stream) => Flow::Stream(rows_where(&stream, holds)),
-                    Flow::Table(table) => Flow::Table(table.try_filter(move |_, row| holds(row))),
-                    Flow::Windows(table) => Flow::Windows(table.try_filter(move |_, row| holds(row))),
-                }
-            }
+            Node::Filter(input, condition) => self.flow(input)?.filtered(self.guard.condition(condition)),
             Node::Explode(input, explode) => {
                 Flow::Stream(explode.build(&self.stream(input)?, self.guard.clone()))
             }

@@ -1,8 +1,8 @@
 //! Orders the updates of a table whose producers write one key to several partitions. As in a pull query, offsets decide within a
-//! partition, and timestamps between partitions.
+//! partition, and the records' own timestamps between partitions. Plans of version 3 compare event times, which a deletion lacks.
 //!
 //! ```text
-//! repartition topic   key → row, or nothing for a deletion | partition
+//! repartition topic   key → row, or nothing for a deletion | partition | timestamp (since version 4)
 //! store               key → partition | timestamp          of the update that counts, also of a deletion
 //! ```
 
@@ -19,13 +19,18 @@ pub(super) fn latest_updates(
 ) -> KStream<Key, Row> {
     let store = format!("{name}-Order");
     builder.streams.add_state_store(StoreBuilder::key_value(&store));
-    let updates =
-        builder.repartitioned(&updates.process_values(|| AddPartition, &[]), Repartitioned::named(name));
+    let has_timestamp = builder.guard.plan_version >= 4;
+    let updates = builder.repartitioned(
+        &updates.process_values(move || AddPartition { has_timestamp }, &[]),
+        Repartitioned::named(name),
+    );
     let own = store.clone();
-    updates.process_values(move || KeepLatest(own.clone()), &[&store])
+    updates.process_values(move || KeepLatest { store: own.clone(), has_timestamp }, &[&store])
 }
 
-struct AddPartition;
+struct AddPartition {
+    has_timestamp: bool,
+}
 
 impl Processor<Key, Row, Key, Row> for AddPartition {
     fn process(
@@ -34,12 +39,17 @@ impl Processor<Key, Row, Key, Row> for AddPartition {
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
         let partition = Value::Integer(context.record_metadata().map_or(0, |(_, partition, _)| partition));
-        let row = record.value.map_or(&[][..], |row| &row.0).iter().cloned().chain([partition]);
+        let timestamp = context.log_timestamp().filter(|_| self.has_timestamp).map(Value::Bigint);
+        let row =
+            record.value.map_or(&[][..], |row| &row.0).iter().cloned().chain([partition]).chain(timestamp);
         context.forward(record.with_value(&Row(row.collect())))
     }
 }
 
-struct KeepLatest(String);
+struct KeepLatest {
+    store: String,
+    has_timestamp: bool,
+}
 
 impl Processor<Key, Row, Key, Row> for KeepLatest {
     fn process(
@@ -47,13 +57,13 @@ impl Processor<Key, Row, Key, Row> for KeepLatest {
         record: Record<'_, Key, Row>,
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
-        let (Some(key), Some((partition, row))) =
-            (record.key, record.value.and_then(|row| row.0.split_last()))
-        else {
-            return Ok(());
+        let Some(key) = record.key else { return Ok(()) };
+        let (row, partition, time) = match (record.value.map(|row| &row.0[..]), self.has_timestamp) {
+            (Some([row @ .., partition, time]), true) => (row, partition, time.clone()),
+            (Some([row @ .., partition]), false) => (row, partition, Value::Bigint(record.timestamp)),
+            _ => return Ok(()),
         };
-        let (time, mut store) =
-            (Value::Bigint(record.timestamp), context.key_value_store::<Key, Row>(&self.0)?);
+        let mut store = context.key_value_store::<Key, Row>(&self.store)?;
         if store
             .get(key)?
             .is_some_and(|Row(known)| matches!(&known[..], [from, at] if from != partition && *at > time))

@@ -382,6 +382,20 @@ impl Expression {
         test(self) || self.parts().into_iter().any(|part| part.any(test))
     }
 
+    /// Returns the name of a function in it that reads the clock or is random.
+    pub(crate) fn volatile_call(&self) -> Option<&str> {
+        match self {
+            Self::Call { name, arguments, .. }
+                if arguments.is_empty()
+                    && matches!(&**name, "RANDOM" | "UUID" | "UNIX_DATE" | "UNIX_TIMESTAMP") =>
+            {
+                Some(name)
+            }
+            Self::UserCall(function, _) if function.is_volatile => Some(&function.name),
+            other => other.parts().into_iter().find_map(Self::volatile_call),
+        }
+    }
+
     /// The slots that it reads.
     pub(crate) fn slots(&self) -> Vec<usize> {
         match self {

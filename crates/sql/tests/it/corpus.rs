@@ -8,7 +8,7 @@
 //! | `REPEAT 60 SQL;` | the statement with `{n}` from 0 |
 //! | `GET /path`, `POST /path JSON` … | a registry request; backticks enclose a JSON string that needs no escapes |
 //! | `HTTP /path JSON` | a POST to the SQL server |
-//! | `PRODUCE topic key \| value` | a record; `0x…` is binary |
+//! | `PRODUCE topic key \| value` | a record; `0x…` is binary, and the value `null` is a tombstone |
 //! | `SERIES topic 60 5 key \| value` | 60 records with `{n}` from 0, at n seconds and 5 ms after a recent full hour |
 //! | `SCATTER topic 20 key \| value` | 20 records with `{n}` from 0, in partitions that do not follow from their keys |
 //! | `ABORT topic key \| value` | a record in an aborted transaction |
@@ -81,7 +81,10 @@ impl Run {
         };
         let record = |text: &str| {
             let (key, value) = text.split_once(" | ").unwrap();
-            Record::new(name).key(bytes(key)).value(bytes(value))
+            Record {
+                value: (value != "null").then(|| bytes(value).into()),
+                ..Record::new(name).key(bytes(key))
+            }
         };
         let client = ClientOptions::new(&self.node.address);
         match (verb, rest.split_once(' ').unwrap_or_default()) {
@@ -263,6 +266,10 @@ corpus! {
     windows: "windows.txt", "4";
     outer_joins: "outer.txt", "4";
     state_stays_exact: "state.txt", "4";
+    stops_and_refusals: "stops.txt", "2";
+    nulls_and_empty_inputs: "nulls.txt", "2";
+    chained_joins: "chains.txt", "2";
+    values_are_read_exactly: "values.txt", "1";
     growth: "growth.txt", "1";
     arithmetic: "arithmetic.txt", "1";
     schema_evolution: "evolution.txt", "1";
