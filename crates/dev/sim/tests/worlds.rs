@@ -106,7 +106,8 @@ fn tiered_topics_keep_their_records() {
 #[test]
 fn restores_bring_back_what_was_backed_up() {
     let mut counts = cluster::recovery::Counts::default();
-    for seed in 0..2 * CLUSTERS {
+    // In the last one, records are deleted after the backup and before their upload.
+    for seed in (0..2 * CLUSTERS).chain([4520]) {
         let outcome = run::<cluster::recovery::World>(seed);
         counts += outcome.counts;
         check(seed, outcome);

@@ -44,6 +44,8 @@ pub struct World {
     scheduler: Scheduler,
     model: Arc<Mutex<Model>>,
     next_value: u64,
+    /// A restore has reported a gap at which consumers stop. The run ends, because skipping it is the operator's decision.
+    has_reported_gap: bool,
     counts: Counts,
 }
 
@@ -134,6 +136,7 @@ impl Run for World {
             model: Arc::default(),
             random,
             next_value: 0,
+            has_reported_gap: false,
             counts: Counts::default(),
         }
     }

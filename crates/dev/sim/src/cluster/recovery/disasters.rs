@@ -31,6 +31,9 @@ impl World {
         match self.random.weighted(&[2, 2, 2, 2, 2, 2, 6 * u32::from(has_sole_replicas)]) {
             0 => {
                 self.lose_and_restore()?;
+                if self.has_reported_gap {
+                    return Ok(());
+                }
                 self.await_backup()?;
                 self.work()?;
                 return self.lose_and_restore();
@@ -62,7 +65,8 @@ impl World {
     }
 
     /// Runs a restore that must succeed, since no object is damaged. If no whole backup had records of the table, the
-    /// store may have failed their first copy, and the restore may report that.
+    /// store may have failed their first copy, and the restore may report that. It may also report records that were deleted
+    /// after the backup and before their upload, because the store has no evidence that they were not lost.
     fn restore(&mut self, is_table_saved: bool) -> Checked<Json> {
         let (cluster, api) = (self.owner(), self.api(self.owner()));
         let mut report = self.try_restore(cluster, &api)?;
@@ -73,10 +77,20 @@ impl World {
             report = self.try_restore(cluster, &api)?;
         }
         self.counts.restores += 1;
-        let is_expected =
-            |problem: &Json| !is_table_saved && problem.to_string().contains("records were not saved");
+        let gaps = self.model().deleted_gaps();
+        let is_gap = |problem: &Json| {
+            gaps.iter().any(|(partition, gap)| {
+                let text =
+                    format!("{partition}: the store lacks the offsets {} to {}:", gap.start, gap.end - 1);
+                problem.as_str().is_some_and(|problem| problem.starts_with(&text))
+            })
+        };
+        let is_expected = |problem: &Json| {
+            is_gap(problem) || !is_table_saved && problem.to_string().contains("records were not saved")
+        };
         match report {
             Ok(report) if report["problems"].as_array().is_some_and(|all| all.iter().all(is_expected)) => {
+                self.has_reported_gap = report["problems"].as_array().into_iter().flatten().any(is_gap);
                 Ok(report)
             }
             Ok(report) => broken("a restore succeeds", report["problems"].to_string()),
@@ -118,6 +132,9 @@ impl World {
         }
         let saved_end = backed_up[&table()].end;
         let report = self.restore(saved_end > 0)?;
+        if self.has_reported_gap {
+            return Ok(());
+        }
         let table_end = reported(&report, &table(), "end");
         if table_end < saved_end {
             return broken(

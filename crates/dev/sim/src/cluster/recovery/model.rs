@@ -75,6 +75,19 @@ impl Model {
             .collect()
     }
 
+    /// Returns the ranges between stored segments whose records were deleted before their upload.
+    pub(super) fn deleted_gaps(&self) -> Vec<(TopicPartition, Range<i64>)> {
+        let mut stored: Vec<_> = self.segments.values().collect();
+        stored.sort_by_key(|(partition, offsets)| (partition, offsets.start));
+        let gaps = stored.windows(2).filter_map(|pair| {
+            let ((partition, before), (of_next, after)) = (pair[0], pair[1]);
+            let is_deleted = self.logs.get(partition).is_some_and(|log| after.start <= log.deleted_to);
+            (partition == of_next && before.end < after.start && is_deleted)
+                .then(|| (partition.clone(), before.end..after.start))
+        });
+        gaps.collect()
+    }
+
     /// Gives up the records of a partition that only its replicas had, and returns their offsets.
     pub(super) fn lose_replicas(&mut self, partition: &TopicPartition) -> Vec<i64> {
         let lost = self.not_stored(partition);

@@ -21,7 +21,7 @@ fn describe_missing(missing: &Range<i64>, layout: &Layout, extent: &Extent) -> S
         None if missing.end <= layout.records.start => {
             "they are lost, or were deleted after the backup".to_owned()
         }
-        None => "their objects are gone".to_owned(),
+        None => "their objects are gone, or they were deleted before their upload".to_owned(),
     };
     let is_inside = layout.records.start < missing.start && missing.end < layout.records.end;
     let effect = if is_inside {
