@@ -44,8 +44,9 @@ pub struct World {
     scheduler: Scheduler,
     model: Arc<Mutex<Model>>,
     next_value: u64,
-    /// A restore has reported a gap at which consumers stop. The run ends, because skipping it is the operator's decision.
-    has_reported_gap: bool,
+    /// The partitions in which a restore has reported a gap. Consumers stop there, and skipping it is the operator's decision, so
+    /// the run ends once the other partitions are compared.
+    reported_gaps: Vec<client::TopicPartition>,
     counts: Counts,
 }
 
@@ -136,7 +137,7 @@ impl Run for World {
             model: Arc::default(),
             random,
             next_value: 0,
-            has_reported_gap: false,
+            reported_gaps: Vec::new(),
             counts: Counts::default(),
         }
     }

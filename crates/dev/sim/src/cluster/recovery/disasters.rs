@@ -31,7 +31,7 @@ impl World {
         match self.random.weighted(&[2, 2, 2, 2, 2, 2, 6 * u32::from(has_sole_replicas)]) {
             0 => {
                 self.lose_and_restore()?;
-                if self.has_reported_gap {
+                if !self.reported_gaps.is_empty() {
                     return Ok(());
                 }
                 self.await_backup()?;
@@ -78,19 +78,21 @@ impl World {
         }
         self.counts.restores += 1;
         let gaps = self.model().deleted_gaps();
-        let is_gap = |problem: &Json| {
-            gaps.iter().any(|(partition, gap)| {
+        let gap_of = |problem: &Json| {
+            gaps.iter().find(|(partition, gap)| {
                 let text =
                     format!("{partition}: the store lacks the offsets {} to {}:", gap.start, gap.end - 1);
                 problem.as_str().is_some_and(|problem| problem.starts_with(&text))
             })
         };
         let is_expected = |problem: &Json| {
-            is_gap(problem) || !is_table_saved && problem.to_string().contains("records were not saved")
+            gap_of(problem).is_some()
+                || !is_table_saved && problem.to_string().contains("records were not saved")
         };
         match report {
             Ok(report) if report["problems"].as_array().is_some_and(|all| all.iter().all(is_expected)) => {
-                self.has_reported_gap = report["problems"].as_array().into_iter().flatten().any(is_gap);
+                let reported = report["problems"].as_array().into_iter().flatten().filter_map(gap_of);
+                self.reported_gaps = reported.map(|(partition, _)| partition.clone()).collect();
                 Ok(report)
             }
             Ok(report) => broken("a restore succeeds", report["problems"].to_string()),
@@ -132,9 +134,6 @@ impl World {
         }
         let saved_end = backed_up[&table()].end;
         let report = self.restore(saved_end > 0)?;
-        if self.has_reported_gap {
-            return Ok(());
-        }
         let table_end = reported(&report, &table(), "end");
         if table_end < saved_end {
             return broken(
@@ -153,6 +152,9 @@ impl World {
                     format!("{partition} lacks {offsets:?}: {report}"),
                 );
             }
+        }
+        if !self.reported_gaps.is_empty() {
+            return Ok(());
         }
         self.append(3)?;
         self.update_table()?;

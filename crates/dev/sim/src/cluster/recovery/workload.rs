@@ -298,6 +298,9 @@ impl World {
     /// Compares the production cluster with the model. The table has its history below `table_end`.
     pub(super) fn compare(&mut self, table_end: i64) -> Checked {
         for partition in self.partitions() {
+            if self.reported_gaps.contains(&partition) {
+                continue;
+            }
             let (offsets, records) = self.read(&partition)?;
             self.model().compare_log(&partition, offsets, &records)?;
         }
