@@ -39,29 +39,9 @@ pub(crate) fn format_empty_dirs(
     random: &Random,
     now: Now,
 ) -> Result<(), String> {
-    if !config.roles.controller && dirs.iter().all(|dir| dir.meta().is_none()) {
-        let dirs = config.log_dirs.join(", ");
-        return Err(format!(
-            "{dirs}: not formatted, and a broker-only node cannot determine its cluster id: ottla storage format --cluster-id ID \
-             --config server.properties, with the ID in meta.properties of a controller"
-        ));
-    }
-    let is_dynamic_quorum = config.voters.is_empty() && config.bootstrap_servers.len() > 1;
-    if is_dynamic_quorum && dirs.iter().all(|dir| dir.meta().is_none()) {
-        let dirs = config.log_dirs.join(", ");
-        return Err(format!(
-            "{dirs}: not formatted, and controller.quorum.bootstrap.servers names other controllers. Mount this node's volume. \
-             For a new node of a running cluster: ottla storage format --cluster-id ID --config server.properties \
-             --no-initial-controllers; for a new cluster, use --initial-controllers or --standalone"
-        ));
-    }
-    check_no_disk_is_missing(dirs, config, now)?;
-    if config.voters.len() > 1 && dirs.iter().all(|dir| dir.meta().is_none()) {
-        let dirs = config.log_dirs.join(", ");
-        return Err(format!(
-            "{dirs}: not formatted, and controller.quorum.voters names other controllers, which must have the same cluster id: \
-             ottla storage format --cluster-id ID --config server.properties on each"
-        ));
+    match dirs.iter().all(|dir| dir.meta().is_none()) {
+        true => check_may_found_cluster(config)?,
+        false => check_no_disk_is_missing(dirs, config, now)?,
     }
     let empty = EmptyFormat {
         node_id: config.node_id,
@@ -74,6 +54,24 @@ pub(crate) fn format_empty_dirs(
         tracing::info!(%path, "formatted");
     }
     Ok(())
+}
+
+/// A node without any formatted directory creates a cluster, which only a sole controller may do.
+fn check_may_found_cluster(config: &NodeConfig) -> Result<(), String> {
+    let reason = if !config.roles.controller {
+        "a broker-only node cannot determine its cluster id: ottla storage format --cluster-id ID \
+         --config server.properties, with the ID in meta.properties of a controller"
+    } else if config.voters.len() > 1 {
+        "controller.quorum.voters names other controllers, which must have the same cluster id: \
+         ottla storage format --cluster-id ID --config server.properties on each"
+    } else if config.voters.is_empty() && config.bootstrap_servers.len() > 1 {
+        "controller.quorum.bootstrap.servers names other controllers. Mount this node's volume. \
+         For a new node of a running cluster: ottla storage format --cluster-id ID --config server.properties \
+         --no-initial-controllers; for a new cluster, use --initial-controllers or --standalone"
+    } else {
+        return Ok(());
+    };
+    Err(format!("{}: not formatted, and {reason}", config.log_dirs.join(", ")))
 }
 
 /// An empty directory is a new disk only if all replicas are in the others. Otherwise it may be the mount point of a disk
