@@ -1,10 +1,14 @@
 //! Well-behaved clients get only error codes that the run's faults explain.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use base::error_code::ErrorCode;
+use base::ids::Offset;
 
 use super::Check;
 use crate::event::{Ending, Event};
-use crate::ledger::Ledger;
+use crate::ledger::{Ledger, Place};
+use crate::network::ConnectionId;
 
 /// Errors that any client may get at any time.
 const ALWAYS: [ErrorCode; 10] = [
@@ -30,11 +34,25 @@ pub(super) struct Refusals {
     lost: bool,
     /// Whether a disk fault was injected.
     disk_failed: bool,
+    /// The log end offset at the last start, for each partition whose high watermark is still below it. The
+    /// high watermark catches up when the shard applies the leader role, and in a durable log after an fsync.
+    recovered_ends: BTreeMap<Place, Offset>,
+    /// The unanswered requests that were sent while a high watermark was catching up.
+    early_requests: BTreeSet<(ConnectionId, i32)>,
+    /// Whether the latest response answers one of those.
+    answers_early_request: bool,
 }
 
 impl Refusals {
     pub(super) fn new(durable: bool) -> Self {
-        Self { durable, lost: false, disk_failed: false }
+        Self {
+            durable,
+            lost: false,
+            disk_failed: false,
+            recovered_ends: BTreeMap::new(),
+            early_requests: BTreeSet::new(),
+            answers_early_request: false,
+        }
     }
 }
 
@@ -45,10 +63,23 @@ impl Check for Refusals {
 
     fn on(&mut self, event: &Event, _ledger: &Ledger) -> Result<(), String> {
         match event {
-            // After a restart, a durable log's high watermark stays below its end until the first sync.
-            Event::Refused { code: ErrorCode::OFFSET_NOT_AVAILABLE, .. } if self.durable => {}
+            Event::Started { logs, .. } => {
+                let lagging = logs.iter().filter(|log| log.ends.high_watermark < log.ends.log_end);
+                self.recovered_ends = lagging.map(|log| (log.place.clone(), log.ends.log_end)).collect();
+            }
+            Event::Ends(place, _, ends) => {
+                self.recovered_ends.retain(|known, end| known != place || ends.high_watermark < *end);
+            }
+            Event::Asked(connection, correlation, _) if !self.recovered_ends.is_empty() => {
+                self.early_requests.insert((*connection, *correlation));
+            }
+            Event::Answered(connection, correlation) => {
+                self.answers_early_request = self.early_requests.remove(&(*connection, *correlation));
+            }
             Event::Refused { client, api, code } => {
                 let reason = ALWAYS.contains(code)
+                    // The alternative would be a lower latest offset than before the restart (KIP-207).
+                    || (self.answers_early_request && *code == ErrorCode::OFFSET_NOT_AVAILABLE)
                     || (self.lost && AFTER_LOSS.contains(code))
                     || (self.disk_failed && *code == ErrorCode::KAFKA_STORAGE_ERROR);
                 if !reason {
