@@ -24,6 +24,11 @@ pub(crate) trait Aggregate: Send + Sync {
 
     fn add(&self, state: Value, arguments: &[Value]) -> Value;
 
+    /// Whether `add` takes one more argument: a BIGINT that grows with each row of a group.
+    fn needs_sequence_number(&self) -> bool {
+        false
+    }
+
     /// Like `add`, in place.
     fn update(&self, state: &mut Value, arguments: &[Value]) {
         *state = self.add(std::mem::take(state), arguments);

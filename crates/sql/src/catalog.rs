@@ -131,6 +131,7 @@ impl Catalog {
             Some(..6) => 1,
             Some(6) => 2,
             Some(7) => 3,
+            Some(8) => 4,
             _ => crate::stored_plan::VERSION,
         })
     }

@@ -16,6 +16,7 @@ mod entities;
 mod guarantee;
 mod headless;
 mod internal_topics;
+mod join_backlog;
 mod listeners;
 mod owners;
 mod permissions;

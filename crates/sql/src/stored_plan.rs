@@ -50,7 +50,8 @@ pub(crate) fn aggregation(calls: &[String], groups: &[String], window: Option<Wi
 /// Version 2 repartitions every input of a store, has three-valued logic and checked integers, and deletes empty groups. Version 3 has
 /// exact sums over tables, orders a key's updates across partitions, and keeps state that waits for time in one partition. Version 4
 /// checks the expressions of joins for overflow, orders updates by their record timestamps, and pins the partitions of a table's keys.
-pub(crate) const VERSION: u32 = 4;
+/// Version 5 numbers the rows of sessions from a store, not from the clock.
+pub(crate) const VERSION: u32 = 5;
 
 /// The plan of a persistent query, as it is stored with its statement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -22,6 +22,7 @@ mod plan;
 pub(crate) mod projection;
 mod ranking;
 mod repartition;
+mod sequence_numbers;
 mod sink;
 mod source;
 mod topology;

@@ -1,7 +1,5 @@
 //! EARLIEST_BY_OFFSET and LATEST_BY_OFFSET: the first or last values in the order of the topic.
 
-use std::sync::atomic::{AtomicI64, Ordering};
-
 use super::{Aggregate, Definition, Made};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
@@ -83,13 +81,6 @@ impl Aggregate for ByOffset {
 /// The records of two sessions can alternate in the topic, so each value of the state is `sequence number | value`.
 struct InSessions(ByOffset);
 
-/// The numbers follow the clock, so that they also grow after a restart or on another server.
-fn next_sequence_number() -> i64 {
-    static LAST: AtomicI64 = AtomicI64::new(0);
-    LAST.fetch_max(crate::clock_and_random::now().saturating_mul(1_000_000), Ordering::Relaxed);
-    LAST.fetch_add(1, Ordering::Relaxed)
-}
-
 fn items(state: &Value) -> &[Value] {
     state.as_array().map_or(&[], |items| items)
 }
@@ -111,9 +102,11 @@ impl Aggregate for InSessions {
         if arguments[0].is_null() && self.0.ignores_nulls {
             return state;
         }
-        let last = items(&state).last().and_then(|item| field(item, 0).as_i64()).unwrap_or(0);
-        let number = Value::Bigint(next_sequence_number().max(last.saturating_add(1)));
-        self.0.add(state, &[Value::Struct([number, arguments[0].clone()].into())])
+        self.0.add(state, &[Value::Struct([arguments[1].clone(), arguments[0].clone()].into())])
+    }
+
+    fn needs_sequence_number(&self) -> bool {
+        true
     }
 
     fn merge(&self, earlier: Value, later: Value) -> Value {

@@ -73,6 +73,7 @@ pub(super) fn run<'a>(
     })?;
     let (mut sorted, mut ticker) = (Sorter::finish(sorters)?, context.ticker());
     let (mut group_key, mut group, mut sessions) = (Vec::new(), Key::of(Vec::new()), Sessions::default());
+    let mut sequence_number = 0;
     let mut emit = |group: &Key, sessions: Sessions| {
         let mut all = sessions.all.into_iter();
         all.try_for_each(|(start, (end, states))| {
@@ -81,7 +82,9 @@ pub(super) fn run<'a>(
     };
     while let Some((key, entry)) = sorted.entry() {
         let (key, mut values) = (&key[..key.len() - size_of::<i64>()], take_row(entry)?);
-        let arguments = Row(values.split_off(by.len() + 1));
+        let mut arguments = Row(values.split_off(by.len() + 1));
+        sequence_number += 1;
+        arguments.0.extend(totals.needs_sequence_number().then_some(Value::Bigint(sequence_number)));
         let time = values.pop().and_then(|time| time.as_i64()).unwrap_or_default();
         if key != group_key || sessions.all.is_empty() {
             emit(&group, std::mem::take(&mut sessions))?;

@@ -303,7 +303,7 @@ impl Binder<'_> {
             (name, arguments) if is_aggregate(name) => {
                 let call =
                     Expression::Call { name: name.to_owned(), arguments: arguments.to_vec(), at: over.at };
-                let used = Used::new(&call, scope, self.catalog, self.properties, (Input::Batch, false))?;
+                let used = Used::new(&call, scope, self.catalog, self.properties, Input::Batch, false)?;
                 let kind = used.result.clone();
                 (WindowFunction::Aggregate(used), kind)
             }

@@ -20,8 +20,8 @@ use crate::syntax::statement::Kind;
 /// of a source against its registered schemas. Format 4 stores the plan of a query, and writes a bare Avro `bytes` value
 /// without its length. Format 5 adds the owner, which servers of earlier formats ignore. Format 6 has plans of version 2,
 /// and format 7 those of version 3, with the ids of their input topics. Format 8 has plans of version 4, and entries that add
-/// those ids to older queries.
-pub(super) const FORMAT: u32 = 8;
+/// those ids to older queries. Format 9 has plans of version 5.
+pub(super) const FORMAT: u32 = 9;
 
 /// A statement in the command topic, with all inputs needed to replay it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -337,6 +337,24 @@ mod tests {
                 "store Rank-1-First, topic R, topic Rank-1-Number-repartition, topic Rank-1-repartition, topic t"
             ]
         );
+    }
+
+    #[test]
+    fn merged_sessions_keep_the_order_of_the_topic_in_plans_4_and_5() {
+        const QUERY: &str = "CREATE TABLE a AS SELECT k, LATEST_BY_OFFSET(x, 3) AS z FROM s WINDOW SESSION (10 SECONDS) GROUP BY k;";
+        for (format, has_store) in [(8, false), (FORMAT, true)] {
+            let mut state = State::new(SchemasRef::default(), Properties::default());
+            written(format, &[STREAM, QUERY]).into_iter().for_each(|entry| state.apply(0, "", entry));
+            let topology = &state.engine.queries["CTAS_A_1"].planned.topology;
+            assert_eq!(topology.describe().contains("Aggregate-Materialize-Sequence"), has_store);
+            let mut driver = streams::TestDriver::new(topology).unwrap();
+            for (x, time) in [("1", 20_000), ("2", 0), ("3", 21_000), ("4", 1000), ("null", 10_000)] {
+                let record = client::Record::new("t").key(vec![0; 4]).value(format!(r#"{{"x":{x}}}"#));
+                driver.pipe_record(record.timestamp(time)).unwrap();
+            }
+            let last = driver.read_records("A").pop().unwrap();
+            assert_eq!(last.value.unwrap(), r#"{"Z":[2,3,4]}"#);
+        }
     }
 
     #[test]

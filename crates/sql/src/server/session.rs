@@ -11,8 +11,8 @@ use super::command_replay::{Entry, FORMAT, Outcome};
 use super::permissions::Rejection;
 use super::undeclared_topics::named_sources;
 use super::{
-    Server, entities, guarantee, headless, internal_topics, persistent_queries, schema_registry,
-    sink_retention, topic_ids, topics, unreachable,
+    Server, entities, guarantee, headless, internal_topics, join_backlog, persistent_queries,
+    schema_registry, sink_retention, topic_ids, topics, unreachable,
 };
 use crate::engine::{Effect, Engine, Owner, Persistent};
 use crate::error::{Error, ErrorKind, Result};
@@ -329,6 +329,9 @@ impl Server {
                 notes.extend(query.planned.notes.iter().map(|note| (*note).to_owned()));
                 if query.planned.creates.is_some() && !before.contains_key(&query.id) {
                     notes.extend(topics::check_unused(&self.0.admin, source).await?);
+                }
+                if !before.contains_key(&query.id) && query.properties.starts_at_earliest() {
+                    notes.extend(join_backlog::note(&self.0.admin, query).await);
                 }
                 if query.properties.get(guarantee::PROPERTY).is_none() {
                     let chosen;

@@ -16,7 +16,8 @@ use super::partitioning::Partitioning;
 use super::plan::{Changes, Route, Time};
 use super::projection::{Item, Projection, assemble, check_not_reserved, items};
 use super::repartition::NULL_GROUP;
-use super::topology::Flow;
+use super::sequence_numbers;
+use super::topology::{Builder, Flow};
 use super::{Guard, KeyColumn, Node, Part, Planner, Relation, Scope, Slot};
 use crate::aggregates;
 use crate::budget::Budget;
@@ -117,7 +118,7 @@ impl Grouping {
                     return Err(Error::statement(ONLY_SELECT));
                 }
                 if !used.iter().any(|known| known.call == *call) {
-                    used.push(Used::new(call, input, catalog, properties, (rows, has_sessions))?);
+                    used.push(Used::new(call, input, catalog, properties, rows, has_sessions)?);
                 }
                 Ok(())
             })?;
@@ -144,7 +145,7 @@ impl Grouping {
             };
             let slot = Box::new(Expression::Slot(used.len()));
             has_rows = Some(Expression::Compare(Comparison::Greater, slot, Box::new(Expression::Bigint(0))));
-            used.push(Used::new(&count, input, catalog, properties, (rows, has_sessions))?);
+            used.push(Used::new(&count, input, catalog, properties, rows, has_sessions)?);
         }
 
         // The columns of the aggregated rows.
@@ -359,7 +360,8 @@ fn check_retractable(totals: &Totals, query: &Query) -> Result<()> {
 }
 
 impl Aggregation {
-    pub(super) fn build(self, input: &Flow, guard: Guard) -> Flow {
+    pub(super) fn build(self, input: &Flow, builder: &Builder) -> Flow {
+        let guard = builder.guard.clone();
         let stream = match input {
             Flow::Stream(stream) => stream,
             Flow::Table(table) => return grouped_table(table, self, guard),
@@ -375,8 +377,11 @@ impl Aggregation {
             own.problems.collect();
             Ok(arguments??)
         };
-        let (grouped, store) =
-            (stream.try_map_values(arguments).group_by_key(), Materialized::named(self.store));
+        let arguments = match self.totals.needs_sequence_number() {
+            true => sequence_numbers::append(builder, stream, &self.store, arguments),
+            false => stream.try_map_values(arguments),
+        };
+        let (grouped, store) = (arguments.group_by_key(), Materialized::named(self.store));
         match &self.window {
             None => all_time(&grouped.materialized(store), self.totals, guard),
             Some(window) => in_windows(&grouped, store, window, self.emit, self.totals, guard),

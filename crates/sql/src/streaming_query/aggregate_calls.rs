@@ -40,7 +40,8 @@ impl Used {
         scope: &Scope,
         catalog: &Catalog,
         properties: &Properties,
-        (input, has_sessions): (Input, bool),
+        input: Input,
+        has_sessions: bool,
     ) -> Result<Self> {
         let Expression::Call { name, arguments, at } = call else { unreachable!("it is an aggregate") };
         let definition = aggregates::find(name).expect("it is an aggregate");
@@ -193,8 +194,18 @@ impl Totals {
         Row(self.0.iter().zip(states.0).map(one).collect())
     }
 
+    /// Whether the arguments of [`Self::add`] must end with the row's sequence number.
+    pub(crate) fn needs_sequence_number(&self) -> bool {
+        self.0.iter().any(|used| used.aggregate.needs_sequence_number())
+    }
+
     pub(crate) fn add(&self, arguments: &Row, states: Row) -> Row {
-        self.changed(arguments, states, |used, state, own| used.aggregate.add(state, own))
+        self.changed(arguments, states, |used, state, own| match arguments.0.last() {
+            Some(number) if used.aggregate.needs_sequence_number() => {
+                used.aggregate.add(state, &[own, std::slice::from_ref(number)].concat())
+            }
+            _ => used.aggregate.add(state, own),
+        })
     }
 
     pub(super) fn undo(&self, arguments: &Row, states: Row) -> Row {

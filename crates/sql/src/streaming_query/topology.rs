@@ -71,7 +71,7 @@ impl Builder {
                 })
             }
             Node::Join(join) => join.build(self)?,
-            Node::Aggregate(input, aggregation) => aggregation.build(&self.flow(input)?, self.guard.clone()),
+            Node::Aggregate(input, aggregation) => aggregation.build(&self.flow(input)?, self),
             Node::Rank(input, ranking) => ranking.build(&self.flow(input)?, self),
         })
     }
