@@ -5,9 +5,9 @@
 //! before that, recovery reads the new epochs from the batches. Any other change is written at once.
 //!
 //! Invariants:
-//! - The file has a batch's epoch before the recovery point passes the batch, before its segment is deleted,
-//!   and when the log is closed. Checked by `epochs_survive_any_crash_before_their_checkpoint` and
-//!   `epochs_are_written_before_their_segment_is_deleted`.
+//! - The file has a batch's epoch before the recovery point passes the batch, before its segment is rolled
+//!   or deleted, and when the log is closed. Checked by `epochs_survive_any_crash_before_their_checkpoint`,
+//!   `epochs_are_written_before_a_roll` and `epochs_are_written_before_their_segment_is_deleted`.
 //! - A job never replaces newer content, and writes nothing once its log is dropped, because another log may
 //!   have the directory by then. Checked by `a_late_job_does_not_write_stale_epochs`.
 

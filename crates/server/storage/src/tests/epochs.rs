@@ -3,7 +3,7 @@
 use super::*;
 use crate::disk::memory::Crash;
 use crate::disk::read_file;
-use crate::leader_epochs::FILE_NAME;
+use crate::leader_epochs::{Epochs, FILE_NAME};
 
 fn fill(log: &mut Log, epoch: i32, batches: usize) {
     for _ in 0..batches {
@@ -36,15 +36,17 @@ fn an_append_leaves_the_checkpoint_to_a_background_job() {
 fn epochs_survive_any_crash_before_their_checkpoint() {
     const EPOCHS: [(i32, usize); 5] = [(0, 3), (2, 1), (3, 40), (7, 1), (8, 20)];
     for (flushed, ending) in
-        (0..=EPOCHS.len()).flat_map(|flushed| (0..3).map(move |ending| (flushed, ending)))
+        (0..=EPOCHS.len()).flat_map(|flushed| (0..4).map(move |ending| (flushed, ending)))
     {
         let disk = disk();
         let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
+        let mut flushed_epochs = Epochs::default();
         for (place, (epoch, batches)) in EPOCHS.into_iter().enumerate() {
             fill(&mut log, epoch, batches);
             if place < flushed {
                 let synced = log.sync_job().unwrap().run();
                 log.synced(synced, now(0)).unwrap();
+                flushed_epochs = log.reader().epochs().clone();
             }
         }
         let (mut expected, recovery_point) = (log.reader().epochs().clone(), log.recovery_point());
@@ -52,6 +54,12 @@ fn epochs_survive_any_crash_before_their_checkpoint() {
             0 => log.close(now(0)).map(|_| Recovery::NEW).unwrap(),
             1 => {
                 drop(log);
+                PROCESS_CRASH
+            }
+            // The checkpoint also lacks epochs of closed segments.
+            2 => {
+                drop(log);
+                flushed_epochs.write(&disk, &Path::new(DATA).join("t-0").join(FILE_NAME)).unwrap();
                 PROCESS_CRASH
             }
             _ => {
@@ -68,10 +76,23 @@ fn epochs_survive_any_crash_before_their_checkpoint() {
 }
 
 #[test]
+fn epochs_are_written_before_a_roll() {
+    for has_queued_job in [false, true] {
+        let disk = disk();
+        let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
+        fill(&mut log, 3, 1);
+        let _job = has_queued_job.then(|| log.background_sync_job().unwrap());
+        fill(&mut log, 3, 40);
+        assert!(log.segments().len() > 1);
+        assert_eq!(stored(&disk).as_deref(), Some("0\n1\n3 0\n"), "queued job: {has_queued_job}");
+    }
+}
+
+#[test]
 fn epochs_are_written_before_their_segment_is_deleted() {
     let disk = disk();
     let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
-    fill(&mut log, 3, 40);
+    fill(&mut log, 3, 1);
     let oldest = log.segments()[0].clone();
     assert_eq!(stored(&disk), None);
     log.schedule_file_deletion(crate::file_names::FileKind::Log, &oldest, now(0)).unwrap();
