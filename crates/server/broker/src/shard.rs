@@ -83,6 +83,8 @@ pub enum Op {
     InSyncRefused(Slot, i32),
     /// Shrinks every ISR by the followers that have lagged for longer than this many ms.
     CheckInSync(i64),
+    /// Calls back once the earlier operations are applied, and their batches are written.
+    Barrier(Box<dyn FnOnce() + Send>),
     /// Applies retention to all partitions.
     Maintain,
     /// Expires idle producers in all partitions.
@@ -276,6 +278,7 @@ impl Shard {
                 }
             }
             Op::Release(slot, take) => self.release(slot, take, now, effects),
+            Op::Barrier(callback) => effects.wakes.push(Woken::Then(callback)),
             Op::Maintain => {
                 let replica = self.slots.iter_mut().flatten();
                 let next = replica.filter_map(|replica| {

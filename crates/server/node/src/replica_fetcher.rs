@@ -9,6 +9,8 @@
 //!   rejected the whole previous response.
 //! - A partition is not fetched from its new leader while its shard is still applying the old leader's
 //!   response, because the fetch offset would not be the final log end offset (a debug assertion).
+//! - No Fetch lists a partition before its shard has applied the follower role: until then, the shard may
+//!   still write batches that it accepted as the leader.
 //! - After a shard reports a truncation (`Followed::Cut`), `Fetcher::run` in `fetcher_manager` tries to
 //!   rewrite the checkpoint files before the next Fetch. Otherwise the old recovery point would mark the
 //!   records appended next as fsynced. A failed write is reported to its log directory, and the fetcher
@@ -68,6 +70,8 @@ pub(crate) enum Completion {
     Offset(TopicIdPartition, i64, Result<Response, PeerError>),
     /// A shard has applied an append or a truncation.
     Applied(TopicIdPartition, Followed),
+    /// A shard has applied the follower role of a partition that was added.
+    RoleApplied,
 }
 
 /// The partitions of fetcher number `index` of `count`.
@@ -115,6 +119,8 @@ struct LeaderState {
     moving_bytes: u64,
     /// The number of shard operations and ListOffsets requests outstanding for the last response.
     pending_operations: usize,
+    /// The number of added partitions whose shard may not have applied the follower role yet.
+    pending_roles: usize,
     /// The earliest time of the next Fetch.
     next_at: MonoTime,
 }
@@ -245,6 +251,9 @@ impl ReplicaFetcher {
             return;
         }
         let leader = self.leaders.entry(partition.leader).or_default();
+        leader.pending_roles += 1;
+        let (events, id) = (self.events.clone(), partition.leader);
+        handle.shard.submit_one(Op::Barrier(Box::new(move || submit(&events, id, Completion::RoleApplied))));
         let is_throttled = is_follower_throttled(image, replica, node);
         leader.partitions.insert(
             replica,
@@ -378,6 +387,7 @@ impl ReplicaFetcher {
                     None => leader.delay(replica, backoff),
                 }
             }
+            Completion::RoleApplied => leader.pending_roles -= 1,
             Completion::Applied(replica, followed) => {
                 leader.pending_operations -= 1;
                 self.pending_on_shard.remove(&replica);
@@ -557,7 +567,7 @@ impl ReplicaFetcher {
 
 impl LeaderState {
     fn is_idle(&self) -> bool {
-        !self.is_fetch_in_flight && self.pending_operations == 0
+        !self.is_fetch_in_flight && self.pending_operations == 0 && self.pending_roles == 0
     }
 
     /// Removes the partition from the session until `until`. Otherwise every response would repeat its error.

@@ -14,6 +14,7 @@ use protocol::records::partition_change_record::PartitionChangeRecord;
 use protocol::records::partition_record::PartitionRecord;
 use protocol::records::remove_topic_record::RemoveTopicRecord;
 use protocol::records::topic_record::TopicRecord;
+use replication::acks::Acks;
 use replication::follower_progress::Fetched;
 use storage::append::Origin;
 use storage::disk::DirEntry;
@@ -26,7 +27,7 @@ use wire::compress::Compression;
 use super::*;
 use crate::log_dir_moves::MoveRequest;
 use crate::offset_lookup::lookup;
-use crate::shard::{Effects, Shard};
+use crate::shard::{Append, Appender, Effects, Shard};
 use crate::testing::broker;
 
 const NOW: Now = Now { mono: MonoTime(0), wall: WallTime(0) };
@@ -203,6 +204,23 @@ fn run(shard: &mut Shard, handle: &PartitionHandle) {
     let mut ops = Vec::new();
     handle.shard.drain(&mut ops);
     shard.run(&mut ops, NOW, &mut Effects::default());
+}
+
+#[test]
+fn barrier_completes_after_staged_batches_are_written() {
+    let mut node = Node::new();
+    let (handle, mut shard) = replicated(&mut node, &[1, 2], 1);
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.append(6, None, Some(b"v"), &[]);
+    let appender = Appender::Broker(Box::new(|_| {}));
+    let append = Append { slot: handle.slot, batch: batch.finish(), acks: Acks::All, appender };
+    let (sender, log_end) = std::sync::mpsc::channel();
+    let shared = handle.shared.clone();
+    let barrier = Op::Barrier(Box::new(move || sender.send(shared.reader().ends().log_end).unwrap()));
+    let mut effects = Effects::default();
+    shard.run(&mut vec![Op::Append(append), barrier], NOW, &mut effects);
+    effects.wake();
+    assert_eq!(log_end.try_recv(), Ok(Offset(2)));
 }
 
 /// Returns a fetch by broker 2 at `offset`.
