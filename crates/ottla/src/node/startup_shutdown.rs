@@ -18,7 +18,7 @@ use net::listener::{ConnectionLimits, Connections};
 use net::permits::Permits;
 use protocol::messages::broker_registration_request::Listener as RegisteredListener;
 use service::http::Access;
-use storage::disk::os::read_aside;
+use storage::disk::os::{limit_cold_reads, read_aside};
 use tokio::runtime::{Handle, Runtime, RuntimeFlavor};
 use tokio::sync::oneshot;
 use transactions::TransactionCoordinator;
@@ -89,6 +89,7 @@ impl Node {
         let budget = Budget::claim();
         let runtime =
             runtime(&config).map_err(|error| format!("cannot spawn the network threads: {error}"))?;
+        limit_cold_reads(usize::try_from(config.broker.num_io_threads).unwrap_or(1));
         read_aside(aside);
         let entered = runtime.enter();
         let security =
@@ -387,15 +388,16 @@ fn connection_limits(config: &BrokerConfig, layers: &Layers, protected: Option<S
     }
 }
 
+/// They are started on demand, and end when they are idle.
+const BLOCKING_THREADS_MAX: usize = 512;
+
 fn runtime(config: &NodeConfig) -> io::Result<Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let wanted = usize::try_from(config.broker.num_network_threads).unwrap_or(1);
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(wanted.clamp(1, cores))
-        // Blocking threads perform disk reads for fetches.
-        .max_blocking_threads(
-            usize::try_from(config.broker.num_io_threads).map_or(1, |threads| threads.max(1)),
-        )
+        // Each call in `aside` takes one, and with none left it would stall the other connections.
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
         .thread_name("network")
         .enable_all()
         .build()

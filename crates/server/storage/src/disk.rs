@@ -173,7 +173,7 @@ pub trait Disk: Send + Sync {
         None
     }
 
-    /// Waits briefly for other threads to close descriptors.
+    /// Waits briefly for other threads to close descriptors or to finish a write.
     fn back_off(&self) {}
 }
 

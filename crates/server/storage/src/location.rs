@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use base::ids::Offset;
 
@@ -30,7 +30,14 @@ impl LogLocation {
 
     /// Locks the leader epoch checkpoint, and returns the number of its last write.
     pub(crate) fn written_epochs(&self) -> MutexGuard<'_, u64> {
-        self.written_epochs.lock().unwrap_or_else(PoisonError::into_inner)
+        loop {
+            match self.written_epochs.try_lock() {
+                Ok(written) => return written,
+                Err(TryLockError::Poisoned(poisoned)) => return poisoned.into_inner(),
+                // The holder is waiting for fsyncs, and a network thread must first hand over its connections.
+                Err(TryLockError::WouldBlock) => self.disk.back_off(),
+            }
+        }
     }
 
     pub(crate) fn disk(&self) -> &dyn Disk {

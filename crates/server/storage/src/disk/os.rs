@@ -28,8 +28,8 @@ mod incarnation;
 mod recent_writes;
 mod write_back;
 
-pub use self::blocking::{Aside, read_aside};
-use self::blocking::{blocking, is_enabled};
+pub use self::blocking::{Aside, limit_cold_reads, read_aside};
+use self::blocking::{blocking, cold_read, is_enabled};
 use self::recent_writes::RecentWrites;
 use super::{DirEntry, Disk, File, Lock, Metadata, OpenMode, Space};
 
@@ -85,7 +85,7 @@ impl RangeFile for OsFile {
         match rustix::io::preadv2(self.file(), in_memory, position, ReadWriteFlags::NOWAIT) {
             // Some kernels return 0 instead of `EAGAIN`.
             Ok(count) if count > 0 => Ok(count),
-            _ => blocking(|| self.read_blocking(buffer, position)),
+            _ => cold_read(|| self.read_blocking(buffer, position)),
         }
     }
 

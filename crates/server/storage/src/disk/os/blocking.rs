@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::{Condvar, LazyLock, Mutex, OnceLock, PoisonError};
 
 use rustix::fs::{Mode, OFlags};
 
@@ -22,6 +22,9 @@ pub type Aside = fn(&mut dyn FnMut());
 
 /// Global, because the threads belong to the process rather than to a disk.
 static ASIDE: OnceLock<Aside> = OnceLock::new();
+
+/// How many more reads may wait for the disk now, and the signal that one has ended.
+static COLD_READS: (Mutex<usize>, Condvar) = (Mutex::new(usize::MAX), Condvar::new());
 
 /// If its thread cannot be spawned, every send fails, and the caller closes the file.
 static CLOSER: LazyLock<SyncSender<File>> = LazyLock::new(|| {
@@ -35,6 +38,25 @@ static CLOSER: LazyLock<SyncSender<File>> = LazyLock::new(|| {
 /// cache, fsyncs, and operations on directories. Only the first call has effect.
 pub fn read_aside(aside: Aside) {
     let _ = ASIDE.set(aside);
+}
+
+/// Limits how many reads that miss the page cache run at once. It must be called before any of them.
+pub fn limit_cold_reads(most: usize) {
+    *COLD_READS.0.lock().unwrap_or_else(PoisonError::into_inner) = most.max(1);
+}
+
+/// Runs a read that misses the page cache. It waits for its turn only after the handover.
+pub(super) fn cold_read<T>(read: impl FnOnce() -> T) -> T {
+    blocking(|| with_permit(&COLD_READS, read))
+}
+
+fn with_permit<T>((permits, released): &(Mutex<usize>, Condvar), call: impl FnOnce() -> T) -> T {
+    let lock = || permits.lock().unwrap_or_else(PoisonError::into_inner);
+    *released.wait_while(lock(), |free| *free == 0).unwrap_or_else(PoisonError::into_inner) -= 1;
+    let result = call();
+    *lock() += 1;
+    released.notify_one();
+    result
 }
 
 pub(super) fn is_enabled() -> bool {
@@ -97,8 +119,22 @@ pub(super) fn close(file: File) {
 #[cfg(test)]
 mod tests {
     use std::io::Read;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn calls_beyond_the_limit_wait_for_a_permit() {
+        let (permits, running) = ((Mutex::new(2), Condvar::new()), AtomicUsize::new(0));
+        let call = || {
+            assert!(running.fetch_add(1, Ordering::SeqCst) < 2);
+            std::thread::sleep(Duration::from_millis(10));
+            running.fetch_sub(1, Ordering::SeqCst);
+        };
+        std::thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(|| with_permit(&permits, call)))));
+        assert_eq!(*permits.0.lock().unwrap(), 2);
+    }
 
     #[test]
     fn files_open_on_a_kernel_without_cached_lookups() {
