@@ -11,6 +11,7 @@ import java.util.Map;
 import java.util.Properties;
 import java.util.Random;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicIntegerArray;
 import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
@@ -34,14 +35,17 @@ public class Load {
 
     static class Latencies {
         final long[] nanos;
-        final AtomicInteger reserved = new AtomicInteger(), stored = new AtomicInteger();
+        final AtomicIntegerArray seen;
+        final AtomicInteger stored = new AtomicInteger();
 
         Latencies(int count) {
             nanos = new long[count];
+            seen = new AtomicIntegerArray(count);
         }
 
-        void add(long scheduled) {
-            nanos[reserved.getAndIncrement()] = System.nanoTime() - scheduled;
+        void add(int number, long scheduled) {
+            if (seen.getAndSet(number, 1) != 0) fail(new IllegalStateException("record " + number + " arrived twice"));
+            nanos[number] = System.nanoTime() - scheduled;
             stored.incrementAndGet();
         }
 
@@ -86,9 +90,16 @@ public class Load {
         }
         System.out.println("ready");
         var input = new BufferedReader(new InputStreamReader(System.in));
-        for (String line; (line = input.readLine()) != null; ) {
-            String[] words = line.split(" ");
-            System.out.println(pass(producers, Integer.parseInt(words[0]), Double.parseDouble(words[1])));
+        try (Admin admin = Admin.create(settings)) {
+            for (String line; (line = input.readLine()) != null; ) {
+                String[] words = line.split(" ");
+                String latencies = pass(producers, Integer.parseInt(words[0]), Double.parseDouble(words[1]));
+                var topic = admin.describeTopics(List.of(TOPIC)).allTopicNames().get().get(TOPIC);
+                if (topic.partitions().stream().anyMatch(partition -> partition.isr().size() < 3)) {
+                    fail(new IllegalStateException("a replica is out of sync"));
+                }
+                System.out.println(latencies);
+            }
         }
         producers.forEach(KafkaProducer::close);
         consumers.forEach(KafkaConsumer::wakeup);
@@ -105,7 +116,10 @@ public class Load {
             consumer.subscribe(List.of(TOPIC));
             while (true) {
                 var records = consumer.poll(Duration.ofMillis(200));
-                records.forEach(record -> delivered.add(ByteBuffer.wrap(record.value()).getLong()));
+                for (var record : records) {
+                    var value = ByteBuffer.wrap(record.value());
+                    delivered.add(value.getInt(), value.getLong());
+                }
                 if (!records.isEmpty()) continue;
                 synchronized (assigned) {
                     assigned[place] = consumer.assignment().size();
@@ -122,23 +136,27 @@ public class Load {
         delivered = new Latencies(each * PRODUCERS);
         long start = System.nanoTime() + 20_000_000;
         List<Thread> threads = new ArrayList<>();
-        for (var producer : producers) threads.add(new Thread(() -> produce(producer, each, start, 1e9 * PRODUCERS / rate)));
+        for (var producer : producers) {
+            int first = each * threads.size();
+            threads.add(new Thread(() -> produce(producer, first, each, start, 1e9 * PRODUCERS / rate)));
+        }
         threads.forEach(Thread::start);
         for (Thread thread : threads) thread.join();
         return "{\"produce\": " + acknowledged.percentiles() + ", \"end_to_end\": " + delivered.percentiles() + "}";
     }
 
     /** Records have no key, as in the OpenMessaging benchmark. */
-    static void produce(KafkaProducer<byte[], byte[]> producer, int count, long start, double intervalNanos) {
+    static void produce(KafkaProducer<byte[], byte[]> producer, int first, int count, long start, double intervalNanos) {
         byte[] noise = new byte[RECORD_BYTES];
         new Random(1).nextBytes(noise);
         for (int number = 0; number < count; number++) {
             long scheduled = start + (long) (number * intervalNanos);
             while (System.nanoTime() < scheduled) LockSupport.parkNanos(Math.max(scheduled - System.nanoTime(), 200_000));
-            byte[] value = ByteBuffer.wrap(noise.clone()).putLong(scheduled).array();
+            int id = first + number;
+            byte[] value = ByteBuffer.wrap(noise.clone()).putInt(id).putLong(scheduled).array();
             producer.send(new ProducerRecord<>(TOPIC, value), (metadata, error) -> {
                 if (error != null) fail(error);
-                acknowledged.add(scheduled);
+                acknowledged.add(id, scheduled);
             });
         }
     }

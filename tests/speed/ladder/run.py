@@ -80,7 +80,10 @@ def cluster(server: list[str], storage: list[str], home: Path, tls: bool) -> Ite
 
 def ticks(pids: list[int]) -> tuple[int, int, int]:
     """The CPU time of the processes, the machine's idle time, and its total time."""
-    used = sum(int(field) for pid in pids for field in Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13])
+    states = [Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in pids]
+    if any(fields[0] == "Z" for fields in states):
+        sys.exit("a node has ended")
+    used = sum(int(field) for fields in states for field in fields[11:13])
     machine = [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
     return used, machine[3] + machine[4], sum(machine)
 
@@ -96,7 +99,8 @@ def run_pass(load: subprocess.Popen[str], pids: list[int], rate: int, seconds: f
 
 
 def is_warm(costs: list[float]) -> bool:
-    return len(costs) >= 3 and max(costs[-3:]) <= 1.1 * min(costs[-3:])
+    """The last three passes agree within 10 %, and their cost has stopped falling."""
+    return len(costs) >= 3 and max(costs[-3:]) <= 1.1 * min(costs[-3:]) and not costs[-3] > costs[-2] > costs[-1]
 
 
 def climb(name: str, home: Path, pids: list[int], options: argparse.Namespace) -> dict[int, list[Pass]]:
@@ -130,16 +134,21 @@ def cpu_per_gb(name: str, home: Path, pids: list[int]) -> dict[int, list[float]]
     subprocess.run([*java, "org.apache.kafka.tools.TopicCommand", *client, "--create", "--partitions", "6", "--replication-factor", "3",
                     "--config", "min.insync.replicas=2"], check=True, capture_output=True)
     found: dict[int, list[float]] = {}
+    sent = 0
     for batch_bytes in (16 << 10, 128 << 10):
         costs: list[float] = []
         # The three passes that agree are the result.
         while not is_warm(costs) and len(costs) < PERF_PASSES_MAX:
             os.sync()
-            before = ticks(pids)[0]
+            before, sent = ticks(pids)[0], sent + PERF_RECORDS
             subprocess.run([*java, "org.apache.kafka.tools.ProducerPerformance", *client, "--num-records", str(PERF_RECORDS), "--record-size", "1024",
                             "--throughput", "-1", "--command-property", f"batch.size={batch_bytes}"], check=True, capture_output=True)
             costs.append((ticks(pids)[0] - before) / os.sysconf("SC_CLK_TCK") / (PERF_RECORDS * 1024 / 1e9))
-        print(f"{name}, CPU seconds per GB in batches of {batch_bytes}: {costs}{'' if is_warm(costs) else ', not steady'}", file=sys.stderr)
+        # The producer exits with 0 even if its records were rejected.
+        offsets = subprocess.run([*java, "org.apache.kafka.tools.GetOffsetShell", *client], check=True, capture_output=True, text=True).stdout
+        if (stored := sum(int(line.rsplit(":", 1)[1]) for line in offsets.split())) != sent:
+            sys.exit(f"{name} has {stored} of {sent} records")
+        print(f"{name}, CPU seconds per GB in batches of {batch_bytes}: {costs}", file=sys.stderr)
         found[batch_bytes] = costs[-3:]
     return found
 
@@ -206,7 +215,7 @@ def main() -> None:
     print(table(results))
     for name, by_size in costs.items():
         for batch_bytes, values in by_size.items():
-            print(f"{name}, batches of {batch_bytes >> 10} KiB: {cell(values)} CPU seconds per GB")
+            print(f"{name}, batches of {batch_bytes >> 10} KiB: {cell(values)} CPU seconds per GB{'' if is_warm(values) else ', not steady'}")
     options.chart.write_text(chart(results))
 
 
