@@ -2,6 +2,7 @@
 
 use x509_parser::asn1_rs::{Any, FromDer};
 
+pub(crate) const BITS: u8 = 0x03;
 pub(crate) const OCTETS: u8 = 0x04;
 pub(crate) const OID: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;

@@ -47,7 +47,7 @@ Results = dict[str, dict[int, list[Pass]]]
 def tls_settings(home: Path) -> list[str]:
     """One self-signed certificate serves all nodes, and is the clients' trust store."""
     store = home / "keys.p12"
-    subprocess.run(["keytool", "-genkeypair", "-keyalg", "EC", "-dname", "CN=localhost", "-ext", "SAN=ip:127.0.0.1", "-keystore", store,
+    subprocess.run(["keytool", "-genkeypair", "-keyalg", "RSA", "-dname", "CN=localhost", "-ext", "SAN=ip:127.0.0.1", "-keystore", store,
                     "-storepass", "password"], check=True, capture_output=True)
     return [f"ssl.{kind}.{setting}" for kind in ("keystore", "truststore")
             for setting in (f"location={store}", "password=password", "type=PKCS12")]

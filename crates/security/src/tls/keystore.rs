@@ -5,10 +5,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use super::{certificate, jks, pem, pkcs12};
-use crate::{Environment, Result, Settings, der, misconfigured};
+use crate::der::{self, Der};
+use crate::{Environment, Result, Settings, misconfigured};
 
 pub(super) const WRONG_PASSWORD: &str = "the store password is wrong or missing, or the file is corrupt";
 pub(super) const WRONG_KEY_PASSWORD: &str = "cannot decrypt the private key; check ssl.key.password";
+const UNSUPPORTED_KEY: &str = "the private key is not supported, or no certificate matches it; use RSA of 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519";
 const CHAIN_MAX: usize = 10;
 
 /// The contents of a store.
@@ -118,12 +120,19 @@ impl Store {
                 "the key store has no private key; a PEM file must contain both key and certificate",
             )
         })?;
-        let key = provider.key_provider.load_private_key(key).map_err(|_| misconfigured("the private key is not supported; use RSA of 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519 (`keytool -keyalg RSA`)"))?;
         let mut rest = self
             .certificates
             .iter()
             .map(|der| Ok((certificate::parse(der)?, der)))
             .collect::<Result<Vec<_>>>()?;
+        // The provider accepts a completed key only if its halves belong together.
+        let completed = rest
+            .iter()
+            .filter_map(|(one, _)| with_public_key(&key, &one.public_key().subject_public_key.data));
+        let key = std::iter::once(key.clone_key())
+            .chain(completed)
+            .find_map(|key| provider.key_provider.load_private_key(key).ok())
+            .ok_or_else(|| misconfigured(UNSUPPORTED_KEY))?;
         // A store may keep the self-signed or expired predecessor of a certificate.
         rest.sort_by_key(|(one, _)| {
             (one.subject() == one.issuer(), std::cmp::Reverse(one.validity().not_after))
@@ -141,5 +150,26 @@ impl Store {
             return Err(misconfigured("no certificate in the key store matches its private key"));
         }
         Ok(CertifiedKey::new(chain, key))
+    }
+}
+
+/// Adds the public point to an EC key that has none (RFC 5915). Java omits it, and the provider requires it.
+fn with_public_key(key: &PrivateKeyDer<'_>, point: &[u8]) -> Option<PrivateKeyDer<'static>> {
+    let complete = |ec_key: Der<'_>| {
+        let bits = der::encode(der::BITS, &[&[0], point].concat());
+        let field = ec_key.field(1).is_none().then(|| der::encode(der::CONTEXT | 1, &bits))?;
+        Some(der::sequence(&[ec_key.content.to_vec(), field]))
+    };
+    let outer = Der::parse(key.secret_der())?;
+    match key {
+        PrivateKeyDer::Sec1(_) => Some(PrivateKeyDer::Sec1(complete(outer)?.into())),
+        PrivateKeyDer::Pkcs8(_) => {
+            let mut parts = outer.children();
+            let (version, algorithm, wrapped) = (parts.next()?, parts.next()?, parts.next()?);
+            let wrapped = der::encode(der::OCTETS, &complete(wrapped.inside(der::OCTETS)?)?);
+            let parts = [version.encoded.to_vec(), algorithm.encoded.to_vec(), wrapped];
+            Some(PrivateKeyDer::Pkcs8(der::sequence(&parts).into()))
+        }
+        _ => None,
     }
 }

@@ -32,3 +32,7 @@ openssl pkcs12 -export -in node.pem -out plain.p12 -nomac -keypbe NONE -certpbe 
 keytool -importkeystore -srckeystore p12.jks -srcstorepass hunter2 -destkeystore node.jks -deststoretype JKS -deststorepass hunter2
 sed 's/$/\r/' node.pem | iconv -t UTF-16 >utf16.pem
 tr '\n' ' ' <node.pem >spaces.pem
+openssl ec -in node.key -no_public -out no-public.key
+cat ca.crt no-public.key node.crt >no-public.pem
+keytool -genkeypair -keyalg EC -groupname secp384r1 -dname CN=java -keystore java.p12 -storepass hunter2
+keytool -exportcert -rfc -keystore java.p12 -storepass hunter2 -file java.crt

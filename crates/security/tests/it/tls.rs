@@ -81,6 +81,15 @@ fn every_store_format_works_and_subjects_are_spelled_as_in_java() {
 }
 
 #[test]
+fn ec_keys_without_their_public_point_work() {
+    let Some(files) = stores() else { return };
+    let server = "no-public.pem\nssl.truststore.location=java.crt";
+    assert_eq!(handshake(files, server, "java.p12", "localhost").as_deref(), Ok("CN=java"));
+    let mismatched = "\nssl.key.location=no-public.key\nssl.certificate.location=app.crt";
+    assert_fails(handshake(files, mismatched, "app.pem", "localhost"), "no certificate matches");
+}
+
+#[test]
 fn bad_stores_name_the_cause() {
     let Some(files) = stores() else { return };
     for (store, expected) in [
