@@ -53,6 +53,11 @@ impl World {
     /// Runs the loss and the recovery on a converged cluster.
     pub(super) fn lose_and_recover_metadata(&mut self, copies: &OldCopies) -> Result<(), Violation> {
         let image = self.machines[CONTROLLER].image().expect("the cluster has converged");
+        let mut epoch_at_loss = image.epoch();
+        for place in self.plan.controller_places() {
+            let summary = self.stored_metadata(place)?.summary(self.clock.now()).map_err(violation)?;
+            epoch_at_loss = epoch_at_loss.max(summary.last_epoch);
+        }
         let mut lost: Vec<usize> = self.plan.controller_places().collect();
         let is_wiped = lost.len() > 1 && self.random.chance(2, 3);
         while is_wiped && lost.len() > self.plan.controllers / 2 + 1 {
@@ -86,7 +91,14 @@ impl World {
             }
             survivors.push((summary.last_epoch, summary.log_end, place));
         }
-        let (.., source) = survivors.into_iter().max().expect("the brokers survive");
+        // A halt shows that the damaged quorum lacks committed records, and so do the logs that continued it.
+        let has_halt = survivors.iter().any(|(.., place)| halted.contains(place));
+        let (continued, intact): (Vec<_>, Vec<_>) =
+            survivors.into_iter().partition(|(epoch, ..)| has_halt && *epoch > epoch_at_loss);
+        let (.., source) = intact.into_iter().max().ok_or_else(|| violation("no log is intact"))?;
+        for (.., place) in continued {
+            self.stored_metadata(place)?.reset(self.clock.now()).map_err(violation)?;
+        }
         self.rebuild_quorum(source, &halted, image.cluster_id())?;
         // Winding down again makes the producers write to the recovered cluster.
         self.reader.iter_mut().for_each(super::CommittedReader::resume);
