@@ -83,7 +83,8 @@ pub(super) struct HostedReplica {
     /// The topic is internal, so its writes may use the disk's reserve.
     is_internal: bool,
     is_restoring: bool,
-    repeated_fetch: Option<RepeatedFetch>,
+    /// At most one for each follower.
+    repeated_fetches: Vec<RepeatedFetch>,
 }
 
 /// An append that is acknowledged when the offset that its `acks` level selects reaches `needed`.
@@ -103,7 +104,7 @@ impl HostedReplica {
             dir: adopt.shared.log_dir(),
             is_internal: Broker::is_internal(&adopt.shared.topic) || *adopt.shared.topic == *METADATA_TOPIC,
             is_restoring: is_restoring(&adopt.shared),
-            repeated_fetch: None,
+            repeated_fetches: Vec::new(),
             slot: adopt.slot,
             standing: adopt.standing,
             log: adopt.log,

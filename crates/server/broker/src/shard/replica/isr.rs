@@ -45,14 +45,16 @@ impl HostedReplica {
     /// A follower that stays at an offset may have rejected a corrupt batch, so the scrubber checks that one. A
     /// single repeat is normal: the follower was at the log end offset when it last fetched.
     fn on_repeated_fetch(&mut self, node: NodeId, offset: Offset, now: Now) {
-        match &mut self.repeated_fetch {
-            Some(first) if self.followers.fetch_offset(first.node) == Some(first.offset) => {
-                if first.node == node && first.suspect_at.take_if(|at| *at <= now.mono).is_some() {
+        match self.repeated_fetches.iter_mut().find(|first| (first.node, first.offset) == (node, offset)) {
+            Some(first) => {
+                if first.suspect_at.take_if(|at| *at <= now.mono).is_some() {
                     self.shared.suspect(offset);
                 }
             }
-            other => {
-                *other = Some(RepeatedFetch { node, offset, suspect_at: Some(now.mono.plus_ms(STUCK_MS)) })
+            None => {
+                self.repeated_fetches.retain(|first| first.node != node);
+                let suspect_at = Some(now.mono.plus_ms(STUCK_MS));
+                self.repeated_fetches.push(RepeatedFetch { node, offset, suspect_at });
             }
         }
     }
@@ -119,6 +121,9 @@ impl HostedReplica {
         deadline: MonoTime,
         callback: OnLogStart,
     ) {
+        if !self.standing.leads() {
+            return callback(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
         self.log_start_waiters.push((log_start, deadline, callback));
     }
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::Waker;
 
+use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::time::{MonoTime, Now, WallTime};
 use base::uuid::Uuid;
@@ -115,6 +116,30 @@ fn follower_positions_are_reset_in_a_new_leader_epoch() {
     assert_eq!(replica.high_watermark_candidate(Offset(3)), None, "it was queued in the earlier epoch");
     replica.on_follower_fetch(LeaderEpoch(12), fetched(3), NOW);
     assert_eq!(replica.high_watermark_candidate(Offset(3)), Some(Offset(3)));
+}
+
+#[test]
+fn stuck_follower_is_noticed_beside_a_dead_one() {
+    let mut replica = follower(&[1, 1, 1], 1);
+    let role = Role::Leader { in_sync: Vec::new(), replicas: vec![NodeId(2), NodeId(3)] };
+    replica.apply_leader_state(standing(10, role), NOW, &mut Effects::default());
+    let mut fetch = |node: i32, offset: i64, ms: i64| {
+        let (node, epoch, log_start) = (NodeId(node), BrokerEpoch(7), Offset::ZERO);
+        let fetched = Fetched { node, epoch, offset: Offset(offset), log_start, is_alive: false };
+        replica.on_follower_fetch(LeaderEpoch(10), fetched, Now { mono: NOW.mono.plus_ms(ms), ..NOW });
+        replica.shared.take_suspect()
+    };
+    assert_eq!([fetch(2, 0, 0), fetch(2, 0, 1)], [None, None], "broker 2 then dies");
+    let suspects = [10, 20, 1000, 2000].map(|ms| fetch(3, 1, ms));
+    assert_eq!(suspects, [None, None, Some(Offset(1)), None]);
+}
+
+#[test]
+fn follower_refuses_to_await_a_log_start() {
+    let (sender, result) = std::sync::mpsc::channel();
+    let callback = Box::new(move |result| sender.send(result).unwrap());
+    follower(&[1], 1).await_log_start(Offset(1), NOW.mono.plus_ms(1000), callback);
+    assert_eq!(result.try_recv(), Ok(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
 }
 
 #[test]
