@@ -200,6 +200,39 @@ async fn the_metadata_log_may_lie_apart() {
     assert!(!dirs.path("first").join("__cluster_metadata-0").exists());
 }
 
+/// Apache Kafka's cleaner stops if two directories list a partition.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_moved_replica_leaves_the_cleaner_checkpoint_of_its_source() {
+    let dirs = Dirs::new();
+    let settings = [
+        &*dirs.settings().remove(0),
+        "log.flush.offset.checkpoint.interval.ms=3600000",
+        "log.initial.task.delay.ms=3600000",
+        "log.cleanup.policy=compact",
+        "log.roll.ms=20",
+        "log.cleaner.backoff.ms=20",
+    ];
+    let node = Node::start(&dirs.path("first"), dirs.port, &settings);
+    let client = admin(&node).await;
+    client.create_topics(&[NewTopic::new("t").partitions(1)], false).await.unwrap();
+    let producer = Producer::builder(&node.address).build().await.unwrap();
+    producer.send(Record::new("t").key("k").value("v")).await.unwrap().await.unwrap();
+    let (source, target) =
+        if dirs.path("first").join("t-0").exists() { ("first", "second") } else { ("second", "first") };
+    let checkpoint = dirs.path(source).join("cleaner-offset-checkpoint");
+    let is_listed = || std::fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains("\nt 0 "));
+    let write = async || {
+        producer.send(Record::new("t").key("k").value("v")).await.unwrap().await.unwrap();
+        is_listed()
+    };
+    let timeout = Duration::from_secs(30);
+    eventually_async("the log is compacted", timeout, write, |is_listed| *is_listed).await;
+    let replica = (TopicPartition::new("t", 0), dirs.path(target).display().to_string());
+    assert_eq!(client.alter_replica_log_dirs(NodeId(1), &[replica]).await.unwrap()[0].1, ErrorCode::NONE);
+    eventually_async("the entry is gone", timeout, async || is_listed(), |is_listed| !is_listed).await;
+    assert!(node.stop());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_is_moved_while_it_is_written() {
     let dirs = Dirs::new();

@@ -357,6 +357,7 @@ impl Metadata {
             self.dirs.write_checkpoints(&self.broker);
         }
         member.hosting.run(now)?;
+        member.hosting.rewrite_stale_checkpoints(&|broker| self.dirs.write_checkpoints(broker));
         member.lifecycle.stay_fenced(member.hosting.has_unreported_losses());
         member.lifecycle.tick(now)?;
         if let Some(verb) = member.lifecycle.next_request(now) {

@@ -20,6 +20,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::ids::{BrokerEpoch, Offset, PartitionIndex, TopicId};
 use base::time::Now;
@@ -57,6 +58,8 @@ pub struct LogDir {
     log_starts: Offsets,
     high_watermarks: Offsets,
     first_dirty: Offsets,
+    /// The cleaner checkpoint has had entries since the directory was opened.
+    has_written_first_dirty: AtomicBool,
 }
 
 /// A partition directory found in a log directory.
@@ -95,6 +98,7 @@ impl LogDir {
             log_starts: read(checkpoint::LOG_STARTS)?,
             high_watermarks: read(checkpoint::HIGH_WATERMARKS)?,
             first_dirty: read(checkpoint::FIRST_DIRTY)?,
+            has_written_first_dirty: AtomicBool::new(false),
             _lock: lock,
             disk,
             path,
@@ -288,7 +292,9 @@ impl LogDir {
     /// # Errors
     /// An I/O operation failed; the file is the old or the new one.
     pub fn write_first_dirty(&self, logs: &[Checkpoint]) -> Result<(), Error> {
-        if self.first_dirty.is_empty() && logs.iter().all(|log| log.first_dirty.is_none()) {
+        let has_entries = logs.iter().any(|log| log.first_dirty.is_some());
+        let had_entries = self.has_written_first_dirty.fetch_or(has_entries, Ordering::Relaxed);
+        if !has_entries && !had_entries && self.first_dirty.is_empty() {
             return Ok(());
         }
         self.write_checkpoint(checkpoint::FIRST_DIRTY, logs, |log| log.first_dirty)

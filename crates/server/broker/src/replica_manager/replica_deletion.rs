@@ -83,7 +83,8 @@ impl Hosting {
         self.has_stale_checkpoints = true;
     }
 
-    pub(super) fn rewrite_stale_checkpoints(&mut self, write_checkpoints: &impl Fn(&Broker)) {
+    /// Calls `write_checkpoints` if the checkpoint files list logs that were deleted or moved.
+    pub fn rewrite_stale_checkpoints(&mut self, write_checkpoints: &impl Fn(&Broker)) {
         if !self.has_unclaimed() && std::mem::take(&mut self.has_stale_checkpoints) {
             write_checkpoints(&self.broker);
         }
