@@ -132,7 +132,7 @@ def cpu_per_gb(name: str, home: Path, pids: list[int]) -> dict[int, list[float]]
     client += ["--command-config", str(home / "client.properties")]
     java = ["java", "-Xmx1g", "-cp", jars()]
     subprocess.run([*java, "org.apache.kafka.tools.TopicCommand", *client, "--create", "--partitions", "6", "--replication-factor", "3",
-                    "--config", "min.insync.replicas=2"], check=True, capture_output=True)
+                    "--config", "min.insync.replicas=3"], check=True, capture_output=True)
     found: dict[int, list[float]] = {}
     sent = 0
     for batch_bytes in (16 << 10, 128 << 10):
