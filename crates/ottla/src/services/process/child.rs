@@ -45,6 +45,8 @@ impl Parent {
     /// Completes at the parent's order or at SIGTERM. Ctrl-C reaches the whole process group, and is the parent's to handle.
     async fn told_to_stop(&self) {
         let _ = self.runtime.set(Handle::current());
+        // Earlier pings went unanswered, and the configured stall timeout applies only after the first answer.
+        self.send(&Report::Pong);
         let (_ignored, mut terminate) =
             (signal(SignalKind::interrupt()), signal(SignalKind::terminate()).ok());
         tokio::select! {
