@@ -4,7 +4,8 @@
     OTTLA_ORACLE=SCRIPT tests/speed/ladder/run.py [--tls] [--perf-test] [--rates N,N…] [--chart FILE.svg]
 
 The load has 100 partitions with three replicas, acks=all, two producers, two consumers and records of 1 KiB. Both brokers get
-the same settings, and run one after the other. Each is warmed up until its CPU time in three passes agrees within 10 %.
+the same settings, and run one after the other. Each is warmed up until its CPU time in three passes agrees within 10 %,
+and its latency has stopped falling.
 """
 import argparse
 import json
@@ -25,7 +26,8 @@ from local import end_all, free_port, jars, listens, program, start, until
 
 NODES = (1, 2, 3)
 CLUSTER_ID = "bGFkZGVyLWJlbmNobWFyaw"
-WARM_UP_PASSES_MAX = 30
+WARM_UP_PASSES_MAX = 90
+SATURATED_IDLE_PERCENT = 10
 PERF_PASSES_MAX, PERF_RECORDS = 8, 200_000
 # A broker whose median latency is above this does not sustain the rate, so its ladder ends.
 OVERLOADED_MS = 1000
@@ -103,6 +105,13 @@ def is_warm(costs: list[float]) -> bool:
     return len(costs) >= 3 and max(costs[-3:]) <= 1.1 * min(costs[-3:]) and not costs[-3] > costs[-2] > costs[-1]
 
 
+def is_improving(passes: list[Pass]) -> bool:
+    """On a saturated machine CPU time is constant while a JVM is still compiling, so the median latency must settle too."""
+    latencies = [one.end_to_end[0] for one in passes]
+    window = 3 if passes[-1].idle_percent > SATURATED_IDLE_PERCENT else 12
+    return len(latencies) < 2 * window or statistics.median(latencies[-window:]) < 0.9 * statistics.median(latencies[-2 * window:-window])
+
+
 def climb(name: str, home: Path, pids: list[int], options: argparse.Namespace) -> dict[int, list[Pass]]:
     """Warms the cluster up, and then runs the passes of each rate."""
     command = ["java", "-Xmx1g", "-cp", jars(), HERE / "Load.java", home / "client.properties", str(options.partitions), str(options.segment_bytes)]
@@ -111,13 +120,12 @@ def climb(name: str, home: Path, pids: list[int], options: argparse.Namespace) -
         assert load.stdout
         if load.stdout.readline() != "ready\n":
             sys.exit("the clients failed to start")
-        costs: list[float] = []
-        while not is_warm(costs):
-            if len(costs) == WARM_UP_PASSES_MAX:
-                sys.exit(f"{name} is not warm after {len(costs)} passes; is the machine idle?")
-            warming = run_pass(load, pids, options.warm_up_rate, options.seconds)
-            costs.append(warming.broker_cores)
-            print(f"{name} warm-up: {warming}", file=sys.stderr)
+        warming: list[Pass] = []
+        while not is_warm([one.broker_cores for one in warming]) or is_improving(warming):
+            if len(warming) == WARM_UP_PASSES_MAX:
+                sys.exit(f"{name} is not warm after {len(warming)} passes; is the machine idle?")
+            warming.append(run_pass(load, pids, options.warm_up_rate, options.seconds))
+            print(f"{name} warm-up: {warming[-1]}", file=sys.stderr)
         for rate in options.rates:
             found[rate] = [run_pass(load, pids, rate, options.seconds) for _ in range(options.rounds)]
             print(f"{name} at {rate}: {found[rate]}", file=sys.stderr)
