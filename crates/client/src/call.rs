@@ -92,6 +92,8 @@ calls! {
     remove_raft_voter_request::RemoveRaftVoterRequest => remove_raft_voter_response::RemoveRaftVoterResponse,
     update_features_request::UpdateFeaturesRequest => update_features_response::UpdateFeaturesResponse,
     unregister_broker_request::UnregisterBrokerRequest => unregister_broker_response::UnregisterBrokerResponse,
+    unregister_controller_request::UnregisterControllerRequest
+        => unregister_controller_response::UnregisterControllerResponse,
     offset_delete_request::OffsetDeleteRequest => offset_delete_response::OffsetDeleteResponse,
     create_acls_request::CreateAclsRequest
         => create_acls_response::CreateAclsResponse,
@@ -115,4 +117,8 @@ calls! {
         => describe_user_scram_credentials_response::DescribeUserScramCredentialsResponse,
     describe_delegation_token_request::DescribeDelegationTokenRequest
         => describe_delegation_token_response::DescribeDelegationTokenResponse,
+}
+
+impl Call for current::streams_group_describe_request::StreamsGroupDescribeRequest {
+    type Response = current::streams_group_describe_response::StreamsGroupDescribeResponse;
 }

@@ -191,7 +191,7 @@ impl Connection {
             client_software_name: "ottla".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        let latest = ApiKey::API_VERSIONS.api().map_or(0, |api| api.max);
+        let latest = ApiVersionsRequest::SCHEMA.max;
         let mut reader = self.exchange(latest, &request, time).await?;
         let mut response = match ApiVersionsResponse::decode(&mut reader.clone(), 0) {
             Ok(old) if old.error_code == ErrorCode::UNSUPPORTED_VERSION => old,
@@ -246,7 +246,7 @@ impl Connection {
     /// # Errors
     /// [`Error::Unsupported`] if there is no common version.
     pub fn version_of<R: Call>(&self) -> Result<i16> {
-        self.inner.versions.choose(R::api_key(), i16::MAX)
+        self.inner.versions.choose(R::api_key(), R::SCHEMA.max.min(R::Response::SCHEMA.max))
     }
 
     /// Sends a request in the highest common version, and waits at most `time` for the response.

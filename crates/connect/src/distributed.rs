@@ -8,6 +8,8 @@ mod failure_detector;
 mod member;
 mod protocol;
 
+mod storage_topics;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +25,7 @@ use crate::store::{Configs, Log, Offsets, Replay, Statuses, TopicLog, TopicSetti
 use crate::worker::{WorkerConfig, admin_options};
 
 use Importance::{High, Low, Medium};
+pub use storage_topics::create_storage_topics;
 
 const fn factor(name: &'static str) -> ConfigKey {
     ConfigKey::new(
@@ -34,11 +37,15 @@ const fn factor(name: &'static str) -> ConfigKey {
     .default("3")
 }
 
+const AUTOMATIC_CREATION: &str = "internal.topics.automatic.creation.enable";
+
 const KEYS: &[ConfigKey] = &[
     ConfigKey::new("group.id", Type::String, High, "The group id shared by the workers of a Connect cluster.")
         .validator(Validator::NonEmpty),
     ConfigKey::new("config.storage.topic", Type::String, High, "The topic that stores connector and task configurations."),
     factor("config.storage.replication.factor"),
+    ConfigKey::new(AUTOMATIC_CREATION, Type::Boolean, Medium, "Creates missing storage topics. If false, a missing one stops the start.")
+        .default("true"),
     ConfigKey::new("offset.storage.topic", Type::String, High, "The topic that stores source offsets."),
     ConfigKey::new(
         "offset.storage.partitions",
@@ -97,16 +104,11 @@ pub(crate) async fn start_on(
     };
     let (worker_id, url) = (endpoint.worker_id.clone(), endpoint.url());
     let cluster_id = cluster_id(&worker).await?;
-    let settings = |store: &str, partitions: i64| TopicSettings {
-        topic: own.string(&format!("{store}.storage.topic")).to_owned(),
-        partitions: i32::try_from(partitions).unwrap_or(1),
-        replication_factor: i16::try_from(own.int(&format!("{store}.storage.replication.factor")))
-            .unwrap_or(-1),
-    };
-    // The config topic needs a total order, so it has one partition.
-    let configs = settings("config", 1);
-    let statuses = settings("status", own.int("status.storage.partitions"));
-    let offsets = settings("offset", own.int("offset.storage.partitions"));
+    let cluster = admin_options(&worker.for_itself()?, &Properties::new())?.connect().await?;
+    let topics = storage_topics::settings(&own);
+    storage_topics::check(&client::Admin::of(cluster.clone()), &topics, own.boolean(AUTOMATIC_CREATION))
+        .await?;
+    let [configs, statuses, offsets] = topics;
     let configs = Configs::open(async |replay| open(&worker, &configs, replay).await).await?;
     let statuses = if is_alone {
         Statuses::new(|replay| Box::new(crate::store::MemoryLog::new(replay)))
@@ -123,7 +125,6 @@ pub(crate) async fn start_on(
     })
     .await?;
 
-    let cluster = admin_options(&worker.for_itself()?, &Properties::new())?.connect().await?;
     let options = MembershipOptions {
         group_id: own.string("group.id").to_owned(),
         protocol_type: "connect".to_owned(),

@@ -5,8 +5,8 @@
 //! returns none.
 
 use base::ids::{BrokerEpoch, NodeId};
-use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{ApiVersionsResponse, SupportedFeatureKey};
+use protocol::messages::current::api_versions_request::ApiVersionsRequest;
 
 /// The software name with which nodes connect to each other.
 pub const NODE_SOFTWARE: &str = "ottla-node";
@@ -35,6 +35,7 @@ impl Identity {
         ApiVersionsRequest {
             client_software_name: NODE_SOFTWARE.to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
         }
     }
 

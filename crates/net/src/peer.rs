@@ -98,6 +98,8 @@ pub struct Peer {
 struct PeerState {
     queued: VecDeque<Call>,
     is_connected: bool,
+    /// The highest version to use, for the APIs that have such a limit.
+    version_limits: BTreeMap<ApiKey, i16>,
     /// The node that should be at the address, if that is known.
     expected: Option<NodeId>,
     /// Connection warnings are suppressed until this time.
@@ -169,6 +171,11 @@ impl Peer {
     /// itself may be stale.
     pub fn expect_node(&self, node: Option<NodeId>) {
         self.state().expected = node;
+    }
+
+    /// Sends later requests of an API in at most this version.
+    pub fn limit_version(&self, key: ApiKey, max: i16) {
+        self.state().version_limits.insert(key, max);
     }
 
     /// Suppresses connection warnings, for a peer that is expected to fail.
@@ -328,7 +335,8 @@ impl PeerSession {
     /// Returns the highest version that both nodes support.
     fn version_of(&self, key: ApiKey) -> Option<i16> {
         let (api, (min, max)) = (key.api()?, self.versions.as_ref()?.get(&key.0)?);
-        let version = api.max.min(*max);
+        let version =
+            self.peer.state().version_limits.get(&key).map_or(api.max, |limit| api.max.min(*limit)).min(*max);
         (version >= api.min.max(*min)).then_some(version)
     }
 

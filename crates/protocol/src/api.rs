@@ -1,6 +1,6 @@
 //! The API keys, their version ranges and their header versions.
 //!
-//! The table lists what Apache Kafka 4.3.0 accepts. The caller decides which subset a listener advertises.
+//! The table lists what Apache Kafka 4.4.0 accepts. The caller decides which subset a listener advertises.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Every message of Kafka's protocol and every record of its internal logs, in all versions of Apache Kafka 4.3.0.
+//! Every message of Kafka's protocol and every record of its internal logs, in all versions of Apache Kafka 4.4.0.
 //!
 //! The definitions are in `defs/messages` and `defs/records`. The build generates one struct per message, for
 //! all versions, and its codec. The hand-written code is what they share.

@@ -1,6 +1,8 @@
 //! Access control lists, decided as by Kafka's `StandardAuthorizer`.
 
 #[cfg(feature = "server")]
+mod host_range;
+#[cfg(feature = "server")]
 mod index;
 
 use std::collections::BTreeSet;
@@ -9,6 +11,8 @@ use std::net::IpAddr;
 
 use base::error_code::ErrorCode;
 
+#[cfg(feature = "server")]
+pub use host_range::HostRange;
 #[cfg(feature = "server")]
 pub use index::{AclIndex, Decision};
 

@@ -42,14 +42,19 @@ fn unknown_plugins(node: &NodeConfig) -> Vec<String> {
         "org.apache.kafka.coordinator.group.assignor.UniformAssignor",
         "org.apache.kafka.coordinator.group.assignor.RangeAssignor",
     ];
+    const TASK_ASSIGNORS: [&str; 2] =
+        ["sticky", "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor"];
     const SELECTORS: [&str; 3] =
         ["", "RackAwareReplicaSelector", "org.apache.kafka.common.replica.RackAwareReplicaSelector"];
     let assignors =
         node.broker.group_consumer_assignors.iter().filter(|name| !ASSIGNORS.contains(&name.as_str()));
     let selectors =
         node.broker.replica_selector_class.iter().filter(|name| !SELECTORS.contains(&name.as_str()));
+    let task_assignors =
+        node.broker.group_streams_assignors.iter().filter(|name| !TASK_ASSIGNORS.contains(&name.as_str()));
     let unknown = assignors
         .map(|class| ("group.consumer.assignors", class))
+        .chain(task_assignors.map(|class| ("group.streams.assignors", class)))
         .chain(selectors.map(|class| ("replica.selector.class", class)));
     unknown.map(|(name, class)| format!("{name} is {class}, a Java class, which cannot run here")).collect()
 }

@@ -5,7 +5,7 @@
 //   java -cp "$(apache-kafka jars)/*" Record.java 127.0.0.1:PORT resolution                > resolution.txt
 //
 // `definitions` and `refusals` want a node with nothing set but what it needs; `resolution` wants the node that
-// resolution.txt names in its head. Recorded from 4.3.0.
+// resolution.txt names in its head. Recorded from 4.4.0; refusals.txt from 4.3.0.
 
 import java.util.*;
 import java.util.concurrent.ExecutionException;

@@ -6,6 +6,7 @@ use protocol::messages::describe_quorum_request::{self, DescribeQuorumRequest};
 use protocol::messages::describe_quorum_response::ReplicaState;
 use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
+use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 
 use super::Admin;
 use crate::error::{Error, Result};
@@ -144,6 +145,15 @@ impl Admin {
         let request =
             RemoveRaftVoterRequest { cluster_id: None, voter_id: id.0, voter_directory_id: directory.0 };
         let response = self.cluster.call_any(&request).await?;
+        Error::check(response.error_code, response.error_message)
+    }
+
+    /// Removes the registration of a controller that has left the quorum (KIP-1312), in a single attempt.
+    ///
+    /// # Errors
+    /// It is not registered or is the active controller, or `metadata.version` is below 4.4-IV2.
+    pub async fn unregister_controller(&self, id: NodeId) -> Result<()> {
+        let response = self.cluster.call_any(&UnregisterControllerRequest { controller_id: id.0 }).await?;
         Error::check(response.error_code, response.error_message)
     }
 

@@ -14,7 +14,7 @@ use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse}
 use protocol::messages::consumer_group_describe_response::{
     ConsumerGroupDescribeResponse, DescribedGroup as Described,
 };
-use protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
+use protocol::messages::current::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use protocol::messages::describe_groups_response::{DescribeGroupsResponse, DescribedGroup};
 use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 use protocol::messages::metadata_response::{MetadataResponse, MetadataResponseBroker};
@@ -88,7 +88,7 @@ impl Cluster {
                 respond(header, &FindCoordinatorResponse { coordinators: vec![row], ..Default::default() })
             }
             ApiKey::DELETE_GROUPS => {
-                let results = vec![DeletableGroupResult { group_id, error_code }];
+                let results = vec![DeletableGroupResult { group_id, error_code, error_message: None }];
                 respond(header, &DeleteGroupsResponse { results, ..Default::default() })
             }
             ApiKey::CONSUMER_GROUP_DESCRIBE => {

@@ -43,6 +43,8 @@ pub(crate) struct Message {
     pub(crate) versions: Versions,
     /// The last version that is advertised; lower than `versions.1` when that one is unstable.
     pub(crate) stable: i16,
+    /// The last version of the structs that programs were compiled against, if later ones change them.
+    pub(crate) released: Option<i16>,
     /// The first flexible version, if any.
     pub(crate) flexible: Option<i16>,
     pub(crate) listeners: Vec<String>,
@@ -87,6 +89,8 @@ pub(crate) enum Type {
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
     pub(crate) name: String,
+    /// The name in the released struct, if it differs.
+    pub(crate) released_name: Option<String>,
     pub(crate) r#type: Type,
     pub(crate) array: bool,
     pub(crate) versions: Versions,

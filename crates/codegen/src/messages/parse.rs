@@ -77,6 +77,7 @@ impl Parser {
             key,
             versions: Versions(0, -1),
             stable: -1,
+            released: None,
             flexible: None,
             listeners: Vec::new(),
             family: self.family.clone(),
@@ -210,6 +211,7 @@ fn head_words<'a>(message: &mut Message, words: &mut impl Iterator<Item = &'a st
                 message.stable =
                     version.parse::<i16>().map_err(|_| format!("`{version}` is not a version"))? - 1;
             }
+            "released" => message.released = Some(parse_versions(words.next().unwrap_or_default(), 0)?.1),
             "flexible" => {
                 message.flexible = match words.next().unwrap_or_default() {
                     "none" => None,
@@ -258,6 +260,7 @@ fn parse_field(line: usize, words: &[&str], parent: Versions) -> Result1<Field> 
     let (r#type, array, nullable) = parse_type(r#type, versions)?;
     let mut field = Field {
         name: (*name).to_owned(),
+        released_name: None,
         r#type,
         array,
         versions,
@@ -277,6 +280,7 @@ fn parse_field(line: usize, words: &[&str], parent: Versions) -> Result1<Field> 
             "=" => field.default = Some(next()?.to_owned()),
             "tag" => field.tag = Some(next()?.parse().map_err(|_| "a tag is a number".to_owned())?),
             "entity" => field.entity = Some(next()?.to_owned()),
+            "was" => field.released_name = Some(next()?.to_owned()),
             "ignorable" => field.ignorable = true,
             "key" => field.key = true,
             "classic" => field.classic = true,

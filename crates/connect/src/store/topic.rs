@@ -31,6 +31,14 @@ pub struct TopicLog {
     reader: Reader,
 }
 
+impl TopicSettings {
+    /// Creates the topic unless it exists.
+    pub(crate) async fn create(&self, admin: &Admin) -> Result<()> {
+        let compact = [("cleanup.policy".to_owned(), "compact".to_owned())];
+        make_topic(admin, &self.topic, self.partitions, self.replication_factor, &compact).await
+    }
+}
+
 impl TopicLog {
     /// Opens the topic and replays it to its end. The log runs on the current runtime.
     ///
@@ -53,9 +61,7 @@ impl TopicLog {
         producer.linger = Duration::ZERO;
         let producer = producer.build().await?;
         let admin = Admin::of(producer.cluster().clone());
-        let compact = [("cleanup.policy".to_owned(), "compact".to_owned())];
-        make_topic(&admin, &settings.topic, settings.partitions, settings.replication_factor, &compact)
-            .await?;
+        settings.create(&admin).await?;
         let options = consumer_options(worker, &none, "", "connect-store")?;
         let reader =
             Reader::start(options, &settings.topic, Box::new(move |_, key, value| replay(key, value)))

@@ -341,8 +341,8 @@ fn api_versions_and_default_features_equal_apache_kafkas() {
     let request =
         ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
     let expected = [
-        (1, include_str!("../../../protocol/testdata/api-versions-4.3.0-broker.txt")),
-        (CONTROLLER, include_str!("../../../protocol/testdata/api-versions-4.3.0-controller.txt")),
+        (1, include_str!("../../../protocol/testdata/api-versions-4.4.0-broker.txt")),
+        (CONTROLLER, include_str!("../../../protocol/testdata/api-versions-4.4.0-controller.txt")),
     ];
     for (node, recorded) in expected {
         let response: ApiVersionsResponse = rig.ask(node, ApiKey::API_VERSIONS, 4, &request);
@@ -364,7 +364,7 @@ fn api_versions_and_default_features_equal_apache_kafkas() {
         finalized.sort();
         assert_eq!(
             finalized.join(" "),
-            "eligible.leader.replicas.version=1 group.version=1 metadata.version=30 share.version=1 streams.version=1 transaction.version=2"
+            "eligible.leader.replicas.version=1 group.version=1 metadata.version=33 share.version=2 streams.version=1 transaction.version=2"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Encodings that Apache Kafka 4.3.0 wrote, and the values from which it wrote them (`tests/apache/codec-proof`).
+//! Encodings that Apache Kafka 4.4.0 wrote, and the values from which it wrote them (`tests/apache/codec-proof`).
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Compares the API table with what Apache Kafka 4.3.0 advertises.
+//! Compares the API table with what Apache Kafka 4.4.0 advertises.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ fn check(text: &str, minimum: impl Fn(&Api) -> i16, serves: impl Fn(&Api) -> boo
 
 #[test]
 fn a_broker_serves_what_kafka_serves() {
-    check(include_str!("../../testdata/api-versions-4.3.0-broker.txt"), Api::advertised_min, |api| {
+    check(include_str!("../../testdata/api-versions-4.4.0-broker.txt"), Api::advertised_min, |api| {
         api.broker
     });
 }
@@ -58,7 +58,7 @@ fn a_broker_serves_what_kafka_serves() {
 #[test]
 fn a_controller_serves_what_kafka_serves() {
     check(
-        include_str!("../../testdata/api-versions-4.3.0-controller.txt"),
+        include_str!("../../testdata/api-versions-4.4.0-controller.txt"),
         |api| api.min,
         |api| api.controller,
     );

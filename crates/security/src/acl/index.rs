@@ -161,8 +161,9 @@ fn matching<'a>(
         .into_iter()
         .filter_map(|principal| principals.get(principal))
         .flatten();
-    acls.map(Arc::as_ref)
-        .filter(move |acl| covers(acl, operation) && (acl.host == WILDCARD || acl.host == subject.host))
+    acls.map(Arc::as_ref).filter(move |acl| {
+        covers(acl, operation) && super::host_range::host_matches(&acl.host, &subject.host)
+    })
 }
 
 /// Only an allowed operation implies another one.

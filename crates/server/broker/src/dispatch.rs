@@ -1,7 +1,7 @@
 //! The routing tables from API key to permission and handler, one for broker listeners and one for controller
 //! listeners. ApiVersions advertises exactly the APIs in them.
 //!
-//! Add an API only if its handler supports every version that Apache Kafka 4.3.0 does. The test
+//! Add an API only if its handler supports every version that Apache Kafka 4.4.0 does. The test
 //! `tables_are_sorted_and_match_the_listener_type` checks the order and the listener type.
 
 use net::session::Close;
@@ -204,6 +204,12 @@ static HANDLERS: &[Row] = &[
         Each(&[(Delete, Group), (Read, Topic)]),
         apis::delete_share_group_offsets::handle,
     ),
+    (
+        ApiKey::STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE,
+        Each(&[(Read, Group)]),
+        apis::streams_group_topology_description_update::handle,
+    ),
+    (ApiKey::UNREGISTER_CONTROLLER, OnCluster(&[Alter]), apis::unregister_controller::handle),
 ];
 
 /// The APIs of controller listeners, sorted by key.
@@ -257,6 +263,7 @@ static CONTROLLER_HANDLERS: &[Row] = &[
     (ApiKey::ADD_RAFT_VOTER, OnCluster(&[Alter]), apis::raft_voters::handle),
     (ApiKey::REMOVE_RAFT_VOTER, OnCluster(&[Alter]), apis::raft_voters::handle),
     (ApiKey::UPDATE_RAFT_VOTER, NODES_ONLY, apis::raft_voters::handle),
+    (ApiKey::UNREGISTER_CONTROLLER, OnCluster(&[Alter]), apis::unregister_controller::handle),
 ];
 
 fn table(is_controller: bool) -> &'static [Row] {

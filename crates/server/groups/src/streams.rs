@@ -32,8 +32,8 @@ use base::time::MonoTime;
 use machine::TimerChange;
 use metadata::features::STREAMS_VERSION;
 use protocol::messages::create_topics_request::CreatableTopic;
+use protocol::messages::current::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
-use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 
 use crate::classic::ClassicGroups;
 use crate::consumer::Upkeep;
@@ -118,6 +118,7 @@ struct Settings {
     assignment_interval_ms: i32,
     initial_delay_ms: i32,
     standby_replicas: i32,
+    required_tags: Vec<String>,
 }
 
 impl Settings {
@@ -141,6 +142,7 @@ impl Settings {
                 broker.group_streams_min_assignment_interval_ms,
                 broker.group_streams_max_assignment_interval_ms,
             ),
+            required_tags: own.streams_rack_aware_assignment_tags,
             initial_delay_ms: own.streams_initial_rebalance_delay_ms,
             standby_replicas: own.streams_num_standby_replicas.min(broker.group_streams_max_standby_replicas),
         }

@@ -1,15 +1,16 @@
 //! `bootstrap.checkpoint`: the records that the first controller of a new cluster writes.
 //!
-//! The file is in the root of a log directory and has the format of a snapshot. Formatting writes it. Without
-//! it, a new cluster starts at the latest `metadata.version`, with no other feature.
+//! The file is in the root of a log directory and has the format of a snapshot. Formatting writes it. Kafka 4.4
+//! puts the records into the first snapshot instead (KIP-1170). Without either,
+//! a new cluster starts at the latest `metadata.version`, with no other feature.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base::ids::LeaderEpoch;
 use base::time::WallTime;
 use bytes::Bytes;
 use protocol::metadata_record::MetadataRecord;
-use quorum::{Snapshot, SnapshotWriter};
+use quorum::{Snapshot, SnapshotId, SnapshotWriter};
 use storage::disk::{Disk, read_file};
 
 use crate::error::Error;
@@ -20,11 +21,20 @@ use crate::record_versions::level;
 /// The file's name.
 pub const NAME: &str = "bootstrap.checkpoint";
 
-/// Returns the bootstrap records in `dir`, or only the latest `metadata.version` if the file does not exist.
+/// Returns the bootstrap records in `dir`, or only the latest `metadata.version` if it has none.
 pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Vec<MetadataRecord>, Error> {
-    let path = dir.join(NAME);
+    for path in [crate::node::log_dir(dir).join(SnapshotId::BOOTSTRAP.file_name()), dir.join(NAME)] {
+        let records = read_records(disk, path)?;
+        if !records.is_empty() {
+            return Ok(records);
+        }
+    }
+    Ok(vec![feature_level(METADATA_VERSION, level::LATEST)])
+}
+
+fn read_records(disk: &dyn Disk, path: PathBuf) -> Result<Vec<MetadataRecord>, Error> {
     let bytes = read_file(disk, &path).map_err(|error| io_error("read", &path, error))?;
-    let Some(bytes) = bytes else { return Ok(vec![feature_level(METADATA_VERSION, level::LATEST)]) };
+    let Some(bytes) = bytes else { return Ok(Vec::new()) };
     let snapshot =
         Snapshot::read(Bytes::from(bytes)).map_err(|error| Error::Quorum { path: path.clone(), error })?;
     let decode = |value: Bytes| MetadataRecord::decode(value).map(|(record, _)| record);

@@ -383,6 +383,9 @@ impl Soft for Controller {
             }
             ControllerVerb::RegisterBroker(body) => self.register(&view, body),
             ControllerVerb::RegisterController(body) => controller_registration::register(&view, body),
+            ControllerVerb::UnregisterController(body) => {
+                controller_registration::unregister(&view, self.local, body)
+            }
             ControllerVerb::Heartbeat(body) => self.heartbeat(&view, body),
             ControllerVerb::AllocateProducerIds(body) => self.allocate_producer_ids(&view, body, now),
             ControllerVerb::AssignReplicasToDirs(body) => self.assign_replicas(&view, body),

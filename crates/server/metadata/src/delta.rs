@@ -131,7 +131,8 @@ impl Delta {
             | MetadataRecord::BeginTransaction(_)
             | MetadataRecord::EndTransaction(_)
             | MetadataRecord::AbortTransaction(_)
-            | MetadataRecord::RegisterController(_) => {}
+            | MetadataRecord::RegisterController(_)
+            | MetadataRecord::UnregisterController(_) => {}
         }
     }
 

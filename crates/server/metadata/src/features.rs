@@ -1,9 +1,8 @@
 //! Feature flags (KIP-584): their levels, and the defaults for a new cluster.
 //!
 //! A node advertises only the features that it implements ([`SUPPORTED`]). Any other stays at level 0, so
-//! that no peer relies on it. Formatting knows all of Kafka 4.3's features ([`ALL`]), because release
-//! versions are defined by them. A cluster created by Apache Kafka may have finalized others ([`unbuilt`]);
-//! its data is still served.
+//! that no peer relies on it. Formatting knows all of Kafka 4.4's features ([`ALL`]), because release
+//! versions are defined by them. A node refuses a cluster with any other level ([`check_level`]).
 
 use std::collections::BTreeMap;
 
@@ -45,12 +44,12 @@ pub const SUPPORTED: &[Feature] = &[
     Feature { name: GROUP_VERSION, min: 0, max: 1 },
     Feature { name: KRAFT_VERSION, min: 0, max: 1 },
     Feature { name: METADATA_VERSION, min: level::MINIMUM, max: level::LATEST },
-    Feature { name: SHARE_VERSION, min: 0, max: 1 },
+    Feature { name: SHARE_VERSION, min: 0, max: 2 },
     Feature { name: STREAMS_VERSION, min: 0, max: 1 },
     Feature { name: TRANSACTION_VERSION, min: 0, max: 2 },
 ];
 
-/// A feature of Kafka 4.3.0. Every feature also has level 0, which means disabled.
+/// A feature of Kafka 4.4.0. Every feature also has level 0, which means disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureDefinition {
     /// Its name.
@@ -75,7 +74,7 @@ const fn level(level: i16, since: i16) -> Level {
     Level { level, since, needs: &[] }
 }
 
-/// The features of Kafka 4.3.0 besides `metadata.version`, in Kafka's order.
+/// The features of Kafka 4.4.0 besides `metadata.version`, in Kafka's order.
 pub const ALL: &[FeatureDefinition] = &[
     FeatureDefinition { name: KRAFT_VERSION, levels: &[level(1, 21)] },
     FeatureDefinition { name: TRANSACTION_VERSION, levels: &[level(1, 24), level(2, 24)] },
@@ -88,7 +87,7 @@ pub const ALL: &[FeatureDefinition] = &[
             needs: &[(METADATA_VERSION, level::ELIGIBLE_LEADER_REPLICAS)],
         }],
     },
-    FeatureDefinition { name: SHARE_VERSION, levels: &[level(1, 28)] },
+    FeatureDefinition { name: SHARE_VERSION, levels: &[level(1, 28), level(2, 31)] },
     FeatureDefinition { name: STREAMS_VERSION, levels: &[level(1, 29)] },
 ];
 
@@ -142,10 +141,13 @@ pub const METADATA_VERSIONS: &[(i16, &str)] = &[
     (28, "4.2-IV0"),
     (29, "4.2-IV1"),
     (30, "4.3-IV0"),
+    (31, "4.4-IV0"),
+    (32, "4.4-IV1"),
+    (33, "4.4-IV2"),
 ];
 
-/// The unstable levels of Kafka 4.3.0. Their names are recognized, but no cluster is formatted with them.
-pub const UNSTABLE_METADATA_VERSIONS: &[(i16, &str)] = &[(31, "4.4-IV0")];
+/// The unstable levels of Kafka 4.4.0. Their names are recognized, but no cluster is formatted with them.
+pub const UNSTABLE_METADATA_VERSIONS: &[(i16, &str)] = &[(34, "4.5-IV0")];
 
 /// Returns the features for a BrokerRegistration: [`SUPPORTED`], plus the cluster's [`unbuilt`] ones. Those
 /// are claimed only up to their finalized level; without them a directory of Apache Kafka could not be opened
@@ -171,6 +173,31 @@ pub fn unbuilt(image: &Image) -> Vec<Feature> {
             (level > 0 && feature.has(level)).then_some(Feature { name: feature.name, min: 0, max: level })
         })
         .collect()
+}
+
+/// The cluster has finalized a feature level that this version does not implement.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the cluster has {name} at level {level}, but this version of Ottla supports only levels {min} to {max}; use a newer \
+     version, or mirror the cluster"
+)]
+pub struct UnsupportedLevel {
+    name: String,
+    level: i16,
+    min: i16,
+    max: i16,
+}
+
+/// Checks that this node can serve a cluster with a feature at `level`.
+///
+/// # Errors
+/// The feature or the level is unknown.
+pub fn check_level(name: &str, level: i16) -> Result<(), UnsupportedLevel> {
+    let (min, max) = SUPPORTED.iter().find(|one| one.name == name).map_or((0, 0), |one| (one.min, one.max));
+    match (min..=max).contains(&level) {
+        true => Ok(()),
+        false => Err(UnsupportedLevel { name: name.to_owned(), level, min, max }),
+    }
 }
 
 /// Returns [`SUPPORTED`] as a map.
@@ -209,12 +236,13 @@ mod tests {
         check("4.0", Some(25));
         check("4.3.0", Some(30));
         check("4.0-IV1", Some(23));
-        check("4.4", None);
+        check("4.4", Some(33));
+        check("4.5", None);
         check("3.2", None);
         check("4", None);
         check("4.3.x", Some(30));
         check("4.3.0.1", Some(30));
-        check("4.4-IV0", None);
+        check("4.5-IV0", None);
         check("4.3-IV", None);
         check("", None);
     }
@@ -223,7 +251,7 @@ mod tests {
     fn levels_are_consecutive() {
         let levels: Vec<_> = METADATA_VERSIONS.iter().map(|(level, _)| *level).collect();
         assert_eq!(levels, (level::MINIMUM..=level::LATEST).collect::<Vec<_>>());
-        assert_eq!(metadata_version_name(level::LATEST), Some("4.3-IV0"));
+        assert_eq!(metadata_version_name(level::LATEST), Some("4.4-IV2"));
         for feature in ALL {
             let levels: Vec<_> = feature.levels.iter().map(|defined| defined.level).collect();
             assert_eq!(levels, (1..=levels.len() as i16).collect::<Vec<_>>(), "{}", feature.name);

@@ -30,6 +30,7 @@ pub mod recovery;
 #[cfg(test)]
 mod scale_tests;
 mod snapshots;
+mod stored_levels;
 #[cfg(test)]
 mod tests;
 mod voter_changes;
@@ -70,6 +71,7 @@ pub use follower::Message;
 use inbound_requests::DelayedFetch;
 pub use inbound_requests::OnAnswer;
 use snapshots::Snapshots;
+pub use stored_levels::check_stored_levels;
 
 /// The levels of `kraft.version` that this node can follow.
 const KRAFT_VERSIONS: (i16, i16) = (0, 1);
@@ -593,7 +595,7 @@ fn encode(
 }
 
 /// Returns the metadata log's folder in a log directory.
-fn log_dir(metadata_dir: &Path) -> PathBuf {
+pub(crate) fn log_dir(metadata_dir: &Path) -> PathBuf {
     metadata_dir.join(TopicPartition::new(METADATA_TOPIC, 0).dir_name())
 }
 

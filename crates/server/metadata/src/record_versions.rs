@@ -24,12 +24,25 @@ pub mod level {
     pub const SCRAM: i16 = 11;
     /// 3.6-IV2: delegation tokens.
     pub const DELEGATION_TOKENS: i16 = 14;
+    /// 4.4-IV1: ACL hosts in CIDR notation.
+    pub const CIDR_ACLS: i16 = 32;
+    /// 4.4-IV2: controllers can be unregistered.
+    pub const CONTROLLER_UNREGISTRATION: i16 = 33;
     /// The default for a new cluster.
-    pub const LATEST: i16 = CORDONED_LOG_DIRS;
+    pub const LATEST: i16 = CONTROLLER_UNREGISTRATION;
 
     /// The levels that changed the record formats incompatibly.
-    const CHANGED: [i16; 7] =
-        [8, 11, METADATA_TRANSACTIONS, 14, DIRECTORY_ASSIGNMENT, ELIGIBLE_LEADER_REPLICAS, CORDONED_LOG_DIRS];
+    const CHANGED: [i16; 9] = [
+        8,
+        11,
+        METADATA_TRANSACTIONS,
+        14,
+        DIRECTORY_ASSIGNMENT,
+        ELIGIBLE_LEADER_REPLICAS,
+        CORDONED_LOG_DIRS,
+        CIDR_ACLS,
+        CONTROLLER_UNREGISTRATION,
+    ];
 
     /// Returns whether a log at level `high` may hold records that level `low` cannot read.
     pub fn changes_records(low: i16, high: i16) -> bool {

@@ -502,6 +502,7 @@ fn describe(reply: &ControllerReply) -> String {
         ControllerReply::ListReassignments(response) => ("ListPartitionReassignments", to_json(response, 0)),
         ControllerReply::DescribeQuorum(response) => ("DescribeQuorum", to_json(response, 2)),
         ControllerReply::UpdateFeatures(response) => ("UpdateFeatures", to_json(response, 2)),
+        ControllerReply::UnregisterController(response) => ("UnregisterController", to_json(response, 0)),
         ControllerReply::UnregisterBroker(response) => ("UnregisterBroker", to_json(response, 0)),
         ControllerReply::AddVoter(response) => ("AddRaftVoter", to_json(response, 1)),
         ControllerReply::RemoveVoter(response) => ("RemoveRaftVoter", to_json(response, 0)),

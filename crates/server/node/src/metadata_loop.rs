@@ -224,7 +224,12 @@ impl Metadata {
         }
         for effect in effects {
             match effect {
-                NodeEffect::Publish { image, delta } => self.publish(image, delta, now),
+                NodeEffect::Publish { image, delta } => {
+                    for (name, level) in image.finalized_features() {
+                        metadata::features::check_level(&name, level).map_err(|error| error.to_string())?;
+                    }
+                    self.publish(image, delta, now);
+                }
                 NodeEffect::Reply { id, response } => self.reply(id, response, now),
                 NodeEffect::Sync(job) => {
                     assert!(self.sync.replace(job).is_none(), "at most one fsync is in flight");

@@ -51,6 +51,8 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     let (random, waker) = (host.random(), host.metadata_waker());
     let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]).map(Into::into).collect();
     let disk: Arc<dyn Disk> = Arc::new(BudgetedDisk::new(host.disk(), host.open_files_max(), paths));
+    metadata::node::check_stored_levels(&disk, config.metadata_log_dir.as_ref())
+        .map_err(|error| format!("{}: {error}", config.metadata_log_dir))?;
     let now = host.now();
     let mut dirs =
         LogDirs::open(&disk, config, &waker, |dirs| settings::format_empty_dirs(dirs, config, &random, now))?;

@@ -6,8 +6,8 @@ use base::ids::{DirectoryId, LeaderEpoch, NodeId};
 use base::refusal::Refusal;
 use base::uuid::Uuid;
 use protocol::messages::add_raft_voter_request::{self as add, AddRaftVoterRequest};
-use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::ApiVersionsResponse;
+use protocol::messages::current::api_versions_request::ApiVersionsRequest;
 use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use protocol::messages::update_raft_voter_request::{self as update, UpdateRaftVoterRequest};
 use protocol::messages::update_raft_voter_response::UpdateRaftVoterResponse;
@@ -25,6 +25,7 @@ pub(crate) fn versions_request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: "ottla".to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Default::default()
     }
 }
 

@@ -28,6 +28,8 @@ pub struct LogConfig {
     pub flush_ms: i64,
     /// `max.message.bytes`: the largest batch, header included.
     pub max_message_bytes: u32,
+    /// `max.decompressed.message.bytes`, if it is below its default.
+    pub max_decompressed_bytes: Option<i32>,
     /// `message.timestamp.type`.
     pub message_timestamp_type: TimestampType,
     /// `message.timestamp.before.max.ms`: how far a record's timestamp may be behind the broker's clock.
@@ -94,6 +96,7 @@ impl Default for LogConfig {
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
             max_message_bytes: (1 << 20) + 12,
+            max_decompressed_bytes: None,
             message_timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 60 * 60 * 1000,

@@ -29,6 +29,7 @@ use terminal::failure::{Failure, Result, end, usage};
 #[doc(hidden)]
 pub const WORKERS: &[(&str, &str)] = &[
     ("connect-distributed", "Runs a Connect worker in distributed mode."),
+    ("connect-internal-topics", "Creates the storage topics of a distributed Connect worker."),
     ("connect-mirror-maker", "Runs MirrorMaker 2 from an mm2.properties file."),
     ("connect-standalone", "Runs a Connect worker in standalone mode."),
 ];
@@ -38,6 +39,8 @@ connect-standalone WORKER.properties [CONNECTOR.json ...]
                                    run a standalone worker; connectors are defined in JSON, YAML or properties files
 connect-distributed WORKER.properties
                                    run a worker of a distributed Connect cluster
+connect-internal-topics create --worker-config WORKER.properties
+                                   create the storage topics of a distributed cluster
 connect-mirror-maker MM2.properties [--clusters ALIAS ...]
                                    mirror between clusters; with --clusters, only into these
 ottla connect validate FILE ...    check connector configurations and report errors
@@ -54,6 +57,10 @@ pub fn run(name: &str, arguments: &[String], levels: Arc<dyn Levels>) -> u8 {
         }
         ("connect-standalone", arguments) => stand_alone(arguments, levels, console),
         ("connect-distributed", arguments) => distribute(arguments, levels, console),
+        ("connect-internal-topics", [word, flag, file]) if word == "create" && flag == "--worker-config" => {
+            create_topics(file)
+        }
+        ("connect-internal-topics", _) => usage("Expected: create --worker-config FILE"),
         ("connect-mirror-maker", arguments) => mirror_maker::run(arguments, levels, console),
         (_, [word, files @ ..]) if word == "validate" => validate::run(files, console),
         (_, [word, rest @ ..]) if word == "preview" => preview::run(rest, console),
@@ -95,6 +102,11 @@ fn distribute(arguments: &[String], levels: Arc<dyn Levels>, console: &mut Conso
         run_until_told(worker).await;
         Ok(())
     })
+}
+
+fn create_topics(file: &str) -> Result<()> {
+    let properties = read_properties(Path::new(file))?;
+    block_on(async { Ok(distributed::create_storage_topics(&properties).await?) })
 }
 
 fn announce(worker: &Worker, console: &mut Console) {

@@ -87,6 +87,25 @@ impl<'d> RecordCursor<'d> {
         Ok(Self { source, clock: Clock::of(batch), reading, left })
     }
 
+    /// Returns the declared length of the first record that is longer than `limit`, without decompressing it.
+    /// Stops at a malformed record, which validation reports.
+    pub fn first_longer_than(mut self, limit: i32) -> Option<i32> {
+        fn find(source: &mut impl Source, count: i32, reading: Reading, limit: i32) -> Option<i32> {
+            for _ in 0..count {
+                let prefix = read_prefix(source, reading).ok()?;
+                if prefix.length > limit {
+                    return Some(prefix.length);
+                }
+                read_body(source, reading, &prefix, &mut ()).ok()?;
+            }
+            None
+        }
+        match &mut self.source {
+            AnySource::Memory(source) => find(source, self.left, self.reading, limit),
+            AnySource::Stream(source) => find(source, self.left, self.reading, limit),
+        }
+    }
+
     fn read(&mut self) -> Result<RecordHead, RecordsError> {
         self.left -= 1;
         let (clock, reading, last) = (self.clock, self.reading, self.left == 0);

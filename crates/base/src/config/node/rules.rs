@@ -56,11 +56,10 @@ pub(super) fn warning(name: &str) -> Option<String> {
         "security.inter.broker.protocol.version",
         "zookeeper",
     ];
-    const PLUGINS: [&str; 11] = [
+    const PLUGINS: [&str; 10] = [
         "ottla.audit.log.file",
         "ottla.security.allowed.paths",
         "sasl.oauthbearer.allow.unsigned",
-        "sasl.oauthbearer.allow.unverified.",
         "sasl.oauthbearer.header.urlencode",
         "rsm.config.",
         "rlmm.config.",

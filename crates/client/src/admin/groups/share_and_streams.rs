@@ -5,10 +5,10 @@ use std::marker::PhantomData;
 
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
+use protocol::messages::current::streams_group_describe_request::StreamsGroupDescribeRequest;
+use protocol::messages::current::streams_group_describe_response as streams;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_describe_response as share;
-use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
-use protocol::messages::streams_group_describe_response as streams;
 
 use super::describe::{broker_of, of_topics};
 use super::{ConsumerGroupDescription, GroupState, GroupType, MemberDescription};
@@ -188,7 +188,7 @@ impl DescribeCall for StreamsGroupDescribeRequest {
     type Description = StreamsGroupDescription;
 
     fn of(group_ids: Vec<String>) -> Self {
-        Self { group_ids, include_authorized_operations: false }
+        Self { group_ids, ..Self::default() }
     }
 
     fn rows(response: Self::Response, coordinator: &Broker) -> Vec<Row<Self::Description>> {
@@ -202,7 +202,7 @@ impl DescribeCall for StreamsGroupDescribeRequest {
                 group_id: row.group_id.clone(),
                 group_type: GroupType::Streams,
                 state: GroupState::parse(&row.group_state),
-                assignor: String::new(),
+                assignor: row.assignor_name.unwrap_or_default(),
                 coordinator: coordinator.clone(),
                 group_epoch: Some(row.group_epoch),
                 target_assignment_epoch: Some(row.assignment_epoch),

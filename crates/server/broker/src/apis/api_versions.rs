@@ -12,10 +12,10 @@ use base::error_code::ErrorCode;
 use net::node_identity::{Identity, NODE_SOFTWARE};
 use net::session::Close;
 use protocol::api::{Api, ApiKey};
-use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
+use protocol::messages::current::api_versions_request::ApiVersionsRequest;
 
 use crate::broker::Broker;
 use crate::dispatch;
@@ -49,12 +49,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ApiVersionsRequest = call.decode()?;
     let has_invalid_software = version >= 3
         && !(is_valid(&request.client_software_name) && is_valid(&request.client_software_version));
-    if has_invalid_software {
-        let response =
-            ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..ApiVersionsResponse::default() };
-        return call.answer(&response);
-    }
     let is_controller = call.context.connection.listener.is_controller;
+    // KIP-1242: a client says which node it expects, so that it notices a reused address.
+    let is_misrouted = |cluster: &String| {
+        cluster != call.broker.image().cluster_id() || request.node_id != call.broker.node().0
+    };
+    let error = if has_invalid_software || request.cluster_id.is_some() != (request.node_id != -1) {
+        Some(ErrorCode::INVALID_REQUEST)
+    } else {
+        (!is_controller && request.cluster_id.as_ref().is_some_and(is_misrouted))
+            .then_some(ErrorCode::REBOOTSTRAP_REQUIRED)
+    };
+    if let Some(error_code) = error {
+        return call.answer(&ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() });
+    }
     let mut response = response(call.broker, is_controller, version);
     if request.client_software_name == NODE_SOFTWARE && call.gathered.is_logged_in() {
         let broker = call.broker;

@@ -4,8 +4,8 @@ use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use groups::{Client, Reply, Verb};
 use net::session::Close;
+use protocol::messages::current::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
-use protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use security::acl::Operation;
 
 use crate::broker::Broker;
@@ -36,7 +36,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 Ok(None) | Err(Refusal { code: ErrorCode::GROUP_ID_NOT_FOUND, .. }) => {
                     delete(&group.broker, id, part)
                 }
-                Ok(Some(error)) | Err(error) => part.complete(error_result(&id, error.code)),
+                Ok(Some(error)) | Err(error) => part.complete(DeletableGroupResult {
+                    error_message: error.message,
+                    ..error_result(&id, error.code)
+                }),
             }
         });
     }
@@ -56,5 +59,5 @@ fn delete(broker: &Broker, id: String, part: Part<DeletableGroupResult>) {
 }
 
 fn error_result(group: &str, error_code: ErrorCode) -> DeletableGroupResult {
-    DeletableGroupResult { group_id: group.to_owned(), error_code }
+    DeletableGroupResult { group_id: group.to_owned(), error_code, error_message: None }
 }

@@ -74,6 +74,6 @@ fn with_own_error(request: &Request, error_code: ErrorCode) -> Option<Response> 
         BrokerRegistration ControllerRegistration CreateDelegationToken DescribeAcls DescribeClientQuotas
         DescribeCluster DescribeLogDirs DescribeQuorum DescribeUserScramCredentials EndQuorumEpoch Envelope
         ExpireDelegationToken Fetch FetchSnapshot ListConfigResources ListPartitionReassignments RemoveRaftVoter
-        RenewDelegationToken UnregisterBroker UpdateFeatures UpdateRaftVoter Vote
+        RenewDelegationToken UnregisterBroker UnregisterController UpdateFeatures UpdateRaftVoter Vote
     }
 }

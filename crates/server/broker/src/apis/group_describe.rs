@@ -7,10 +7,12 @@ use net::session::Close;
 use protocol::Message;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_describe_response::{self as consumer, ConsumerGroupDescribeResponse};
+use protocol::messages::current::streams_group_describe_request::StreamsGroupDescribeRequest;
+use protocol::messages::current::streams_group_describe_response::{
+    self as streams, StreamsGroupDescribeResponse,
+};
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_describe_response::{self as share, ShareGroupDescribeResponse};
-use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
-use protocol::messages::streams_group_describe_response::{self as streams, StreamsGroupDescribeResponse};
 use security::acl::{Operation, ResourceType};
 
 use crate::gather::gather;
@@ -109,8 +111,22 @@ pub(crate) fn streams_groups(mut call: Call<'_>) -> Result<(), Close> {
         is_enabled,
         request.group_ids,
         request.include_authorized_operations,
-        groups::streams::describe,
+        if request.include_topology_description { describe_with_topology } else { groups::streams::describe },
     )
+}
+
+fn describe_with_topology(
+    coordinator: &GroupCoordinator,
+    groups: &Groups,
+    id: &str,
+) -> streams::DescribedGroup {
+    /// Only a plugin stores descriptions (KIP-1331).
+    const NOT_STORED: i8 = 1;
+    let mut group = groups::streams::describe(coordinator, groups, id);
+    if group.error_code.is_none() {
+        group.topology_description_status = NOT_STORED;
+    }
+    group
 }
 
 fn describe<G: GroupDescription>(

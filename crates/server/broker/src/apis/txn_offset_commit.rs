@@ -14,16 +14,16 @@ use groups::offsets::commit::refusal;
 use groups::{OFFSETS_TOPIC, Reply, Verb};
 use machine::Producer;
 use net::session::Close;
+use protocol::messages::current::txn_offset_commit_request::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use protocol::messages::current::txn_offset_commit_response::{
+    TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use protocol::messages::offset_commit_response::OffsetCommitResponse;
-use protocol::messages::txn_offset_commit_request::{
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
-use protocol::messages::txn_offset_commit_response::{
-    TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
-};
 use security::acl::Operation;
 
 use super::offset_commit::{merge, remove_rejected};
@@ -33,6 +33,8 @@ use crate::transactions::add_partition::AddPartitionRequest;
 
 /// The first version that makes the group's partition part of the transaction.
 const ADDS_PARTITION_FROM: i16 = 5;
+/// The first version that names topics by id (KIP-1319).
+const TOPIC_IDS_FROM: i16 = 6;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: TxnOffsetCommitRequest = call.decode()?;
@@ -48,7 +50,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     {
         return call.answer(&respond(refusal(&commit, code)));
     }
-    let rejected = remove_rejected(&image, &rights, false, &mut commit);
+    let rejected =
+        remove_rejected(&image, &rights, call.context.header.api_version >= TOPIC_IDS_FROM, &mut commit);
     if commit.topics.is_empty() {
         return call.answer(&respond(rejected));
     }
@@ -111,12 +114,12 @@ fn to_offset_commit(request: TxnOffsetCommitRequest) -> OffsetCommitRequest {
     };
     let topic = |topic: TxnOffsetCommitRequestTopic| OffsetCommitRequestTopic {
         name: topic.name,
+        topic_id: topic.topic_id,
         partitions: topic.partitions.into_iter().map(partition).collect(),
-        ..OffsetCommitRequestTopic::default()
     };
     OffsetCommitRequest {
         group_id: request.group_id,
-        generation_id_or_member_epoch: request.generation_id,
+        generation_id_or_member_epoch: request.generation_id_or_member_epoch,
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         topics: request.topics.into_iter().map(topic).collect(),
@@ -127,6 +130,7 @@ fn to_offset_commit(request: TxnOffsetCommitRequest) -> OffsetCommitRequest {
 fn respond(response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
     let topics = response.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
         name: topic.name,
+        topic_id: topic.topic_id,
         partitions: topic
             .partitions
             .into_iter()

@@ -23,6 +23,8 @@ use crate::request::Reply;
 
 /// The first version whose clients know GROUP_ID_NOT_FOUND (KIP-848).
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
+/// The first version of TxnOffsetCommit with topic ids, GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
+const TRANSACTIONAL_TOPIC_IDS_FROM: i16 = 6;
 
 /// Handles an OffsetCommit or, if `producer` is set, a TxnOffsetCommit in that producer's transaction.
 pub(crate) fn commit(
@@ -33,9 +35,12 @@ pub(crate) fn commit(
 ) -> Decision {
     let mut timers = Vec::new();
     let group = context.groups.consumer_group(&request.group_id);
-    // TxnOffsetCommit has no STALE_MEMBER_EPOCH.
+    let version = context.client.api_version;
+    let is_old_transactional = producer.is_some() && version < TRANSACTIONAL_TOPIC_IDS_FROM;
+    let knows_not_found =
+        if producer.is_some() { !is_old_transactional } else { version >= GROUP_ID_NOT_FOUND_FROM };
     let stale = |code| match code {
-        ErrorCode::STALE_MEMBER_EPOCH if producer.is_some() => ErrorCode::ILLEGAL_GENERATION,
+        ErrorCode::STALE_MEMBER_EPOCH if is_old_transactional => ErrorCode::ILLEGAL_GENERATION,
         code => code,
     };
     let validator = match group {
@@ -55,7 +60,7 @@ pub(crate) fn commit(
         // The admin client, or a consumer with manually assigned partitions. The first offset creates the
         // group.
         None if request.generation_id_or_member_epoch < 0 => Ok(None),
-        None if context.client.api_version >= GROUP_ID_NOT_FOUND_FROM => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+        None if knows_not_found => Err(ErrorCode::GROUP_ID_NOT_FOUND),
         None => Err(ErrorCode::ILLEGAL_GENERATION),
     };
     let validator = match validator {
@@ -83,8 +88,7 @@ pub(crate) fn commit(
         let partition_index = partition.partition_index;
         let key =
             OffsetCommitKey { group: Arc::clone(&group), topic: name.clone(), partition: partition_index };
-        // Apache Kafka does not store the topic id with a transactional offset.
-        let topic_id = if producer.is_some() { Uuid::ZERO } else { topic.topic_id };
+        let topic_id = if is_old_transactional { Uuid::ZERO } else { topic.topic_id };
         let value = value(partition, topic_id, request.retention_time_ms, context.now.wall);
         records.push(GroupRecord::OffsetCommit(key, Some(value)));
         ErrorCode::NONE

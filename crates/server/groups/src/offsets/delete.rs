@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base::error_code::ErrorCode;
 use protocol::group_record::GroupRecord;
-use protocol::messages::delete_groups_response::DeletableGroupResult;
+use protocol::messages::current::delete_groups_response::DeletableGroupResult;
 use protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -82,7 +82,7 @@ pub(crate) fn delete_groups(
             }
             Err(code) => code,
         };
-        DeletableGroupResult { group_id, error_code }
+        DeletableGroupResult { group_id, error_code, error_message: None }
     });
     let results = results.collect();
     Decision::write(records, Reply::DeleteGroups(results))

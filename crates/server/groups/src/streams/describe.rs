@@ -1,7 +1,7 @@
 //! StreamsGroupDescribe, from the committed state.
 
 use metadata::image::Image;
-use protocol::messages::streams_group_describe_response::{
+use protocol::messages::current::streams_group_describe_response::{
     Assignment, DescribedGroup, Endpoint, KeyValue, Member, Subtopology, TaskIds, TopicInfo, Topology,
 };
 use protocol::records::streams_group_topology_value as stored;
@@ -20,6 +20,7 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
     };
     let membership = &group.membership;
     DescribedGroup {
+        assignor_name: Some("sticky".to_owned()),
         group_state: group.state().name().to_owned(),
         group_epoch: membership.epoch,
         assignment_epoch: membership.assignment_epoch,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
-use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
-use protocol::messages::streams_group_heartbeat_response::{
+use protocol::messages::current::streams_group_heartbeat_response::{
     Endpoint, EndpointToPartitions, Status, StreamsGroupHeartbeatResponse, TaskIds, TopicPartition,
 };
+use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 
 use super::assign::{Candidate, assign};
 use super::configured_topology::{ConfiguredTopology, required_topics, sources};
@@ -23,6 +23,10 @@ use crate::topic_hash::metadata_hash;
 const STALE_TOPOLOGY: i8 = 0;
 const SHUTDOWN_APPLICATION: i8 = 4;
 const ASSIGNMENT_DELAYED: i8 = 5;
+const MISSING_CLIENT_TAGS: i8 = 6;
+/// Kafka's defaults for how often a member reports its task offsets, and the lag at which it does so early.
+const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
+const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 
 fn status(status_code: i8, detail: impl Into<String>) -> Status {
     Status { status_code, status_detail: detail.into() }
@@ -118,6 +122,8 @@ impl GroupDraft<'_, StreamsGroup> {
             member_id: id.to_string(),
             member_epoch: member.epoch,
             heartbeat_interval_ms: settings.heartbeat_interval_ms,
+            task_offset_interval_ms: TASK_OFFSET_INTERVAL_MS,
+            acceptable_recovery_lag: ACCEPTABLE_RECOVERY_LAG,
             ..Default::default()
         };
         let is_reassigned = request.member_epoch == 0 || member.assigned != before.assigned;
@@ -127,7 +133,9 @@ impl GroupDraft<'_, StreamsGroup> {
             self.context,
             settings.heartbeat_interval_ms,
         );
-        if is_reassigned || is_overdue || request.member_epoch != before.epoch {
+        // Warm-up tasks can only be left from an Apache Kafka coordinator.
+        let has_warmups = request.warmup_tasks.as_ref().is_some_and(|tasks| !tasks.is_empty());
+        if is_reassigned || is_overdue || has_warmups || request.member_epoch != before.epoch {
             let lists = |tasks| {
                 Some(
                     by_subtopology(tasks)
@@ -146,6 +154,15 @@ impl GroupDraft<'_, StreamsGroup> {
         }
         response.endpoint_information_epoch = transient.endpoint_epoch;
         statuses.extend(configured.problem);
+        let mut missing = settings.required_tags;
+        missing.retain(|tag| member.metadata.client_tags.iter().all(|own| own.key != *tag));
+        if !missing.is_empty() && self.context.client.api_version >= 1 {
+            let tags = missing.join(", ");
+            statuses.push(status(
+                MISSING_CLIENT_TAGS,
+                format!("Missing required client tags: [{tags}]. Set client.tag.<key>."),
+            ));
+        }
         if request.shutdown_application {
             transient.shutdown_by.get_or_insert(id);
         }

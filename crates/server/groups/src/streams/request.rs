@@ -17,8 +17,8 @@ use crate::share_streams_common::{is_blank, require};
 /// The member epoch with which a static member leaves temporarily.
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// Runs the checks that need no group state, and rejects the features that Apache Kafka 4.3 does not support
-/// either.
+/// Runs the checks that need no group state, and rejects unsupported features. Task offsets are accepted: they
+/// are hints for warm-up tasks, which the assignor does not create.
 ///
 /// # Errors
 /// INVALID_REQUEST or STREAMS_INVALID_TOPOLOGY.
@@ -31,9 +31,7 @@ pub fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
     ];
     let epoch = request.member_epoch;
     require(request.instance_id.is_none(), "Static membership is not yet supported.")?;
-    require(request.task_offsets.is_none(), "TaskOffsets are not supported yet.")?;
-    require(request.task_end_offsets.is_none(), "TaskEndOffsets are not supported yet.")?;
-    require(request.warmup_tasks.iter().all(Vec::is_empty), "WarmupTasks are not supported yet.")?;
+
     let has_regex = subtopologies().any(|subtopology| !subtopology.source_topic_regex.is_empty());
     require(!has_regex, "Regular expressions for source topics are not supported yet.")?;
     require(!is_blank(&request.member_id), "MemberId can't be empty.")?;

@@ -13,11 +13,14 @@ use protocol::messages::delete_acls_response::{
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::access_control_entry_record::AccessControlEntryRecord;
 use protocol::records::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
-use security::acl::{Acl, AclFilter, CLUSTER, Operation, PatternType, PermissionType, ResourceType};
+use security::acl::{
+    Acl, AclFilter, CLUSTER, HostRange, Operation, PatternType, PermissionType, ResourceType,
+};
 
 use super::Random;
 use super::topics::{RECORDS_PER_REQUEST_MAX, check_record_count};
-use crate::image::{Image, acl_of};
+use crate::image::{Image, METADATA_VERSION, acl_of};
+use crate::record_versions::level;
 
 pub(super) fn create(
     image: &Image,
@@ -40,7 +43,7 @@ pub(super) fn create(
         };
         let acl = acl_of(&record);
         let (error_code, error_message) =
-            told(check_request(has_authorizer, request.creations.len()).and_then(|()| validate(&acl)));
+            told(check_request(has_authorizer, request.creations.len()).and_then(|()| validate(image, &acl)));
         if error_code.is_none() && !image.acl_index().contains(&acl) && seen.insert(acl) {
             records.push(MetadataRecord::AccessControlEntry(record));
         }
@@ -122,7 +125,16 @@ fn check_request(has_authorizer: bool, items: usize) -> Result<(), Refusal> {
     check_record_count(items)
 }
 
-fn validate(acl: &Acl) -> Result<(), Refusal> {
+pub(super) fn validate(image: &Image, acl: &Acl) -> Result<(), Refusal> {
+    if acl.host.contains('/') {
+        if image.feature(METADATA_VERSION) < level::CIDR_ACLS {
+            let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
+            return Err(Refusal::new(ErrorCode::UNSUPPORTED_VERSION, message));
+        }
+        if HostRange::parse(&acl.host).is_none() {
+            return Err(Refusal::invalid_request(format!("Invalid CIDR notation '{:.100}'", acl.host)));
+        }
+    }
     let is_filter = acl.resource_type == ResourceType::Any
         || matches!(acl.pattern, PatternType::Any | PatternType::Match)
         || acl.operation == Operation::Any
@@ -136,6 +148,7 @@ fn validate(acl: &Acl) -> Result<(), Refusal> {
             acl.resource_type == ResourceType::Cluster && acl.name != CLUSTER,
             "The only valid name for the CLUSTER resource is kafka-cluster",
         ),
+        (acl.host.is_empty(), "Host pattern cannot be null or empty"),
         (acl.name.is_empty(), "Invalid empty resource name"),
         (!acl.principal.contains(':'), "Could not parse the principal: expected Type:name"),
     ];

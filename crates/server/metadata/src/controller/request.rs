@@ -57,6 +57,8 @@ use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequ
 use protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
+use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
+use protocol::messages::unregister_controller_response::UnregisterControllerResponse;
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::messages::update_features_response::UpdateFeaturesResponse;
 use protocol::messages::update_raft_voter_request::UpdateRaftVoterRequest;
@@ -154,6 +156,8 @@ verbs! {
     UpdateFeatures = UpdateFeatures(UpdateFeaturesRequest => UpdateFeaturesResponse),
     /// UnregisterBroker (64).
     UnregisterBroker = UnregisterBroker(UnregisterBrokerRequest => UnregisterBrokerResponse),
+    /// UnregisterController (94).
+    UnregisterController = UnregisterController(UnregisterControllerRequest => UnregisterControllerResponse),
     /// AddRaftVoter (80).
     AddVoter = AddRaftVoter(AddRaftVoterRequest => AddRaftVoterResponse),
     /// RemoveRaftVoter (81).

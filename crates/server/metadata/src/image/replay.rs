@@ -62,6 +62,9 @@ impl Image {
             MetadataRecord::FenceBroker(record) => return self.fence(record.id, record.epoch, true),
             MetadataRecord::UnfenceBroker(record) => return self.fence(record.id, record.epoch, false),
             MetadataRecord::RegisterController(record) => self.register_controller(record),
+            MetadataRecord::UnregisterController(record) => {
+                drop(self.controllers.remove(&NodeId(record.controller_id)))
+            }
             MetadataRecord::Topic(record) => return self.add_topic(&record.name, record.topic_id),
             MetadataRecord::RemoveTopic(record) => return self.remove_topic(TopicId(record.topic_id)),
             MetadataRecord::Partition(record) => return self.set_partition(record),
@@ -70,6 +73,13 @@ impl Image {
             MetadataRecord::Config(record) => return self.set_config(record),
             MetadataRecord::FeatureLevel(record) => {
                 let name = record.name.as_str();
+                // The records that follow may be unknown, or have another meaning.
+                if name == super::METADATA_VERSION
+                    && record.feature_level > crate::record_versions::level::LATEST
+                {
+                    crate::features::check_level(name, record.feature_level)
+                        .map_err(|error| error.to_string())?;
+                }
                 match record.feature_level {
                     0 => self.features.remove(name),
                     level => self.features.insert(name.into(), level),

@@ -44,6 +44,9 @@ pub(super) struct Loaded {
     pub(super) last_timestamp: WallTime,
     /// The bytes of log after the latest snapshot.
     pub(super) bytes_since_snapshot: u64,
+    /// The records of the bootstrap snapshot (KIP-1170), until the log has any. The first controller must append
+    /// them, because other nodes never fetch that snapshot.
+    bootstrap: Vec<Bytes>,
 }
 
 /// Loads the latest snapshot and replays the log.
@@ -65,6 +68,7 @@ pub(super) fn load(
         last_epoch: LeaderEpoch(0),
         last_timestamp: WallTime(-1),
         bytes_since_snapshot: 0,
+        bootstrap: Vec::new(),
     };
     if let Some(latest) = loaded.snapshots.last().copied() {
         loaded.load_snapshot(latest.id, log, files)?;
@@ -105,7 +109,11 @@ impl Loaded {
             self.history.set_kraft_version(last_offset, snapshot.kraft_version);
             self.history.set_voters(last_offset, voters);
         }
-        replay_snapshot(&mut self.state, id, snapshot.records, &log.dir().join(id.file_name()))?;
+        if id == SnapshotId::BOOTSTRAP {
+            self.bootstrap = snapshot.records;
+        } else {
+            replay_snapshot(&mut self.state, id, snapshot.records, &log.dir().join(id.file_name()))?;
+        }
         self.last_epoch = id.epoch;
         self.last_timestamp = snapshot.last_contained_log_timestamp;
         self.state.set_kraft_version(self.history.kraft_version());
@@ -137,6 +145,13 @@ impl Loaded {
                 }
             }
             Content::Data(records) => {
+                let bootstrap = std::mem::take(&mut self.bootstrap);
+                // Earlier releases applied the bootstrap snapshot without appending it.
+                if !bootstrap.is_empty() && !records.first().is_some_and(|(_, first)| begins_bootstrap(first))
+                {
+                    replay_snapshot(&mut self.state, SnapshotId::BOOTSTRAP, bootstrap, path)?;
+                    self.committed = self.state.clone();
+                }
                 for (offset, value) in records.into_iter().filter(|(offset, _)| *offset >= self.committed_end)
                 {
                     replay(&mut self.state, Stamp::new(offset, batch.epoch), value, path)?;
@@ -145,6 +160,13 @@ impl Loaded {
         }
         Ok(())
     }
+}
+
+fn begins_bootstrap(value: &Bytes) -> bool {
+    matches!(
+        MetadataRecord::decode(value.clone()),
+        Ok((MetadataRecord::BeginTransaction(_) | MetadataRecord::FeatureLevel(_), _))
+    )
 }
 
 fn read_batches(

@@ -6,6 +6,7 @@ use base::error_code::ErrorCode;
 use base::time::Now;
 use bytes::Bytes;
 use wire::batch::{BATCH_HEADER_SIZE, Batch, BatchHeader, TimestampType};
+use wire::record::{Reading, RecordCursor};
 use wire::validate::{AppendRules, Refused, Scratch};
 
 use super::{AppendRefusal, Origin, RecordError};
@@ -62,6 +63,17 @@ fn validate_client_batch(
     batch: &Batch<'_>,
     payload: Bytes,
 ) -> Result<ValidatedBatch, AppendRefusal> {
+    if let Some(limit) = config.max_decompressed_bytes.filter(|_| batch.attributes().is_compressed())
+        && batch.is_crc_valid()
+        && let Some(length) = SCRATCH.with_borrow_mut(|scratch| {
+            RecordCursor::new(batch, Reading::Lenient, &mut scratch.decompressors)
+                .ok()?
+                .first_longer_than(limit)
+        })
+    {
+        let message = format!("A record of {length} bytes exceeds max.decompressed.message.bytes={limit}");
+        return Err(AppendRefusal::new(ErrorCode::INVALID_RECORD, message));
+    }
     let rules = AppendRules {
         topic: &log.topic,
         partition: log.partition,

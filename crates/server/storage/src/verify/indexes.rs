@@ -51,7 +51,14 @@ impl<E: Entry> IndexCursor<E> {
         let padding = entries.iter().skip(1).rev().take_while(|entry| is_padding(entry)).count();
         if padding > 0 {
             let filled = entries.len() - padding;
-            cursor.fault(report, filled, format!("ends in {padding} entries that are all zeros"));
+            // Kafka 4.4 leaves the metadata log's indexes untrimmed after a clean shutdown.
+            let is_metadata = cursor
+                .path
+                .parent()
+                .is_some_and(|dir| dir.ends_with(format!("{}-0", crate::file_names::METADATA_TOPIC)));
+            if !is_metadata {
+                cursor.fault(report, filled, format!("ends in {padding} entries that are all zeros"));
+            }
             entries.truncate(filled);
             if filled == 1 && is_padding(&entries[0]) {
                 entries.clear();

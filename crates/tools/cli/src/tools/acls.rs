@@ -230,11 +230,12 @@ async fn add(
     let Some(first) = new.first() else { return Ok(()) };
     let never_matches = |acl: &&Acl| {
         acl.host != WILDCARD
+            && !acl.host.contains('/')
             && !acl.host.parse().is_ok_and(|address| security::acl::java_address(address) == acl.host)
     };
     if let Some(acl) = new.iter().find(never_matches) {
         console.error(format_args!(
-            "Warning: the host {} matches no client. Use one IP address, for IPv6 without ::.",
+            "Warning: the host {} matches no client. Use a CIDR range or one IP address, for IPv6 without ::.",
             acl.host
         ));
     }

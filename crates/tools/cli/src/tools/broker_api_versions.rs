@@ -32,7 +32,11 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
-fn print(console: &mut Console, broker: &Broker, versions: std::result::Result<Vec<ApiVersion>, Error>) {
+pub(super) fn print(
+    console: &mut Console,
+    broker: &Broker,
+    versions: std::result::Result<Vec<ApiVersion>, Error>,
+) {
     let rack = broker.rack.as_deref().unwrap_or("null");
     let (host, port, id) = (&broker.host, broker.port, broker.id);
     let head = format!("{host}:{port} (id: {id} rack: {rack} isFenced: false) -> ");

@@ -1,4 +1,4 @@
-//! `kafka-cluster`: prints the cluster id, lists endpoints and unregisters brokers.
+//! `kafka-cluster`: prints the cluster id, lists endpoints and unregisters nodes.
 
 use base::ids::NodeId;
 use client::admin::Endpoint;
@@ -18,7 +18,7 @@ const FENCED: Flag = switch("include-fenced-brokers", "Include brokers that are 
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-cluster",
-    about: "Shows the id and the nodes of a cluster, and unregisters brokers.",
+    about: "Shows the id and the nodes of a cluster, and unregisters nodes.",
     flags: Flags::by_command(&[
         Command {
             name: "cluster-id",
@@ -30,6 +30,23 @@ pub(crate) const TOOL: Tool = Tool {
             name: "unregister",
             about: "Unregisters a broker.",
             flags: &[SERVER, CONTROLLER, CONFIG, required(letter('i', value("id", "ID", "The broker id.")))],
+            exclusive: &[],
+        },
+        Command {
+            name: "unregister-controller",
+            about: "Unregisters a controller.",
+            flags: &[
+                SERVER,
+                CONTROLLER,
+                CONFIG,
+                required(letter('i', value("id", "ID", "The controller id."))),
+            ],
+            exclusive: &[],
+        },
+        Command {
+            name: "api-versions",
+            about: "Shows the API versions of the brokers or controllers.",
+            flags: &[SERVER, CONTROLLER, CONFIG],
             exclusive: &[],
         },
         Command {
@@ -53,12 +70,24 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let options = client_options(arguments, console)?;
     let lines = block_on(async {
         let admin = connect_as_told(arguments, options, console).await?;
-        if let Some(id) = unregistered {
-            admin.unregister_broker(id).await?;
-            return Ok(vec![format!("Broker {id} is no longer registered.")]);
-        }
-        Ok(match arguments.command.as_deref() {
-            Some("cluster-id") => vec![format!("Cluster ID: {}", admin.describe_cluster().await?.cluster_id)],
+        Ok(match (arguments.command.as_deref(), unregistered) {
+            (Some("unregister-controller"), Some(id)) => {
+                admin.unregister_controller(id).await?;
+                vec![format!("Controller {id} is no longer registered.")]
+            }
+            (_, Some(id)) => {
+                admin.unregister_broker(id).await?;
+                vec![format!("Broker {id} is no longer registered.")]
+            }
+            (Some("api-versions"), _) => {
+                for Endpoint { node, .. } in admin.list_endpoints(false).await? {
+                    super::broker_api_versions::print(console, &node, admin.api_versions(node.id).await);
+                }
+                Vec::new()
+            }
+            (Some("cluster-id"), _) => {
+                vec![format!("Cluster ID: {}", admin.describe_cluster().await?.cluster_id)]
+            }
             _ => table(&admin.list_endpoints(with_fenced).await?, of_controllers),
         })
     })?;

@@ -61,6 +61,7 @@ pub(crate) const TOOL: Tool = Tool {
                         "The controller's directory id.",
                     )),
                 ),
+                switch("unregister", "Also unregister the controller, once it is no longer a voter."),
                 DRY_RUN,
             ],
             exclusive: &[],
@@ -303,6 +304,22 @@ fn remove(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
     let done = if is_dry { "DRY RUN of removing " } else { "Removed " };
     console.line(format_args!("{done} KRaft controller {id} with directory id {directory}"));
+    if arguments.has("unregister") {
+        if !is_dry {
+            let options = client_options(arguments, console)?;
+            block_on(async {
+                let admin = connect_as_told(arguments, options, console).await?;
+                // If the removed voter was the leader, the next one must be elected first.
+                let unregistered =
+                    admin.cluster().retry("unregistering", || admin.unregister_controller(NodeId(id))).await;
+                unregistered.or_else(|error| {
+                failed(format!("Failed to unregister controller {id}: {error}. Retry with kafka-cluster unregister-controller --id {id}"))
+            })
+            })?;
+        }
+        let done = if is_dry { "DRY RUN of unregistering" } else { "Unregistered" };
+        console.line(format_args!("{done} KRaft controller {id}"));
+    }
     Ok(())
 }
 

@@ -32,6 +32,9 @@ pub(crate) const TOOL: Tool = Tool {
         ),
         value("payload-file", "FILE", "A text file of payloads, which are chosen at random."),
         value("payload-delimiter", "TEXT", "The delimiter of payloads in --payload-file. (default: \\n)"),
+        value("key-distribution", "KEY-DISTRIBUTION", "none, range (in turn) or random. (default: none)"),
+        value("record-key-range", "KEY-RANGE", "Keys are the integers from 0 to below this number."),
+        value("random-seed", "RANDOM-SEED", "The seed of random keys and payloads. (default: 0)"),
         switch("payload-monotonic", "Send increasing numbers, starting at 0."),
         required(value("throughput", "RECORDS", "Approximate records per second; -1 for no limit.")),
         COMMAND_CONFIG,
@@ -59,6 +62,8 @@ struct Work {
     topic: String,
     records: u64,
     payloads: Payloads,
+    keys: Keys,
+    seed: u64,
     throughput: f64,
     warmup: u64,
     interval: Duration,
@@ -84,6 +89,33 @@ impl Payloads {
             Self::Monotonic => Bytes::from(number.to_string()),
         }
     }
+}
+
+#[derive(Clone, Copy)]
+enum Keys {
+    None,
+    Range(u64),
+    Random(u64),
+}
+
+impl Keys {
+    fn of(arguments: &Arguments) -> Result<Self> {
+        match (arguments.get("key-distribution").unwrap_or("none"), arguments.parsed("record-key-range")?) {
+            (_, Some(0)) => usage("--record-key-range should be greater than zero."),
+            ("none", None) => Ok(Self::None),
+            ("range", Some(count)) => Ok(Self::Range(count)),
+            ("random", Some(count)) => Ok(Self::Random(count)),
+            ("range" | "random", None) => {
+                usage("--key-distribution range or random needs --record-key-range.")
+            }
+            _ => usage("--key-distribution must be none, or with --record-key-range, range or random."),
+        }
+    }
+}
+
+/// Returns the generator's first state, which must not be zero.
+fn seed(arguments: &Arguments) -> Result<u64> {
+    Ok(arguments.parsed::<i64>("random-seed")?.unwrap_or(0).cast_unsigned().wrapping_add(42).max(1))
 }
 
 /// A few random bits; the same ones in every run, so that runs can be compared.
@@ -138,6 +170,8 @@ fn work(arguments: &Arguments, console: &mut Console) -> Result<Work> {
         topic: arguments.get("topic").unwrap_or_default().to_owned(),
         records,
         payloads: payloads(arguments, console)?,
+        keys: Keys::of(arguments)?,
+        seed: seed(arguments)?,
         throughput: arguments.parsed("throughput")?.unwrap_or(-1.0),
         warmup,
         interval: Duration::from_millis(interval),
@@ -161,7 +195,7 @@ fn payloads(arguments: &Arguments, console: &mut Console) -> Result<Payloads> {
         if size == 0 {
             return usage("--record-size should be greater than zero.");
         }
-        let mut state = 42;
+        let mut state = seed(arguments)?;
         let letter = |_| b'A' + (next_random(&mut state) % 26) as u8;
         return Ok(Payloads::Random((0..size).map(letter).collect()));
     }
@@ -328,11 +362,16 @@ async fn send_all(
     console: &mut Console,
 ) -> Result<()> {
     let topic: Arc<str> = work.topic.as_str().into();
-    let mut random = 42;
+    let mut random = work.seed;
     for number in 0..work.records {
         let payload = work.payloads.get(number, &mut random);
         let size = payload.len();
         let record = Record::new(topic.clone()).value(payload);
+        let record = match work.keys {
+            Keys::None => record,
+            Keys::Range(count) => record.key((number % count).to_string()),
+            Keys::Random(count) => record.key((next_random(&mut random) % count).to_string()),
+        };
         let (counted, sent) = (counted.clone(), Instant::now());
         let on_delivery = {
             let counted = counted.clone();

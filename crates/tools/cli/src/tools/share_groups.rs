@@ -49,6 +49,10 @@ pub(crate) const TOOL: Tool = Tool {
         flags::TO_DATETIME,
         flags::TO_EARLIEST,
         flags::TO_LATEST,
+        flags::TO_OFFSET,
+        flags::TO_CURRENT,
+        flags::FROM_FILE,
+        flags::EXPORT,
         flags::TIMEOUT,
     ]),
     run,
@@ -88,8 +92,14 @@ fn check(arguments: &Arguments) -> Result<()> {
         if !has("group") {
             return usage("Option [reset-offsets] takes the option: [group]");
         }
-        flags::needs_one_of(arguments, "reset-offsets", &["all-topics", "topic"])?;
-        flags::needs_one_of(arguments, "reset-offsets", &["to-datetime", "to-earliest", "to-latest"])?;
+        if !has("from-file") {
+            flags::needs_one_of(arguments, "reset-offsets", &["all-topics", "topic"])?;
+        }
+        flags::needs_one_of(
+            arguments,
+            "reset-offsets",
+            &["from-file", "to-current", "to-datetime", "to-earliest", "to-latest", "to-offset"],
+        )?;
         flags::check_one_scenario(arguments)?;
     }
     if (has("reset-offsets") || has("delete-offsets")) && arguments.each("group").count() > 1 {
@@ -225,7 +235,10 @@ async fn reset(admin: &Admin, group: &str, arguments: &Arguments, console: &mut 
     }
     let reset = Reset { admin, kind: KIND, group, scenario: Scenario::of(arguments)?, arguments };
     let offsets = reset.run(reset.partitions(("topic", "all-topics")).await?, console).await?;
-    reset::print(&[(group, offsets)], console);
+    let resets = [(group, offsets)];
+    if !reset::export(&resets, arguments, console) {
+        reset::print(&resets, console);
+    }
     Ok(())
 }
 

@@ -56,6 +56,7 @@ pub(crate) const TOOL: Tool = Tool {
         flags::DELETE_OFFSETS,
         flags::OFFSETS,
         flags::MEMBERS,
+        switch("topology", "With --describe: the topology description that the broker has stored."),
         flags::STATE,
         flags::VERBOSE,
         flags::DRY_RUN,

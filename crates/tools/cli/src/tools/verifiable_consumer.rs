@@ -43,6 +43,11 @@ pub(crate) const TOOL: Tool = Tool {
                 "Number of records to consume; -1 for no limit. (default: -1)",
             ),
             value("session-timeout", "TIMEOUT-MS", "The session timeout, for the classic protocol."),
+            value(
+                "close-timeout",
+                "TIMEOUT-MS",
+                "How long to wait for the consumer to close. (default: 30000)",
+            ),
             switch("verbose", "Print an event for each record."),
             switch("enable-autocommit", "Commit periodically instead of after each poll."),
             value(
@@ -70,6 +75,7 @@ const WHO: &str = "org.apache.kafka.tools.VerifiableConsumer";
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let most = arguments.parsed::<i64>("max-messages")?.and_then(|most| usize::try_from(most).ok());
     let mut options = options(arguments, console)?;
+    let close_timeout = Duration::from_millis(arguments.parsed("close-timeout")?.unwrap_or(30_000));
     let (topic, verbose) = (arguments.get("topic").unwrap_or_default(), arguments.has("verbose"));
     block_on(async {
         reach(&mut options.client, console).await?;
@@ -94,7 +100,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             console.error(format_args!("{}", printed(&error)));
         }
         // A failure to leave the group does not change the result.
-        let _ = consumer.close().await;
+        let _ = tokio::time::timeout(close_timeout, consumer.close()).await;
         while let Ok(event) = told.try_recv() {
             say(event, console);
         }

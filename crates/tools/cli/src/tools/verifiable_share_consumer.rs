@@ -1,10 +1,11 @@
 //! `kafka-verifiable-share-consumer`: consumes a topic in a share group, and prints what it receives and acknowledges as JSON.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use base::ids::Offset;
 use client::admin::{ConfigChange, ResourceType};
-use client::share::Acknowledged;
+use client::share::{AcknowledgeType, Acknowledged};
 use client::{Admin, Secured, ShareConsumer, ShareConsumerOptions, ShareRecord};
 use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -36,6 +37,7 @@ pub(crate) const TOOL: Tool = Tool {
                 "Exit after this many acknowledged records; -1 for no limit. (default: -1)",
             ),
             switch("verbose", "Print an event for each record."),
+            value("ack-pattern", "ACK-PATTERN", "A cycle of accept, release, reject and renew, by offset."),
             value(
                 "acknowledgement-mode",
                 "ACKNOWLEDGEMENT-MODE",
@@ -70,6 +72,9 @@ struct Reading<'a> {
     /// How many records are still to be acknowledged.
     left: Option<usize>,
     results: UnboundedReceiver<Acknowledged>,
+    /// A record gets the entry at its offset modulo the length, and the next entry after each renewal.
+    pattern: Vec<AcknowledgeType>,
+    renewals: HashMap<(i32, i64), usize>,
 }
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
@@ -84,13 +89,29 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     for (flag, name) in [("group-id", "group.id"), ("bootstrap-server", "bootstrap.servers")] {
         configs.extend(arguments.get(flag).map(|value| (name.to_owned(), value.to_owned())));
     }
+    let pattern = ack_pattern(arguments)?;
+    if !pattern.is_empty() {
+        if matches!(commit, Commit::Auto) || pattern.iter().all(|one| *one == AcknowledgeType::Renew) {
+            return failed(
+                "--ack-pattern needs --acknowledgement-mode sync or async, and an entry other than renew",
+            );
+        }
+        configs.extend([("share.acknowledgement.mode".to_owned(), "explicit".to_owned())]);
+    }
     let mut options = Secured::from(ShareConsumerOptions::new("", ""));
     apply(&configs, console, |name, value| options.set(name, value))?;
     block_on(async {
         reach(&mut options.client, console).await?;
         let mut consumer = options.build().await?;
         say(event("startup_complete", json!({})), console);
-        let mut reading = Reading { arguments, commit, left, results: consumer.acknowledgement_results() };
+        let mut reading = Reading {
+            arguments,
+            commit,
+            left,
+            pattern,
+            renewals: HashMap::new(),
+            results: consumer.acknowledgement_results(),
+        };
         let done = tokio::select! {
             done = reading.run(&mut consumer, console) => done,
             () = told_to_end() => Ok(()),
@@ -109,6 +130,18 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         say(event("shutdown_complete", json!({})), console);
         Ok(())
     })
+}
+
+fn ack_pattern(arguments: &Arguments) -> Result<Vec<AcknowledgeType>> {
+    let entries = arguments.get("ack-pattern").unwrap_or_default().split_terminator(',');
+    let parse = |entry: &str| match entry.trim().to_lowercase().as_str() {
+        "accept" => Ok(AcknowledgeType::Accept),
+        "release" => Ok(AcknowledgeType::Release),
+        "reject" => Ok(AcknowledgeType::Reject),
+        "renew" => Ok(AcknowledgeType::Renew),
+        other => failed(format!("--ack-pattern takes accept, release, reject and renew, not {other}")),
+    };
+    entries.map(parse).collect()
 }
 
 impl Reading<'_> {
@@ -136,6 +169,15 @@ impl Reading<'_> {
             };
             self.report_results(console);
             self.report_records(&records, console);
+            for record in records.iter().filter(|_| !self.pattern.is_empty()) {
+                let key = (record.partition.0, record.offset.0);
+                let renewals = self.renewals.remove(&key).unwrap_or(0);
+                let outcome = self.pattern[(record.offset.0 as usize + renewals) % self.pattern.len()];
+                if outcome == AcknowledgeType::Renew {
+                    self.renewals.insert(key, renewals + 1);
+                }
+                consumer.acknowledge(record, outcome)?;
+            }
             match self.commit {
                 Commit::Auto => {}
                 Commit::Sync => drop(consumer.commit().await),

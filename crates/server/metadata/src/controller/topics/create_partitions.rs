@@ -103,9 +103,9 @@ impl CreatePartitions<'_> {
 
     fn placed(&mut self, additional: usize, factor: usize) -> Result<Vec<Partition>, Refusal> {
         let cannot = |message: String| Refusal::new(ErrorCode::INVALID_REPLICATION_FACTOR, message);
-        // Too many for one batch. Kafka returns the same error, but still creates the first 10,000.
         if additional > RECORDS_PER_REQUEST_MAX {
-            return Err(Refusal { code: ErrorCode::UNKNOWN_SERVER_ERROR, message: None });
+            let message = "Excessively large number of partitions per request.";
+            return Err(Refusal::new(ErrorCode::POLICY_VIOLATION, message));
         }
         let placed = place(self.image, additional, factor as i16, self.random).map_err(cannot)?;
         let partition = |replicas| {

@@ -56,6 +56,7 @@ pub(crate) fn check_views(arguments: &Arguments) -> Result<()> {
     for (flag, actions) in [
         ("members", &["describe"][..]),
         ("verbose", &["describe"]),
+        ("topology", &["describe"]),
         ("offsets", &["describe"]),
         ("state", &["describe", "list"]),
         ("type", &["list"]),

@@ -167,6 +167,13 @@ impl Reset<'_> {
     }
 
     pub(crate) async fn committed(&self) -> Result<BTreeMap<TopicPartition, Offset>> {
+        if self.kind == GroupType::Share {
+            let known = result_of(self.admin.describe_share_group_offsets(&[self.group]).await, self.group)?;
+            return Ok(known
+                .into_iter()
+                .filter_map(|row| Some((row.partition, row.start_offset?)))
+                .collect());
+        }
         let committed = result_of(self.admin.list_consumer_group_offsets(&[self.group]).await, self.group);
         let committed = committed.map_err(|error| nested(&error))?;
         Ok(committed.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect())

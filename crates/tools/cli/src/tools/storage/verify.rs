@@ -21,8 +21,11 @@ pub(super) fn run(directories: &[PathBuf], console: &mut Console) -> Result<()> 
             let mark = if finding.severity == Severity::Wrong { "WRONG" } else { "left " };
             console.line(format_args!("{mark} {finding}"));
         }
-        wrong += report.wrong().count();
-        console.line(format_args!("{}", summary(dir, &report)));
+        let unsupported = metadata::node::check_stored_levels(&OsDisk::shared(), dir).err();
+        unsupported.iter().for_each(|error| console.line(format_args!("WRONG {}: {error}", dir.display())));
+        let problems = report.wrong().count() + usize::from(unsupported.is_some());
+        wrong += problems;
+        console.line(format_args!("{}", summary(dir, &report, problems)));
     }
     if wrong == 0 { Ok(()) } else { Err(Failure::Said) }
 }
@@ -51,9 +54,9 @@ fn walk(dir: &Path) -> Result<Report> {
     verify(&OsDisk, dir).map_err(|error| Failure::Error(error.to_string()))
 }
 
-fn summary(dir: &Path, report: &Report) -> String {
+fn summary(dir: &Path, report: &Report, problems: usize) -> String {
     let Report { partitions, segments, batches, records, bytes, .. } = report;
-    let verdict = match report.wrong().count() {
+    let verdict = match problems {
         0 => "no problems".to_owned(),
         1 => "1 problem".to_owned(),
         count => format!("{count} problems"),

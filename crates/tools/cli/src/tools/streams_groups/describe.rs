@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use base::ids::{LeaderEpoch, Offset};
 use client::admin::{ConsumerGroupDescription, GroupState, StreamsGroupDescription, StreamsTasks};
 use client::{Admin, OffsetSpec, TopicPartition};
+use protocol::messages::current::streams_group_describe_request::StreamsGroupDescribeRequest;
 
 use crate::console::Console;
 use crate::failure::Result;
@@ -20,7 +21,9 @@ pub(super) async fn print(
     console: &mut Console,
 ) -> Result<()> {
     let (group, verbose) = (&description.group, arguments.has("verbose"));
-    let lines = if arguments.has("state") {
+    let lines = if arguments.has("topology") {
+        topology(admin, group).await?
+    } else if arguments.has("state") {
         match group.state {
             GroupState::Dead => {
                 print_error(&format!("Streams group '{}' does not exist.", group.group_id), console)
@@ -44,15 +47,54 @@ pub(super) async fn print(
     Ok(())
 }
 
+async fn topology(admin: &Admin, group: &ConsumerGroupDescription) -> Result<Vec<String>> {
+    let id = &group.group_id;
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![id.clone()],
+        include_topology_description: true,
+        ..Default::default()
+    };
+    let mut groups = admin.cluster().call(group.coordinator.id, &request).await?.groups;
+    let Some(description) = groups.pop().and_then(|row| row.topology_description) else {
+        return crate::failure::failed(format!(
+            "No topology description is stored for streams group '{id}'."
+        ));
+    };
+    let subtopologies = description
+        .subtopologies
+        .into_iter()
+        .map(|one| (format!("Sub-topology: {}", one.subtopology_id), one.nodes));
+    let stores = description
+        .global_stores
+        .into_iter()
+        .map(|one| ("Global store".to_owned(), vec![one.source, one.processor]));
+    let mut lines = vec!["Topologies:".to_owned()];
+    for (title, nodes) in subtopologies.chain(stores) {
+        lines.push(format!("   {title}"));
+        for node in nodes {
+            lines.push(match node.node_type {
+                1 => format!("    Source: {} (topics: [{}])", node.name, node.source_topics.join(", ")),
+                3 => format!("    Sink: {} (topic: {})", node.name, or_missing(node.sink_topic)),
+                _ => format!("    Processor: {} (stores: [{}])", node.name, node.stores.join(", ")),
+            });
+            lines.extend(
+                (!node.successors.is_empty()).then(|| format!("      --> {}", node.successors.join(", "))),
+            );
+        }
+    }
+    Ok(lines)
+}
+
 fn state(group: &ConsumerGroupDescription, verbose: bool) -> Vec<String> {
     let coordinator = &group.coordinator;
     let mut columns = vec![
         ("GROUP", Width::Least(15)),
         ("COORDINATOR (ID)", Width::Least(25)),
+        ("ASSIGNOR", Width::Least(15)),
         ("STATE", Width::Fixed(25)),
     ];
     let address = format!("{}:{} ({})", coordinator.host, coordinator.port, coordinator.id);
-    let mut row = vec![group.group_id.clone(), address, group.state.to_string()];
+    let mut row = vec![group.group_id.clone(), address, group.assignor.clone(), group.state.to_string()];
     if verbose {
         columns.extend([("GROUP-EPOCH", Width::Fixed(15)), ("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25))]);
         row.extend([or_missing(group.group_epoch), or_missing(group.target_assignment_epoch)]);

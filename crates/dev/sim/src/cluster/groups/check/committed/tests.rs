@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::time::MonoTime;
 use metadata::image::Image;
-use protocol::messages::delete_groups_response::DeletableGroupResult;
+use protocol::messages::current::delete_groups_response::DeletableGroupResult;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -61,7 +61,8 @@ fn may_be_missing(events: &[Event]) -> bool {
         match *event {
             Event::Commit => commit(&mut check, id),
             Event::Response(error_code) => {
-                let results = vec![DeletableGroupResult { group_id: GROUP.into(), error_code }];
+                let results =
+                    vec![DeletableGroupResult { group_id: GROUP.into(), error_code, error_message: None }];
                 check.answered(&deletion, &Ok(Reply::DeleteGroups(results))).unwrap();
             }
             Event::Disconnect => check.unanswered(&deletion),
