@@ -192,3 +192,21 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: ottla, instance: a, service: sql}
             exp_annotations: {summary: "A service restarts repeatedly; its node's /readyz says why."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_health_problems{job="ottla",instance="a",check="mirrors"}', values: 0+0x9 1+0x30}
+      - {series: 'ottla_mirror_lag_seconds{job="ottla",instance="a",mirror="east",topic="t"}', values: 0+0x40}
+      - {series: 'ottla_mirror_fetch_age_seconds{job="ottla",instance="a",mirror="east",topic="t"}', values: 0+0x9 60+60x30}
+    alert_rule_test:
+      - {alertname: OttlaMirrorFailing, eval_time: 9m}
+      - alertname: OttlaMirrorFailing
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ottla}
+            exp_annotations: {summary: "A mirror has stopped copying or lacks records; ottla mirror status says why."}
+      - {alertname: OttlaMirrorBehind, eval_time: 14m}
+      - alertname: OttlaMirrorBehind
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla, mirror: east}
+            exp_annotations: {summary: "A failover would lose more than five minutes of records."}

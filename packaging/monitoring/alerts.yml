@@ -42,6 +42,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The backup is stale or incomplete."}
+      - alert: OttlaMirrorFailing
+        expr: max by (job) (ottla_health_problems{check="mirrors"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "A mirror has stopped copying or lacks records; ottla mirror status says why."}
+      - alert: OttlaMirrorBehind
+        expr: max by (job, mirror) (ottla_mirror_lag_seconds > 300 or ottla_mirror_fetch_age_seconds > 300)
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A failover would lose more than five minutes of records."}
       - alert: OttlaMoveStuck
         expr: max by (job) (ottla_health_problems{check="moves"}) > 0
         for: 10m

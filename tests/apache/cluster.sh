@@ -82,7 +82,7 @@ log.dirs=$home/0
 ottla.http.address=127.0.0.1:0
 P
 cluster_id=$("$ottla" storage random-uuid)
-"$ottla" storage format -t "$cluster_id" -c "$home/0.properties" --standalone >"$home/format"
+"$ottla" storage format -t "$cluster_id" -c "$home/0.properties" --standalone --release-version "${KAFKA_VERSION:-4.3}" >"$home/format"
 for id in 1 2; do broker $id "$first"; "$ottla" storage format -t "$cluster_id" -c "$home/$id.properties" >>"$home/format"; done
 serve 0 "$first"; serve 2 $((first + 2)); serve 1 $((first + 1)); killed=$pid
 play "Ottla's controller" "$@"

@@ -65,7 +65,7 @@ class Quorum:
                 f"listeners=PLAINTEXT://127.0.0.1:{self.ports[node]},CONTROLLER://127.0.0.1:{self.ports[node] + 1000}",
                 "controller.listener.names=CONTROLLER", f"log.dirs={self.data(node)}", "offsets.topic.replication.factor=1",
                 "metadata.log.max.record.bytes.between.snapshots=4000", "ottla.http.address=127.0.0.1:0"]))
-            run(self.ottla, "storage", "format", "--cluster-id", self.cluster_id, "--config", str(file),
+            run(self.ottla, "storage", "format", "--cluster-id", self.cluster_id, "--config", str(file), "--release-version", os.environ.get("KAFKA_VERSION", "4.3"),
                 "--feature", "share.version=0", "--feature", "streams.version=0")
         with open(home / "log", "ab") as log:
             self.pids[node] = subprocess.Popen([self.ottla, "server", str(file)], stdout=log, stderr=log).pid

@@ -18,7 +18,7 @@ apache=$port
 free_port 1000
 sed -e "s/:$((apache + 1000))/:$((port + 1000))/g; s/:$apache/:$port/g; s#^log.dirs=.*#log.dirs=$home/data#; /^authorizer\.class\.name=/d; /^super\.users=/d" \
   "$node/server.properties" >"$home/ottla.properties"
-"$ottla" storage format -t "$(sed -n 's/^cluster.id=//p' "$data/meta.properties")" -c "$home/ottla.properties" >"$logs/format"
+"$ottla" storage format -t "$(sed -n 's/^cluster.id=//p' "$data/meta.properties")" -c "$home/ottla.properties" --release-version "${KAFKA_VERSION:-4.3}" >"$logs/format"
 "$ottla" server "$home/ottla.properties" --override ottla.http.address=127.0.0.1:0 >"$logs/ottla" 2>&1 &
 ottla_pid=$!
 until listening "$port"; do kill -0 "$ottla_pid" || { tail -n 5 "$logs/ottla"; exit 1; }; sleep 0.05; done

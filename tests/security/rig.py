@@ -144,7 +144,7 @@ class Rig(contextlib.ExitStack):
         if not Path(f"data-{node}").exists():
             users = [f"--add-scram=SCRAM-SHA-{bits}=[name={user},password=secret]" for user in ("admin", "alice") for bits in (256, 512)]
             tool = java("kafka.tools.StorageTool") if is_apache else [OTTLA, "storage"]
-            run(*tool, "format", "-t", "c2VjdXJlZC1jbHVzdGVyLQ", "-c", file, "--feature=share.version=0", "--feature=streams.version=0", *users)
+            run(*tool, "format", "--release-version=4.3", "-t", "c2VjdXJlZC1jbHVzdGVyLQ", "-c", file, "--feature=share.version=0", "--feature=streams.version=0", *users)
         return self.spawn(f"{node}.log", *(java("kafka.Kafka") if is_apache else [OTTLA, "server"]), file)
 
     def client(self, mechanism: str = "SCRAM-SHA-512", user: str = "alice") -> Settings:

@@ -43,6 +43,8 @@ pub const USAGE: &str = concat!(
                "                                         move replicas between brokers; see --help of each\n",
                "  ottla cluster tiers [TOPIC ...]        show what is in tiered storage and what is local\n",
                "  ottla restore FILE                     rebuild an empty cluster from the tiered storage that server.properties names\n",
+               "  ottla mirror create | status | promote | failover | reverse ...\n",
+               "                                         copy another cluster with its offsets; see --help\n",
                "  ottla status                           show a cluster's health; --bootstrap-server HOST:PORT\n",
     by_feature!("  ottla sql                              open the SQL prompt; see ottla sql --help\n"),
     by_feature!("  ottla connect validate FILE ...        validate connector configurations\n"),

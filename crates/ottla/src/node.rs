@@ -24,6 +24,7 @@ mod log_dirs;
 pub mod logging;
 mod metadata;
 mod metrics;
+mod mirrors;
 mod open_file_limit;
 mod random;
 mod saved_ends;

@@ -43,7 +43,7 @@ class Pair:
                 f"process.roles={role}", f"node.id={node}", f"listeners={listener}://127.0.0.1:{self.ports[node]}",
                 "controller.listener.names=CONTROLLER", f"controller.quorum.voters={self.voters}", f"log.dirs={home}/{node}",
                 "ottla.http.address=127.0.0.1:0", *SETTINGS]))
-            run(program(), "storage", "format", "-t", "b3R0bGEtb3JhY2xlLTAwMQ", "-c", f"{home}/{node}.properties")
+            run(program(), "storage", "format", "--release-version", "4.3", "-t", "b3R0bGEtb3JhY2xlLTAwMQ", "-c", f"{home}/{node}.properties")
 
     def start(self, node: int) -> None:
         if node == APACHE:

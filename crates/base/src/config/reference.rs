@@ -7,7 +7,7 @@ use super::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 
 const HEAD: &str = "# Configs
 
-Every config of Apache Kafka 4.3, with its names, types, defaults and limits. Written from the tables in `defs/configs` by
+Every config of Apache Kafka 4.4, with its names, types, defaults and limits. Written from the tables in `defs/configs` by
 `cargo run -p base --example config_reference`; a test compares this page with them.
 
 **While running** says whether a broker takes a new value without a restart: for the whole *cluster* (or one broker), or for

@@ -231,7 +231,8 @@ impl Admin {
 
 impl ResourceType {
     /// Returns the resource type's wire code.
-    fn number(self) -> i8 {
+    /// Returns its code in requests.
+    pub fn number(self) -> i8 {
         match self {
             Self::Topic => 2,
             Self::Broker => 4,

@@ -17,6 +17,7 @@ mod ledger;
 mod link;
 mod machine;
 mod metadata_loss;
+pub mod mirrors;
 mod operator;
 mod plan;
 pub mod queues;

@@ -9,6 +9,7 @@
 //! sim --seeds 0..10000 --world transactions   a cluster with transactional producers
 //! sim --seeds 0..20000 --world controllers    three or five controllers, with voter changes
 //! sim --seeds 0..5000 --world recovery        backups, disasters and restores
+//! sim --seeds 0..5000 --world mirrors         a cluster and its mirror
 //! ```
 
 use std::ops::Range;
@@ -65,6 +66,8 @@ enum WorldArgument {
     Tiering,
     /// Clusters that share a store, and are backed up, lost and restored.
     Recovery,
+    /// Two clusters with a mirror, through promotions, failovers and reversals.
+    Mirrors,
 }
 
 /// The durability of topics.
@@ -96,6 +99,7 @@ fn main() -> ExitCode {
         WorldArgument::Queues => run_all::<sim::cluster::queues::World>(&arguments),
         WorldArgument::Tiering => run_all::<sim::cluster::tiering::World>(&arguments),
         WorldArgument::Recovery => run_all::<sim::cluster::recovery::World>(&arguments),
+        WorldArgument::Mirrors => run_all::<sim::cluster::mirrors::World>(&arguments),
         WorldArgument::Controllers => run_all::<sim::cluster::Controllers>(&arguments),
     };
     if has_found { ExitCode::FAILURE } else { ExitCode::SUCCESS }

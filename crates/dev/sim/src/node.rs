@@ -214,6 +214,11 @@ impl Node {
         &self.broker
     }
 
+    /// Returns what the task of its cluster mirrors needs.
+    pub(crate) fn shared(&self) -> (Arc<Broker>, Arc<LogDirs>) {
+        (self.broker.clone(), self.dirs.clone())
+    }
+
     /// When the scrub continues; never before the node serves partitions.
     pub(crate) fn next_scrub(&self) -> Option<MonoTime> {
         (self.is_serving() && self.broker.partition_count() > 0).then_some(self.next_scrub)

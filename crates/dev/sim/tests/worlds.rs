@@ -133,3 +133,9 @@ fn the_same_seed_gives_the_same_cluster() {
     let [one, again, other] = [1, 1, 2].map(|seed| cluster(seed).hash);
     assert!(one == again && one != other);
 }
+
+#[test]
+fn mirrors_keep_their_promises_and_repeat_by_seed() {
+    let hashes: Vec<_> = (0..6).chain([0]).map(|seed| run::<cluster::mirrors::World>(seed).hash).collect();
+    assert!(hashes[0] == hashes[6] && hashes[0] != hashes[1]);
+}

@@ -6,6 +6,7 @@ mod clients;
 mod exporter_names;
 mod groups;
 mod health;
+mod mirrors;
 mod node;
 mod page;
 mod services;
@@ -53,6 +54,7 @@ pub async fn scrape(observed: Observed, format: Format) -> String {
         node::add(&mut page, &observed);
         services::add(&mut page, &observed.services);
         topics::add(&mut page, &observed.broker);
+        mirrors::add(&mut page, &observed.broker.mirrors().reports());
         health::add(&mut page, &observed.broker, observed.clock.now());
         tiered_storage::add(&mut page, &observed.broker, observed.clock.now());
         coordinated.add(&mut page, observed.clock.now().wall);

@@ -34,6 +34,7 @@ use super::log_dir_movers::MoverThreads;
 use super::log_dirs::{self, Threads};
 use super::logging;
 use super::metadata::MetadataThread;
+use super::mirrors::MirrorThread;
 use super::open_file_limit::Budget;
 use super::scrubber::ScrubberThread;
 use super::security::NodeSecurity;
@@ -70,6 +71,7 @@ pub struct Node {
     remote: Option<RemoteThreads>,
     shards: Vec<ShardThreads>,
     balancer: Option<BalancerThread>,
+    mirrors: Option<MirrorThread>,
     cleaner: CleanerThreads,
     movers: MoverThreads,
     scrubber: ScrubberThread,
@@ -173,6 +175,21 @@ impl Node {
         runtime.spawn(super::housekeeping::run(broker.clone()));
         service.observe(&runtime, settings.http, &for_services, cleaned)?;
         service.listen(&runtime, clients);
+        let start_mirrors = || {
+            MirrorThread::start(
+                broker.clone(),
+                dirs.clone(),
+                config.inter_broker_listener.clone(),
+                security,
+                clock,
+            )
+        };
+        let mirrors = config
+            .roles
+            .broker
+            .then(start_mirrors)
+            .transpose()
+            .map_err(|error| format!("cannot spawn the mirror thread: {error}"))?;
         drop(entered);
         let data = config.log_dirs.join(", ");
         tracing::info!(node = %config.node_id, %address, cluster = dirs.cluster_id(), "serving");
@@ -191,6 +208,7 @@ impl Node {
             remote,
             shards,
             balancer,
+            mirrors,
             cleaner,
             movers,
             scrubber,
@@ -236,6 +254,7 @@ impl Node {
     pub fn stop(self) {
         self.ready.store(false, Ordering::Release);
         self.balancer.into_iter().for_each(BalancerThread::stop);
+        self.mirrors.into_iter().for_each(MirrorThread::stop);
         if self.hands_over {
             self.metadata.hand_over(HAND_OVER);
         }

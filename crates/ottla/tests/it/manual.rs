@@ -122,6 +122,11 @@ fn runbooks_for_the_store() {
 }
 
 #[test]
+fn mirroring() {
+    check(include_str!("../../../../docs/mirroring.md"));
+}
+
+#[test]
 fn queues() {
     check(include_str!("../../../../docs/queues.md"));
 }

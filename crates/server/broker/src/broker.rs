@@ -40,6 +40,7 @@ use crate::health::HealthState;
 use crate::inter_broker_requests::Others;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
+use crate::mirrors::Mirrors;
 use crate::pipelined_batch_errors::RefusedBatches;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
@@ -92,6 +93,7 @@ pub struct Broker {
     random: Random,
     failover: Failover,
     health: HealthState,
+    mirrors: Mirrors,
     access: AccessControl,
     quotas: Quotas,
     metrics: Metrics,
@@ -135,6 +137,7 @@ impl Broker {
             random,
             failover: Failover::default(),
             health: HealthState::default(),
+            mirrors: Mirrors::default(),
             metrics: Metrics::default(),
             telemetry: Telemetry::default(),
             refused_batches: RefusedBatches::default(),
@@ -233,6 +236,11 @@ impl Broker {
     /// Returns what the health checks remember.
     pub fn health(&self) -> &HealthState {
         &self.health
+    }
+
+    /// Returns what it shares with the task of its cluster mirrors.
+    pub fn mirrors(&self) -> &Mirrors {
+        &self.mirrors
     }
 
     /// Returns the broker's counters.

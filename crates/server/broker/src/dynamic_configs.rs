@@ -100,7 +100,11 @@ fn warn_of_ineffective_configs(node: NodeId, before: &Layers, after: &Layers) {
     }
 }
 
-/// Converts config overrides from the metadata to properties.
+/// Converts config overrides from the metadata to properties, without the hidden ones of mirroring.
 pub(crate) fn to_properties(overrides: &ConfigOverrides) -> Properties {
-    overrides.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
+    overrides
+        .iter()
+        .filter(|(name, _)| !name.starts_with(mirror_api::PREFIX))
+        .map(|(name, value)| (name.to_string(), value.to_string()))
+        .collect()
 }

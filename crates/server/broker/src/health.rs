@@ -59,6 +59,8 @@ pub enum Check {
     Moves,
     /// The dead letters of share groups.
     DeadLetters,
+    /// Cluster mirrors that have failed, are stale or lack records.
+    Mirrors,
 }
 
 impl Check {
@@ -73,6 +75,7 @@ impl Check {
         (Self::Backup, "backup"),
         (Self::Moves, "moves"),
         (Self::DeadLetters, "dead_letters"),
+        (Self::Mirrors, "mirrors"),
     ];
 }
 
@@ -153,6 +156,7 @@ pub fn findings(broker: &Broker, now: Now) -> Vec<Finding> {
     add(Check::Moves, Scope::Cluster, moves::blocked(&image).collect());
     add(Check::Moves, Scope::Cluster, Vec::from_iter(moves::unfinished_repairs(&image)));
     add(Check::Moves, Scope::Cluster, lock(&state.balancer_problems).clone());
+    add(Check::Mirrors, Scope::Cluster, broker.mirrors().problems());
     add(Check::DeadLetters, Scope::Cluster, state.dead_letters.problems(broker));
     add(Check::Integrity, Scope::Cluster, state.lost_share_state.problems(now.mono));
     let partitions = [
@@ -288,6 +292,7 @@ pub fn cluster_problems(image: &Image) -> Vec<String> {
 pub fn notices(broker: &Broker) -> Vec<String> {
     let mut notices = broker.tiered_storage().map_or_else(Vec::new, |tiers| tiers.backup_problems());
     notices.truncate(EXAMPLES);
+    notices.extend(broker.mirrors().notices());
     let lost = "every replica has lost files, and the partition continues without their records";
     notices
         .extend(finding(&broker.partitions(), lost, |one| one.serves_incomplete_log.load(Ordering::Relaxed)));
@@ -348,7 +353,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Returns a sentence that names a few of these partitions, or `None` if there are none.
-fn name_examples(mut names: Vec<String>, what: &str) -> Option<String> {
+pub(crate) fn name_examples(mut names: Vec<String>, what: &str) -> Option<String> {
     names.sort();
     let more =
         if names.len() > EXAMPLES { format!(" and {} more", names.len() - EXAMPLES) } else { String::new() };

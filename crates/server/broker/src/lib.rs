@@ -38,6 +38,7 @@ pub mod log_dir_moves;
 pub mod log_dirs;
 pub mod loggers;
 pub mod metrics;
+pub mod mirrors;
 pub mod mpsc_queue;
 mod offset_lookup;
 pub mod partition;

@@ -110,9 +110,7 @@ impl OffsetQuery {
     /// leader epoch. The previous leader may then have exposed a higher one (KIP-207).
     fn high_watermark_lags(&self) -> bool {
         let shared = &self.handle.shared;
-        self.is_consumer
-            && self.ends.high_watermark
-                < shared.reader().start_of_epoch(shared.leader_epoch()).unwrap_or(self.ends.log_end)
+        self.is_consumer && self.ends.high_watermark < shared.epoch_start().unwrap_or(self.ends.log_end)
     }
 
     pub(crate) fn local(&self) -> LookupResult {

@@ -67,6 +67,20 @@ pub struct Standing {
     pub min_in_sync: usize,
     /// Whether this node leads or follows.
     pub role: Role,
+    /// Who appends to the leader's log. It changes only with the leader epoch.
+    pub writer: Writer,
+}
+
+/// The source of a leader's batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Writer {
+    /// Producers and coordinators.
+    Clients,
+    /// A cluster mirror. The log has the leader epochs of the source, which are below this cluster's.
+    Mirror,
+    /// A cluster mirror that is preparing the log for clients.
+    StoppingMirror,
 }
 
 /// The role of this node's replica.
@@ -93,7 +107,7 @@ impl Standing {
         };
         let min_in_sync = usize::try_from(min_in_sync).unwrap_or(1).min(partition.replicas.len());
         let (epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
-        Self { epoch, partition_epoch, min_in_sync, role }
+        Self { epoch, partition_epoch, min_in_sync, role, writer: Writer::Clients }
     }
 
     /// Returns whether this node is the leader.
@@ -140,6 +154,10 @@ pub struct PartitionShared {
     leader_epoch: AtomicI32,
     /// This node is the leader.
     leads: AtomicBool,
+    /// The log has the leader epochs of a mirror's source.
+    is_mirrored: AtomicBool,
+    /// The log end offset at which a mirror's leader was elected, which its leader epoch cache does not have.
+    pub(crate) elected_at: AtomicI64,
     /// [`Health`] as a number.
     health: AtomicU8,
     /// How far the log end offset was behind the leader's high watermark at the last fetch.
@@ -213,6 +231,8 @@ impl PartitionShared {
             leads: AtomicBool::new(standing.leads()),
             health: AtomicU8::new(Health::of(standing) as u8),
             lag: AtomicI64::new(0),
+            is_mirrored: AtomicBool::new(standing.writer == Writer::Mirror),
+            elected_at: AtomicI64::new(i64::MAX),
             is_move_paused: AtomicBool::new(false),
             traffic: OnceLock::new(),
             tiers: OnceLock::new(),
@@ -361,9 +381,32 @@ impl PartitionShared {
         self.leads.load(Ordering::Acquire)
     }
 
+    /// Returns the offset at which this leader's epoch starts, if it is not the log end offset.
+    pub(crate) fn epoch_start(&self) -> Option<Offset> {
+        let elected_at = || Offset(self.elected_at.load(Ordering::Acquire)).min(self.reader.ends().log_end);
+        self.reader
+            .start_of_epoch(self.leader_epoch())
+            .or_else(|| self.is_mirrored.load(Ordering::Acquire).then(elected_at))
+    }
+
+    /// Returns the largest epoch up to `fetched` with its end offset, for the divergence check of a fetch. The follower
+    /// of a mirror may have copied a later epoch than its new leader.
+    pub(crate) fn end_of_fetched_epoch(&self, fetched: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        let latest = || {
+            (
+                self.reader.latest_epoch().map_or(fetched, |latest| latest.min(fetched)),
+                self.reader.ends().log_end,
+            )
+        };
+        self.reader
+            .end_offset_for_epoch(fetched)
+            .or_else(|| self.is_mirrored.load(Ordering::Acquire).then(latest))
+    }
+
     /// Publishes a new role, leader epoch and ISR state.
     pub fn set_standing(&self, standing: &Standing) {
         self.health.store(Health::of(standing) as u8, Ordering::Relaxed);
+        self.is_mirrored.store(standing.writer == Writer::Mirror, Ordering::Release);
         self.leads.store(standing.leads(), Ordering::Release);
         self.set_leader_epoch(standing.epoch);
     }

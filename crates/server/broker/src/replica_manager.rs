@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use base::config::remote::{RESTORE, Restore};
-use base::ids::{DirectoryId, PartitionIndex, TopicId};
+use base::ids::{DirectoryId, PartitionIndex, ProducerId, TopicId};
 use base::time::{MonoTime, Now};
 use base::uuid::Uuid;
 use metadata::delta::Delta;
@@ -40,7 +40,7 @@ use storage::remote::Tiering;
 use crate::alter_partition_sender::InSync;
 use crate::broker::{Broker, Random};
 use crate::log_dirs::LogDirState;
-use crate::partition::{PartitionHandle, PartitionShared};
+use crate::partition::{PartitionHandle, PartitionShared, Writer};
 use crate::shard::{Adopt, Op, ShardQueue};
 use crate::transactions::TransactionCoordinators;
 
@@ -109,6 +109,7 @@ struct PartitionConfig {
     log: Arc<LogConfig>,
     min_in_sync: i32,
     tiering: Option<Tiering>,
+    writer: Writer,
 }
 
 impl HostedDir {
@@ -252,6 +253,9 @@ impl Hosting {
                 && let Some(topic) = image.topic_by_name(&resource.name)
             {
                 self.configure(&image, topic);
+                if let Some(stop) = image.topic_mirror(&topic.name).and_then(|mirror| mirror.stop) {
+                    self.broker.producer_ids().discard_below(ProducerId(stop.skipped_producer_ids.end));
+                }
             }
         }
         assert!(!self.has_unclaimed(), "every startup log is hosted or renamed by the first update");
@@ -269,6 +273,9 @@ impl Hosting {
             shares.on_metadata_update(&self.broker, delta);
         }
         self.notify_active_brokers(&image, delta);
+        if !delta.is_empty() {
+            self.broker.mirrors().notify();
+        }
         self.count_isr_changes(&before, &image, delta);
         self.resume_moves(now);
         for (topic, _) in deleted_topics {
@@ -377,7 +384,7 @@ impl Hosting {
         let config = configs.entry(topic.id).or_insert_with(|| self.partition_config(image, topic)).clone();
         // An offline replica stays hosted: a new log in its place would hide its data.
         if let Some(handle) = self.broker.hosted(topic.id, index) {
-            let standing = self.publish_leader_state(&handle.shared, partition, config.min_in_sync);
+            let standing = self.publish_leader_state(&handle.shared, partition, &config);
             handle.shard.submit_one(Op::Stand(handle.slot, standing));
             return None;
         }
@@ -443,7 +450,7 @@ impl Hosting {
     fn adopt(&mut self, mut log: Log, new: NewPartition<'_>) {
         let NewPartition { topic, index, dir, config } = new;
         let partition = topic.partition(index).expect("the partition is of this topic");
-        let standing = self.leader_state_of(partition, config.min_in_sync);
+        let standing = self.leader_state_of(partition, &config);
         let dir = &mut self.dirs[dir];
         dir.partitions += 1;
         let hash = topic.id.0.as_u128() as usize ^ index.0 as usize;

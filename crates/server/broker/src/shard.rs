@@ -39,7 +39,7 @@ pub(crate) use appender::origin_of;
 pub use appender::{Appender, CoordinatorPart, MISPLACED, MarkerPart, OnWritten, Outcome, Told, Woken};
 pub use queue::{ShardOps, ShardQueue};
 use replica::HostedReplica;
-pub use replica::{Follow, Followed, OnFollowed};
+pub use replica::{Follow, Followed, MirrorError, MirrorOp, Mirrored, OnFollowed, OnMirrored};
 use transaction_verification::Verifications;
 pub use transaction_verification::{Verdict, Verification};
 
@@ -79,6 +79,8 @@ pub enum Op {
     IsAlive(NodeId, BrokerEpoch),
     /// Applies a fetch response from the leader of this epoch to the follower's log.
     Follow(Slot, LeaderEpoch, Follow, OnFollowed),
+    /// Changes the log of a mirror topic, if this node leads it in this epoch.
+    Mirror(Slot, LeaderEpoch, MirrorOp, OnMirrored),
     /// The AlterPartition that was sent in this partition epoch was rejected or changed nothing.
     InSyncRefused(Slot, i32),
     /// Shrinks every ISR by the followers that have lagged for longer than this many ms.
@@ -256,6 +258,13 @@ impl Shard {
                 }
                 None => on_followed(Followed::Refused),
             },
+            Op::Mirror(slot, epoch, op, on_mirrored) => {
+                let result = self
+                    .get(slot)
+                    .map_or(Err(MirrorError::NotLeader), |replica| replica.mirror(epoch, op, now, effects));
+                effects.wakes.push(Woken::Then(Box::new(move || on_mirrored(result))));
+                self.touch(slot);
+            }
             Op::InSyncRefused(slot, partition_epoch) => {
                 if let Some(replica) = self.get(slot) {
                     replica.on_isr_rejected(partition_epoch);

@@ -14,6 +14,7 @@ mod configs;
 mod controller_registration;
 pub mod delegation_tokens;
 pub mod elect_leaders;
+mod mirrors;
 mod partition_leader_election;
 mod producer_ids;
 mod reassignment_completion;
@@ -140,8 +141,10 @@ impl Controller {
         view: &View<'_, State>,
         request: &protocol::messages::create_topics_request::CreateTopicsRequest,
         access: &dyn Access,
+        now: Now,
     ) -> Decision<Self> {
         let decider = topics::create::CreateTopics {
+            now: now.wall,
             image: view.hard.image(),
             settings: &self.settings,
             local: self.local,
@@ -327,7 +330,9 @@ impl Soft for Controller {
                 self.tokens.expire(image, &requester(), body, now.wall),
                 ControllerReply::ExpireDelegationToken,
             ),
-            ControllerVerb::CreateTopics(body) => self.create_topics(&view, body, request.access.as_ref()),
+            ControllerVerb::CreateTopics(body) => {
+                self.create_topics(&view, body, request.access.as_ref(), now)
+            }
             ControllerVerb::DeleteTopics(body) => {
                 let decider = topics::delete::DeleteTopics {
                     image: view.hard.image(),
@@ -352,7 +357,13 @@ impl Soft for Controller {
                 Self::write_configs(records, ControllerReply::AlterConfigs(response), now)
             }
             ControllerVerb::IncrementalAlterConfigs(body) => {
-                let (records, response) = self.configs(&view, request.access.as_ref()).incremental(body);
+                let configs = configs::AlterConfigs {
+                    access: request.access.as_ref(),
+                    image: view.hard.image(),
+                    settings: &self.settings,
+                    local: self.local,
+                };
+                let (records, response) = configs.incremental(body, self.random.as_mut(), now.wall);
                 Self::write_configs(records, ControllerReply::IncrementalAlterConfigs(response), now)
             }
             ControllerVerb::ElectLeaders(body) => {

@@ -7,6 +7,7 @@
 
 mod broker;
 mod config;
+mod mirror;
 mod replay;
 mod security;
 mod to_records;

@@ -178,6 +178,11 @@ impl Producers {
         self.entries.is_empty()
     }
 
+    /// Returns whether any transaction has no marker yet.
+    pub fn has_open_transaction(&self) -> bool {
+        !self.ongoing.is_empty()
+    }
+
     /// Returns one producer's state.
     pub fn entry(&self, id: ProducerId) -> Option<&ProducerEntry> {
         self.entries.get(&id)

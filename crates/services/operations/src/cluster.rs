@@ -17,6 +17,9 @@ pub async fn overview(session: &Session) -> Result<Json> {
         Err(error) if health.brokers.is_empty() => return Err(error),
         Err(error) => Some([error.message].into_iter().chain(health.troubles()).collect()),
     };
+    // An error here is also among the troubles.
+    let mirrors =
+        if troubles.is_some() { crate::mirrors::list(admin).await.unwrap_or_default() } else { Vec::new() };
     let brokers = health.brokers.iter().map(|broker| {
         let size = health.sizes.iter().filter(|((id, _), _)| *id == broker.id).map(|(_, size)| size).sum::<i64>();
         json!({
@@ -31,10 +34,12 @@ pub async fn overview(session: &Session) -> Result<Json> {
             json!({"id": one.id.0, "role": role, "log_end": one.log_end.0, "lag": (quorum.high_watermark.0 - one.log_end.0).max(0)})
         })
     });
+
     Ok(json!({
         "cluster_id": admin.cluster().metadata().cluster_id, "troubles": troubles, "notices": health.notices,
         "topics": health.topics.iter().filter(|topic| !topic.name.starts_with('_')).count(), "partitions": health.partitions().count(),
         "brokers": brokers.collect::<Json>(), "quorum": quorum.collect::<Json>(),
+        "mirrors": mirrors.iter().map(crate::mirrors::Status::summary).collect::<Json>(),
     }))
 }
 

@@ -14,6 +14,7 @@ mod error;
 pub mod groups;
 #[cfg(feature = "services")]
 pub mod lineage;
+pub mod mirrors;
 pub mod offset_snapshot;
 #[cfg(feature = "services")]
 pub mod queries;

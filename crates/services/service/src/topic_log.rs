@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::call::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use client::{Consumer, ConsumerOptions, Error, IsolationLevel, Secured, TopicPartition};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
@@ -105,4 +106,27 @@ async fn follow(
             }
         }
     }
+}
+
+/// Checks that a topic is not the read-only copy of another cluster's. Without DescribeConfigs on it, only a write finds out.
+///
+/// # Errors
+/// POLICY_VIOLATION if it is, or the cluster cannot be reached.
+pub async fn check_writable(admin: &client::Admin, topic: &str) -> Result<(), Error> {
+    const MIRROR: &str = "ottla.mirror";
+    let resource = DescribeConfigsResource {
+        resource_type: client::admin::ResourceType::Topic.number(),
+        resource_name: topic.to_owned(),
+        configuration_keys: Some(vec![MIRROR.to_owned()]),
+    };
+    let (cluster, request) =
+        (admin.cluster(), DescribeConfigsRequest { resources: vec![resource], ..Default::default() });
+    let response = cluster.retry("describing a topic", || cluster.call_any(&request)).await?;
+    if response.results.iter().flat_map(|result| &result.configs).any(|config| config.name == MIRROR) {
+        let message = format!(
+            "The topic {topic} is a read-only mirror. Use this service at its source, or promote the topic."
+        );
+        return Err(Error::refused(base::error_code::ErrorCode::POLICY_VIOLATION, Some(message)));
+    }
+    Ok(())
 }

@@ -59,6 +59,7 @@ const ALL: &[Tool] = &[
     broker_api_versions::TOOL,
     client_metrics::TOOL,
     cluster::TOOL,
+    commands::mirror::TOOL,
     configs::TOOL,
     console_consumer::TOOL,
     console_producer::TOOL,

@@ -15,6 +15,7 @@ mod connector;
 mod console_proxy;
 mod consume;
 mod group;
+pub mod mirror;
 mod output;
 mod produce;
 mod profile;
@@ -40,7 +41,7 @@ use crate::output::Output;
 use crate::profile::Connection;
 
 /// The first words of the commands.
-pub const NAMES: [&str; 14] = [
+pub const NAMES: [&str; 15] = [
     "topic",
     "group",
     "queue",
@@ -55,6 +56,7 @@ pub const NAMES: [&str; 14] = [
     "console",
     "proxy",
     "restore",
+    "mirror",
 ];
 
 /// Those of [`NAMES`] that need the feature `services`.
@@ -128,6 +130,9 @@ enum Command {
     Proxy(console_proxy::Server),
     /// Rebuild topics, configs, ACLs, schemas and group offsets from tiered storage in an empty cluster
     Restore(restore::Command),
+    /// Copy another cluster with its offsets, for a migration or as a standby
+    #[command(subcommand)]
+    Mirror(mirror::Command),
     /// Balance a cluster, decommission brokers, raise replication factors and inspect tiered storage
     #[command(subcommand)]
     Cluster(cluster::balance::Command),
@@ -202,6 +207,7 @@ async fn on_cluster(command: Command, session: &Session, output: &Output) -> Res
     match command {
         Command::Topic(command) => topic::run(command, session, output).await,
         Command::Group(command) => group::run(command, session, output).await,
+        Command::Mirror(command) => mirror::run(command, session, output).await,
         Command::Queue(command) => queue::run(command, session, output).await,
         Command::Cluster(command) => cluster::balance::run(command, session, output).await,
         Command::Restore(command) => restore::run(command, session, output).await,

@@ -155,6 +155,7 @@ impl Admin {
                 let request = ApiVersionsRequest {
                     client_software_name: "sim".to_owned(),
                     client_software_version: "1".to_owned(),
+                    ..ApiVersionsRequest::default()
                 };
                 self.link.send(io, version, &request, What::ApiVersions, true);
             }

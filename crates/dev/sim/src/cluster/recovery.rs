@@ -9,7 +9,7 @@
 mod api;
 mod disasters;
 mod model;
-mod scheduler;
+pub(super) mod scheduler;
 mod store;
 mod workload;
 
@@ -87,13 +87,13 @@ impl fmt::Display for Counts {
     }
 }
 
-type Checked<T = ()> = Result<T, Violation>;
+pub(super) type Checked<T = ()> = Result<T, Violation>;
 
-fn broken<T>(check: &'static str, what: String) -> Checked<T> {
+pub(super) fn broken<T>(check: &'static str, what: String) -> Checked<T> {
     Err(Violation { check, what })
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -232,6 +232,10 @@ impl Access for ControllerAccess {
         self.rights.configs(Operation::AlterConfigs, resource_type, name)
     }
 
+    fn check_alter_cluster(&self) -> Result<(), Refusal> {
+        self.rights.cluster(Operation::Alter).map_err(Refusal::of)
+    }
+
     fn admit_mutations(&self, partitions: usize) -> Result<(), Refusal> {
         let Some(meter) = &self.meter else { return Ok(()) };
         let overdrawn_ms = meter.take_tokens(0, self.now);

@@ -84,6 +84,9 @@ fn find(broker: &Broker, topic: &str, index: i32) -> Result<PartitionHandle, Err
     if image.partition(id, PartitionIndex(index)).is_none() {
         return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     }
+    if image.is_read_only(topic) {
+        return Err(ErrorCode::POLICY_VIOLATION);
+    }
     if Broker::is_internal(topic) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }

@@ -71,7 +71,7 @@ fn describe(
             DescribeConfigsResult {
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name.clone(),
-                configs: configs.collect(),
+                configs: configs.chain(mirror_configs(broker, resource)).collect(),
                 error_message: Some(String::new()),
                 ..DescribeConfigsResult::default()
             }
@@ -111,6 +111,29 @@ fn configs(broker: &Broker, resource: &DescribeConfigsResource) -> Result<Vec<De
         Some(ResourceType::Group) => Ok(layers.describe_group(&overrides(broker, ResourceType::Group, name))),
         None => Err(invalid(ErrorCode::INVALID_REQUEST.message())),
     }
+}
+
+/// Returns a broker's mirror reports, or the mirror of a read-only topic, if the request names that config.
+fn mirror_configs(broker: &Broker, resource: &DescribeConfigsResource) -> Vec<DescribeConfigsResourceResult> {
+    let is_requested = |name| resource.configuration_keys.iter().flatten().any(|key| key == name);
+    let (name, values) = match ResourceType::from_number(resource.resource_type) {
+        Some(ResourceType::Broker) if is_requested(mirror_api::STATUS) => {
+            (mirror_api::STATUS, broker.mirrors().status_chunks())
+        }
+        Some(ResourceType::Topic) if is_requested(mirror_api::PREFIX) => {
+            let topic = broker.image().topic_mirror(&resource.resource_name);
+            let read_only = topic.filter(|topic| topic.state != mirror_api::State::Stopped);
+            (mirror_api::PREFIX, Vec::from_iter(read_only.map(|topic| topic.mirror)))
+        }
+        _ => return Vec::new(),
+    };
+    let row = |value| DescribeConfigsResourceResult {
+        name: name.to_owned(),
+        value: Some(value),
+        read_only: true,
+        ..Default::default()
+    };
+    values.into_iter().map(row).collect()
 }
 
 fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now) -> Vec<DescribedConfig> {

@@ -31,6 +31,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if request.topics.is_empty() {
         return call.answer(&rejected);
     }
+    if call.context.header.client_id.as_deref() == Some(mirror_api::CLIENT_ID)
+        && !accept_mirrored(&image, &mut request)
+    {
+        return call.answer(&merge(rejected, refusal(&request, ErrorCode::FENCED_LEADER_EPOCH)));
+    }
     let request = Arc::new(request);
     // Kept to build an error response if the coordinator fails the request as a whole.
     let original = request.clone();
@@ -40,6 +45,18 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         Err(code) => Some(merge(rejected, refusal(&original, code))),
     });
     Ok(())
+}
+
+/// A mirror sends the leader epochs that it knew when it read the source's offsets. Returns false if one has changed:
+/// the topic may have been promoted, and the commit would move a group back. The epochs are not stored.
+fn accept_mirrored(image: &Image, request: &mut OffsetCommitRequest) -> bool {
+    request.topics.iter_mut().all(|topic| {
+        topic.partitions.iter_mut().all(|one| {
+            let epoch = std::mem::replace(&mut one.committed_leader_epoch, -1);
+            let partition = image.partition(TopicId(topic.topic_id), PartitionIndex(one.partition_index));
+            partition.is_some_and(|partition| partition.leader_epoch.0 == epoch)
+        })
+    })
 }
 
 /// Removes denied and unknown partitions from the request and returns their errors. The remaining topics have

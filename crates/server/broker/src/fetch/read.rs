@@ -231,7 +231,7 @@ fn read_partition(
         return Ok((data, Urgency::Immediate));
     }
     if request.last_fetched_epoch.0 >= 0 {
-        let end = reader.end_offset_for_epoch(request.last_fetched_epoch);
+        let end = handle.shared.end_of_fetched_epoch(request.last_fetched_epoch);
         let (epoch, end_offset) = end.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
         if request.fetch_offset < ends.log_start {
             return Err(ErrorCode::OFFSET_OUT_OF_RANGE);

@@ -9,11 +9,12 @@ use base::config::{BrokerConfig, Layers, Properties};
 use base::ids::NodeId;
 use metadata::delta::Delta;
 use metadata::image::{Image, LeaderRecoveryState, Partition, Topic};
+use mirror_api::State;
 use storage::remote::{Tiering, TopicFolder};
 
 use super::{Hosting, PartitionConfig};
 use crate::dynamic_configs::to_properties;
-use crate::partition::{PartitionShared, Role, Standing};
+use crate::partition::{PartitionShared, Role, Standing, Writer};
 use crate::shard::Op;
 use crate::topic_config::log_config;
 
@@ -35,7 +36,7 @@ impl Hosting {
         let config = self.partition_config(image, topic);
         for (index, partition) in &topic.partitions {
             if let Some(handle) = self.broker.hosted(topic.id, *index) {
-                let standing = self.publish_leader_state(&handle.shared, partition, config.min_in_sync);
+                let standing = self.publish_leader_state(&handle.shared, partition, &config);
                 match (handle.shared.reader().set_tiering(config.tiering), config.tiering) {
                     (None, Some(_)) => {
                         // The cluster may have been rolled back to a time before the topic was tiered.
@@ -71,9 +72,9 @@ impl Hosting {
         &self,
         shared: &PartitionShared,
         partition: &Partition,
-        min_in_sync: i32,
+        config: &PartitionConfig,
     ) -> Standing {
-        let standing = self.leader_state_of(partition, min_in_sync);
+        let standing = self.leader_state_of(partition, config);
         let (node, is_elected) = (self.broker.node(), standing.leads() && !shared.leads());
         let tiers = self.broker.tiered_storage().filter(|_| shared.reader().tiering().is_some());
         let is_unclean = is_elected && partition.leader_recovery_state == LeaderRecoveryState::Recovering;
@@ -106,10 +107,10 @@ impl Hosting {
         }
     }
 
-    pub(super) fn leader_state_of(&self, partition: &Partition, min_in_sync: i32) -> Standing {
-        let standing = Standing::of(partition, self.broker.node(), min_in_sync);
+    pub(super) fn leader_state_of(&self, partition: &Partition, config: &PartitionConfig) -> Standing {
+        let standing = Standing::of(partition, self.broker.node(), config.min_in_sync);
         let role = if self.is_registered { standing.role } else { Role::Follower };
-        Standing { role, ..standing }
+        Standing { role, writer: config.writer, ..standing }
     }
 
     pub(super) fn partition_config(&self, image: &Image, topic: &Topic) -> PartitionConfig {
@@ -131,7 +132,21 @@ impl Hosting {
         let mut config = config.expect("the node's own configs were checked");
         // The controller rejects compaction on a tiered topic, but the broker default can change afterwards.
         config.cleanup_policy.compact &= !config.remote_storage_enable;
+        let writer = match image.topic_mirror(&topic.name).map(|mirror| mirror.state) {
+            None | Some(State::Stopped) => Writer::Clients,
+            Some(State::Stopping) => Writer::StoppingMirror,
+            Some(_) => Writer::Mirror,
+        };
+        if writer != Writer::Clients {
+            // A copy follows the source's log start offset, and must not expire while the source is down.
+            (config.retention_ms, config.retention_bytes) = (-1, -1);
+        }
         let log = Arc::new(log_config(&config, &self.broker.config()));
-        PartitionConfig { log, min_in_sync: config.min_insync_replicas, tiering: Tiering::of(&config) }
+        PartitionConfig {
+            log,
+            min_in_sync: config.min_insync_replicas,
+            tiering: Tiering::of(&config),
+            writer,
+        }
     }
 }

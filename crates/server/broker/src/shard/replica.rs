@@ -18,12 +18,14 @@ mod follower;
 mod high_watermark;
 mod inventory;
 mod isr;
+mod mirror;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::config::remote::METADATA_TOPIC;
 use base::error_code::ErrorCode;
@@ -43,12 +45,13 @@ use super::{Adopt, Append, Appender, Effects, OnLogStart, Visit};
 use crate::alter_partition_sender::InSync;
 use crate::broker::Broker;
 use crate::log_dirs::LogDirState;
-use crate::partition::{PartitionShared, Role, Slot, Standing};
+use crate::partition::{PartitionShared, Role, Slot, Standing, Writer};
 use crate::repair_state::LOG_END;
 use inventory::RecordedExtent;
 use isr::RepeatedFetch;
 
 pub use follower::{Follow, Followed, OnFollowed};
+pub use mirror::{MirrorError, MirrorOp, Mirrored, OnMirrored};
 
 /// A replica that its shard owns.
 pub(super) struct HostedReplica {
@@ -153,6 +156,10 @@ impl HostedReplica {
             || !self.shared.log_end_check.admits(matches!(appender, Appender::Marker(_)))
         {
             appender.reject_not_leader(effects);
+            return false;
+        }
+        if self.standing.writer != Writer::Clients {
+            self.refuse_read_only(appender, effects);
             return false;
         }
         if self.is_restoring && !matches!(appender, Appender::Marker(_)) {
@@ -280,7 +287,12 @@ impl HostedReplica {
         }
         let is_new_epoch = standing.epoch > self.standing.epoch || !self.standing.leads();
         self.standing = standing;
+        if self.standing.writer == Writer::Mirror {
+            // After a reversal, the records that they wait for are truncated.
+            self.fail_waiters(effects);
+        }
         if !self.standing.leads() {
+            self.shared.elected_at.store(i64::MAX, Ordering::Release);
             self.fail_waiters(effects);
         } else if is_new_epoch {
             self.become_leader(now);
@@ -294,7 +306,8 @@ impl HostedReplica {
     /// since an earlier epoch.
     fn become_leader(&mut self, now: Now) {
         let Role::Leader { replicas, .. } = &self.standing.role else { return };
-        if !replicas.is_empty() {
+        self.shared.elected_at.store(self.log.staged_end().0, Ordering::Release);
+        if !replicas.is_empty() && self.standing.writer != Writer::Mirror {
             self.log.begin_epoch(self.standing.epoch);
         }
         self.followers = Followers::new(self.log.staged_end());

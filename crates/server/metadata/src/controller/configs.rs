@@ -13,6 +13,7 @@ use base::config::{BROKER, GROUP, Properties, TOPIC, Table};
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
 use base::refusal::{Refusal, told};
+use base::time::WallTime;
 use protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use protocol::messages::alter_configs_response::{self, AlterConfigsResponse};
 use protocol::messages::incremental_alter_configs_request::{self, IncrementalAlterConfigsRequest};
@@ -21,8 +22,9 @@ use protocol::metadata_record::MetadataRecord;
 use protocol::records::clear_elr_record::ClearElrRecord;
 use protocol::records::config_record::ConfigRecord;
 
+use crate::controller::mirrors::{self, TopicDraft};
 use crate::controller::partition_leader_election::MIN_INSYNC_REPLICAS;
-use crate::controller::request::ControllerSettings;
+use crate::controller::request::{ControllerSettings, Random};
 use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{ConfigOverrides, Image, METADATA_VERSION, Resource, ResourceType};
 use crate::record_versions::level;
@@ -55,6 +57,8 @@ impl AlterConfigs<'_> {
     pub(crate) fn incremental(
         &self,
         request: &IncrementalAlterConfigsRequest,
+        random: &mut dyn Random,
+        now: WallTime,
     ) -> (Vec<MetadataRecord>, IncrementalAlterConfigsResponse) {
         use incremental_alter_configs_response::AlterConfigsResourceResponse;
         let is_known = |config: &incremental_alter_configs_request::AlterableConfig| {
@@ -67,7 +71,11 @@ impl AlterConfigs<'_> {
         for resource in &request.resources {
             let allowed = self.access.check_alter_configs(resource.resource_type, &resource.resource_name);
             results.push(allowed.and_then(|()| {
-                if are_operations_valid { self.change(resource, &mut records) } else { Err(unknown()) }
+                if !are_operations_valid {
+                    return Err(unknown());
+                }
+                let earlier = records.len();
+                self.change(resource, random, now, &mut records).inspect_err(|_| records.truncate(earlier))
             }));
         }
         let (records, errors) = self.finish(request.validate_only, results, records);
@@ -123,17 +131,36 @@ impl AlterConfigs<'_> {
     fn change(
         &self,
         request: &incremental_alter_configs_request::AlterConfigsResource,
+        random: &mut dyn Random,
+        now: WallTime,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), Refusal> {
         let resource = resource(request.resource_type, &request.resource_name)?;
-        let current = self.image.config(&resource);
+        let current = self.image.visible_config(&resource);
+        let configs = request.configs.iter().map(|config| (&config.name, &config.value));
+        if resource == Resource::broker("") {
+            for command in mirrors::commands(self.access, configs, mirror_api::decode)? {
+                mirrors::decide(self.image, command, random, records)?;
+            }
+        } else if let commands = mirrors::commands(self.access, configs, mirror_api::decode)?
+            && !commands.is_empty()
+        {
+            if resource.kind != ResourceType::Topic {
+                return Err(mirrors::reserved());
+            }
+            TopicDraft::decide((self.image, &resource.name, now), commands, records)?;
+        }
         let mut changes = Changes::new();
-        for config in &request.configs {
+        for config in request.configs.iter().filter(|config| !config.name.starts_with(mirror_api::PREFIX)) {
             let operation = Operation::from_number(config.config_operation).ok_or_else(unknown)?;
             let old = current.get(config.name.as_str()).map(|text| text.to_string());
             let given = config.value.as_deref().unwrap_or_default();
             let new = operation.apply(resource.kind, &config.name, old, given)?;
             changes.insert(&config.name, new);
+        }
+        // A failover must not depend on whether the other configs are still valid.
+        if changes.is_empty() && !request.configs.is_empty() {
+            return Ok(());
         }
         self.write(&resource, &current, changes, &[], records)
     }
@@ -144,12 +171,15 @@ impl AlterConfigs<'_> {
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), Refusal> {
         let resource = resource(request.resource_type, &request.resource_name)?;
-        let current = self.image.config(&resource);
+        let current = self.image.visible_config(&resource);
         let changes: Changes<'_> = request
             .configs
             .iter()
             .map(|config| (config.name.as_str(), Some(config.value.clone().unwrap_or_default())))
             .collect();
+        if changes.keys().any(|name| name.starts_with(mirror_api::PREFIX)) {
+            return Err(mirrors::reserved());
+        }
         let dropped: Vec<&str> =
             current.keys().map(AsRef::as_ref).filter(|name| !changes.contains_key(name)).collect();
         self.write(&resource, &current, changes, &dropped, records)

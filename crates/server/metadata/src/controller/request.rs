@@ -241,6 +241,11 @@ pub trait Access: Send + Sync {
         Ok(())
     }
 
+    /// Checks ALTER on the cluster.
+    fn check_alter_cluster(&self) -> Result<(), Refusal> {
+        Ok(())
+    }
+
     /// Counts created or deleted partitions against the quota, or refuses them.
     fn admit_mutations(&self, _partitions: usize) -> Result<(), Refusal> {
         Ok(())
@@ -295,7 +300,7 @@ impl ControllerSettings {
     /// Returns the configs of node `local`: static, dynamic cluster-wide, and dynamic per-broker.
     pub(crate) fn layers(&self, image: &Image, local: NodeId) -> Layers {
         let overrides = |name: String| {
-            let overrides = image.config(&Resource::broker(name));
+            let overrides = image.visible_config(&Resource::broker(name));
             overrides.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
         };
         Layers {

@@ -87,7 +87,13 @@ impl Journal {
         let reader = Reader::start(client.consumer(), &options.topic, replay).await?;
         let journal =
             Self { options, client, writer: Mutex::new(None), reader, admin, topic_id: OnceLock::new() };
-        journal.write(|| Ok::<_, Error>(((), vec![journal.mark()]))).await?;
+        // A standby's registry serves lookups. A log of statements must not run beside the one that it copies.
+        match journal.write(|| Ok::<_, Error>(((), vec![journal.mark()]))).await {
+            Err(error) if journal.options.compacted && error.code() == Some(ErrorCode::POLICY_VIOLATION) => {
+                journal.catch_up().await?
+            }
+            written => written?,
+        }
         journal.check_topic().await?;
         Ok(journal)
     }
@@ -145,6 +151,7 @@ impl Journal {
         for _ in 0..ATTEMPTS_MAX {
             if !is_newest && writer.is_none() {
                 self.check_topic().await?;
+                crate::topic_log::check_writable(&self.admin, &self.options.topic).await?;
                 *writer = Some(self.producer().await?);
                 match self.append(&mut writer, vec![self.mark()]).await {
                     Ok(()) => is_newest = true,

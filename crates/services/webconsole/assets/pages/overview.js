@@ -17,6 +17,13 @@ function health({ troubles, notices }) {
 const BROKERS = [numeric("Id", "id"), { title: "Address", key: "address" }, { title: "Rack", key: "rack" }, numeric("Leaders", "leaders"), numeric("Replicas", "replicas"), numeric("Size", "size", bytes)];
 const QUORUM = [numeric("Id", "id"), { title: "Role", key: "role", show: (role) => badge(role, role === "leader" ? "good" : "") }, numeric("Log end", "log_end"), numeric("Lag", "lag")];
 
+/** @param {any} mirror */
+function mirrorCard({ mirror, source, state, topic_count, failed_partitions, lag, lag_seconds, fetch_age_seconds }) {
+  const seconds = (value) => (value === null ? "unknown" : `${value} s`);
+  const progress = state === "stopped" ? {} : { "Lag in records": lag === null ? "unknown" : count(lag), "Lag in time": seconds(lag_seconds), "Since the last fetch": seconds(fetch_age_seconds) };
+  return card(`Mirror ${mirror} of ${source}: ${state}`, stats({ Topics: count(topic_count), "Failed partitions": count(failed_partitions), ...progress }));
+}
+
 /** @param {any} _ @param {any} disk */
 function usage(_, { total, free, error }) {
   if (error) return badge(error, "bad");
@@ -33,7 +40,7 @@ export function overview() {
   };
   const summary = (cluster) => {
     const size = cluster.troubles && cluster.brokers.reduce((sum, broker) => sum + Number(broker.size), 0);
-    return [health(cluster), stats({ Brokers: count(cluster.brokers.length), Topics: count(cluster.topics), Partitions: count(cluster.partitions), "Stored data": bytes(size) })];
+    return [health(cluster), stats({ Brokers: count(cluster.brokers.length), Topics: count(cluster.topics), Partitions: count(cluster.partitions), "Stored data": bytes(size) }), cluster.mirrors.map(mirrorCard)];
   };
   const list = (name, columns, key) => card(name, table({ name, columns, load: async (_, signal) => (await load(signal))[key], refreshSeconds: 5 }));
   const disks = [numeric("Broker", "broker"), { title: "Log directory", key: "path" }, numeric("Free", "free", bytes), numeric("Total", "total", bytes), { title: "State", key: "error", show: usage }];

@@ -2,6 +2,7 @@
 //! JSON events.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use base::ids::Offset;
 use client::{

@@ -24,38 +24,38 @@ use crate::transcript::Transcript;
 const PATIENCE_MS: i64 = 120_000;
 
 /// A request to a broker. Dropping it fails the request.
-pub(super) struct Call {
-    pub(super) cluster: usize,
-    pub(super) place: usize,
-    pub(super) frame: Bytes,
-    pub(super) responder: oneshot::Sender<Bytes>,
+pub(in crate::cluster) struct Call {
+    pub(in crate::cluster) cluster: usize,
+    pub(in crate::cluster) place: usize,
+    pub(in crate::cluster) frame: Bytes,
+    pub(in crate::cluster) responder: oneshot::Sender<Bytes>,
 }
 
 /// What the clients and the scheduler share.
 #[derive(Default)]
-pub(super) struct Mailbox {
-    pub(super) now: Now,
-    pub(super) calls: Vec<Call>,
-    pub(super) timers: Vec<(MonoTime, oneshot::Sender<()>)>,
+pub(in crate::cluster) struct Mailbox {
+    pub(in crate::cluster) now: Now,
+    pub(in crate::cluster) calls: Vec<Call>,
+    pub(in crate::cluster) timers: Vec<(MonoTime, oneshot::Sender<()>)>,
     /// How long the next read of a range of records stalls.
-    pub(super) read_delay_ms: Option<i64>,
+    pub(in crate::cluster) read_delay_ms: Option<i64>,
     /// Ends the run.
-    pub(super) violation: Option<Violation>,
+    pub(in crate::cluster) violation: Option<Violation>,
 }
 
-pub(super) struct Scheduler {
+pub(in crate::cluster) struct Scheduler {
     /// The machines of each cluster. The first is its controller.
-    pub(super) clusters: Vec<Vec<Machine>>,
-    pub(super) store: Arc<MemoryStore>,
+    pub(in crate::cluster) clusters: Vec<Vec<Machine>>,
+    pub(in crate::cluster) store: Arc<MemoryStore>,
     /// What a broker sees while the store is not mounted.
-    pub(super) empty_store: Arc<MemoryStore>,
-    pub(super) mailbox: Arc<Mutex<Mailbox>>,
-    pub(super) transcript: Transcript,
-    pub(super) clock: Clock,
-    pub(super) steps: u64,
+    pub(in crate::cluster) empty_store: Arc<MemoryStore>,
+    pub(in crate::cluster) mailbox: Arc<Mutex<Mailbox>>,
+    pub(in crate::cluster) transcript: Transcript,
+    pub(in crate::cluster) clock: Clock,
+    pub(in crate::cluster) steps: u64,
     /// Whether a node may halt, after which it stays down.
-    pub(super) may_halt: bool,
-    /// Endless background tasks, each with its cluster.
+    pub(in crate::cluster) may_halt: bool,
+    /// Endless background tasks, each with the number of its owner, such as a cluster.
     tasks: Vec<(usize, LocalBoxFuture<'static, ()>)>,
     woken: Flag,
     in_flight: Vec<(Call, ConnectionId)>,
@@ -63,7 +63,11 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    pub(super) fn new(store: Arc<MemoryStore>, mut random: Random, transcript: Transcript) -> Self {
+    pub(in crate::cluster) fn new(
+        store: Arc<MemoryStore>,
+        mut random: Random,
+        transcript: Transcript,
+    ) -> Self {
         Self {
             clusters: Vec::new(),
             store,
@@ -80,24 +84,29 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn spawn(&mut self, cluster: usize, task: impl Future<Output = ()> + 'static) {
+    pub(in crate::cluster) fn spawn(&mut self, cluster: usize, task: impl Future<Output = ()> + 'static) {
         self.tasks.push((cluster, Box::pin(task)));
     }
 
-    pub(super) fn start(&mut self, cluster: usize, place: usize) -> Checked {
+    pub(in crate::cluster) fn start(&mut self, cluster: usize, place: usize) -> Checked {
         self.transcript.line(format_args!("m{place} of cluster {cluster} starts"));
         let started = self.clusters[cluster][place].start(self.clock.now(), self.random.fork());
         started.or_else(|what| self.halt(cluster, place, &what))
     }
 
-    pub(super) fn kill(&mut self, cluster: usize, place: usize) {
+    pub(in crate::cluster) fn kill(&mut self, cluster: usize, place: usize) {
         self.transcript.line(format_args!("m{place} of cluster {cluster} is killed"));
         Machine::crash(&mut self.clusters[cluster], place, None, MonoTime(u64::MAX));
     }
 
+    /// Drops the tasks that were spawned with this number.
+    pub(in crate::cluster) fn cancel(&mut self, owner: usize) {
+        self.tasks.retain(|(of, _)| *of != owner);
+    }
+
     /// Kills a cluster's machines and its tasks.
-    pub(super) fn kill_all(&mut self, cluster: usize) {
-        self.tasks.retain(|(of, _)| *of != cluster);
+    pub(in crate::cluster) fn kill_all(&mut self, cluster: usize) {
+        self.cancel(cluster);
         (0..self.clusters[cluster].len()).for_each(|place| self.kill(cluster, place));
     }
 
@@ -112,7 +121,11 @@ impl Scheduler {
     }
 
     /// Runs everything until `future` completes.
-    pub(super) fn block_on<T>(&mut self, what: &str, future: impl Future<Output = T>) -> Checked<T> {
+    pub(in crate::cluster) fn block_on<T>(
+        &mut self,
+        what: &str,
+        future: impl Future<Output = T>,
+    ) -> Checked<T> {
         let (mut future, waker) = (pin!(future), self.woken.waker());
         let (mut context, deadline) =
             (Context::from_waker(&waker), self.clock.now().mono.plus_ms(PATIENCE_MS));
@@ -122,6 +135,8 @@ impl Scheduler {
             if self.woken.is_set() {
                 self.woken.take();
                 self.tasks.retain_mut(|(_, task)| task.as_mut().poll(&mut context).is_pending());
+                // A task may have submitted to a shard directly.
+                self.clusters.iter_mut().flatten().for_each(Machine::look_again);
                 if let Poll::Ready(output) = future.as_mut().poll(&mut context) {
                     return Ok(output);
                 }

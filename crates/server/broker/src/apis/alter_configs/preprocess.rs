@@ -61,7 +61,7 @@ pub(super) fn check_keys(changes: &[ConfigChange<'_>]) -> Outcome {
 pub(super) fn check_broker(call: &Call<'_>, resource: &ResourceChanges<'_>) -> Outcome {
     let (broker, scope) = (call.broker, scope(call, resource.name)?);
     let overrides =
-        broker.image().config(&Resource { kind: ResourceType::Broker, name: resource.name.into() });
+        broker.image().visible_config(&Resource { kind: ResourceType::Broker, name: resource.name.into() });
     let mut proposed: Properties =
         overrides.iter().map(|(name, text)| (name.to_string(), text.to_string())).collect();
     if let Some(unknown) =
@@ -69,7 +69,7 @@ pub(super) fn check_broker(call: &Call<'_>, resource: &ResourceChanges<'_>) -> O
     {
         return Err(invalid(format!("Unknown operations type {}", unknown.operation)));
     }
-    for change in &resource.changes {
+    for change in resource.changes.iter().filter(|change| !change.name.starts_with(mirror_api::PREFIX)) {
         apply(&mut proposed, change)?;
     }
     check_proposed(broker, resource.name, &proposed, scope)

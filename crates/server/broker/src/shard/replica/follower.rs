@@ -173,7 +173,7 @@ impl HostedReplica {
     }
 
     /// Truncates the log. Committed records are quarantined; without space for that, the replica waits.
-    fn truncate(&mut self, offset: Offset, now: Now) -> Result<Followed, Error> {
+    pub(super) fn truncate(&mut self, offset: Offset, now: Now) -> Result<Followed, Error> {
         let offset = self.log.before_gap(offset)?;
         let (partition, high_watermark) = (self.shared.name(), self.known_high_watermark());
         if offset.max(self.ends().log_start) >= high_watermark {

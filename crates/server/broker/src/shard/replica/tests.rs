@@ -26,7 +26,13 @@ const NOW: Now = Now { mono: MonoTime(0), wall: WallTime(0) };
 const SLOT: Slot = Slot { index: 0, generation: 0 };
 
 fn standing(epoch: i32, role: Role) -> Standing {
-    Standing { epoch: LeaderEpoch(epoch), partition_epoch: epoch, min_in_sync: 1, role }
+    Standing {
+        epoch: LeaderEpoch(epoch),
+        partition_epoch: epoch,
+        writer: crate::partition::Writer::Clients,
+        min_in_sync: 1,
+        role,
+    }
 }
 
 /// Returns a follower in leader epoch 9 with one record in each of `epochs`, and with high watermark

@@ -11,6 +11,7 @@ use base::config::{Layers, Properties, topic as topic_config};
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, TopicId};
 use base::refusal::Refusal;
+use base::time::WallTime;
 use base::uuid::Uuid;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::create_topics_response::{
@@ -24,6 +25,7 @@ use protocol::records::topic_record::TopicRecord;
 use super::{
     PARTITIONS_PER_REQUEST_MAX, RECORDS_PER_REQUEST_MAX, check_assignment, new_partition, too_many_records,
 };
+use crate::controller::mirrors::{self, TopicDraft};
 use crate::controller::replica_placement::place;
 use crate::controller::request::{Access, ControllerSettings, Random};
 use crate::controller::{configs, topic_names};
@@ -36,6 +38,7 @@ pub(crate) struct CreateTopics<'a> {
     pub(crate) local: NodeId,
     pub(crate) access: &'a dyn Access,
     pub(crate) random: &'a mut dyn Random,
+    pub(crate) now: WallTime,
 }
 
 /// The records and result of a topic that passed validation.
@@ -118,11 +121,20 @@ impl CreateTopics<'_> {
         let mut partitions = self.partitions(topic)?;
         let restore = overrides.get(RESTORE).and_then(|value| value.parse::<Restore>().ok());
         if let Some(restore) = restore {
-            self.check_restore(restore, earlier)?;
+            self.check_given_id(restore.topic_id, earlier)?;
             partitions.values_mut().for_each(|partition| partition.leader_epoch = restore.leader_epoch);
         }
+        let (mut id, mut mirror_records) = (restore.map(|restore| restore.topic_id), Vec::new());
+        let configs = topic.configs.iter().map(|config| (&config.name, &config.value));
+        let commands = mirrors::commands(self.access, configs, mirror_api::decode)?;
+        if !commands.is_empty() {
+            let mut draft = TopicDraft::new(self.image, &topic.name, partitions, self.now);
+            commands.into_iter().try_for_each(|command| draft.apply(command))?;
+            draft.id.into_iter().try_for_each(|id| self.check_given_id(id, earlier))?;
+            (mirror_records, id, partitions) = (draft.config_records(), draft.id, draft.partitions);
+        }
         self.access.admit_mutations(partitions.len())?;
-        let id = restore.map_or_else(|| self.generate_topic_id(), |restore| restore.topic_id);
+        let id = id.unwrap_or_else(|| self.generate_topic_id());
         let result = self.success(topic, id, &partitions, &overrides);
         let metadata_version = self.image.feature(METADATA_VERSION);
         let mut records = vec![MetadataRecord::Topic(TopicRecord {
@@ -131,6 +143,7 @@ impl CreateTopics<'_> {
             ..Default::default()
         })];
         records.extend(overrides.iter().map(|(name, value)| config_record(&topic.name, name, value)));
+        records.extend(mirror_records);
         records.extend(partitions.iter().map(|(index, partition)| {
             MetadataRecord::Partition(partition.to_record(id.0, *index, metadata_version))
         }));
@@ -151,11 +164,11 @@ impl CreateTopics<'_> {
         Ok(CreatedTopic { records, result })
     }
 
-    /// A restore exposes whatever the store holds under the topic's name and id, so it needs ALTER_CONFIGS on
+    /// A chosen id exposes whatever the store holds under the topic's name and id, so it needs ALTER_CONFIGS on
     /// the cluster.
-    fn check_restore(&self, restore: Restore, earlier: &[MetadataRecord]) -> Result<(), Refusal> {
+    fn check_given_id(&self, id: TopicId, earlier: &[MetadataRecord]) -> Result<(), Refusal> {
         self.access.check_alter_configs(ResourceType::Broker.number(), "")?;
-        let id = restore.topic_id;
+
         if self.image.topic_by_id(id).is_some()
             || earlier
                 .iter()
@@ -194,6 +207,7 @@ impl CreateTopics<'_> {
         let overrides: Properties = topic
             .configs
             .iter()
+            .filter(|config| !config.name.starts_with(mirror_api::PREFIX))
             .filter_map(|config| config.value.as_ref().map(|value| pair(&config.name, value)))
             .collect();
         overrides.values().try_for_each(|value| configs::validation::length(value))?;

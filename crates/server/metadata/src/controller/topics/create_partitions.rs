@@ -67,6 +67,13 @@ impl CreatePartitions<'_> {
             .topic_by_name(&request.name)
             .ok_or(Refusal { code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message: None })?;
         let additional = additional(topic, request)?;
+        if let Some(mirror) = self.image.topic_mirror(&topic.name)
+            && mirror.state != mirror_api::State::Stopped
+            && (mirror.stop.is_some() || mirror.source_partitions != request.count)
+        {
+            let message = "The topic is a read-only mirror. Add partitions at its source.";
+            return Err(Refusal::new(ErrorCode::POLICY_VIOLATION, message));
+        }
         let factor = topic.partition(PartitionIndex(0)).map_or(0, |partition| partition.replicas.len());
         let first = topic.partitions.len() as i32;
         let partitions = match &request.assignments {

@@ -1,0 +1,96 @@
+//! The commands with which tools and brokers change the state of mirrors.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::State;
+
+/// A command for the cluster default resource. It is sent as a pair with the mirror's name.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum MirrorCommand {
+    Create {
+        settings: BTreeMap<String, String>,
+        started: Option<String>,
+    },
+    /// Sets these settings, and removes those with an empty value. The source's cluster id cannot change.
+    Update(BTreeMap<String, String>),
+    /// Adds patterns to [`crate::Definition::started`].
+    Start(String),
+    SetState(State),
+    /// Removes all state of a mirror that has only stopped topics.
+    Delete,
+    AddAcl(AclEntry),
+    /// Removes the ACL of this mirror whose id has this second half.
+    RemoveAcl(u64),
+}
+
+/// An ACL, with Kafka's codes: resource type, name and pattern type; principal, host, operation and permission type.
+pub type AclEntry = ((i8, String, i8), (String, String, i8, i8));
+
+/// A command for a topic.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum TopicCommand {
+    /// In CreateTopics only. `id` is the id of the source's topic.
+    Create {
+        mirror: String,
+        id: Option<String>,
+    },
+    /// Makes an existing topic a copy of the one that took over from it in `stop_epoch`.
+    Reverse {
+        mirror: String,
+        id: String,
+        stop_epoch: i32,
+    },
+    /// Fails unless this is the topic's [`crate::TopicMirror::version`].
+    ExpectVersion(i64),
+    /// Fails unless the partition has this leader epoch.
+    ExpectLeader {
+        partition: i32,
+        leader_epoch: i32,
+    },
+    /// Raises the leader epochs above this epoch of the source.
+    ExceedEpoch(i32),
+    /// Allows CreatePartitions with this count.
+    AllowPartitions(i32),
+    Partition(i32, PartitionChange),
+    Act(Action),
+}
+
+/// A change of the field of [`crate::PartitionMirror`] with that name.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum PartitionChange {
+    Begin(i64),
+    Lost(Range<i64>),
+    MissedTombstones,
+    Failure(String),
+    TruncateTo(i64),
+    StoppedAt(i64),
+}
+
+/// A change of a topic's [`State`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Action {
+    Pause,
+    /// Also checks failed partitions again.
+    Resume {
+        truncate: bool,
+        accept_loss: bool,
+    },
+    Promote,
+    CancelPromotion,
+    Failover,
+    /// By a leader, with `mirror.unclean.leader.election.enable`.
+    FollowUncleanElection,
+    /// By the coordinator, when the work of `Truncating`, `Promoting` or `Stopping` is done.
+    Complete,
+}

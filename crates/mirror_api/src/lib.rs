@@ -1,0 +1,53 @@
+//! What the controller, the brokers and the tools share about cluster mirroring.
+//!
+//! Mirroring has no API key or record type of its own, so that Apache Kafka can still read the metadata log. Everything is
+//! JSON in configs whose names begin with [`PREFIX`], which DescribeConfigs does not list:
+//!
+//! | Resource | Name | Value |
+//! |---|---|---|
+//! | cluster default | `ottla.mirror.NAME` | [`Definition`] |
+//! | topic | `ottla.mirror` | [`TopicMirror`] |
+//! | topic | `ottla.mirror.PARTITION` | [`PartitionMirror`] |
+//! | both, only in requests | `ottla.mirror-command.N` | [`MirrorCommand`], [`TopicCommand`] |
+//! | broker, only in responses | `ottla.mirror-status` | [`Report`]s, in chunks |
+
+#![expect(missing_docs, reason = "fields whose names say everything have no comment")]
+
+mod command;
+mod report;
+mod settings;
+mod state;
+
+pub use command::{AclEntry, Action, MirrorCommand, PartitionChange, TopicCommand};
+pub use report::{CoordinatorReport, PartitionReport, PartitionState, Report, STALE_MS, TopicReport};
+pub use settings::{Filter, Patterns, SOURCE_CLUSTER_ID, Settings, SettingsError, StartAt};
+pub use state::{Definition, PartitionMirror, State, Stop, TopicMirror};
+
+/// The prefix of all configs of mirroring, and the name of a topic's [`TopicMirror`].
+pub const PREFIX: &str = "ottla.mirror";
+/// The prefix of the configs that carry commands.
+pub const COMMAND: &str = "ottla.mirror-command.";
+/// The broker config that returns its reports.
+pub const STATUS: &str = "ottla.mirror-status";
+/// The client id of a mirror's requests.
+pub const CLIENT_ID: &str = "ottla-mirror";
+
+/// Returns the name of the config for a mirror or a partition.
+pub fn key(of: impl std::fmt::Display) -> String {
+    format!("{PREFIX}.{of}")
+}
+
+/// Returns a config's value.
+pub fn encode(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).expect("all map keys are strings or numbers")
+}
+
+/// Parses a config's value. It returns no error message, which could quote a secret.
+pub fn decode<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
+    serde_json::from_str(text).ok()
+}
+
+/// Returns the names and values of the configs that carry `commands`. The controller applies them in order, all or none.
+pub fn command_configs<T: serde::Serialize>(commands: &[T]) -> impl Iterator<Item = (String, String)> {
+    commands.iter().enumerate().map(|(index, command)| (format!("{COMMAND}{index}"), encode(command)))
+}

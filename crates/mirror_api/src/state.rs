@@ -1,0 +1,115 @@
+//! The state of mirrors in the metadata log.
+//!
+//! ```text
+//!  Truncating ◄──► Mirroring ◄──► Promoting ──► Stopping ──► Stopped ── reverse ──► Truncating
+//!                     ▲ ▼                          ▲
+//!                    Paused           failover, from any earlier state
+//! ```
+//! Invariant: each change of a topic's state raises the leader epochs of its partitions, so an operation that names a leader
+//! epoch cannot take effect in a later state. `metadata::controller::mirrors` enforces it.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+/// A mirror. It has no `Debug`, because its settings hold secrets.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Definition {
+    /// Random. It is also the first half of the id of each ACL that the mirror has created.
+    pub id: u64,
+    /// Rises with each change, from 1.
+    pub version: i64,
+    pub settings: BTreeMap<String, String>,
+    /// The state of topics that it discovers. It discovers none while paused or stopped.
+    pub state: State,
+    /// If set, only topics that also match these patterns are mirrored (`kafka-cluster-mirrors --start`).
+    pub started: Option<String>,
+}
+
+/// The state of a mirror topic. It is read-only in all but the last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum State {
+    /// The replicas quarantine the records that the source does not have. Nothing is appended.
+    Truncating,
+    Mirroring,
+    #[default]
+    Paused,
+    /// Like `Mirroring`, until the source is idle and everything is copied.
+    Promoting,
+    /// The leaders end the transactions and sequences of the source's producers.
+    Stopping,
+    Stopped,
+}
+
+/// A topic that is or was mirrored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TopicMirror {
+    pub mirror: String,
+    pub state: State,
+    /// Rises with each change of the state.
+    pub version: i64,
+    /// The wall clock time since which the topic is a copy.
+    pub since_ms: i64,
+    /// The topic has the id of the source's topic. Kafka before 2.8 has no ids.
+    pub has_source_id: bool,
+    /// The only partition count that CreatePartitions may ask for.
+    pub source_partitions: i32,
+    pub stop: Option<Stop>,
+}
+
+/// How a topic stopped mirroring.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Stop {
+    /// By a promotion, and not by a failover.
+    pub is_planned: bool,
+    /// The first leader epoch of this cluster's own records, far above any that the source can reach.
+    pub leader_epoch: i32,
+    /// Producer ids that this cluster has not issued, and never will.
+    pub skipped_producer_ids: Range<i64>,
+}
+
+/// What must be remembered about a partition. Most have the default, which is not stored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PartitionMirror {
+    /// The offset from which records are wanted.
+    pub begin: i64,
+    /// Offsets that the source deleted before they were copied, in order.
+    pub lost: Vec<Range<i64>>,
+    /// The source may have removed tombstones before they were copied.
+    pub missed_tombstones: bool,
+    /// Why copying has stopped until an operator decides.
+    pub failure: Option<String>,
+    /// The offset from which records are to be quarantined.
+    pub truncate_to: Option<i64>,
+    /// The end of the copy when mirroring stopped.
+    pub stopped_at: Option<i64>,
+}
+
+impl PartitionMirror {
+    /// Returns the offset to fetch for a log that ends at `log_end`.
+    pub fn position(&self, log_end: i64) -> i64 {
+        self.lost.last().map_or(0, |lost| lost.end).max(self.begin).max(log_end)
+    }
+
+    /// Describes what the copy lacks, if anything.
+    pub fn loss(&self) -> Option<String> {
+        if self.lost.is_empty() {
+            let text = "the copy was behind for longer than delete.retention.ms, so it may keep keys that the source has \
+                        deleted; resume with --truncate for a fresh copy, or with --accept-loss";
+            return self.missed_tombstones.then(|| text.to_owned());
+        }
+        let ranges: Vec<_> =
+            self.lost.iter().map(|lost| format!("{}-{}", lost.start, lost.end - 1)).collect();
+        Some(format!(
+            "the source deleted offsets {} before they were copied; resume with --accept-loss to follow its retention again",
+            ranges.join(", ")
+        ))
+    }
+}

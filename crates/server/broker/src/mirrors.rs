@@ -1,0 +1,99 @@
+//! What a broker shares with the task that runs its cluster mirrors: a wake-up, and that task's latest reports.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
+
+use futures_util::task::AtomicWaker;
+use mirror_api::{PartitionState, Report};
+
+/// The most problems of one mirror that the health lists.
+const PROBLEMS_MAX: usize = 10;
+/// Below the longest string of the protocol.
+const CHUNK_BYTES: usize = 32_000;
+
+/// See the module.
+#[derive(Default)]
+pub struct Mirrors {
+    is_notified: AtomicBool,
+    waker: AtomicWaker,
+    reports: Mutex<Arc<[Report]>>,
+}
+
+impl Mirrors {
+    /// Makes the task read the metadata and publish new reports.
+    pub fn notify(&self) {
+        self.is_notified.store(true, Ordering::Release);
+        self.waker.wake();
+    }
+
+    /// Waits for [`Mirrors::notify`]. Only one task may wait.
+    pub async fn notified(&self) {
+        std::future::poll_fn(|context| {
+            self.waker.register(context.waker());
+            if self.is_notified.swap(false, Ordering::AcqRel) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    /// Replaces the reports.
+    pub fn publish(&self, reports: Vec<Report>) {
+        *self.reports.lock().unwrap_or_else(PoisonError::into_inner) = reports.into();
+    }
+
+    /// Returns a report for each mirror.
+    pub fn reports(&self) -> Arc<[Report]> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the values of the config [`mirror_api::STATUS`].
+    pub(crate) fn status_chunks(&self) -> Vec<String> {
+        let text = mirror_api::encode(&&*self.reports());
+        let (mut rest, mut chunks) = (text.as_str(), Vec::new());
+        while !rest.is_empty() {
+            let chunk;
+            (chunk, rest) = rest.split_at(rest.floor_char_boundary(CHUNK_BYTES));
+            chunks.push(chunk.to_owned());
+        }
+        chunks
+    }
+
+    /// Returns a sentence for each problem. Partitions with the same cause share one.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        for report in self.reports().iter() {
+            let mut causes = BTreeMap::<_, Vec<_>>::new();
+            for one in &report.partitions {
+                one.problem().into_iter().for_each(|cause| {
+                    causes.entry(cause).or_default().push(format!("{}-{}", one.topic, one.partition))
+                });
+            }
+            let of_partitions =
+                causes.into_iter().filter_map(|(cause, names)| crate::health::name_examples(names, &cause));
+            let texts = report.coordinator.iter().flat_map(|one| one.problems.clone()).chain(of_partitions);
+            all.extend(texts.take(PROBLEMS_MAX).map(|text| format!("mirror {}: {text:.1000}", report.name)));
+        }
+        all
+    }
+
+    /// Returns a sentence with the lag of each mirror that has partitions on this broker.
+    pub(crate) fn notices(&self) -> Vec<String> {
+        let notice = |report: &Report| {
+            let open = || report.partitions.iter().filter(|one| one.state != PartitionState::Stopped);
+            let age = open().map(|one| one.fetch_age_ms).max()? / 1000;
+            let paused = open().filter(|one| one.state == PartitionState::Paused).count();
+            let seconds = open().filter_map(|one| one.lag_ms).max().unwrap_or(0) / 1000;
+            let lag = match open().map(|one| one.lag()).sum::<Option<i64>>() {
+                Some(records) => format!("{records} records and {seconds} s"),
+                None => "unknown".to_owned(),
+            };
+            Some(format!(
+                "mirror {}: {} partitions, {paused} paused; lag {lag}; last fetch {age} s ago",
+                report.name,
+                open().count()
+            ))
+        };
+        self.reports().iter().filter_map(notice).collect()
+    }
+}

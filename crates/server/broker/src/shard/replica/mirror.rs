@@ -1,0 +1,238 @@
+//! The leader of a mirror topic: appends another cluster's batches unchanged, and replicates them as usual.
+//!
+//! Invariant: the leader epoch is above the epoch of every copied batch, so followers accept them, consumers never see
+//! an epoch that the metadata lacks, and this cluster's own records can be told from the source's. `append_copy` enforces it.
+
+use std::ops::Range;
+
+use base::error_code::ErrorCode;
+use base::ids::{LeaderEpoch, Offset, ProducerEpoch};
+use base::time::Now;
+use bytes::Bytes;
+use storage::append::AppendRefusal;
+use storage::producers::ProducerEntry;
+use wire::batch::{BATCH_HEADER_SIZE, Batch};
+use wire::control::{EndTxnMarker, end_txn_batch};
+
+use super::{Followed, HostedReplica};
+use crate::partition::{Role, Writer};
+use crate::shard::{Appender, Effects};
+
+/// An operation of a mirror on a leader's log. Each can be repeated.
+#[non_exhaustive]
+pub enum MirrorOp {
+    /// Restarts a log that ends below this offset there.
+    Begin(Offset),
+    /// Quarantines the records from this offset on.
+    Truncate(Offset),
+    /// Appends batches, and then deletes the committed records below `log_start`.
+    Append {
+        /// Whole batches.
+        batches: Bytes,
+        /// The source's log start offset.
+        log_start: Offset,
+    },
+    /// Aborts open transactions, and resets the producers outside this range of ids, which no local producer can have.
+    EndProducers(Range<i64>),
+}
+
+/// The state of a log after a [`MirrorOp`].
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Mirrored {
+    /// The log was truncated or restarted. The checkpoints must be written before anything is appended.
+    pub is_cut: bool,
+    /// A transaction has no marker yet.
+    pub has_open_transaction: bool,
+    /// Every in-sync replica has confirmed in this leader epoch that it has exactly this log.
+    pub is_committed: bool,
+    /// So has every other replica.
+    pub is_on_all_replicas: bool,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+}
+
+/// Why a [`MirrorOp`] had no effect.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MirrorError {
+    /// The leader epoch is stale.
+    #[error("the leader has changed")]
+    NotLeader,
+    /// The ISR is too small.
+    #[error("the copy has fewer in-sync replicas than min.insync.replicas")]
+    NotEnoughReplicas,
+    /// The disk is full.
+    #[error("the log directory is low on disk space")]
+    NoSpace,
+    /// A batch has a wrong CRC or offset.
+    #[error("the source sent an invalid batch: {0}")]
+    Invalid(String),
+    /// The disk failed.
+    #[error(transparent)]
+    Storage(#[from] storage::Error),
+}
+
+/// The callback for the result of a [`MirrorOp`].
+pub type OnMirrored = Box<dyn FnOnce(Result<Mirrored, MirrorError>) + Send>;
+
+impl HostedReplica {
+    pub(in crate::shard) fn mirror(
+        &mut self,
+        epoch: LeaderEpoch,
+        op: MirrorOp,
+        now: Now,
+        effects: &mut Effects,
+    ) -> Result<Mirrored, MirrorError> {
+        if !self.standing.leads() || self.standing.epoch != epoch || self.standing.writer == Writer::Clients {
+            return Err(MirrorError::NotLeader);
+        }
+        let is_cut = match op {
+            MirrorOp::Begin(offset) => self.begin_copy(offset, now),
+            MirrorOp::Truncate(offset) => self.truncate_copy(offset, now),
+            MirrorOp::Append { batches, log_start } => self.append_copy(batches, log_start, now),
+            MirrorOp::EndProducers(skipped) => self.end_producers(&skipped, now).map(|()| false),
+        };
+        if let Err(MirrorError::Storage(error)) = &is_cut {
+            self.fail(error, effects);
+        }
+        let (end, Role::Leader { replicas, .. }) = (self.log.staged_end(), &self.standing.role) else {
+            unreachable!("it leads")
+        };
+        Ok(Mirrored {
+            is_cut: is_cut?,
+            has_open_transaction: self.log.producers().has_open_transaction(),
+            is_committed: self.ends().high_watermark == end
+                && self.high_watermark_candidate(end) == Some(end),
+            is_on_all_replicas: replicas.iter().all(|node| self.followers.fetch_offset(*node) == Some(end)),
+            delete_retention_ms: self.log.config().delete_retention_ms,
+        })
+    }
+
+    fn begin_copy(&mut self, offset: Offset, now: Now) -> Result<bool, MirrorError> {
+        let end = self.log.staged_end();
+        if end < offset {
+            self.with_lowered_extent(offset, now, |this| this.log.truncate_fully_and_start_at(offset, now))?;
+            self.become_leader(now);
+            self.shared.wake_all();
+        }
+        Ok(end < offset)
+    }
+
+    fn truncate_copy(&mut self, offset: Offset, now: Now) -> Result<bool, MirrorError> {
+        self.log.write_staged(now)?;
+        let ends = self.ends();
+        // Offset 0 stands for the whole log. Below any other, the source's history continues where this log has none.
+        let offset = if offset == Offset::ZERO { ends.log_start } else { offset };
+        if offset >= ends.log_end {
+            // This only removes leader epochs without records.
+            return Ok(self.log.truncate_to(ends.log_end, now).map(|()| false)?);
+        }
+        // A new leader's high watermark may lag, and the records above it must be quarantined too.
+        self.log.set_high_watermark(ends.log_end);
+        let truncated = self.truncate(offset, now);
+        self.log.set_high_watermark(ends.high_watermark);
+        if truncated? == Followed::Refused {
+            return Err(MirrorError::NoSpace);
+        }
+        self.become_leader(now);
+        self.shared.wake_all();
+        Ok(true)
+    }
+
+    fn append_copy(&mut self, batches: Bytes, log_start: Offset, now: Now) -> Result<bool, MirrorError> {
+        let before = self.ends();
+        // This comes first, because it frees space.
+        if log_start.min(before.high_watermark) > before.log_start {
+            self.log.advance_log_start(log_start.min(before.high_watermark))?;
+            self.shared.wake_all();
+        }
+        if batches.is_empty() {
+            return Ok(false);
+        }
+        if !self.meets_min_isr() {
+            return Err(MirrorError::NotEnoughReplicas);
+        }
+        if !self.dir.admits(batches.len(), false) {
+            return Err(MirrorError::NoSpace);
+        }
+        let is_moved = self.log.begin_with(&batches, now)?;
+        self.stage_unchanged(LeaderEpoch(self.standing.epoch.0 - 1), batches, now)?;
+        if is_moved {
+            // The copy begins inside the first batch.
+            self.log.write_staged(now)?;
+            self.log.set_high_watermark(before.log_start);
+            self.log.advance_log_start(self.ends().high_watermark)?;
+            self.shared.wake_all();
+        }
+        Ok(is_moved)
+    }
+
+    fn stage_unchanged(
+        &mut self,
+        epoch_max: LeaderEpoch,
+        batches: Bytes,
+        now: Now,
+    ) -> Result<(), MirrorError> {
+        self.staged = true;
+        self.log
+            .stage_replicated(now, epoch_max, batches)
+            .map(drop)
+            .map_err(|refusal| MirrorError::Invalid(refusal.reason))
+    }
+
+    fn end_producers(&mut self, skipped: &Range<i64>, now: Now) -> Result<(), MirrorError> {
+        let (mut markers, mut offset) = (Vec::new(), self.log.staged_end());
+        for (id, entry) in self.log.producers().entries() {
+            for epoch in marker_epochs(entry, !skipped.contains(&id.0)) {
+                let marker = end_txn_batch(
+                    now.wall.0,
+                    id,
+                    ProducerEpoch(epoch),
+                    false,
+                    EndTxnMarker { coordinator_epoch: 0 },
+                );
+                let mut header = Batch::parse(&marker).expect("it was just built").header();
+                header.stamp(offset, self.standing.epoch);
+                markers.extend_from_slice(header.as_bytes());
+                markers.extend_from_slice(&marker[BATCH_HEADER_SIZE..]);
+                offset = offset.next();
+            }
+        }
+        if markers.is_empty() {
+            Ok(())
+        } else {
+            self.stage_unchanged(self.standing.epoch, markers.into(), now)
+        }
+    }
+
+    pub(super) fn refuse_read_only(&self, appender: Appender, effects: &mut Effects) {
+        let refusal = match (&appender, self.standing.writer) {
+            // The transaction began before a reversal. Its records are quarantined, or the source has ended it. Any
+            // error would make its coordinator retry forever.
+            (Appender::Marker(_), _) => AppendRefusal::of(ErrorCode::NONE),
+            (_, Writer::StoppingMirror) => AppendRefusal::new(
+                ErrorCode::NOT_ENOUGH_REPLICAS,
+                "The mirror topic is about to become writable.",
+            ),
+            _ => AppendRefusal::new(
+                ErrorCode::POLICY_VIOLATION,
+                "The topic is a read-only mirror. Write to its source, or promote it.",
+            ),
+        };
+        appender.refuse(refusal, effects);
+    }
+}
+
+/// Returns the producer epochs of the abort markers that end a producer of the source.
+///
+/// If a producer of this cluster may have the same id, its first batch would pass for a duplicate, or be fenced. A marker
+/// with another epoch clears the sequence numbers, in Apache Kafka too, and epoch 0 fences no producer.
+fn marker_epochs(entry: &ProducerEntry, may_collide: bool) -> Vec<i16> {
+    match (may_collide, entry.epoch().0) {
+        (true, 0) if entry.last_batch().is_some() => vec![1, 0],
+        (true, epoch) if epoch != 0 || entry.coordinator_epoch() > 0 => vec![0],
+        (_, epoch) if entry.transaction_start().is_some() => vec![epoch],
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,153 @@
+//! The commands that create, change and delete mirrors. They arrive as configs; see [`mirror_api`].
+
+mod topic;
+
+use base::error_code::ErrorCode;
+use base::refusal::Refusal;
+use base::uuid::Uuid;
+use mirror_api::{COMMAND, Definition, MirrorCommand, PREFIX, Patterns, SOURCE_CLUSTER_ID, Settings, State};
+use protocol::metadata_record::MetadataRecord;
+use protocol::records::access_control_entry_record::AccessControlEntryRecord;
+use protocol::records::config_record::ConfigRecord;
+use protocol::records::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
+
+use super::{Access, Random, acls, configs, topic_names};
+use crate::image::{Image, Resource, acl_of};
+pub(super) use topic::TopicDraft;
+
+/// Returns the commands among a resource's configs.
+pub(super) fn commands<'a, T>(
+    access: &dyn Access,
+    configs: impl Iterator<Item = (&'a String, &'a Option<String>)>,
+    decode: fn(&str) -> Option<T>,
+) -> Result<Vec<T>, Refusal> {
+    let mut own = configs.filter(|(name, _)| name.starts_with(PREFIX)).peekable();
+    if own.peek().is_some() {
+        access.check_alter_cluster()?;
+    }
+    let command = |(name, value): (&String, &Option<String>)| {
+        decode(value.as_deref().filter(|_| name.starts_with(COMMAND))?)
+    };
+    own.map(|config| command(config).ok_or_else(reserved)).collect()
+}
+
+pub(super) fn reserved() -> Refusal {
+    Refusal::new(
+        ErrorCode::INVALID_CONFIG,
+        format!("Only ottla mirror changes the configs that begin with {PREFIX}."),
+    )
+}
+
+fn refuse<T>(message: impl Into<String>) -> Result<T, Refusal> {
+    Err(Refusal::invalid_request(message.into()))
+}
+
+fn find(image: &Image, name: &str) -> Result<Definition, Refusal> {
+    image.mirror(name).ok_or_else(|| {
+        Refusal::new(ErrorCode::RESOURCE_NOT_FOUND, format!("There is no mirror {name:.249}."))
+    })
+}
+
+fn config_record(resource: &Resource, name: &str, value: Option<String>) -> MetadataRecord {
+    let (resource_type, resource_name) = (resource.kind.number(), resource.name.to_string());
+    ConfigRecord { resource_type, resource_name, name: name.to_owned(), value, ..Default::default() }.into()
+}
+
+/// Adds the records of a command for the mirror `name`.
+pub(super) fn decide(
+    image: &Image,
+    (name, command): (String, MirrorCommand),
+    random: &mut dyn Random,
+    records: &mut Vec<MetadataRecord>,
+) -> Result<(), Refusal> {
+    let mut mirror = match (&command, find(image, &name)) {
+        (MirrorCommand::Create { .. }, Ok(_)) => return refuse(format!("The mirror {name} exists already.")),
+        (MirrorCommand::Create { .. }, Err(_)) => Definition::default(),
+        (_, found) => found?,
+    };
+    let (cluster, key, owner) = (Resource::broker(""), mirror_api::key(&name), mirror.id);
+    let acl_id = |low: u64| Uuid::from_bytes((u128::from(owner) << 64 | u128::from(low)).to_be_bytes());
+    match command {
+        MirrorCommand::Create { settings, started } => {
+            if topic_names::validate(&name).is_err() {
+                return refuse("A mirror's name may have letters, digits, '.', '_' and '-'.");
+            }
+            (mirror.id, mirror.state) = (random.bits() as u64, State::Mirroring);
+            (mirror.settings, mirror.started) = (settings, started);
+        }
+        MirrorCommand::Update(settings) => {
+            let source = mirror.settings.get(SOURCE_CLUSTER_ID).cloned();
+            for (name, value) in settings {
+                _ = if value.is_empty() {
+                    mirror.settings.remove(&name)
+                } else {
+                    mirror.settings.insert(name, value)
+                };
+            }
+            if source.is_some() && source.as_ref() != mirror.settings.get(SOURCE_CLUSTER_ID) {
+                return refuse(format!("{SOURCE_CLUSTER_ID} cannot change. Create another mirror."));
+            }
+        }
+        _ if mirror.state == State::Stopped
+            && !matches!(command, MirrorCommand::Delete | MirrorCommand::SetState(State::Stopped)) =>
+        {
+            return refuse(format!("The mirror {name} has stopped."));
+        }
+        MirrorCommand::Start(patterns) => {
+            Patterns::parse("topics", &patterns).or_else(|error| refuse(error.to_string()))?;
+            mirror.started = mirror.started.map(|started| format!("{started},{patterns}"));
+        }
+        MirrorCommand::SetState(state) => mirror.state = state,
+        MirrorCommand::Delete => {
+            for (topic, stored) in image.mirror_topics(&name) {
+                if stored.state != State::Stopped {
+                    return refuse(format!(
+                        "The topic {topic} is still mirrored. Promote it or fail over first."
+                    ));
+                }
+                let (resource, configs) = (Resource::topic(topic), image.topic_config(topic));
+                let own = configs.keys().filter(|name| name.starts_with(PREFIX));
+                records.extend(own.map(|name| config_record(&resource, name, None)));
+            }
+            records.push(config_record(&cluster, &key, None));
+            return Ok(());
+        }
+        MirrorCommand::AddAcl((
+            (resource_type, resource_name, pattern_type),
+            (principal, host, operation, permission_type),
+        )) => {
+            let id = acl_id(random.bits() as u64);
+            let record = AccessControlEntryRecord {
+                id,
+                resource_type,
+                resource_name,
+                pattern_type,
+                principal,
+                host,
+                operation,
+                permission_type,
+                ..Default::default()
+            };
+            let acl = acl_of(&record);
+            acls::validate(image, &acl)?;
+            records.extend((!image.acl_index().contains(&acl)).then(|| record.into()));
+            return Ok(());
+        }
+        MirrorCommand::RemoveAcl(low) => {
+            let record = RemoveAccessControlEntryRecord { id: acl_id(low), ..Default::default() }.into();
+            // Removing an ACL twice cannot be replayed.
+            if image.acl(acl_id(low)).is_some() && !records.contains(&record) {
+                records.push(record);
+            }
+            return Ok(());
+        }
+        _ => return Err(reserved()),
+    }
+    Settings::parse(&mirror.settings)
+        .map_err(|error| Refusal::new(ErrorCode::INVALID_CONFIG, error.to_string()))?;
+    mirror.version += 1;
+    let value = mirror_api::encode(&mirror);
+    configs::validation::length(&value)?;
+    records.push(config_record(&cluster, &key, Some(value)));
+    Ok(())
+}

@@ -1,0 +1,262 @@
+//! The state machine of a mirror topic.
+
+use std::collections::BTreeMap;
+
+use base::ids::{LeaderEpoch, ProducerId, TopicId};
+use base::refusal::Refusal;
+use base::time::WallTime;
+use mirror_api::{
+    Action, PREFIX, PartitionChange, PartitionMirror, State, Stop, TopicCommand, TopicMirror, encode,
+};
+use protocol::metadata_record::MetadataRecord;
+use protocol::records::producer_ids_record::ProducerIdsRecord;
+
+use super::{config_record, find, refuse, reserved};
+use crate::image::{Image, METADATA_VERSION, Partition, Resource};
+
+/// How far the leader epochs are raised above the source's, so that few of its elections need another raise.
+const EPOCH_MARGIN: i32 = 100;
+/// How far they are raised when mirroring stops. The source may go on, and no epoch may name records of both clusters.
+const STOP_EPOCH_MARGIN: i32 = 100_000;
+/// Further losses widen the last range.
+const LOST_RANGES_MAX: usize = 100;
+
+/// A topic with the commands of one request applied to it.
+pub(in crate::controller) struct TopicDraft<'a> {
+    image: &'a Image,
+    name: &'a str,
+    now: WallTime,
+    /// `None` for a new topic, unless it gets the id of the source's.
+    pub(in crate::controller) id: Option<TopicId>,
+    pub(in crate::controller) partitions: BTreeMap<i32, Partition>,
+    mirror: Option<TopicMirror>,
+    stored: BTreeMap<i32, PartitionMirror>,
+}
+
+impl<'a> TopicDraft<'a> {
+    /// Returns the draft of a topic that is being created.
+    pub(in crate::controller) fn new(
+        image: &'a Image,
+        name: &'a str,
+        partitions: BTreeMap<i32, Partition>,
+        now: WallTime,
+    ) -> Self {
+        let stored = partitions.keys().map(|index| (*index, image.partition_mirror(name, *index))).collect();
+        Self { image, name, now, id: None, partitions, mirror: image.topic_mirror(name), stored }
+    }
+
+    /// Adds the records of commands for an existing topic. `records` has those of the request so far.
+    pub(in crate::controller) fn decide(
+        (image, name, now): (&'a Image, &'a str, WallTime),
+        commands: Vec<TopicCommand>,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<(), Refusal> {
+        let Some(topic) = image.topic_by_name(name) else { return refuse("The topic does not exist.") };
+        let partitions = topic.partitions.iter().map(|(index, one)| (index.0, Partition::clone(one)));
+        let mut draft = Self { id: Some(topic.id), ..Self::new(image, name, partitions.collect(), now) };
+        commands.into_iter().try_for_each(|command| draft.apply(command))?;
+        records.extend(draft.config_records());
+        // A PartitionChangeRecord can raise an epoch only by one. Kafka also replays a PartitionRecord over an existing partition.
+        for ((index, after), before) in draft.partitions.iter_mut().zip(topic.partitions.values()) {
+            if after.leader_epoch != before.leader_epoch {
+                after.partition_epoch += 1;
+                records.push(after.to_record(topic.id.0, *index, image.feature(METADATA_VERSION)).into());
+            }
+        }
+        let next_producer_id =
+            draft.mirror.and_then(|mirror| mirror.stop).map_or(0, |stop| stop.skipped_producer_ids.end);
+        if next_producer_id > image.next_producer_id().0
+            && !records.iter().any(|record| matches!(record, MetadataRecord::ProducerIds(_)))
+        {
+            records.push(
+                ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..Default::default() }
+                    .into(),
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the records of the stored state that has changed.
+    pub(in crate::controller) fn config_records(&self) -> Vec<MetadataRecord> {
+        let (resource, mut records) = (Resource::topic(self.name), Vec::new());
+        if self.mirror != self.image.topic_mirror(self.name) {
+            records.push(config_record(&resource, PREFIX, self.mirror.as_ref().map(encode)));
+        }
+        for (index, stored) in &self.stored {
+            if *stored != self.image.partition_mirror(self.name, *index) {
+                let value = (*stored != PartitionMirror::default()).then(|| encode(stored));
+                records.push(config_record(&resource, &mirror_api::key(index), value));
+            }
+        }
+        records
+    }
+
+    pub(in crate::controller) fn apply(&mut self, command: TopicCommand) -> Result<(), Refusal> {
+        let exists = self.image.topic_by_name(self.name).is_some();
+        match (command, &mut self.mirror) {
+            (TopicCommand::Create { mirror, id }, None) if !exists => {
+                self.id = id.map(|id| id.parse().map(TopicId).map_err(|_| reserved())).transpose()?;
+                match find(self.image, &mirror)?.state {
+                    state @ (State::Mirroring | State::Promoting) => self.attach(mirror, state),
+                    _ => refuse(format!("The mirror {mirror} is paused or stopped.")),
+                }
+            }
+            (TopicCommand::Reverse { mirror, id, stop_epoch }, _) if exists => {
+                find(self.image, &mirror)?;
+                if self.id.is_none_or(|own| own.to_string() != id) {
+                    return refuse("It has another id than the source's topic, so they share no records.");
+                }
+                if self.image.is_read_only(self.name) || self.highest_epoch() >= stop_epoch {
+                    return refuse("It has been reversed or promoted since the other cluster took over.");
+                }
+                self.stored.values_mut().for_each(|stored| *stored = PartitionMirror::default());
+                self.attach(mirror, State::Truncating)?;
+                self.raise_epochs(stop_epoch, EPOCH_MARGIN).map(drop)
+            }
+            (_, None) => refuse("It is not a mirror topic."),
+            (TopicCommand::ExpectVersion(version), Some(mirror)) if mirror.version == version => Ok(()),
+            (TopicCommand::ExpectLeader { partition, leader_epoch }, _)
+                if self.partitions.get(&partition).is_some_and(|one| one.leader_epoch.0 == leader_epoch) =>
+            {
+                Ok(())
+            }
+            (TopicCommand::ExceedEpoch(epoch), _) => {
+                if self.partitions.values().any(|one| one.leader_epoch.0 <= epoch) {
+                    self.raise_epochs(epoch, EPOCH_MARGIN)?;
+                }
+                Ok(())
+            }
+            (TopicCommand::AllowPartitions(count), Some(mirror)) => {
+                mirror.source_partitions = count;
+                Ok(())
+            }
+            (TopicCommand::Partition(index, change), _) => match self.stored.get_mut(&index) {
+                Some(stored) => change_partition(stored, change),
+                None => refuse(format!("It has no partition {index}.")),
+            },
+            (TopicCommand::Act(action), Some(mirror)) if exists => {
+                let state = mirror.state;
+                self.act(state, action)
+            }
+            _ => Err(Refusal::new(
+                base::error_code::ErrorCode::FENCED_LEADER_EPOCH,
+                "Its state has changed meanwhile.",
+            )),
+        }
+    }
+
+    fn attach(&mut self, name: String, state: State) -> Result<(), Refusal> {
+        if self
+            .image
+            .topic_config(self.name)
+            .get("remote.storage.enable")
+            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        {
+            return refuse("A mirror topic cannot be tiered.");
+        }
+        let mut mirror = TopicMirror::default();
+        // The version differs from those of an earlier topic of this name.
+        (mirror.mirror, mirror.state, mirror.version) = (name, state, self.now.0);
+        (mirror.since_ms, mirror.has_source_id) = (self.now.0, self.id.is_some());
+        self.mirror = Some(mirror);
+        Ok(())
+    }
+
+    fn act(&mut self, state: State, action: Action) -> Result<(), Refusal> {
+        use State::{Mirroring, Paused, Promoting, Stopped, Stopping, Truncating};
+        let mut stop = self.mirror.as_ref().and_then(|mirror| mirror.stop.clone());
+        let next = match (state, action) {
+            (Stopped, Action::Failover)
+            | (Promoting | Stopping | Stopped, Action::Promote)
+            | (Paused, Action::Pause) => return Ok(()),
+            (Promoting, Action::CancelPromotion) => Mirroring,
+            (_, Action::CancelPromotion) => return Ok(()),
+            (Stopping, Action::Failover) => {
+                stop.iter_mut().for_each(|stop| stop.is_planned = false);
+                Stopping
+            }
+            (Stopping, Action::Complete) => Stopped,
+            (Stopping | Stopped, _) => return refuse("It has stopped mirroring."),
+            (_, Action::Failover) | (Promoting, Action::Complete) => {
+                let stop = stop.insert(Stop::default());
+                stop.is_planned = action == Action::Complete;
+                stop.leader_epoch = self.raise_epochs(self.highest_epoch(), STOP_EPOCH_MARGIN)?;
+                stop.skipped_producer_ids =
+                    self.image.next_producer_id().0..ProducerId::unused_at(self.now).0;
+                Stopping
+            }
+            (_, Action::Resume { truncate, accept_loss }) => {
+                self.stored.values_mut().for_each(|stored| resume(stored, truncate, accept_loss));
+                if truncate || state == Truncating { Truncating } else { Mirroring }
+            }
+            (Truncating, Action::Complete) => {
+                self.stored.values_mut().for_each(|stored| stored.truncate_to = None);
+                Mirroring
+            }
+            (_, Action::FollowUncleanElection) => Truncating,
+            (Truncating, _) => {
+                return refuse("It is being truncated. Try again when all of its replicas have done so.");
+            }
+            (_, Action::Pause) => Paused,
+            (_, Action::Promote) => Promoting,
+            _ => return Err(reserved()),
+        };
+        let mirror = self.mirror.as_mut().expect("it has a state");
+        (mirror.state, mirror.version, mirror.stop) = (next, mirror.version + 1, stop);
+        self.partitions.values_mut().for_each(|partition| partition.leader_epoch.0 += 1);
+        Ok(())
+    }
+
+    fn highest_epoch(&self) -> i32 {
+        self.partitions.values().map(|partition| partition.leader_epoch.0).max().unwrap_or(0)
+    }
+
+    /// Raises all leader epochs to at least `epoch + margin`, and returns that.
+    fn raise_epochs(&mut self, epoch: i32, margin: i32) -> Result<i32, Refusal> {
+        // Elections need room above it.
+        let Some(least) =
+            epoch.checked_add(margin).filter(|least| *least < i32::MAX - 100 * STOP_EPOCH_MARGIN)
+        else {
+            return refuse(format!("The leader epoch {epoch} is too high."));
+        };
+        self.partitions
+            .values_mut()
+            .for_each(|one| one.leader_epoch = one.leader_epoch.max(LeaderEpoch(least)));
+        Ok(least)
+    }
+}
+
+fn resume(stored: &mut PartitionMirror, truncate: bool, accept_loss: bool) {
+    stored.failure = None;
+    if truncate && std::mem::take(&mut stored.missed_tombstones) {
+        stored.truncate_to = Some(0);
+    }
+    if accept_loss {
+        (stored.begin, stored.missed_tombstones) = (stored.position(0), false);
+        stored.lost.clear();
+    }
+}
+
+fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Result<(), Refusal> {
+    match change {
+        PartitionChange::Begin(offset @ 0..) => stored.begin = offset,
+        PartitionChange::Lost(mut lost) if (0..lost.end).contains(&lost.start) => {
+            // A new leader may have a shorter log, and so report a range that overlaps earlier ones.
+            while let Some(last) = stored
+                .lost
+                .last()
+                .filter(|last| last.end >= lost.start || stored.lost.len() >= LOST_RANGES_MAX)
+            {
+                lost = last.start.min(lost.start)..last.end.max(lost.end);
+                stored.lost.pop();
+            }
+            stored.lost.push(lost);
+        }
+        PartitionChange::MissedTombstones => stored.missed_tombstones = true,
+        PartitionChange::Failure(text) => stored.failure = Some(format!("{text:.1000}")),
+        PartitionChange::TruncateTo(offset @ 0..) => stored.truncate_to = Some(offset),
+        PartitionChange::StoppedAt(offset) => stored.stopped_at = Some(offset),
+        _ => return Err(reserved()),
+    }
+    Ok(())
+}

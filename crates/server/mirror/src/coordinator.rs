@@ -1,0 +1,205 @@
+//! The work that one broker does for a whole mirror.
+//!
+//! It keeps nothing that the next coordinator needs. Two may run at once for a moment, so its commands name the version
+//! of the state that they are based on.
+
+mod acls;
+mod configs;
+mod group_offsets;
+mod groups;
+mod topics;
+mod transitions;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use base::time::MonoTime;
+use futures_util::future::join5;
+use futures_util::lock::Mutex;
+use mirror_api::{CoordinatorReport, MirrorCommand, SOURCE_CLUSTER_ID, STALE_MS, State, TopicReport};
+
+use crate::error::{Error, Result};
+use crate::mirror::{Mirror, View};
+use crate::source::Metadata;
+pub(crate) use configs::overrides;
+
+/// The pause after a failed step.
+const RETRY_MS: i64 = 1000;
+/// The most sentences of each kind in a report.
+const SENTENCES_MAX: usize = 100;
+
+pub(crate) struct Coordinator {
+    mirror: Rc<Mirror>,
+    started_at: MonoTime,
+    /// Held while topics, configs and ACLs are copied.
+    syncing: Mutex<()>,
+    findings: RefCell<Findings>,
+    synced_version: Cell<i64>,
+    source_error: RefCell<Option<Error>>,
+    synced_at: Cell<MonoTime>,
+    groups: groups::GroupCopies,
+    waiting_for: RefCell<BTreeMap<&'static str, Vec<String>>>,
+    /// See [`TopicReport::uncopied`].
+    uncopied: RefCell<BTreeMap<String, BTreeMap<i32, Range<i64>>>>,
+}
+
+/// What a comparison with the source has left to do.
+#[derive(Clone, Default)]
+struct Findings {
+    /// Each with its topic, or an empty name. They hold up its promotion.
+    problems: Vec<(String, String)>,
+    notes: Vec<String>,
+    /// Something was created, or failed in a way that may pass.
+    is_unsettled: bool,
+}
+
+impl Findings {
+    fn fail(&mut self, topic: &str, what: &str, error: &Error) {
+        self.is_unsettled |= error.is_transient();
+        self.problems.push((topic.to_owned(), format!("{what}: {error}")));
+    }
+}
+
+pub(crate) async fn run(mirror: Rc<Mirror>) {
+    let (syncing, findings, synced_version, source_error, groups, waiting_for, uncopied) = Default::default();
+    let started_at = mirror.local.now();
+    let this = Rc::new(Coordinator {
+        mirror,
+        started_at,
+        syncing,
+        findings,
+        synced_version,
+        source_error,
+        synced_at: started_at.into(),
+        groups,
+        waiting_for,
+        uncopied,
+    });
+    this.mirror.coordinator.replace(Rc::downgrade(&this));
+    join5(
+        this.keep_synced(),
+        this.keep_groups_copied(),
+        this.complete_truncations(),
+        this.complete_promotions(),
+        this.complete_stops(),
+    )
+    .await;
+}
+
+/// Returns whether topics in this state follow the source.
+fn is_following(state: State) -> bool {
+    matches!(state, State::Mirroring | State::Promoting)
+}
+
+impl Coordinator {
+    async fn keep_synced(&self) {
+        let (mirror, states) = (&self.mirror, |view: &View| {
+            (view.definition.version, Vec::from_iter(view.topics.values().map(|one| one.stored.version)))
+        });
+        loop {
+            let before = states(&mirror.view());
+            let is_settled = self.sync().await.is_ok_and(|(_, findings)| !findings.is_unsettled);
+            let (since, limit_ms) = (mirror.local.now(), if is_settled { i64::MAX } else { RETRY_MS });
+            while let left @ 1.. = mirror.refresh_interval_ms().min(limit_ms) - mirror.local.ms_since(since)
+                && states(&mirror.view()) == before
+            {
+                mirror.wait_for_change(&mirror.view(), left).await;
+            }
+        }
+    }
+
+    /// Copies new topics and partitions, configs and ACLs.
+    async fn sync(&self) -> Result<(Metadata, Findings)> {
+        let _syncing = self.syncing.lock().await;
+        let version = self.mirror.view().definition.version;
+        let result = self.compare_with_source().await;
+        if !result.as_ref().is_ok_and(|(_, findings)| findings.is_unsettled && findings.problems.is_empty()) {
+            self.synced_version.set(version);
+        }
+        self.source_error.replace(result.as_ref().err().cloned());
+        if let Ok((_, findings)) = &result {
+            self.findings.replace(findings.clone());
+            self.synced_at.set(self.mirror.local.now());
+        }
+        result
+    }
+
+    async fn compare_with_source(&self) -> Result<(Metadata, Findings)> {
+        let (mirror, mut findings) = (&*self.mirror, Findings::default());
+        let (source, view) = (mirror.source.metadata(None).await?, mirror.view());
+        if source.cluster_id == view.image.cluster_id() {
+            return Err(Error::OwnCluster);
+        }
+        if !view.definition.settings.contains_key(SOURCE_CLUSTER_ID) {
+            let update = MirrorCommand::Update([(SOURCE_CLUSTER_ID.to_owned(), source.cluster_id)].into());
+            mirror.local.command_mirror(&mirror.name, &[update]).await?;
+            // The new settings replace this task.
+            return std::future::pending().await;
+        }
+        // The ACLs come first, so that no record is readable without them.
+        if is_following(view.definition.state)
+            && let Err(error) = acls::sync(mirror, &view, &source, &mut findings).await
+        {
+            findings.fail("", "the ACLs are not copied (acls.exclude=.* leaves them out)", &error);
+        }
+        topics::sync(mirror, &view, &source, &mut findings).await?;
+        let uncopied = topics::uncopied(mirror, &view, &source).await;
+        self.uncopied.borrow_mut().extend(uncopied);
+        Ok((source, findings))
+    }
+
+    pub(crate) fn report(&self) -> CoordinatorReport {
+        let (mirror, view, mut report) = (&self.mirror, self.mirror.view(), CoordinatorReport::default());
+
+        report.source = mirror.settings.bootstrap_servers.join(",");
+        report.source_cluster_id = view.definition.settings.get(SOURCE_CLUSTER_ID).cloned();
+        report.state = view.definition.state;
+        (report.version, report.synced_version) = (view.definition.version, self.synced_version.get());
+        report.source_error = self.source_error.borrow().as_ref().map(Error::to_string);
+        report.waiting_for = self.waiting_for.borrow().values().flatten().cloned().collect();
+        let Findings { problems, notes, .. } = self.findings.borrow().clone();
+        if view.definition.state != State::Stopped {
+            report.notes = notes;
+            report.problems.extend(problems.into_iter().map(sentence));
+        }
+        if is_following(view.definition.state) && mirror.local.ms_since(self.synced_at.get()) > STALE_MS {
+            report.problems.extend(
+                report.source_error.iter().map(|error| format!("the source cannot be read: {error}")),
+            );
+        }
+        self.report_groups(&view, &mut report);
+        for (name, one) in &view.topics {
+            let mut topic = TopicReport::default();
+            (topic.id, topic.partitions, topic.stored) =
+                (one.topic.id.to_string(), one.topic.partitions.len() as i32, one.stored.clone());
+            topic.uncopied =
+                self.uncopied.borrow().get(name).filter(|_| one.stored.state == State::Stopped).cloned();
+            for (index, range) in topic.uncopied.iter().flatten() {
+                let text = format!(
+                    "{name}-{index}: offsets {}-{} of the source were not copied",
+                    range.start,
+                    range.end - 1
+                );
+                match one.stored.stop.as_ref().is_some_and(|stop| stop.is_planned) {
+                    true => {
+                        report.problems.push(format!("{text}: a producer wrote there after the promotion"))
+                    }
+                    false => report.notes.push(text),
+                }
+            }
+            report.topics.insert(name.clone(), topic);
+        }
+        for sentences in [&mut report.problems, &mut report.notes, &mut report.waiting_for] {
+            if let more @ 1.. = sentences.len().saturating_sub(SENTENCES_MAX) {
+                sentences.splice(SENTENCES_MAX.., [format!("and {more} more")]);
+            }
+        }
+        report
+    }
+}
+
+fn sentence((topic, text): (String, String)) -> String {
+    if topic.is_empty() { text } else { format!("topic {topic}: {text}") }
+}

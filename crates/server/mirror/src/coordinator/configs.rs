@@ -1,0 +1,114 @@
+//! Decides which configs the copy of a topic gets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::config::{Properties, TOPIC};
+use metadata::image::{Image, Resource, ResourceType};
+use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+
+use super::Findings;
+use crate::error::{Error, Result};
+use crate::local::Changes;
+use crate::mirror::Mirror;
+use crate::source::Metadata;
+
+/// The source of a config that is set on the topic.
+const TOPIC_OVERRIDE: i8 = 1;
+const TOPICS_PER_REQUEST: usize = 500;
+/// These decide which records a topic keeps and accepts, so they are also copied if they come from the source's brokers.
+const EFFECTIVE: [&str; 8] = [
+    "cleanup.policy",
+    "retention.ms",
+    "retention.bytes",
+    "delete.retention.ms",
+    "min.compaction.lag.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.type",
+];
+/// The prefixes of configs that belong to one cluster.
+const NEVER_COPIED: [&str; 4] = ["remote.", "local.retention.", "mirror.", "ottla."];
+
+pub(crate) fn overrides(image: &Image, topic: &str) -> Properties {
+    image
+        .visible_config(&Resource::topic(topic))
+        .iter()
+        .map(|(name, value)| (name.to_string(), value.to_string()))
+        .collect()
+}
+
+fn is_copied(mirror: &Mirror, name: &str) -> bool {
+    !NEVER_COPIED.iter().any(|prefix| name.starts_with(prefix))
+        && !mirror.settings.excluded_configs.matches(name)
+}
+
+/// Returns the overrides that the copy of each topic should have. A topic that cannot be described is left out.
+pub(super) async fn wanted(
+    mirror: &Mirror,
+    source: &Metadata,
+    topics: &[&str],
+    findings: &mut Findings,
+) -> Result<BTreeMap<String, Properties>> {
+    let defaults = mirror.local.broker.layers().describe_topic(&Properties::new());
+    let is_default = |name: &str, value: &str| {
+        defaults.iter().any(|one| one.name == name && one.value.as_deref() == Some(value))
+    };
+    let (mut wanted, mut skipped) = (BTreeMap::new(), BTreeSet::new());
+    for topics in topics.chunks(TOPICS_PER_REQUEST) {
+        let resource = |name: &&str| DescribeConfigsResource {
+            resource_type: ResourceType::Topic.number(),
+            resource_name: (*name).to_owned(),
+            configuration_keys: None,
+        };
+        let request =
+            DescribeConfigsRequest { resources: topics.iter().map(resource).collect(), ..Default::default() };
+        let mut results: BTreeMap<_, _> = source
+            .channel
+            .call(request)
+            .await?
+            .results
+            .into_iter()
+            .map(|one| (one.resource_name.clone(), one))
+            .collect();
+        for &topic in topics {
+            let result = results.remove(topic).ok_or(Error::MISSING)?;
+            if let Err(error) = Error::check(result.error_code, result.error_message) {
+                findings.fail(topic, "its configs cannot be read at the source", &error);
+                continue;
+            }
+            let mut configs = Properties::new();
+            for config in result.configs.into_iter().filter(|config| is_copied(mirror, &config.name)) {
+                let (name, Some(value)) = (config.name, config.value) else { continue };
+                if config.config_source == TOPIC_OVERRIDE
+                    || (EFFECTIVE.contains(&name.as_str()) && !is_default(&name, &value))
+                {
+                    match TOPIC.get(&name).is_some_and(|definition| definition.parse(&value).is_ok()) {
+                        true => _ = configs.insert(name, value),
+                        false => {
+                            _ = skipped.insert(format!(
+                                "the topic config {name}={value:.100} is not valid here, and is not copied"
+                            ))
+                        }
+                    }
+                }
+            }
+            wanted.insert(topic.to_owned(), configs);
+        }
+    }
+    findings.notes.extend(skipped);
+    Ok(wanted)
+}
+
+/// Returns the changes that give a topic the `wanted` overrides.
+pub(super) fn changes(mirror: &Mirror, image: &Image, topic: &str, wanted: Properties) -> Changes {
+    let current = overrides(image, topic);
+    let removed = current.keys().filter(|name| is_copied(mirror, name) && !wanted.contains_key(*name));
+    let mut changes: Changes = removed.map(|name| (name.clone(), None)).collect();
+    changes.extend(
+        wanted
+            .into_iter()
+            .filter(|(name, value)| current.get(name) != Some(value))
+            .map(|(name, value)| (name, Some(value))),
+    );
+    changes
+}

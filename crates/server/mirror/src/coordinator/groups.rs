@@ -1,0 +1,231 @@
+//! Copies the offsets of groups.
+//!
+//! Invariants, checked by the simulator's world `mirrors`:
+//! - A copied offset lies within the committed part of the copy. Beyond it, a group would skip the records that are
+//!   written after a failover.
+//! - Progress that a group has made in this cluster is never undone, except by a truncation.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use base::error_code::ErrorCode;
+use base::ids::NodeId;
+use base::time::MonoTime;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use mirror_api::{CoordinatorReport, PartitionReport, PartitionState, STALE_MS};
+use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
+
+use super::group_offsets::{self, CONCURRENCY, Group, Offsets};
+use super::{Coordinator, is_following};
+use crate::connections::Channel;
+use crate::error::{Error, Result};
+use crate::local::PartitionKey;
+use crate::mirror::View;
+
+/// Unchanged offsets are committed again at this interval, so that they do not expire here.
+const RENEWAL_MS: i64 = 60_000;
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+pub(super) type Reports = BTreeMap<PartitionKey, PartitionReport>;
+
+#[derive(Default)]
+pub(super) struct GroupCopies {
+    /// The offsets here that are known to be copies.
+    written: RefCell<BTreeMap<String, Offsets>>,
+    /// Why groups were left alone.
+    notes: RefCell<BTreeMap<String, &'static str>>,
+    copied_at: Cell<Option<MonoTime>>,
+    pub(super) error: RefCell<Option<Error>>,
+}
+
+impl Coordinator {
+    pub(super) async fn keep_groups_copied(&self) {
+        let (mirror, mut renewed_at) = (&self.mirror, self.started_at);
+        loop {
+            let (view, began) = (mirror.view(), mirror.local.now());
+            if view.topics.values().any(|one| is_following(one.stored.state)) {
+                let is_renewal = mirror.local.ms_since(renewed_at) >= RENEWAL_MS;
+                renewed_at = if is_renewal { began } else { renewed_at };
+                let mut groups = self.source_groups(&view, false).await;
+                let mut reports = mirror.local.partition_reports(&mirror.name).await;
+                // The offsets of any other partition may refer to other records than the copy has.
+                reports.retain(|(topic, _), one| {
+                    one.state == PartitionState::Mirroring
+                        && view.topics.get(topic).is_some_and(|topic| is_following(topic.stored.state))
+                });
+                if is_renewal && groups.iter().all(Result::is_ok) {
+                    let ids =
+                        std::collections::BTreeSet::from_iter(groups.iter().flatten().map(|group| &group.id));
+                    self.groups.written.borrow_mut().retain(|id, _| ids.contains(id));
+                    self.groups.notes.borrow_mut().retain(|id, _| ids.contains(id));
+                }
+                let result = self.copy_groups(&view, &mut groups, &reports, is_renewal).await;
+                if result.is_ok() {
+                    self.groups.copied_at.set(Some(began));
+                }
+                self.groups.error.replace(result.err());
+            }
+            mirror
+                .local
+                .host
+                .sleep((mirror.settings.groups_interval_ms - mirror.local.ms_since(began)).max(50))
+                .await;
+        }
+    }
+
+    /// Returns the source's groups with their offsets for the topics of `view`, and an error for each that is missing.
+    pub(super) async fn source_groups(&self, view: &View, is_stable: bool) -> Vec<Result<Group>> {
+        let (source, filter) = (&self.mirror.source, &self.mirror.settings.groups);
+        let topics: Vec<&str> = view.topics.keys().map(String::as_str).chain([OFFSETS_TOPIC]).collect();
+        let metadata = match source.metadata(Some(&topics)).await {
+            Ok(metadata) => metadata,
+            Err(error) => return vec![Err(error)],
+        };
+        let read = |address: &String| {
+            group_offsets::read_all(source.connections.to(address), |id| filter.selects(&[id]), is_stable)
+        };
+        let mut groups: Vec<_> =
+            join_all(metadata.brokers.values().map(read)).await.into_iter().flatten().collect();
+        for group in groups.iter_mut().flatten() {
+            group.offsets.retain(|(name, _), _| {
+                view.topics.get(name).is_some_and(|one| metadata.topic(name, one.source_id()).is_ok())
+            });
+        }
+        // No broker lists the groups of an offline coordinator.
+        let mut coordinators =
+            metadata.topics.get(OFFSETS_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
+        if coordinators.any(|one| !metadata.brokers.contains_key(&one.leader_id)) {
+            groups.push(Err(Error::of(ErrorCode::COORDINATOR_NOT_AVAILABLE)));
+        }
+        groups
+    }
+
+    /// Copies the offsets for the partitions in `reports`. `view` must be older than `groups`. An error of one group does
+    /// not hold up the others.
+    pub(super) async fn copy_groups(
+        &self,
+        view: &View,
+        groups: &mut [Result<Group>],
+        reports: &Reports,
+        is_forced: bool,
+    ) -> Result<()> {
+        let copy = async |group: &mut Result<Group>| {
+            let group = group.as_mut().map_err(|error| error.clone())?;
+            group.offsets.retain(|key, _| reports.contains_key(key));
+            self.copy_group(view, group, reports, is_forced)
+                .await
+                .map_err(|error| Error::Group(group.id.clone(), error.into()))
+        };
+        stream::iter(groups).map(copy).buffered(CONCURRENCY).collect::<Vec<_>>().await.into_iter().collect()
+    }
+
+    async fn copy_group(&self, view: &View, group: &Group, reports: &Reports, is_forced: bool) -> Result<()> {
+        let written = self.groups.written.borrow().get(&group.id).cloned().unwrap_or_default();
+        let mut wanted = group.offsets.clone();
+        for (key, (offset, _)) in &mut wanted {
+            *offset = (*offset).max(reports[key].offsets.start).min(reports[key].offsets.end);
+        }
+        wanted.retain(|key, value| is_forced || written.get(key) != Some(value));
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let channel = self.group_coordinator(&group.id).await?;
+        let (current, mut note) = (group_offsets::read(&channel, group).await?, None);
+        wanted.retain(|key, (offset, _)| match current.get(key) {
+            Some((own, _)) if own > offset => {
+                let is_ahead = *own > group.offsets[key].0;
+                let is_copy = written.get(key).is_some_and(|(written, _)| written == own);
+                note = note.or((is_ahead && !is_copy)
+                    .then_some("is further here than at the source, and is not moved back"));
+                is_ahead && is_copy
+            }
+            _ => true,
+        });
+        // Setting a share group's offset again would forget its acknowledgements.
+        let changed: Offsets = wanted
+            .clone()
+            .into_iter()
+            .filter(|(key, value)| !group.is_share || current.get(key) != Some(value))
+            .collect();
+        if self.write_unless_active(&channel, view, group, &changed).await? {
+            self.groups.written.borrow_mut().entry(group.id.clone()).or_default().extend(wanted);
+            let mut notes = self.groups.notes.borrow_mut();
+            notes.remove(&group.id);
+            notes.extend(note.map(|note| (group.id.clone(), note)));
+        }
+        Ok(())
+    }
+
+    /// Lowers the offsets of this cluster's groups to the ends of truncated partitions.
+    pub(super) async fn lower_groups(&self, view: &View, reports: &Reports) -> Result<()> {
+        let mut coordinators =
+            view.image.topic_by_name(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions.values());
+        if coordinators.any(|one| one.leader == NodeId::NONE) {
+            return Err(Error::of(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+        }
+        self.groups.written.take();
+        for channel in self.mirror.local.channels() {
+            for group in group_offsets::read_all(channel.clone(), |_| true, true).await {
+                let group = group?;
+                let lowered = group.offsets.iter().filter_map(|(key, (offset, metadata))| {
+                    let end = reports.get(key)?.offsets.end;
+                    (*offset > end).then(|| (key.clone(), (end, metadata.clone())))
+                });
+                if !self.write_unless_active(&channel, view, &group, &lowered.collect()).await? {
+                    let message = Some("it has read truncated records; stop its members here".to_owned());
+                    return Err(Error::Group(
+                        group.id,
+                        Error::Response { code: ErrorCode::NON_EMPTY_GROUP, message }.into(),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if the group has members here.
+    async fn write_unless_active(
+        &self,
+        channel: &Channel,
+        view: &View,
+        group: &Group,
+        offsets: &Offsets,
+    ) -> Result<bool> {
+        if offsets.is_empty() {
+            return Ok(true);
+        }
+        match group_offsets::write(channel, view, group, offsets).await {
+            Err(error) if error.is(ErrorCode::UNKNOWN_MEMBER_ID) || error.is(ErrorCode::NON_EMPTY_GROUP) => {
+                self.groups
+                    .notes
+                    .borrow_mut()
+                    .insert(group.id.clone(), "has members here, so its offsets are not copied");
+                Ok(false)
+            }
+            result => result.map(|()| true),
+        }
+    }
+
+    async fn group_coordinator(&self, id: &str) -> Result<Channel> {
+        let request = FindCoordinatorRequest { coordinator_keys: vec![id.to_owned()], ..Default::default() };
+        let found =
+            self.mirror.local.own_channel()?.call(request).await?.coordinators.pop().ok_or(Error::MISSING)?;
+        Error::check(found.error_code, None)?;
+        self.mirror.local.channel(NodeId(found.node_id))
+    }
+
+    pub(super) fn report_groups(&self, view: &View, report: &mut CoordinatorReport) {
+        let (local, copied_at) = (&self.mirror.local, self.groups.copied_at.get());
+        report.groups_age_ms = copied_at.map(|at| local.ms_since(at));
+        report.notes.extend(self.groups.notes.borrow().iter().map(|(id, note)| format!("group {id} {note}")));
+        let is_stale = local.ms_since(copied_at.unwrap_or(self.started_at))
+            > STALE_MS + self.mirror.settings.groups_interval_ms;
+        if let Some(error) = &*self.groups.error.borrow()
+            && (is_stale || !error.is_transient())
+            && view.topics.values().any(|one| is_following(one.stored.state))
+        {
+            report.problems.push(format!("group offsets are not copied: {error}"));
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Creates the source's topics and partitions here, and finds what the source has beyond a stopped copy.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use base::config::Properties;
+use base::uuid::Uuid;
+use broker::broker::Broker;
+use mirror_api::{PartitionChange, Patterns, StartAt, State, TopicCommand};
+use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
+use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+
+use super::{Findings, configs, is_following};
+use crate::connections::TIMEOUT_MS;
+use crate::error::{Error, Result};
+use crate::local::{changes_of, requests};
+use crate::mirror::{Mirror, View};
+use crate::source::{EARLIEST, LATEST, Metadata, Route};
+
+pub(super) async fn sync(
+    mirror: &Mirror,
+    view: &View,
+    source: &Metadata,
+    findings: &mut Findings,
+) -> Result<()> {
+    let new = if is_following(view.definition.state) {
+        discover(mirror, view, source, findings)
+    } else {
+        Vec::new()
+    };
+    let following = view
+        .topics
+        .iter()
+        .filter(|(name, one)| is_following(one.stored.state) && source.topic(name, one.source_id()).is_ok());
+    let names: Vec<&str> =
+        following.clone().map(|(name, _)| name.as_str()).chain(new.iter().copied()).collect();
+    let mut wanted = configs::wanted(mirror, source, &names, findings).await?;
+    let (mut altered, mut grown) = (Vec::new(), Vec::new());
+    for (name, one) in following {
+        let (mut commands, count) =
+            (vec![TopicCommand::ExpectVersion(one.stored.version)], source.topics[name].partitions.len());
+        if count > one.topic.partitions.len() {
+            commands.push(TopicCommand::AllowPartitions(count as i32));
+            grown.push(CreatePartitionsTopic { name: name.clone(), count: count as i32, assignments: None });
+        }
+        let changes = wanted
+            .remove(name)
+            .map_or_else(Vec::new, |wanted| configs::changes(mirror, &view.image, name, wanted));
+        if commands.len() + changes.len() > 1 {
+            altered.push((name.clone(), [changes_of(&commands), changes].concat()));
+        }
+    }
+    for (name, error) in mirror.local.alter_topics(altered).await {
+        findings.fail(&name, "its configs are not copied", &error);
+    }
+    for topics in requests(grown, |topic| topic.count as usize) {
+        let request = CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
+        for row in mirror.local.own_channel()?.call(request).await?.results {
+            match Error::check(row.error_code, row.error_message) {
+                Ok(()) => findings.is_unsettled = true,
+                Err(error) => findings.fail(&row.name, "its new partitions are not copied", &error),
+            }
+        }
+    }
+    create(mirror, source, wanted, findings).await
+}
+
+/// Returns the selected topics of the source that do not exist here.
+fn discover<'a>(mirror: &Mirror, view: &View, source: &'a Metadata, findings: &mut Findings) -> Vec<&'a str> {
+    let started = view
+        .definition
+        .started
+        .as_ref()
+        .map(|patterns| Patterns::parse("topics", patterns).unwrap_or_default());
+    let filter = &mirror.settings.topics;
+    let named = filter.include.names().chain(started.iter().flat_map(Patterns::names));
+    for name in named.filter(|name| !source.topics.contains_key(*name) && !view.topics.contains_key(*name)) {
+        findings
+            .problems
+            .push((name.clone(), "the source does not have it, or the login may not describe it".to_owned()));
+    }
+    let mut new = Vec::new();
+    for (name, topic) in &source.topics {
+        let is_internal = Broker::is_internal(name)
+            || name == base::config::remote::METADATA_TOPIC
+            || name.starts_with("__ottla");
+        if is_internal
+            || topic.is_internal
+            || view.topics.contains_key(name)
+            || !filter.selects(&[name])
+            || started.as_ref().is_some_and(|started| !started.matches(name))
+        {
+            continue;
+        }
+        if view.image.topic_by_name(name).is_some() {
+            let text = "it is not mirrored, because this cluster has a topic of that name; delete that, or add it to topics.exclude";
+            findings.problems.push((name.clone(), text.to_owned()));
+        } else {
+            new.push(name.as_str());
+        }
+    }
+    new
+}
+
+/// Returns the routes of a source topic's partitions.
+fn routes(source: &Metadata, name: &str, id: Option<Uuid>) -> Result<Vec<Route>> {
+    (0..source.topic(name, id)?.partitions.len() as i32)
+        .map(|index| source.route(&(name.to_owned(), index), id))
+        .collect()
+}
+
+async fn create(
+    mirror: &Mirror,
+    source: &Metadata,
+    new: BTreeMap<String, Properties>,
+    findings: &mut Findings,
+) -> Result<()> {
+    let routes: Vec<_> = new.keys().map(|name| routes(source, name, None)).collect();
+    let all = || routes.iter().flatten().flatten();
+    // The ends are read first: a record that arrives between the two requests is then copied.
+    let ends = mirror.source.offsets(all(), LATEST).await;
+    let timestamp = match mirror.settings.start_at {
+        StartAt::Timestamp(timestamp) => timestamp,
+        StartAt::Latest => LATEST,
+        _ => EARLIEST,
+    };
+    let starts = mirror.source.offsets(all(), timestamp).await;
+    let creatable = |name: &String, configs: Properties, routes: Vec<Route>| -> Result<_> {
+        let id = Some(routes.first().ok_or(Error::MISSING)?.topic_id)
+            .filter(|id| *id != Uuid::ZERO)
+            .map(|id| id.to_string());
+        let epoch = routes.iter().map(|route| route.leader_epoch).fold(0, i32::max);
+        let mut commands =
+            vec![TopicCommand::Create { mirror: mirror.name.clone(), id }, TopicCommand::ExceedEpoch(epoch)];
+        for Route { key, .. } in &routes {
+            let begin = match starts.of(key)? {
+                ..0 => ends.of(key)?,
+                start => start,
+            };
+            commands
+                .extend((begin > 0).then_some(TopicCommand::Partition(key.1, PartitionChange::Begin(begin))));
+        }
+        let configs =
+            configs.into_iter().map(|(name, value)| (name, Some(value))).chain(changes_of(&commands));
+        Ok(CreatableTopic {
+            name: name.clone(),
+            num_partitions: routes.len() as i32,
+            replication_factor: mirror.settings.replication_factor,
+            assignments: Vec::new(),
+            configs: configs.map(|(name, value)| CreatableTopicConfig { name, value }).collect(),
+        })
+    };
+    let mut topics = Vec::new();
+    for ((name, configs), routes) in new.into_iter().zip(routes.clone()) {
+        match routes.and_then(|routes| creatable(&name, configs, routes)) {
+            Ok(topic) => topics.push(topic),
+            Err(error) => findings.fail(&name, "it is not mirrored yet", &error),
+        }
+    }
+    for topics in requests(topics, |topic| topic.num_partitions as usize + topic.configs.len()) {
+        let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
+        for row in mirror.local.own_channel()?.call(request).await?.topics {
+            match Error::check(row.error_code, row.error_message) {
+                Err(error) if !error.is(base::error_code::ErrorCode::TOPIC_ALREADY_EXISTS) => {
+                    findings.fail(&row.name, "it cannot be created", &error)
+                }
+                _ => findings.is_unsettled = true,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the offsets that only the source has, for each stopped topic whose source leaders all respond.
+pub(super) async fn uncopied(
+    mirror: &Mirror,
+    view: &View,
+    source: &Metadata,
+) -> BTreeMap<String, BTreeMap<i32, Range<i64>>> {
+    let stopped = view.topics.iter().filter(|(_, one)| one.stored.state == State::Stopped);
+    let stopped: Vec<_> = stopped
+        .filter_map(|(name, one)| {
+            Some((name, one.stored.stop.as_ref()?.leader_epoch, routes(source, name, one.source_id()).ok()?))
+        })
+        .collect();
+    let ends = mirror.source.offsets(stopped.iter().flat_map(|(.., routes)| routes), LATEST).await;
+    let of_topic = |(name, stop_epoch, routes): &(&String, i32, Vec<Route>)| {
+        let mut ranges = BTreeMap::new();
+        // A source in such an epoch was reversed, and copies this cluster now.
+        for Route { key, .. } in routes.iter().filter(|route| route.leader_epoch < *stop_epoch) {
+            let range =
+                view.image.partition_mirror(name, key.1).stopped_at.unwrap_or(0)..ends.of(key).ok()?;
+            ranges.extend((!range.is_empty()).then_some((key.1, range)));
+        }
+        Some(((*name).clone(), ranges))
+    };
+    stopped.iter().filter_map(of_topic).collect()
+}

@@ -1,0 +1,224 @@
+//! Moves topics out of the states that wait for all of their partitions: `Truncating`, `Promoting` and `Stopping`.
+
+use std::collections::BTreeMap;
+
+use mirror_api::{Action, PartitionChange, PartitionReport, PartitionState, State, TopicCommand};
+
+use super::group_offsets::Group;
+use super::groups::Reports;
+use super::{Coordinator, sentence};
+use crate::error::Error;
+use crate::local::{PartitionKey, changes_of};
+use crate::mirror::{MirrorTopic, View};
+use crate::source::LATEST;
+
+const BACKOFF_MS_MAX: i64 = 500;
+/// How long a failover waits for the source's group offsets.
+const FAILOVER_GROUPS_MS: i64 = 500;
+
+/// What the topics are still waiting for.
+struct Waiting(Vec<String>);
+
+impl From<Error> for Waiting {
+    fn from(error: Error) -> Self {
+        Self(vec![error.to_string()])
+    }
+}
+
+impl Waiting {
+    fn check(reasons: Vec<String>) -> Result<(), Self> {
+        if reasons.is_empty() { Ok(()) } else { Err(Self(reasons)) }
+    }
+}
+
+/// Everything that the source's clients can change about some topics.
+#[derive(PartialEq)]
+struct Activity {
+    versions: Vec<i64>,
+    ends: BTreeMap<PartitionKey, i64>,
+    groups: Vec<Group>,
+}
+
+impl Coordinator {
+    /// Repeats `step` while any topics are in `state`.
+    async fn drive(
+        &self,
+        (state, name): (State, &'static str),
+        mut step: impl AsyncFnMut(&View, Vec<&MirrorTopic>) -> Result<(), Waiting>,
+    ) {
+        let mut backoff_ms = 0;
+        loop {
+            let view = self.mirror.view();
+            let topics: Vec<_> = view.topics.values().filter(|one| one.stored.state == state).collect();
+            let is_idle = topics.is_empty();
+            let result = if is_idle { Ok(()) } else { step(&view, topics).await };
+            self.waiting_for
+                .borrow_mut()
+                .insert(name, result.err().map_or_else(Vec::new, |waiting| waiting.0));
+            backoff_ms = if is_idle { 0 } else { (backoff_ms * 5 / 4 + 10).min(BACKOFF_MS_MAX) };
+            self.mirror.wait_for_change(&view, if is_idle { 60_000 } else { backoff_ms }).await;
+        }
+    }
+
+    pub(super) async fn complete_truncations(&self) {
+        self.drive((State::Truncating, "truncation"), async |view, mut topics| {
+            let (reports, waiting) = self.retain_ready(&mut topics, "all of its replicas").await;
+            if !topics.is_empty() {
+                self.lower_groups(view, &reports).await?;
+                self.complete(&topics, |_| None).await?;
+            }
+            Waiting::check(waiting)
+        })
+        .await;
+    }
+
+    pub(super) async fn complete_stops(&self) {
+        self.drive((State::Stopping, "stop"), async |view, mut topics| {
+            let (reports, mut waiting) = self.retain_ready(&mut topics, "min.insync.replicas replicas").await;
+            let is_planned =
+                |one: &&MirrorTopic| one.stored.stop.as_ref().is_some_and(|stop| stop.is_planned);
+            let mut intact = reports.clone();
+            intact.retain(|_, one| one.stored.failure.is_none());
+            let copy = async |is_stable| {
+                self.copy_groups(view, &mut self.source_groups(view, is_stable).await, &intact, true).await
+            };
+            if topics.iter().any(is_planned) {
+                if let Err(error) = copy(true).await {
+                    waiting.push(format!("the last copy of the group offsets: {error}"));
+                    topics.retain(|one| !is_planned(one));
+                }
+            } else if !topics.is_empty() && self.groups.error.borrow().is_none() {
+                self.mirror.local.within(FAILOVER_GROUPS_MS, copy(false)).await;
+            }
+            self.complete(&topics, |key| Some(PartitionChange::StoppedAt(reports[key].offsets.end))).await?;
+            Waiting::check(waiting)
+        })
+        .await;
+    }
+
+    /// The source cannot be fenced with a consumer's permissions, so a promotion waits until it has been idle for a while.
+    /// All topics stop together, because a transaction may span them.
+    pub(super) async fn complete_promotions(&self) {
+        let (local, idle_ms, mut seen) = (&self.mirror.local, self.mirror.settings.promote_idle_ms, None);
+        self.drive((State::Promoting, "promotion"), async |view, topics| {
+            let (earlier, began) = (seen.take(), local.now());
+            let activity = self.copied_activity(view, &topics).await?;
+            let (_, since) = seen.insert(
+                earlier.filter(|(earlier, _)| *earlier == activity).unwrap_or((activity, local.now())),
+            );
+            if began < since.plus_ms(idle_ms) {
+                return Err(Waiting(vec![format!(
+                    "the source must get no record and no offset commit for {idle_ms} ms (promote.idle.ms)"
+                )]));
+            }
+            self.complete(&topics, |_| None).await
+        })
+        .await;
+    }
+
+    /// Returns the state of the source, if all of it is copied.
+    async fn copied_activity(&self, view: &View, topics: &[&MirrorTopic]) -> Result<Activity, Waiting> {
+        let (source, findings) = self.sync().await?;
+        let is_promoted =
+            |name: &str| view.topics.get(name).is_some_and(|one| one.stored.state == State::Promoting);
+        let problems = findings.problems.into_iter().filter(|(name, _)| {
+            view.definition.state == State::Promoting || name.is_empty() || is_promoted(name)
+        });
+        let mut waiting: Vec<_> = problems.map(sentence).collect();
+        if findings.is_unsettled && waiting.is_empty() {
+            waiting.push("new topics or partitions of the source".to_owned());
+        }
+        let mut groups = self.source_groups(view, true).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        groups.iter_mut().for_each(|group| group.offsets.retain(|(name, _), _| is_promoted(name)));
+        groups.retain(|group| !group.offsets.is_empty());
+        groups.sort_by(|one, other| one.id.cmp(&other.id));
+        waiting.extend(
+            groups
+                .iter()
+                .filter(|group| group.is_active)
+                .map(|group| format!("group {} still has members at the source", group.id)),
+        );
+        let reports = self.mirror.local.partition_reports(&self.mirror.name).await;
+        let routes: Vec<_> = topics
+            .iter()
+            .flat_map(|one| one.keys().map(|key| (source.route(&key, one.source_id()), key)))
+            .collect();
+        let listed = self.mirror.source.offsets(routes.iter().flat_map(|(route, _)| route), LATEST).await;
+        let mut ends = BTreeMap::new();
+        for (route, key) in routes {
+            match route
+                .and_then(|_| listed.of(&key))
+                .map_err(|error| error.to_string())
+                .and_then(|end| check_copied(reports.get(&key), end))
+            {
+                Ok(end) => _ = ends.insert(key, end),
+                Err(reason) => waiting.push(format!("{}-{}: {reason}", key.0, key.1)),
+            }
+        }
+        Waiting::check(waiting)?;
+        // Once the topics are stopping, a group that cannot be copied would hold them up without a way back.
+        let mut copies: Vec<_> = groups.iter().cloned().map(Ok).collect();
+        self.copy_groups(view, &mut copies, &reports, false).await?;
+        Ok(Activity { versions: topics.iter().map(|one| one.stored.version).collect(), ends, groups })
+    }
+
+    /// Keeps the topics whose partitions are all ready. Returns their reports, and what the others wait for.
+    async fn retain_ready(&self, topics: &mut Vec<&MirrorTopic>, replicas: &str) -> (Reports, Vec<String>) {
+        let mut all = self.mirror.local.partition_reports(&self.mirror.name).await;
+        let (mut reports, mut waiting) = (Reports::new(), Vec::new());
+        topics.retain(|topic| {
+            let before = waiting.len();
+            for key in topic.keys() {
+                let reason = match all.get(&key) {
+                    Some(one)
+                        if one.is_ready
+                            || (topic.stored.state == State::Truncating && one.stored.failure.is_some()) =>
+                    {
+                        continue;
+                    }
+                    Some(one) => {
+                        one.error.clone().unwrap_or_else(|| format!("{replicas} must confirm its log"))
+                    }
+                    None => "its leader here does not respond".to_owned(),
+                };
+                waiting.push(format!("{}-{}: {reason}", key.0, key.1));
+            }
+            reports.extend(
+                topic.keys().filter(|_| waiting.len() == before).filter_map(|key| all.remove_entry(&key)),
+            );
+            waiting.len() == before
+        });
+        (reports, waiting)
+    }
+
+    async fn complete(
+        &self,
+        topics: &[&MirrorTopic],
+        change: impl Fn(&PartitionKey) -> Option<PartitionChange>,
+    ) -> Result<(), Waiting> {
+        let topics = topics.iter().map(|one| {
+            let mut commands =
+                vec![TopicCommand::ExpectVersion(one.stored.version), TopicCommand::Act(Action::Complete)];
+            commands.extend(one.keys().filter_map(|key| Some(TopicCommand::Partition(key.1, change(&key)?))));
+            (one.topic.name.to_string(), changes_of(&commands))
+        });
+        let failed = self.mirror.local.alter_topics(topics).await;
+        Waiting::check(failed.into_iter().map(|(name, error)| sentence((name, error.to_string()))).collect())
+    }
+}
+
+/// Returns `source_end` if the partition has exactly the source's records, and otherwise what it lacks.
+fn check_copied(report: Option<&PartitionReport>, source_end: i64) -> Result<i64, String> {
+    let report = report.ok_or("its leader here does not respond")?;
+    if let Some(problem) = report.error.clone().or_else(|| report.stored.loss()) {
+        return Err(problem);
+    }
+    match source_end - report.offsets.end {
+        _ if report.state != PartitionState::Mirroring => {
+            Err("it is being compared with the source".to_owned())
+        }
+        0 if report.has_open_transaction => Err("a transaction is open at the source".to_owned()),
+        0 => Ok(source_end),
+        lag => Err(format!("{lag} records are not copied yet")),
+    }
+}

@@ -1,0 +1,75 @@
+//! Why a step of a mirror failed. The step is retried, and the message appears in the mirror's status.
+
+use base::error_code::ErrorCode;
+use net::peer::PeerError;
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("{address}: {error}")]
+    Connection { address: String, error: PeerError },
+    #[error("{code}{}", message.as_ref().map(|text| format!(": {text}")).unwrap_or_default())]
+    Response { code: ErrorCode, message: Option<String> },
+    #[error("the source's address leads to the cluster {found}, and not to {expected}")]
+    OtherCluster { found: String, expected: String },
+    #[error("the source has the cluster id of this cluster")]
+    OwnCluster,
+    #[error("the source no longer has this partition; the copy is kept")]
+    Deleted,
+    #[error(
+        "the source's topic was deleted and created again; the copy is kept. Delete it here to copy the new topic"
+    )]
+    Recreated,
+    #[error(
+        "the source's leader epoch {0} is below that of copied records, so it was restored or re-created; the copy is kept"
+    )]
+    EpochBehind(i32),
+    #[error("the source's batch at offset {offset} cannot be copied: {reason}")]
+    Batch { offset: i64, reason: String },
+    #[error(transparent)]
+    Log(#[from] std::sync::Arc<broker::shard::MirrorError>),
+    #[error("the copy cannot be read: {0}")]
+    Unreadable(String),
+    #[error("group {0}: {1}")]
+    Group(String, Box<Self>),
+}
+
+impl Error {
+    /// A response lacks something that the request asked for.
+    pub(crate) const MISSING: Self = Self::of(ErrorCode::LEADER_NOT_AVAILABLE);
+
+    pub(crate) const fn of(code: ErrorCode) -> Self {
+        Self::Response { code, message: None }
+    }
+
+    pub(crate) fn check(code: ErrorCode, message: Option<String>) -> Result<()> {
+        if code.is_none() {
+            Ok(())
+        } else {
+            Err(Self::Response { code, message: message.filter(|text| !text.is_empty()) })
+        }
+    }
+
+    pub(crate) fn is(&self, wanted: ErrorCode) -> bool {
+        matches!(self, Self::Response { code, .. } if *code == wanted)
+    }
+
+    pub(crate) fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Connection { error: PeerError::Unsupported(_), .. })
+    }
+
+    /// Returns whether elections and restarts cause it too.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Connection { .. } => !self.is_unsupported(),
+            Self::Response { code, .. } => code.retriable(),
+            Self::Log(error) => matches!(
+                **error,
+                broker::shard::MirrorError::NotLeader | broker::shard::MirrorError::NotEnoughReplicas
+            ),
+            Self::Group(_, error) => error.is_transient(),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Checks that the source's log continues the copy, before an attempt appends anything.
+//!
+//! 1. The broker at the route's address has the source's cluster id and topic id.
+//! 2. The epoch of the copy's last batch does not end before the copy does (KIP-320).
+//! 3. The source has that same batch. This also finds a topic that was re-created before Kafka had topic ids, and a log
+//!    that lost its tail without an election.
+
+use std::rc::Rc;
+
+use base::config::Properties;
+use base::error_code::ErrorCode;
+use base::ids::{LeaderEpoch, Offset};
+use broker::shard::MirrorOp;
+use futures_util::future::join_all;
+use mirror_api::{Action, PartitionChange, State, TopicCommand};
+use protocol::messages::fetch_response::PartitionData;
+use wire::batch::{Batch, BatchHeader};
+
+use super::batches::{self, is_same_batch};
+use super::fetch_session::{FetchSession, Wanted};
+use super::partition::{self, Commands, Partition};
+use crate::connections::Channel;
+use crate::error::{Error, Result};
+use crate::mirror::Mirror;
+use crate::source::{EARLIEST, LATEST};
+
+enum Alignment {
+    Aligned,
+    /// The response had no room for the batch, or a new leader's high watermark is still below it.
+    Unknown,
+    /// The source has other records from this offset on.
+    DivergesAt(i64),
+    /// The source has other records, from an unknown offset on.
+    Differs,
+}
+
+/// Marks the partitions that are aligned, and truncates or fails those that are not.
+pub(super) async fn align(mirror: &Mirror, channel: &Channel, partitions: &[Rc<Partition>]) -> Result<()> {
+    let (local, source) = (&mirror.local, &mirror.source);
+    let metadata = source.metadata_from(channel, Some(&partition::topics(partitions))).await?;
+    let prepare = async |one: &Rc<Partition>| {
+        metadata.topic(&one.key.0, one.source_id)?;
+        one.apply(match one.topic.state {
+            State::Truncating if one.log_end() >= one.stored.begin => {
+                MirrorOp::Truncate(Offset(one.stored.truncate_to.unwrap_or(i64::MAX)))
+            }
+            _ => MirrorOp::Begin(Offset(one.stored.begin)),
+        })
+        .await
+    };
+    let prepared = join_all(partitions.iter().map(prepare)).await;
+    partition::checkpoint_cuts(local, &prepared);
+    let (mut found, mut compared) = (Vec::new(), Vec::new());
+    for (one, prepared) in partitions.iter().zip(prepared) {
+        match prepared.and_then(|_| last_batch(one, local.host.now().wall.0)) {
+            Ok(Some(last)) => compared.push((one, last)),
+            other => found.push((one, other.map(|_| Alignment::Aligned))),
+        }
+    }
+    let epochs = source
+        .epoch_ends(compared.iter().map(|(one, last)| (one.routed(), last.view().partition_leader_epoch().0)))
+        .await;
+    let wanted = compared.iter().map(|(one, last)| Wanted {
+        route: one.routed(),
+        offset: last.view().last_offset().0,
+        max_bytes: last.view().size() as i32,
+    });
+    let fetched =
+        FetchSession::none().fetch(channel, wanted.collect(), 0, mirror.settings.response_max_bytes).await?;
+    let is_outside = |data: &Option<PartitionData>| {
+        data.as_ref().is_some_and(|data| data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE)
+    };
+    let outside = || {
+        compared.iter().zip(&fetched).filter(|(_, data)| is_outside(data)).map(|((one, _), _)| one.routed())
+    };
+    let (starts, ends) = (source.offsets(outside(), EARLIEST).await, source.offsets(outside(), LATEST).await);
+    for ((one, last), data) in compared.iter().zip(fetched) {
+        let range = || Ok((starts.of(&one.key)?, ends.of(&one.key)?));
+        found.push((
+            one,
+            epochs
+                .of(&one.key)
+                .and_then(|epoch| compare(one, &last.view(), epoch, &data.ok_or(Error::MISSING)?, range)),
+        ));
+    }
+    let outcomes = join_all(
+        found
+            .into_iter()
+            .map(async |(one, found)| (one.clone(), async { act(mirror, one, found?).await }.await)),
+    )
+    .await;
+    mirror.partitions.conclude(local, outcomes.into_iter()).await;
+    Ok(())
+}
+
+/// Returns the header of the copy's last batch. A new leader also learns from it how old the copy may be.
+fn last_batch(partition: &Partition, now_ms: i64) -> Result<Option<BatchHeader>> {
+    let (reader, complete_ms) = (partition.handle.shared.reader(), &partition.progress.complete_ms);
+    let ends = reader.ends();
+    if ends.log_start >= ends.log_end {
+        complete_ms.set(Some(now_ms));
+        return Ok(None);
+    }
+    let read = || -> std::result::Result<_, Box<dyn std::error::Error>> {
+        let Some(records) = reader.read(ends.log_end.plus(-1), ends.log_end, 1, true)?.records else {
+            return Ok(None);
+        };
+        Ok(Some(Batch::parse_header(&records.to_bytes()?)?.header()))
+    };
+    let last = read().map_err(|error| Error::Unreadable(error.to_string()))?;
+    let written_ms = last.as_ref().map(|last| last.view().max_timestamp()).filter(|time| *time <= now_ms);
+    complete_ms.set(complete_ms.get().or(written_ms.max(Some(partition.topic.since_ms))));
+    Ok(last)
+}
+
+/// `data` is the response to a fetch of `last`, and `range` returns the source's offsets if that was out of range.
+fn compare(
+    partition: &Partition,
+    last: &Batch<'_>,
+    epoch_end: Option<(i32, i64)>,
+    data: &PartitionData,
+    range: impl FnOnce() -> Result<(i64, i64)>,
+) -> Result<Alignment> {
+    let (end, source_epoch) = (last.next_offset().0, partition.routed().leader_epoch);
+    // This may also be a deposed leader, so it is no reason to truncate.
+    if (0..last.partition_leader_epoch().0).contains(&source_epoch) {
+        return Err(Error::EpochBehind(source_epoch));
+    }
+    let own_end = |epoch| {
+        partition
+            .handle
+            .shared
+            .reader()
+            .end_offset_for_epoch(LeaderEpoch(epoch))
+            .map_or(end, |(_, end)| end.0)
+    };
+    let common_end = epoch_end.map_or(end, |(epoch, source_end)| source_end.min(own_end(epoch)));
+    // That the source lacks an epoch proves nothing by itself: compaction can remove all of its records.
+    if epoch_end.is_some_and(|(_, source_end)| source_end < end) {
+        return Ok(Alignment::DivergesAt(common_end));
+    }
+    if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
+        return Ok(match range()? {
+            (start, _) if start >= end => Alignment::Aligned,
+            (_, source_end) if source_end < end => Alignment::DivergesAt(source_end),
+            _ => Alignment::Unknown,
+        });
+    }
+    Ok(match Batch::parse_header(&batches::records(data)?) {
+        Err(_) => Alignment::Unknown,
+        Ok(theirs) if theirs.base_offset().0 >= end || is_same_batch(last, &theirs) => Alignment::Aligned,
+        Ok(_) if common_end < end => Alignment::DivergesAt(common_end),
+        Ok(_) => Alignment::Differs,
+    })
+}
+
+async fn act(mirror: &Mirror, partition: &Partition, alignment: Alignment) -> Result<Commands> {
+    let (from, last) = match alignment {
+        Alignment::Aligned => {
+            partition.aligned_at.set(Some(mirror.local.now()));
+            partition.progress.error.borrow_mut().take_if(|error| {
+                !matches!(error, Error::Batch { .. } | Error::Log(_) | Error::Response { .. })
+            });
+            return Ok(Vec::new());
+        }
+        Alignment::Unknown => return Ok(Vec::new()),
+        Alignment::DivergesAt(offset) => (Some(offset), partition.log_end() - 1),
+        Alignment::Differs => (None, partition.log_end() - 1),
+    };
+    if partition.topic.state == State::Truncating {
+        let truncated = partition.apply(MirrorOp::Truncate(Offset(from.unwrap_or(0)))).await;
+        partition::checkpoint_cuts(&mirror.local, [&truncated]);
+        return truncated.map(|_| Vec::new());
+    }
+    // Without a topic id, a re-created topic looks like an unclean election.
+    if from.is_some() && partition.source_id.is_some() && follows_unclean_elections(mirror, &partition.key.0)
+    {
+        return Ok(vec![TopicCommand::Act(Action::FollowUncleanElection)]);
+    }
+    let range = from.map_or_else(
+        || format!("offset {last} and possibly earlier ones"),
+        |from| format!("offsets {from}-{last}"),
+    );
+    Ok(vec![partition.change(PartitionChange::Failure(format!(
+        "the source was truncated or re-created: it no longer has the copied records at {range}. The copy is kept; resume with \
+         --truncate to quarantine them and follow the source"
+    )))])
+}
+
+fn follows_unclean_elections(mirror: &Mirror, topic: &str) -> bool {
+    let overrides: Properties = crate::coordinator::overrides(&mirror.view().image, topic);
+    mirror
+        .local
+        .broker
+        .layers()
+        .topic_config(&overrides)
+        .is_ok_and(|config| config.mirror_unclean_leader_election_enable)
+}

@@ -1,0 +1,134 @@
+//! A consumer's Fetch requests to one source broker, in an incremental session if that grants one (KIP-227).
+
+use std::collections::BTreeMap;
+
+use base::uuid::Uuid;
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
+use protocol::messages::fetch_response::PartitionData;
+
+use crate::connections::Channel;
+use crate::error::{Error, Result};
+use crate::local::PartitionKey;
+use crate::source::Route;
+
+/// The last version that names topics.
+const BY_NAME: i16 = 12;
+const NO_SESSION: i32 = -1;
+
+pub(super) struct Wanted<'a> {
+    pub(super) route: &'a Route,
+    pub(super) offset: i64,
+    pub(super) max_bytes: i32,
+}
+
+#[derive(Default)]
+pub(super) struct FetchSession {
+    id: i32,
+    epoch: i32,
+    /// What the broker knows: the topic id and the offset, and the last round in which it was wanted.
+    listed: BTreeMap<PartitionKey, (Uuid, i64, usize)>,
+    round: usize,
+    /// The last response named its topics, so it does not prove that they are still the same ones.
+    pub(super) is_by_name: bool,
+}
+
+impl FetchSession {
+    pub(super) fn none() -> Self {
+        Self { epoch: NO_SESSION, ..Self::default() }
+    }
+
+    /// Makes the next request list all partitions, and its response too.
+    pub(super) fn reset(&mut self) {
+        self.epoch = 0;
+        self.listed.clear();
+    }
+
+    /// Returns the data of each wanted partition, in order; `None` if nothing has changed since the last response.
+    pub(super) async fn fetch(
+        &mut self,
+        channel: &Channel,
+        wanted: Vec<Wanted<'_>>,
+        max_wait_ms: i32,
+        max_bytes: i32,
+    ) -> Result<Vec<Option<PartitionData>>> {
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        let version =
+            if wanted.iter().any(|one| one.route.topic_id == Uuid::ZERO) { BY_NAME } else { i16::MAX };
+        let request = FetchRequest { max_wait_ms, min_bytes: 1, max_bytes, ..self.request(&wanted) };
+        let response = channel.call_up_to(version, request).await?;
+        Error::check(response.error_code, None)?;
+        let is_full = self.epoch <= 0;
+        // A throttled response is empty, and its session has not advanced.
+        if response.throttle_time_ms > 0 && response.responses.is_empty() {
+            self.reset();
+            return Ok(wanted.iter().map(|_| None).collect());
+        }
+        (self.id, self.epoch) = (response.session_id, self.epoch.checked_add(1).unwrap_or(1));
+        if self.id == 0 {
+            self.reset();
+        }
+        let (mut by_name, mut by_id) = (BTreeMap::new(), BTreeMap::new());
+        for topic in response.responses {
+            self.is_by_name = topic.topic_id == Uuid::ZERO;
+            for data in topic.partitions {
+                _ = match self.is_by_name {
+                    true => by_name.insert((topic.topic.clone(), data.partition_index), data),
+                    false => by_id.insert((topic.topic_id, data.partition_index), data),
+                };
+            }
+        }
+        let data = wanted.iter().map(|Wanted { route, .. }| {
+            by_id.remove(&(route.topic_id, route.key.1)).or_else(|| by_name.remove(&route.key))
+        });
+        data.map(|data| if is_full && data.is_none() { Err(Error::MISSING) } else { Ok(data) }).collect()
+    }
+
+    fn request(&mut self, wanted: &[Wanted<'_>]) -> FetchRequest {
+        self.round = self.round.wrapping_add(1);
+        let mut topics = Vec::<FetchTopic>::new();
+        // Without a session, the first partitions could fill every response.
+        let (last, first) = wanted.split_at(self.round % wanted.len());
+        for &Wanted { route, offset, max_bytes } in first.iter().chain(last) {
+            let entry = (route.topic_id, offset, self.round);
+            let before = match self.listed.get_mut(&route.key) {
+                Some(known) => Some(std::mem::replace(known, entry)),
+                None => self.listed.insert(route.key.clone(), entry),
+            };
+            if before.is_some_and(|(_, known, _)| known == offset) {
+                continue;
+            }
+            let partition = FetchPartition {
+                partition: route.key.1,
+                current_leader_epoch: route.leader_epoch,
+                fetch_offset: offset,
+                partition_max_bytes: max_bytes,
+                ..Default::default()
+            };
+            match topics.last_mut().filter(|topic| topic.topic == route.key.0) {
+                Some(topic) => topic.partitions.push(partition),
+                None => topics.push(FetchTopic {
+                    topic: route.key.0.clone(),
+                    topic_id: route.topic_id,
+                    partitions: vec![partition],
+                }),
+            }
+        }
+        let forgotten = self.listed.extract_if(.., |_, (.., round)| *round != self.round);
+        let forgotten_topics_data = forgotten
+            .map(|((topic, index), (topic_id, ..))| ForgottenTopic {
+                topic,
+                topic_id,
+                partitions: vec![index],
+            })
+            .collect();
+        FetchRequest {
+            session_id: self.id,
+            session_epoch: self.epoch,
+            topics,
+            forgotten_topics_data,
+            ..Default::default()
+        }
+    }
+}

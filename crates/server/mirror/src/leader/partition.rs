@@ -1,0 +1,282 @@
+//! The mirror partitions that this broker leads.
+//!
+//! Invariant: a [`Partition`] is one attempt to copy, with one local leader epoch and one source leader. After any error
+//! or change it is replaced, and the next attempt compares the logs again. A replaced attempt cannot change the log:
+//! [`Partition::apply`] enforces that.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use base::ids::LeaderEpoch;
+use base::time::MonoTime;
+use base::uuid::Uuid;
+use broker::partition::PartitionHandle;
+use broker::shard::{MirrorError, MirrorOp, Mirrored, Op};
+use futures_channel::oneshot;
+use mirror_api::{PartitionMirror, PartitionReport, PartitionState, State, TopicCommand, TopicMirror};
+
+use crate::error::{Error, Result};
+use crate::local::{Local, PartitionKey, changes_of};
+use crate::mirror::View;
+use crate::source::Route;
+use crate::tasks::grouped;
+
+const RETRY_MS: i64 = 100;
+const FAILED_RETRY_MS: i64 = 1000;
+
+#[derive(Clone)]
+pub(crate) struct Partition {
+    pub(super) key: PartitionKey,
+    pub(super) handle: PartitionHandle,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) source_id: Option<Uuid>,
+    pub(super) topic: Rc<TopicMirror>,
+    pub(super) stored: PartitionMirror,
+    pub(super) progress: Rc<Progress>,
+    pub(super) retry_at: MonoTime,
+    pub(super) route: OnceCell<Route>,
+    /// When the source's log was last known to continue this one.
+    pub(super) aligned_at: Cell<Option<MonoTime>>,
+    pub(super) is_ready: Cell<bool>,
+    pub(super) is_replaced: Cell<bool>,
+}
+
+/// What the attempts of one leader have learned.
+#[derive(Default)]
+pub(super) struct Progress {
+    pub(super) error: RefCell<Option<Error>>,
+    pub(super) log: Cell<Mirrored>,
+    /// The source's log start offset and high watermark.
+    pub(super) source: Cell<Option<(i64, i64)>>,
+    pub(super) fetched_at: Cell<MonoTime>,
+    pub(super) appended_at: Cell<MonoTime>,
+    /// A wall clock time before which the source had no record that the copy lacks.
+    pub(super) complete_ms: Cell<Option<i64>>,
+    /// A high watermark of the source and its time, which becomes `complete_ms` once it is copied.
+    target: Cell<Option<(i64, i64)>>,
+}
+
+/// Commands that an attempt ends with.
+pub(super) type Commands = Vec<TopicCommand>;
+
+#[derive(Default)]
+pub(crate) struct Partitions(RefCell<BTreeMap<PartitionKey, Rc<Partition>>>);
+
+impl Partitions {
+    pub(crate) fn all(&self) -> Vec<Rc<Partition>> {
+        self.0.borrow().values().cloned().collect()
+    }
+
+    pub(crate) fn on_metadata_update(&self, local: &Local, view: &View) {
+        let (mut before, now) = (self.0.take(), local.now());
+        for (name, one) in &view.topics {
+            let topic = Rc::new(one.stored.clone());
+            for (index, partition) in
+                one.topic.partitions.iter().filter(|(_, one)| one.leader == local.broker.node())
+            {
+                let Some(handle) = local.broker.hosted(one.topic.id, *index) else { continue };
+                let (key, stored) = ((name.clone(), index.0), view.image.partition_mirror(name, index.0));
+                let earlier = before.get(&key).filter(|one| {
+                    Arc::ptr_eq(&one.handle.shared, &handle.shared) && one.topic.since_ms == topic.since_ms
+                });
+                if earlier.is_some_and(|one| one.epoch == partition.leader_epoch && one.stored == stored) {
+                    self.0.borrow_mut().extend(before.remove_entry(&key));
+                    continue;
+                }
+                let progress = earlier.map_or_else(
+                    || Rc::new(Progress { fetched_at: now.into(), ..Progress::default() }),
+                    |one| one.progress.clone(),
+                );
+                let (route, aligned_at, is_ready, is_replaced) = Default::default();
+                let attempt = Partition {
+                    key: key.clone(),
+                    handle,
+                    epoch: partition.leader_epoch,
+                    source_id: one.source_id(),
+                    topic: topic.clone(),
+                    stored,
+                    progress,
+                    retry_at: now,
+                    route,
+                    aligned_at,
+                    is_ready,
+                    is_replaced,
+                };
+                self.0.borrow_mut().insert(key, Rc::new(attempt));
+            }
+        }
+        before.values().for_each(|one| one.is_replaced.set(true));
+    }
+
+    pub(super) fn restart(&self, partition: &Partition) {
+        self.replace(partition, MonoTime(0));
+    }
+
+    /// Ends an attempt with an error, and starts the next after a backoff.
+    pub(super) fn retry(&self, local: &Local, partition: &Partition, error: Error) {
+        if partition.is_replaced.get() {
+            return;
+        }
+        let earlier = partition.progress.error.replace(Some(error.clone()));
+        if !error.is_transient() && earlier.is_none_or(|earlier| earlier.is_transient()) {
+            tracing::error!(topic = partition.key.0, partition = partition.key.1, %error, "cannot mirror");
+        }
+        self.replace(
+            partition,
+            local.now().plus_ms(if error.is_transient() { RETRY_MS } else { FAILED_RETRY_MS }),
+        );
+    }
+
+    /// Ends the attempts that failed or have commands for the controller, and sends those.
+    pub(super) async fn conclude(
+        &self,
+        local: &Local,
+        outcomes: impl Iterator<Item = (Rc<Partition>, Result<Commands>)>,
+    ) {
+        let mut ended = Vec::new();
+        for (partition, outcome) in outcomes.filter(|(partition, _)| !partition.is_replaced.get()) {
+            match outcome {
+                Err(error) => self.retry(local, &partition, error),
+                Ok(commands) if commands.is_empty() => {}
+                Ok(commands) => {
+                    tracing::info!(
+                        topic = partition.key.0,
+                        ?commands,
+                        "changing the state of a mirror topic"
+                    );
+                    self.replace(&partition, local.now().plus_ms(FAILED_RETRY_MS));
+                    ended.push((partition.key.0.clone(), (partition, commands)));
+                }
+            }
+        }
+        let ended = grouped(ended);
+        let topics = ended.iter().map(|(name, partitions)| {
+            let expectations = partitions.iter().map(|(one, _)| TopicCommand::ExpectLeader {
+                partition: one.key.1,
+                leader_epoch: one.epoch.0,
+            });
+            let commands: Vec<_> =
+                expectations.chain(partitions.iter().flat_map(|(_, commands)| commands.clone())).collect();
+            (name.clone(), changes_of(&commands))
+        });
+        if !ended.is_empty() {
+            for (name, error) in local.alter_topics(topics).await {
+                ended
+                    .get(&name)
+                    .into_iter()
+                    .flatten()
+                    .for_each(|(one, _)| _ = one.progress.error.replace(Some(error.clone())));
+            }
+        }
+    }
+
+    fn replace(&self, partition: &Partition, retry_at: MonoTime) {
+        if !partition.is_replaced.replace(true) {
+            let (route, aligned_at, is_ready, is_replaced) = Default::default();
+            let next = Partition { retry_at, route, aligned_at, is_ready, is_replaced, ..partition.clone() };
+            self.0.borrow_mut().insert(next.key.clone(), Rc::new(next));
+        }
+    }
+}
+
+pub(super) fn topics(partitions: &[Rc<Partition>]) -> Vec<&str> {
+    partitions.iter().map(|one| one.key.0.as_str()).collect()
+}
+
+/// Writes the checkpoints if a log was truncated. A stale recovery point would mark later appends as fsynced.
+pub(super) fn checkpoint_cuts<'a>(local: &Local, results: impl IntoIterator<Item = &'a Result<Mirrored>>) {
+    if results.into_iter().flatten().any(|log| log.is_cut) {
+        local.host.write_checkpoints();
+    }
+}
+
+impl Partition {
+    pub(super) fn needs_source(&self) -> bool {
+        matches!(self.topic.state, State::Truncating | State::Mirroring | State::Promoting)
+            && self.stored.failure.is_none()
+    }
+
+    pub(super) fn routed(&self) -> &Route {
+        self.route.get().expect("a fetcher gets only partitions with a route")
+    }
+
+    pub(super) fn log_end(&self) -> i64 {
+        self.handle.shared.reader().ends().log_end.0
+    }
+
+    pub(super) fn position(&self) -> i64 {
+        self.stored.position(self.log_end())
+    }
+
+    pub(super) fn change(&self, change: mirror_api::PartitionChange) -> TopicCommand {
+        TopicCommand::Partition(self.key.1, change)
+    }
+
+    pub(super) async fn apply(&self, op: MirrorOp) -> Result<Mirrored> {
+        let (sender, receiver) = oneshot::channel();
+        let op =
+            Op::Mirror(self.handle.slot, self.epoch, op, Box::new(move |result| _ = sender.send(result)));
+        match self.is_replaced.get() {
+            true => drop(op),
+            false => self.handle.shard.submit_one(op),
+        }
+        let log = receiver.await.unwrap_or(Err(MirrorError::NotLeader)).map_err(Arc::new)?;
+        self.progress.log.set(log);
+        Ok(log)
+    }
+
+    /// Records a successful fetch, after its batches were appended.
+    pub(super) fn on_fetched(&self, now: base::time::Now) {
+        let (progress, position) = (&self.progress, self.position());
+        progress.error.take();
+        progress.fetched_at.set(now.mono);
+        let Some((_, source_end)) = progress.source.get() else { return };
+        let latest = (source_end, now.wall.0);
+        let (offset, time) = progress.target.get().filter(|_| position < source_end).unwrap_or(latest);
+        if position >= offset {
+            progress.complete_ms.set(Some(time));
+        }
+        progress.target.set(Some(if position >= offset { latest } else { (offset, time) }));
+    }
+
+    pub(crate) fn report(&self, local: &Local) -> PartitionReport {
+        let (reader, progress, now) = (self.handle.shared.reader(), &self.progress, local.host.now());
+        let (ends, error) = (reader.ends(), progress.error.borrow());
+        let error = error.as_ref().filter(|_| !matches!(self.topic.state, State::Paused | State::Stopped));
+        let own_start = self
+            .topic
+            .stop
+            .as_ref()
+            .map(|stop| reader.start_of_epoch(LeaderEpoch(stop.leader_epoch)).unwrap_or(ends.log_end));
+        let end = self.stored.stopped_at.unwrap_or(own_start.unwrap_or(ends.high_watermark).0);
+        let mut report = PartitionReport::default();
+        (report.topic, report.partition) = self.key.clone();
+        report.state = match self.topic.state {
+            State::Paused => PartitionState::Paused,
+            State::Stopping => PartitionState::Stopping,
+            State::Stopped => PartitionState::Stopped,
+            _ if self.stored.failure.is_some() || error.is_some_and(|error| !error.is_transient()) => {
+                PartitionState::Failed
+            }
+            State::Mirroring | State::Promoting if self.aligned_at.get().is_some() => {
+                PartitionState::Mirroring
+            }
+            _ => PartitionState::LogAlignment,
+        };
+        (report.leader_epoch, report.version) = (self.epoch.0, self.topic.version);
+        report.stored = self.stored.clone();
+        report.offsets = ends.log_start.0.min(end)..end;
+        report.source_offset = progress.source.get().map(|(_, end)| end);
+        report.lag_ms = match report.lag() {
+            Some(0) => Some(0),
+            lag => lag.and(progress.complete_ms.get()).map(|time| (now.wall.0 - time).max(0)),
+        };
+        report.fetch_age_ms = now.mono.since(progress.fetched_at.get()).as_millis() as i64;
+        report.has_open_transaction = ends.last_stable < ends.high_watermark;
+        report.is_ready = self.is_ready.get();
+        report.error = self.stored.failure.clone().or(error.map(Error::to_string));
+        report
+    }
+}

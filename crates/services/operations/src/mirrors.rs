@@ -1,0 +1,340 @@
+//! Cluster mirrors. The brokers do the work; each operation sends commands, and waits until the reports show the effect.
+
+mod reverse;
+mod status;
+
+use std::time::{Duration, Instant};
+
+use base::config::Properties;
+use client::Admin;
+use client::admin::ResourceType;
+use client::call::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use mirror_api::{
+    Action, MirrorCommand, PartitionState, Patterns, Settings, State, TopicCommand, command_configs,
+};
+
+use crate::{Error, ErrorKind, Result};
+pub use reverse::Reversal;
+pub use status::{Status, list};
+
+/// The partitions of the topics in one request, for which the controller writes one batch.
+const PARTITIONS_PER_REQUEST: i32 = 2000;
+/// How long a stop waits for the source to say which records were not copied.
+const UNCOPIED_WAIT: Duration = Duration::from_secs(2);
+
+/// Operations on one mirror.
+pub struct Mirror<'a> {
+    admin: &'a Admin,
+    name: &'a str,
+    timeout: Duration,
+}
+
+/// A wait that has timed out, with the last status.
+type Late = Box<Status>;
+
+impl<'a> Mirror<'a> {
+    /// Each operation waits for at most `timeout`.
+    pub fn new(admin: &'a Admin, name: &'a str, timeout: Duration) -> Self {
+        Self { admin, name, timeout }
+    }
+
+    /// Returns its status.
+    ///
+    /// # Errors
+    /// There is no such mirror, or its coordinator does not respond.
+    pub async fn status(&self) -> Result<Status> {
+        let found = list(self.admin).await?.into_iter().find(|status| status.name == self.name);
+        found.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("There is no mirror {}.", self.name)))
+    }
+
+    /// Creates the mirror. Unless `is_started`, it copies only the topics of [`Mirror::start`].
+    ///
+    /// # Errors
+    /// Invalid settings, or the brokers cannot log in to the source. No mirror is left then.
+    pub async fn create(&self, settings: Properties, is_started: bool) -> Result<Status> {
+        Settings::parse(&settings).map_err(|error| Error::invalid(error.to_string()))?;
+        status::check_brokers(self.admin).await?;
+        self.command(MirrorCommand::Create { settings, started: (!is_started).then(String::new) }).await?;
+        let status = self.synced(0).await?;
+        if let Some(error) = status.mirror.source_error.as_ref().filter(|_| status.mirror.topics.is_empty()) {
+            self.delete().await?;
+            return Err(Error::new(ErrorKind::Unavailable, format!("The mirror was not created: {error}")));
+        }
+        Ok(status)
+    }
+
+    /// Changes settings. An empty value removes one.
+    ///
+    /// # Errors
+    /// Invalid settings, or the source cannot be read with them.
+    pub async fn update(&self, settings: Properties) -> Result<Status> {
+        self.redefine(MirrorCommand::Update(settings)).await
+    }
+
+    /// Starts mirroring the topics that match `patterns`.
+    ///
+    /// # Errors
+    /// There is no such mirror, or the source cannot be read.
+    pub async fn start(&self, patterns: &str) -> Result<Status> {
+        self.redefine(MirrorCommand::Start(patterns.to_owned())).await
+    }
+
+    /// Waits until the source was compared under a definition that is newer than `version`.
+    async fn synced(&self, version: i64) -> Result<Status> {
+        let is_done = |status: &Status| status.mirror.synced_version > version;
+        self.wait(self.timeout, is_done).await?.map_err(|late| late.timed_out("The source has not been read"))
+    }
+
+    async fn redefine(&self, command: MirrorCommand) -> Result<Status> {
+        let version = self.status().await?.mirror.version;
+        self.command(command).await?;
+        let status = self.synced(version).await?;
+        match &status.mirror.source_error {
+            Some(error) => Err(Error::new(
+                ErrorKind::Unavailable,
+                format!("The change is stored, but the source cannot be read: {error}"),
+            )),
+            None => Ok(status),
+        }
+    }
+
+    /// Deletes a mirror that has stopped. Its topics and ACLs stay.
+    ///
+    /// # Errors
+    /// A topic is still mirrored.
+    pub async fn delete(&self) -> Result<()> {
+        self.command(MirrorCommand::Delete).await
+    }
+
+    /// Pauses, resumes, promotes or fails over the topics that match `patterns`, or else the whole mirror. `progress` is told
+    /// what it waits for. Returns the status of those topics.
+    ///
+    /// # Errors
+    /// A pattern matches no topic, or the time is up. A promotion is then cancelled, if it still can be.
+    pub async fn act(
+        &self,
+        action: Action,
+        patterns: Option<&str>,
+        mut progress: impl FnMut(&str),
+    ) -> Result<Status> {
+        let mut before = self.status().await?.select(patterns)?;
+        let (state, goal) = match action {
+            Action::Pause => (State::Paused, State::Paused),
+            Action::Promote => (State::Promoting, State::Stopped),
+            Action::Failover => (State::Stopped, State::Stopped),
+            _ => (State::Mirroring, State::Mirroring),
+        };
+        let is_whole =
+            patterns.is_none() && (before.mirror.state != State::Stopped || goal != State::Stopped);
+        if is_whole {
+            if action == Action::Promote && before.mirror.topics.is_empty() {
+                return Err(Error::invalid(format!("The mirror {} has no topics.", self.name)));
+            }
+            // Topics that are discovered from now on get this state.
+            before = self.set_state(state).await?;
+        }
+        if patterns.is_none() {
+            before.mirror.topics.retain(|_, one| goal == State::Stopped || one.stored.stop.is_none());
+        }
+        let is_done = |status: &Status| {
+            status.mirror.waiting_for.first().inspect(|reason| progress(reason));
+            let are_others_done =
+                !is_whole
+                    || status.mirror.topics.values().all(|one| {
+                        one.stored.state != State::Promoting && one.stored.state != State::Stopping
+                    });
+            are_others_done && status.has_reached(&before, goal)
+        };
+        let waited = match self.act_on(&before, action).await {
+            Ok(()) => self
+                .wait(self.timeout, is_done)
+                .await
+                .and_then(|waited| waited.map_err(|late| late.timed_out("Not done"))),
+            Err(error) => Err(error),
+        };
+        let mut after = match waited {
+            Err(error) if action == Action::Promote => {
+                return Err(self.cancel_promotion(patterns, error).await?);
+            }
+            waited => waited?,
+        };
+        if goal == State::Stopped {
+            if is_whole {
+                self.set_state(State::Stopped).await?;
+            }
+            let is_known = |status: &Status| {
+                status.mirror.source_error.is_some()
+                    || status
+                        .mirror
+                        .topics
+                        .values()
+                        .all(|one| one.stored.state != State::Stopped || one.uncopied.is_some())
+            };
+            after = self.wait(UNCOPIED_WAIT, is_known).await?.unwrap_or_else(|late| *late);
+        }
+        after.select(patterns)
+    }
+
+    /// Returns `cause`, with what became of the promotion.
+    async fn cancel_promotion(&self, patterns: Option<&str>, cause: Error) -> Result<Error> {
+        let status = if patterns.is_none() {
+            self.set_state(State::Mirroring).await?
+        } else {
+            self.status().await?.select(patterns)?
+        };
+        self.act_on(&status, Action::CancelPromotion).await?;
+        let any_in = |now: &Status, states: &[State]| {
+            let open = status.mirror.topics.iter().filter(|(_, one)| one.stored.state != State::Stopped);
+            open.filter_map(|(name, _)| now.mirror.topics.get(name))
+                .any(|one| states.contains(&one.stored.state))
+        };
+        let outcome = match self.wait(status::TIMEOUT, |now| !any_in(now, &[State::Promoting])).await? {
+            Ok(now) if !any_in(&now, &[State::Stopping, State::Stopped]) => {
+                "The promotion is cancelled, and mirroring continues."
+            }
+            _ => "The promotion could not be cancelled any more; see ottla mirror status.",
+        };
+        Ok(Error::new(cause.kind, format!("{}\n{outcome}", cause.message)))
+    }
+
+    async fn set_state(&self, state: State) -> Result<Status> {
+        self.command(MirrorCommand::SetState(state)).await?;
+        self.wait(status::TIMEOUT, |status| status.mirror.state == state)
+            .await?
+            .map_err(|late| late.timed_out("The state has not changed"))
+    }
+
+    async fn act_on(&self, status: &Status, action: Action) -> Result<()> {
+        let topics = status.mirror.topics.iter();
+        self.command_topics(
+            topics
+                .map(|(name, one)| (name.clone(), one.partitions, vec![TopicCommand::Act(action)]))
+                .collect(),
+        )
+        .await
+    }
+
+    /// Polls the status. Brokers may restart meanwhile.
+    async fn wait(
+        &self,
+        timeout: Duration,
+        mut is_done: impl FnMut(&Status) -> bool,
+    ) -> Result<Result<Status, Late>> {
+        let began = Instant::now();
+        loop {
+            match self.status().await {
+                Ok(status) if is_done(&status) => return Ok(Ok(status)),
+                status if began.elapsed() >= timeout => return Ok(Err(status?.into())),
+                Err(error) if error.kind == ErrorKind::Denied => return Err(error),
+                _ => {
+                    tokio::time::sleep(
+                        (began.elapsed() / 4).clamp(Duration::from_millis(20), Duration::from_millis(250)),
+                    )
+                    .await
+                }
+            }
+        }
+    }
+
+    async fn command(&self, command: MirrorCommand) -> Result<()> {
+        self.send(vec![resource(
+            ResourceType::Broker,
+            String::new(),
+            command_configs(&[(self.name, command)]),
+        )])
+        .await
+    }
+
+    /// Sends commands to topics, each given with its number of partitions.
+    async fn command_topics(&self, topics: Vec<(String, i32, Vec<TopicCommand>)>) -> Result<()> {
+        let (mut resources, mut size) = (Vec::new(), 0);
+        for (name, partitions, commands) in topics {
+            resources.push(resource(ResourceType::Topic, name, command_configs(&commands)));
+            size += partitions;
+            if size >= PARTITIONS_PER_REQUEST {
+                self.send(std::mem::take(&mut resources)).await?;
+                size = 0;
+            }
+        }
+        self.send(resources).await
+    }
+
+    async fn send(&self, resources: Vec<AlterConfigsResource>) -> Result<()> {
+        let (cluster, request) =
+            (self.admin.cluster(), IncrementalAlterConfigsRequest { resources, validate_only: false });
+        let attempt = || async {
+            let failed =
+                cluster.call_any(&request).await?.responses.into_iter().find(|row| !row.error_code.is_none());
+            let Some(row) = failed else { return Ok(()) };
+            let topic =
+                if row.resource_name.is_empty() { String::new() } else { format!("{}: ", row.resource_name) };
+            Err(client::Error::refused(row.error_code, row.error_message.map(|message| topic + &message)))
+        };
+        Ok(cluster.retry("changing a mirror", attempt).await?)
+    }
+}
+
+fn resource(
+    kind: ResourceType,
+    resource_name: String,
+    configs: impl Iterator<Item = (String, String)>,
+) -> AlterConfigsResource {
+    let configs = configs
+        .map(|(name, value)| AlterableConfig { name, config_operation: 0, value: Some(value) })
+        .collect();
+    AlterConfigsResource { resource_type: kind.number(), resource_name, configs }
+}
+
+impl Status {
+    /// Keeps only the topics that match `patterns`.
+    ///
+    /// # Errors
+    /// An entry matches no topic.
+    pub fn select(mut self, patterns: Option<&str>) -> Result<Self> {
+        let Some(list) = patterns else { return Ok(self) };
+        let parse =
+            |list| Patterns::parse("--topics", list).map_err(|error| Error::invalid(error.to_string()));
+        for entry in Patterns::entries(list).chain([list]) {
+            let pattern = parse(entry)?;
+            if !self.mirror.topics.keys().any(|name| pattern.matches(name)) {
+                return Err(Error::new(
+                    ErrorKind::NotFound,
+                    format!("The mirror {} has no topic that matches '{entry}'.", self.name),
+                ));
+            }
+        }
+        let patterns = parse(list)?;
+        self.mirror.topics.retain(|name, _| patterns.matches(name));
+        self.partitions.retain(|(name, _), _| patterns.matches(name));
+        Ok(self)
+    }
+
+    /// Returns whether the topics of `before` are in the state `goal`, and all their leaders know it.
+    fn has_reached(&self, before: &Self, goal: State) -> bool {
+        before.mirror.topics.iter().all(|(name, earlier)| {
+            let Some(topic) = self.mirror.topics.get(name) else { return false };
+            // Resuming changes the version of a topic that was mirroring too.
+            let is_applied = topic.stored.state == goal
+                && (goal != State::Mirroring || topic.stored.version != earlier.stored.version);
+            let is_known = |index| {
+                self.partitions.get(&(name.clone(), index)).is_some_and(|one| {
+                    one.version == topic.stored.version
+                        && (one.state != PartitionState::LogAlignment || one.error.is_some())
+                })
+            };
+            is_applied && (0..topic.partitions).all(is_known)
+        })
+    }
+
+    fn timed_out(&self, what: &str) -> Error {
+        let reasons = if self.mirror.waiting_for.is_empty() {
+            self.problems()
+        } else {
+            self.mirror.waiting_for.clone()
+        };
+        let lines: String = reasons.iter().take(10).map(|reason| format!("\n  {reason}")).collect();
+        Error::new(ErrorKind::Unavailable, format!("{what} within the timeout.{lines}"))
+    }
+}

@@ -1,0 +1,194 @@
+//! Merges the brokers' reports of the mirrors.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::ids::NodeId;
+use client::Admin;
+use futures_util::future::{FutureExt, join_all};
+use mirror_api::{CoordinatorReport, PartitionReport, PartitionState, Report, State};
+use serde_json::{Value as Json, json};
+
+use crate::{Error, ErrorKind, Result};
+
+/// How long a broker may take to report.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The status of a mirror.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Status {
+    /// The mirror's name.
+    pub name: String,
+    /// The coordinator's report.
+    pub mirror: CoordinatorReport,
+    /// The reports of the leaders that responded, by topic and partition.
+    pub partitions: BTreeMap<(String, i32), PartitionReport>,
+}
+
+/// Returns `None` for a broker that cannot mirror, such as Apache Kafka.
+async fn reports_of(admin: &Admin, broker: NodeId) -> Result<Option<Vec<Report>>> {
+    let described =
+        tokio::time::timeout(TIMEOUT, admin.describe_broker_configs(broker, &[mirror_api::STATUS])).await;
+    let chunks = described
+        .map_err(|_| Error::new(ErrorKind::Unavailable, format!("Broker {broker} does not respond.")))??;
+    Ok(mirror_api::decode(&chunks.into_iter().filter_map(|chunk| chunk.value).collect::<String>()))
+}
+
+/// Checks that every broker can mirror. Any other would accept writes to the copies.
+pub(super) async fn check_brokers(admin: &Admin) -> Result<()> {
+    for broker in admin.describe_cluster().await?.brokers {
+        if reports_of(admin, broker.id).await?.is_none() {
+            return Err(Error::invalid(format!(
+                "Broker {} cannot mirror: it is Apache Kafka or an older Ottla.",
+                broker.id
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the status of each mirror.
+///
+/// # Errors
+/// No broker responds, or not the one that coordinates the mirrors.
+pub async fn list(admin: &Admin) -> Result<Vec<Status>> {
+    let brokers = admin.describe_cluster().await?.brokers;
+    let requests: Vec<_> = brokers.iter().map(|broker| reports_of(admin, broker.id).boxed()).collect();
+    let mut responses = join_all(requests).await;
+    if responses.iter().all(Result::is_err) {
+        responses.pop().transpose()?;
+    }
+    let mut mirrors = BTreeMap::<String, (Option<CoordinatorReport>, Vec<PartitionReport>)>::new();
+    for report in responses.into_iter().flatten().flatten().flatten() {
+        let (coordinator, partitions) = mirrors.entry(report.name).or_default();
+        *coordinator = coordinator.take().into_iter().chain(report.coordinator).max_by_key(|one| one.version);
+        partitions.extend(report.partitions);
+    }
+    let status = |(name, (coordinator, mut partitions)): (String, (Option<_>, Vec<PartitionReport>))| {
+        let missing = || {
+            Error::new(
+                ErrorKind::Unavailable,
+                format!("The broker that coordinates the mirror {name} does not respond. Try again."),
+            )
+        };
+        // The current leader replaces a deposed one.
+        partitions.sort_by_key(|one| one.leader_epoch);
+        let partitions =
+            partitions.into_iter().map(|one| ((one.topic.clone(), one.partition), one)).collect();
+        Ok(Status { mirror: coordinator.ok_or_else(missing)?, partitions, name })
+    };
+    mirrors.into_iter().map(status).collect()
+}
+
+fn seconds(ms: Option<i64>) -> Option<f64> {
+    ms.map(|ms| (ms / 100) as f64 / 10.0)
+}
+
+/// Returns the lag of partitions together. It is null if that of one is unknown.
+fn lag<'a>(partitions: impl Iterator<Item = Option<&'a PartitionReport>>) -> Json {
+    let open: Option<Vec<_>> =
+        partitions.filter(|one| one.is_none_or(|one| one.state != PartitionState::Stopped)).collect();
+    let all = |value: fn(&PartitionReport) -> Option<i64>, combine: fn(i64, i64) -> i64| {
+        open.as_ref()?.iter().map(|one| value(one)).reduce(|one, other| Some(combine(one?, other?)))?
+    };
+    json!({
+        "lag": all(PartitionReport::lag, i64::saturating_add),
+        "lag_seconds": seconds(all(|one| one.lag_ms, i64::max)),
+        "fetch_age_seconds": seconds(all(|one| Some(one.fetch_age_ms), i64::max)),
+    })
+}
+
+fn merged(mut object: Json, more: Json) -> Json {
+    more.as_object().into_iter().flatten().for_each(|(name, value)| object[name] = value.clone());
+    object
+}
+
+impl Status {
+    fn rows<'a>(
+        &'a self,
+        topic: &'a String,
+    ) -> impl Iterator<Item = (&'a String, i32, Option<&'a PartitionReport>)> {
+        (0..self.mirror.topics[topic].partitions)
+            .map(move |index| (topic, index, self.partitions.get(&(topic.clone(), index))))
+    }
+
+    fn all_rows(&self) -> impl Iterator<Item = (&String, i32, Option<&PartitionReport>)> {
+        self.mirror.topics.keys().flat_map(|topic| self.rows(topic))
+    }
+
+    /// Returns what needs attention. Partitions with the same cause share a sentence.
+    pub fn problems(&self) -> Vec<String> {
+        let mut causes = BTreeMap::<String, Vec<String>>::new();
+        for (topic, index, report) in self.all_rows() {
+            let cause =
+                report.map_or(Some("its leader here does not respond".to_owned()), PartitionReport::problem);
+            cause
+                .into_iter()
+                .for_each(|cause| causes.entry(cause).or_default().push(format!("{topic}-{index}")));
+        }
+        let sentence = |(cause, names): (String, Vec<String>)| match names.len() {
+            count @ 4.. => format!("{} and {} more: {cause}", names[..3].join(", "), count - 3),
+            _ => format!("{}: {cause}", names.join(", ")),
+        };
+        self.mirror.problems.iter().cloned().chain(causes.into_iter().map(sentence)).collect()
+    }
+
+    /// Returns the mirror as a whole.
+    pub fn summary(&self) -> Json {
+        let summary = json!({
+            "mirror": self.name, "source": self.mirror.source, "source_cluster_id": self.mirror.source_cluster_id,
+            "state": self.mirror.state, "topic_count": self.mirror.topics.len(),
+            "failed_partitions": self.partitions.values().filter(|one| one.state == PartitionState::Failed).count(),
+            "group_offsets_age_seconds": seconds(self.mirror.groups_age_ms.filter(|_| self.mirror.state != State::Stopped)),
+        });
+        merged(summary, lag(self.all_rows().map(|row| row.2)))
+    }
+
+    /// Returns the summary with all topics, partitions and sentences.
+    pub fn to_json(&self) -> Json {
+        let topics = self.mirror.topics.iter().map(|(name, topic)| {
+            let states: std::collections::BTreeSet<_> =
+                self.rows(name).map(|row| row.2.map(|one| one.state)).collect();
+            merged(
+                json!({"topic": name, "partitions": topic.partitions, "state": states}),
+                lag(self.rows(name).map(|row| row.2)),
+            )
+        });
+        let partitions = self.all_rows().map(|(topic, index, report)| {
+            let row = json!({
+                "topic": topic, "partition": index, "state": report.map(|one| one.state),
+                "source_offset": report.and_then(|one| one.source_offset), "destination_offset": report.map(|one| one.offsets.end),
+                "lost": report.map(|one| &one.stored.lost), "error": report.and_then(|one| one.error.clone().or_else(|| one.problem())),
+            });
+            merged(row, lag([report].into_iter()))
+        });
+        let details = json!({
+            "source_error": self.mirror.source_error, "problems": self.problems(), "notes": self.mirror.notes,
+            "waiting_for": self.mirror.waiting_for, "topics": topics.collect::<Json>(), "partitions": partitions.collect::<Json>(),
+        });
+        merged(self.summary(), details)
+    }
+
+    /// Returns what a failover loses, or has lost: a row for each partition that may lack records. Unless `is_exact`, the
+    /// source may have more than the last fetch saw.
+    pub fn losses(&self) -> Vec<Json> {
+        let row = |(topic, index, report): (&String, i32, Option<&PartitionReport>)| {
+            let problem = report.and_then(|one| one.stored.failure.clone().or_else(|| one.stored.loss()));
+            let uncopied = self.mirror.topics[topic]
+                .uncopied
+                .as_ref()
+                .filter(|_| report.is_some_and(|one| one.stored.failure.is_none()));
+            let records = match uncopied {
+                Some(ranges) => Some(ranges.get(&index).map_or(0, |range| range.end - range.start)),
+                None => report.and_then(PartitionReport::lag),
+            };
+            (uncopied.is_none() || records != Some(0) || problem.is_some()).then(|| json!({
+                "topic": topic, "partition": index, "copy_ends_at": report.map(|one| one.offsets.end), "not_copied": records,
+                "is_exact": uncopied.is_some(), "earlier_problem": problem.as_ref().and_then(|text| text.split(';').next()),
+                "fetch_age_seconds": seconds(report.and_then(|one| one.source_offset.and(Some(one.fetch_age_ms)))),
+            }))
+        };
+        self.all_rows().filter_map(row).collect()
+    }
+}

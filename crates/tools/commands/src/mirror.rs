@@ -1,0 +1,284 @@
+//! `ottla mirror`.
+
+mod kafka_tool;
+
+use std::time::{Duration, Instant};
+
+use base::config::Properties;
+use clap::{Args, Subcommand};
+use mirror_api::Action;
+use operations::mirrors::{self, Mirror, Status};
+use operations::{Error, Result, Session};
+use serde_json::Value as Json;
+
+use crate::output::{Output, fields, printable, strings, table};
+#[doc(hidden)]
+pub use kafka_tool::TOOL;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const PARTITION_COLUMNS: &str =
+    "topic partition state source_offset destination_offset lag lag_seconds fetch_age_seconds error";
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Start copying another cluster into this one
+    Create {
+        #[command(flatten)]
+        scope: Scope,
+        #[command(flatten)]
+        source: Source,
+        /// Change the given settings of an existing mirror; an empty value removes one
+        #[arg(long)]
+        update: bool,
+    },
+    /// Show the lag and the problems of mirrors; exits with 1 if there are problems
+    Status {
+        /// The mirror's name [default: all]
+        name: Option<String>,
+        /// Show each partition
+        #[arg(long)]
+        partitions: bool,
+    },
+    /// Stop fetching; the topics stay read-only
+    Pause(Scope),
+    /// Continue after a pause, cancel a promotion, or retry failed partitions
+    Resume {
+        #[command(flatten)]
+        scope: Scope,
+        /// Quarantine the records that the source no longer has, and copy stale compacted partitions again
+        #[arg(long)]
+        truncate: bool,
+        /// Clear the reported losses, and delete the records before them as the source has
+        #[arg(long)]
+        accept_loss: bool,
+    },
+    /// Wait until the source is idle and everything is copied, then make the topics writable
+    Promote(Scope),
+    /// Make the topics writable now; records that are not copied yet are lost
+    Failover {
+        #[command(flatten)]
+        scope: Scope,
+        /// Only show what would be lost
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// On the former source: become a copy of the cluster that took over, which --source names
+    Reverse {
+        #[command(flatten)]
+        scope: Scope,
+        #[command(flatten)]
+        source: Source,
+        /// Only show what would be quarantined
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Forget a stopped mirror and its login; its topics stay
+    Delete {
+        /// The mirror's name
+        name: String,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Scope {
+    /// The mirror's name
+    name: String,
+    /// Names or regular expressions, separated by commas [default: all]
+    #[arg(long, value_name = "PATTERNS")]
+    topics: Option<String>,
+    /// How long to wait for the result
+    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT.as_secs())]
+    timeout: u64,
+}
+
+#[derive(Args)]
+pub(crate) struct Source {
+    /// The bootstrap servers of the cluster to copy
+    #[arg(long, value_name = "HOST:PORT")]
+    source: Option<String>,
+    /// A properties file with the login at the source and other settings of the mirror
+    #[arg(long, value_name = "FILE")]
+    mirror_config: Option<String>,
+    /// A setting of the mirror; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = crate::pair)]
+    set: Vec<(String, String)>,
+}
+
+impl Source {
+    fn settings(self) -> Result<Properties> {
+        let read = self.mirror_config.as_deref().map(terminal::configuration::read_properties).transpose();
+        let file = read.map_err(|failure| match failure {
+            terminal::failure::Failure::Error(text) => Error::invalid(text),
+            _ => Error::invalid("--mirror-config cannot be read"),
+        })?;
+        let servers = self.source.map(|servers| ("bootstrap.servers".to_owned(), servers));
+        Ok(file.into_iter().flatten().chain(self.set).chain(servers).collect())
+    }
+}
+
+impl Scope {
+    fn mirror<'a>(&'a self, admin: &'a client::Admin) -> Mirror<'a> {
+        Mirror::new(admin, &self.name, Duration::from_secs(self.timeout))
+    }
+
+    async fn act(&self, admin: &client::Admin, action: Action) -> Result<Status> {
+        let (mut shown, mut shown_at) = (String::new(), Instant::now());
+        let progress = |reason: &str| {
+            if shown != reason && shown_at.elapsed() > Duration::from_secs(2) {
+                eprintln!("waiting: {}", printable(reason, false));
+                (shown, shown_at) = (reason.to_owned(), Instant::now());
+            }
+        };
+        self.mirror(admin).act(action, self.topics.as_deref(), progress).await
+    }
+}
+
+pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
+    let admin = session.admin().await?;
+    let status = match command {
+        Command::Create { scope, source, update } => {
+            let (mirror, mut settings) = (scope.mirror(admin), source.settings()?);
+            settings.extend(scope.topics.clone().map(|topics| ("topics.include".to_owned(), topics)));
+            if update { mirror.update(settings).await? } else { mirror.create(settings, true).await? }
+        }
+        Command::Status { name: Some(name), partitions } => {
+            return show(&Mirror::new(admin, &name, TIMEOUT).status().await?, partitions, output);
+        }
+        Command::Status { name: None, partitions } => {
+            let all = mirrors::list(admin).await?;
+            let rows: Vec<Json> = all.iter().map(Status::to_json).collect();
+            let text =
+                rows.iter().map(|row| describe(row, partitions)).reduce(|one, next| one + "\n" + &next);
+            output.print(rows, |_| text.unwrap_or_else(|| "This cluster has no mirrors.\n".to_owned()))?;
+            return all.iter().try_for_each(check);
+        }
+        Command::Pause(scope) => {
+            return output
+                .print(scope.act(admin, Action::Pause).await?.to_json(), |status| describe(status, false));
+        }
+        Command::Resume { scope, truncate, accept_loss } => {
+            if truncate || accept_loss {
+                let problems =
+                    scope.mirror(admin).status().await?.select(scope.topics.as_deref())?.problems();
+                output.confirm(&format!(
+                    "{}\nRemove the records that the source no longer has from the copy?",
+                    problems.join("\n")
+                ))?;
+            }
+            scope.act(admin, Action::Resume { truncate, accept_loss }).await?
+        }
+        Command::Promote(scope) => {
+            let status = scope.act(admin, Action::Promote).await?;
+            if let Some((name, _)) = status
+                .mirror
+                .topics
+                .iter()
+                .find(|(_, one)| one.stored.stop.as_ref().is_some_and(|stop| !stop.is_planned))
+            {
+                return Err(Error::invalid(format!(
+                    "The topics are writable, but {name} was failed over, so it may lack records."
+                )));
+            }
+            status
+        }
+        Command::Failover { scope, dry_run } => {
+            let mut status = scope.mirror(admin).status().await?.select(scope.topics.as_deref())?;
+            if !dry_run {
+                output.confirm(&format!(
+                    "{}Make {} topics writable, without waiting for the source?",
+                    losses(&status),
+                    status.mirror.topics.len()
+                ))?;
+                let problems = status.mirror.problems;
+                status = scope.act(admin, Action::Failover).await?;
+                status.mirror.problems = problems;
+            }
+            let mut result = status.to_json();
+            result["losses"] = status.losses().into();
+            return output.print(result, |_| {
+                losses(&status) + if dry_run { "" } else { "The topics are writable.\n" }
+            });
+        }
+        Command::Reverse { scope, source, dry_run } => {
+            let mirror = scope.mirror(admin);
+            let reversal = mirror.plan_reversal(source.settings()?, scope.topics.as_deref()).await?;
+            let diverged = Json::from(reversal.diverged.clone());
+            let text = match reversal.diverged.is_empty() {
+                true => "The source has all records of this cluster.\n".to_owned(),
+                false => format!(
+                    "Records that only this cluster has, to be quarantined:\n{}",
+                    table(&diverged, "topic partition from records")
+                ),
+            };
+            if dry_run {
+                return output.print(diverged, |_| text);
+            }
+            output.confirm(&format!(
+                "{text}Make {} topics of this cluster read-only copies?",
+                reversal.topic_count()
+            ))?;
+            let status = mirror.reverse(reversal).await?;
+            let mut result = status.to_json();
+            result["quarantined"] = diverged;
+            output.print(result, |result| text + "\n" + &describe(result, false))?;
+            return check(&status);
+        }
+        Command::Delete { name } => {
+            output.confirm(&format!("Delete the mirror {name}? It can no longer be reversed."))?;
+            Mirror::new(admin, &name, TIMEOUT).delete().await?;
+            return output.done(serde_json::json!({"deleted": name}), &format!("Deleted the mirror {name}."));
+        }
+    };
+    show(&status, false, output)
+}
+
+fn show(status: &Status, partitions: bool, output: &Output) -> Result<()> {
+    output.print(status.to_json(), |status| describe(status, partitions))?;
+    check(status)
+}
+
+fn check(status: &Status) -> Result<()> {
+    match status.problems().is_empty() {
+        true => Ok(()),
+        false => Err(Error::invalid(format!("The mirror {} has problems.", status.name))),
+    }
+}
+
+fn describe(status: &Json, partitions: bool) -> String {
+    let rows = match partitions {
+        true => table(&status["partitions"], PARTITION_COLUMNS),
+        false => table(&status["topics"], "topic partitions state lag lag_seconds fetch_age_seconds"),
+    };
+    format!(
+        "{}\n{rows}{}",
+        fields(status, "mirror source state group_offsets_age_seconds"),
+        sentences(status)
+    )
+}
+
+fn sentences(status: &Json) -> String {
+    let kinds = [("waiting", "waiting_for"), ("note", "notes"), ("problem", "problems")];
+    kinds
+        .iter()
+        .flat_map(|(label, list)| strings(&status[list]).map(move |text| format!("{label}: {text}\n")))
+        .collect()
+}
+
+fn losses(status: &Status) -> String {
+    let rows = status.losses();
+    let mut text: String = status
+        .mirror
+        .problems
+        .iter()
+        .map(|problem| format!("problem: {}\n", printable(problem, false)))
+        .collect();
+    if rows.is_empty() {
+        return text + "The source has no further records in these topics.\n";
+    }
+    let is_exact = rows.iter().all(|row| row["is_exact"] == true);
+    text += &table(&rows.into(), "topic partition copy_ends_at not_copied fetch_age_seconds earlier_problem");
+    if !is_exact {
+        text += "Records that reached the source after the last fetch are not copied either.\n";
+    }
+    text + "Open transactions are aborted, so one that spans partitions may be torn. Groups may read records again.\n"
+}

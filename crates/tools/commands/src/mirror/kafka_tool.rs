@@ -1,0 +1,138 @@
+//! `kafka-cluster-mirrors`, with the flags of KIP-1279.
+
+use mirror_api::Action;
+use operations::mirrors::{self, Mirror, Status};
+use serde_json::Value as Json;
+use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, client_options, read_properties};
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, usage};
+use terminal::flags::{Arguments, Flags, switch, value};
+use terminal::reach::connect;
+use terminal::runtime::block_on;
+use terminal::tool::Tool;
+
+use super::{PARTITION_COLUMNS, TIMEOUT, losses, sentences};
+use crate::output::table;
+
+/// The tool.
+pub const TOOL: Tool = Tool {
+    name: "kafka-cluster-mirrors",
+    about: "Creates, starts, stops and describes the mirrors of other clusters.",
+    flags: Flags::of(&[
+        BOOTSTRAP,
+        COMMAND_CONFIG,
+        switch("create", "Store a source's address and login."),
+        switch("start", "Start mirroring topics."),
+        switch("pause", "Pause topics."),
+        switch("resume", "Resume paused topics."),
+        switch("recover", "Retry the failed partitions of topics."),
+        switch("stop", "Fail over: make topics writable, without waiting for the source."),
+        switch("list", "List the mirrors."),
+        switch("describe", "Show the state and lag of each partition."),
+        switch("delete", "Delete a mirror whose topics are all stopped."),
+        value("mirror", "String: name", "The mirror."),
+        value("mirror-config", "String: file", "With --create: the mirror's settings."),
+        value("topics", "String: patterns", "Names or regular expressions, separated by commas."),
+        switch("json", "With --describe: print JSON."),
+        switch("failed", "With --describe: only the failed partitions."),
+    ]),
+    run,
+};
+
+/// Each action with its required and its optional flags.
+const ACTIONS: [(&str, &[&str], &[&str]); 9] = [
+    ("create", &["mirror", "mirror-config"], &[]),
+    ("start", &["mirror", "topics"], &[]),
+    ("pause", &["mirror", "topics"], &[]),
+    ("resume", &["mirror", "topics"], &[]),
+    ("recover", &["mirror", "topics"], &[]),
+    ("stop", &["mirror", "topics"], &[]),
+    ("list", &[], &[]),
+    ("describe", &[], &["mirror", "json", "failed"]),
+    ("delete", &["mirror"], &[]),
+];
+
+fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
+    let [(action, required, optional)] =
+        Vec::from_iter(ACTIONS.into_iter().filter(|one| arguments.has(one.0)))[..]
+    else {
+        return usage(format!("Give exactly one action: --{}.", ACTIONS.map(|one| one.0).join(", --")));
+    };
+    for flag in
+        ["mirror", "mirror-config", "topics", "json", "failed"].iter().filter(|flag| !optional.contains(flag))
+    {
+        if arguments.has(flag) != required.contains(flag) {
+            return usage(format!(
+                "--{action} {} --{flag}.",
+                if arguments.has(flag) { "does not take" } else { "needs" }
+            ));
+        }
+    }
+    let settings = arguments.get("mirror-config").map(read_properties).transpose()?.unwrap_or_default();
+    let options = client_options(arguments, console)?;
+    block_on(async {
+        let admin = connect(options, console).await?;
+        let text =
+            act(&admin, action, arguments, settings).await.map_err(|error| Failure::Error(error.message))?;
+        console.line(format_args!("{}", text.trim_end()));
+        Ok(())
+    })
+}
+
+async fn act(
+    admin: &client::Admin,
+    action: &str,
+    arguments: &Arguments,
+    settings: Vec<(String, String)>,
+) -> operations::Result<String> {
+    let (name, topics) = (arguments.get("mirror").unwrap_or_default(), arguments.get("topics"));
+    let mirror = Mirror::new(admin, name, TIMEOUT);
+    let status = match action {
+        "create" => {
+            return mirror
+                .create(settings.into_iter().collect(), false)
+                .await
+                .map(|_| format!("Created mirror {name}."));
+        }
+        "delete" => return mirror.delete().await.map(|()| format!("Deleted mirror {name}.")),
+        "list" => {
+            return Ok(table(
+                &mirrors::list(admin).await?.iter().map(Status::summary).collect(),
+                "mirror topic_count source_cluster_id source",
+            ));
+        }
+        "describe" if name.is_empty() => return Ok(describe(&mirrors::list(admin).await?, arguments)),
+        "describe" => return Ok(describe(&[mirror.status().await?], arguments)),
+        "stop" => {
+            return Ok(
+                losses(&mirror.act(Action::Failover, topics, |_| {}).await?) + "The topics are writable."
+            );
+        }
+        "start" => mirror.start(topics.unwrap_or_default()).await?,
+        "pause" => mirror.act(Action::Pause, topics, |_| {}).await?,
+        _ => mirror.act(Action::Resume { truncate: false, accept_loss: false }, topics, |_| {}).await?,
+    };
+    match status.problems() {
+        problems if problems.is_empty() || action == "pause" => {
+            Ok(describe(&[status.select(topics)?], arguments))
+        }
+        problems => Err(operations::Error::invalid(problems.join("\n"))),
+    }
+}
+
+fn describe(mirrors: &[Status], arguments: &Arguments) -> String {
+    let (mut rows, mut notes) = (Vec::new(), String::new());
+    for status in mirrors.iter().map(Status::to_json) {
+        for mut row in status["partitions"].as_array().cloned().unwrap_or_default() {
+            row["mirror"] = status["mirror"].clone();
+            rows.extend((!arguments.has("failed") || row["state"] == "FAILED").then_some(row));
+        }
+        notes += &sentences(&status);
+    }
+    let rows = Json::from(rows);
+    if arguments.has("json") {
+        format!("{rows:#}")
+    } else {
+        table(&rows, &format!("mirror {PARTITION_COLUMNS}")) + &notes
+    }
+}
