@@ -100,8 +100,8 @@ pub(crate) struct Source {
     #[arg(long, value_name = "FILE")]
     mirror_config: Option<String>,
     /// A setting of the mirror; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = crate::pair)]
-    set: Vec<(String, String)>,
+    #[arg(short, long, value_name = "NAME=VALUE", value_parser = crate::pair)]
+    config: Vec<(String, String)>,
 }
 
 impl Source {
@@ -112,7 +112,7 @@ impl Source {
             _ => Error::invalid("--mirror-config cannot be read"),
         })?;
         let servers = self.source.map(|servers| ("bootstrap.servers".to_owned(), servers));
-        Ok(file.into_iter().flatten().chain(self.set).chain(servers).collect())
+        Ok(file.into_iter().flatten().chain(self.config).chain(servers).collect())
     }
 }
 

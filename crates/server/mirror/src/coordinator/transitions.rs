@@ -74,7 +74,7 @@ impl Coordinator {
 
     pub(super) async fn complete_stops(&self) {
         self.drive((State::Stopping, "stop"), async |view, mut topics| {
-            let (reports, mut waiting) = self.retain_ready(&mut topics, "min.insync.replicas replicas").await;
+            let (reports, mut waiting) = self.retain_ready(&mut topics, "enough in-sync replicas").await;
             let is_planned =
                 |one: &&MirrorTopic| one.stored.stop.as_ref().is_some_and(|stop| stop.is_planned);
             let mut intact = reports.clone();

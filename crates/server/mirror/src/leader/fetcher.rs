@@ -95,6 +95,9 @@ impl Fetcher<'_> {
             } else if self.is_ahead_of_followers(one) {
                 wait_ms = wait_ms.min(mirror.local.ms_since(one.progress.appended_at.get()).max(1));
             } else {
+                // The lag is unknown until the first response.
+                wait_ms =
+                    if one.progress.source.get().is_none() { wait_ms.min(ALIGN_BACKOFF_MS) } else { wait_ms };
                 fetched.push(one);
             }
         }

@@ -80,7 +80,15 @@ impl Link {
         };
         let mut body = Reader::new(frame.ok()?);
         decode_response_header(key, version, &mut body).expect("a response has a header");
-        Some(Response::decode(key, version, &mut body).expect("a response can be decoded"))
+        let mut response = Response::decode(key, version, &mut body).expect("a response can be decoded");
+        if let Response::Metadata(metadata) = &mut response {
+            // A broker advertises the port that was dialled, which is the same on all simulated connections.
+            metadata
+                .brokers
+                .iter_mut()
+                .for_each(|one| one.port = crate::cluster::plan::port(one.node_id as usize) as i32);
+        }
+        Some(response)
     }
 
     /// Carries a message one way. Returns `None` if it is lost.
