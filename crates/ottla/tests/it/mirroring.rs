@@ -1,0 +1,188 @@
+//! Mirrors between two real nodes. The simulator's world `mirrors` covers replication, elections and transactions.
+
+use crate::manual::run_isolated;
+
+/// `east` runs a command on the source, and `ottla` on the copy. `says TEXT COMMAND…` waits until the command prints the text.
+pub const HELPERS: &str = r#"
+set -E; trap 'echo "failed: $BASH_COMMAND"' ERR
+says() {
+  for _ in $(seq 200); do "${@:2}" >said 2>&1 || true; grep -qE -- "$1" said && return; sleep 0.2; done
+  echo "${*:2} does not say: $1"; cat said; return 1
+}
+refuses() { if "${@:2}" >said 2>&1 || ! grep -qE -- "$1" said; then echo "${*:2} does not fail with: $1"; cat said; return 1; fi; }
+start() {
+  printf '%s\n' log.dirs=$1 listeners=PLAINTEXT://127.0.0.1:$2,CONTROLLER://127.0.0.1:$(($2 + 1)) offsets.topic.num.partitions=1 \
+    ottla.http.address=127.0.0.1:$(($2 + 552)) mirror.metadata.refresh.interval.ms=1000 "${@:3}" >$1.properties
+  : >$1.log; ottla server $1.properties 2>>$1.log &
+  says serving cat $1.log
+}
+east() { ottla "$1" --bootstrap-server 127.0.0.1:9192 "${@:2}"; }
+both() { start west 9092 "$@"; start east 9192 "$@"; east topic create t --partitions 2; seq 10 | east produce t -p 0; }
+mirror() { ottla mirror create m --source 127.0.0.1:9192 -c promote.idle.ms=200 "$@"; }
+offsets() { echo $(for time in earliest latest; do ottla kafka-get-offsets --topic-partitions ${1:-t}:0 --time $time | cut -d: -f3; done); }
+trim() {
+  echo '{"version":1,"partitions":[{"topic":"t","partition":0,"offset":'$1'}]}' >trim.json
+  east kafka-delete-records --offset-json-file trim.json
+}
+metrics() { curl -s 127.0.0.1:9644/metrics | grep ^ottla_mirror; }
+acls="authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer allow.everyone.if.no.acl.found=true"
+"#;
+
+pub fn check(script: &str) {
+    let script = format!("{HELPERS}{script}\necho finished");
+    if let Some(output) = run_isolated(tempfile::tempdir().unwrap().path(), &script) {
+        assert!(output.ends_with("finished\n"), "{output}");
+    }
+}
+
+#[test]
+fn topics_partitions_configs_and_the_log_start_follow_the_source() {
+    check(
+        r#"
+both; mirror; says '^0 10$' offsets
+east topic config t retention.ms=123456789; east topic partitions t 3 --yes; east topic create later; trim 4
+says 123456789 ottla topic describe t
+says 'PartitionCount: 3' ottla kafka-topics --describe --topic t
+says later ottla topic list
+says '^4 10$' offsets
+says "$(east kafka-topics --describe --topic t | grep -o 'TopicId: \S*')" ottla kafka-topics --describe --topic t
+refuses mirror ottla topic partitions t 9 --yes
+refuses 'already exists' mirror
+ottla topic create own; east topic create own
+says 'own: it is not mirrored' ottla status
+refuses 'promotion is cancelled' ottla mirror promote m --timeout 2
+refuses read-only ottla produce t x"#,
+    );
+}
+
+#[test]
+fn retention_that_overtakes_the_mirror_is_reported_and_wipes_nothing() {
+    check(
+        r#"
+both; mirror; says '^0 10$' offsets
+ottla mirror pause m; seq 5 | east produce t -p 0; trim 15; east produce t last -p 0
+ottla mirror resume m || true
+says 10-14 ottla mirror status m; says '^0 16$' offsets; says 'lost_records.* 5$' metrics
+refuses 10-14 ottla mirror promote m --timeout 2
+ottla mirror resume m --accept-loss --yes; says '^15 16$' offsets; ottla mirror promote m"#,
+    );
+}
+
+#[test]
+fn a_source_that_is_recreated_down_or_replaced_leaves_the_copy() {
+    check(
+        r#"
+both; mirror; says '^0 10$' offsets
+east topic delete t --yes; east topic create t --partitions 2; seq 30 | east produce t -p 0
+says 'created again' ottla mirror status m; says 'failed_partitions.* 2$' metrics; says '^0 10$' offsets
+ottla topic delete t --yes; says '^0 30$' offsets
+kill -9 $!; says 'fetch_age_seconds.* ([2-9]|[1-9][0-9])\.' metrics
+start other 9192; east topic create t --partitions 2; seq 50 | east produce t -p 0
+says 'leads to the cluster' ottla mirror status m; says '^0 30$' offsets"#,
+    );
+}
+
+#[test]
+fn a_start_time_beyond_the_log_copies_no_history() {
+    check(
+        "both; mirror -c start.at=99999999999999; says '^10 10$' offsets; east produce t new -p 0; says '^10 11$' offsets",
+    );
+}
+
+#[test]
+fn missed_tombstones_are_reported_and_a_fresh_copy_has_no_deleted_key() {
+    check(
+        r#"
+both log.cleaner.backoff.ms=100
+east topic create c --partitions 1 -c cleanup.policy=compact -c delete.retention.ms=100 -c segment.ms=100 -c min.cleanable.dirty.ratio=0
+east produce c value -k deleted; mirror; says '^0 1$' offsets c; ottla mirror pause m
+east produce c --tombstone -k deleted
+churn() { east produce c value -k other; east consume c | grep -c deleted; }
+says '^0$' churn
+ottla mirror resume m || true
+says 'problem: c-0.*--truncate' ottla mirror status m
+ottla mirror resume m --truncate --yes; ottla mirror promote m
+ottla consume c >records; grep other records; refuses '^0$' grep -c deleted records"#,
+    );
+}
+
+#[test]
+fn group_offsets_are_copied_unless_the_group_is_active_here() {
+    check(
+        r#"
+both group.initial.rebalance.delay.ms=0 share.coordinator.state.topic.num.partitions=1; mirror
+east kafka-share-groups --reset-offsets --group queue --topic t:0 --to-offset 6 --execute
+says 'queue +t +0 +6 ' ottla kafka-share-groups --describe --group queue
+ottla kafka-console-consumer --topic t --group busy --command-property enable.auto.commit=false &
+says Stable ottla group describe busy
+for group in busy idle; do east group reset $group --topic t:0 --to 4 --yes; done
+says '^t +0 +4 ' ottla group describe idle; says 'group busy has members here' ottla mirror status m
+ottla mirror pause m; seq 5 | east produce t -p 0; east group reset idle --to 14 --yes
+says '^t +0 +10 +5 ' ottla mirror failover m --yes
+says '^t +0 +(4|10) ' ottla group describe idle"#,
+    );
+}
+
+#[test]
+fn reversal_quarantines_what_was_never_copied() {
+    check(
+        r#"
+both; mirror; says '^0 10$' offsets; ottla mirror pause m
+east produce t stranded -p 0; ottla mirror failover m --yes; ottla produce t fresh -p 0
+says '^t +0 +10 +1' east mirror reverse back --source 127.0.0.1:9092 --yes
+says fresh east consume t
+cmp <(cat east/t-0/*.log) <(cat west/t-0/*.log)
+grep -rl stranded east | grep quarantine"#,
+    );
+}
+
+#[test]
+fn only_the_acls_that_the_mirror_created_are_deleted() {
+    check(
+        r#"
+both $acls
+for user in shared own; do ottla acl create $user read --topic x; done
+for user in shared copied; do east acl create $user read --topic x; done
+users() { echo $(ottla acl list | grep -oE 'shared|own|copied' | sort); }
+mirror; says '^copied own shared$' users
+east kafka-acls --remove --topic x --force; says '^own shared$' users"#,
+    );
+}
+
+#[test]
+fn a_secured_source_is_copied_with_its_schema_ids_and_no_secret_is_shown() {
+    check(
+        r#"
+ottla security init --dir keys; echo ottla.services=registry >>keys/node-1.properties
+ottla storage format --cluster-id "$(cat keys/cluster.id)" --config keys/node-1.properties
+ottla server keys/node-1.properties 2>source.log & source=$!
+password=$(cat keys/admin.password)
+register() { curl -sS -u "admin:$password" localhost:8081/subjects/$1/versions -d '{"schema": "\"'$1'\""}'; }
+says '"id":1' register int; says '"id":2' register string
+start east 9192
+sed "s/$password/wrong/" keys/admin.properties >wrong.properties
+refuses 'not created' east mirror create m --source localhost:9092 --mirror-config wrong.properties
+east mirror create m --source localhost:9092 --mirror-config keys/admin.properties
+says '_schemas +1 +MIRRORING +0 ' east mirror status m; says 'note:.*admin' east mirror status m
+{ east mirror status -o json; east kafka-configs --describe --all --broker-defaults; east kafka-configs --describe --all --broker 1
+  curl -s 127.0.0.1:9744/metrics; cat east.log; } >shown
+refuses '^0$' grep -cF -- "$password" shown
+kill $source $!; wait; start east 9192 ottla.services=registry
+says string curl -s localhost:8081/schemas/ids/2; says mirror register long
+east mirror failover m --yes; says '"id":3' register long"#,
+    );
+}
+
+#[test]
+fn the_tool_of_the_proposal_runs_a_mirror() {
+    check(
+        r#"
+both; east topic create other; echo bootstrap.servers=127.0.0.1:9192 >m.properties
+tool() { ottla kafka-cluster-mirrors --bootstrap-server 127.0.0.1:9092 --mirror m "$@"; }
+tool --create --mirror-config m.properties; tool --start --topics t; says 'MIRRORING +10 +10 +0' tool --describe
+tool --pause --topics t; says PAUSED tool --describe --json; tool --resume --topics t
+refuses mirror tool --delete
+tool --stop --topics t; ottla produce t x; tool --delete
+test "$(ottla kafka-topics --list --exclude-internal)" = t"#,
+    );
+}
