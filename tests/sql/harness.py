@@ -20,12 +20,12 @@ until = local.until
 class Server:
     def __init__(self, home, name, broker, settings=()):
         self.home, self.broker, self.settings = home / name, broker, settings
-        self.port, self.postgres = local.free_port(), local.free_port()
+        self.port, self.postgres, self.standard = local.free_port(), local.free_port(), local.free_port()
         self.home.mkdir()
         self.start()
 
     def start(self):
-        settings = [f"ksql.postgres.listener=127.0.0.1:{self.postgres}", *self.settings]
+        settings = [f"ksql.postgres.listener=127.0.0.1:{self.postgres}", f"postgres.listener=127.0.0.1:{self.standard}", *self.settings]
         command = [local.program(), "sql", "server", self.broker, "--listen", f"127.0.0.1:{self.port}", "--registry", "127.0.0.1:0"]
         self.process = local.start(command + [part for one in settings for part in ("--set", one)], self.home / "log")
         until("a SQL server", lambda: local.listens(self.postgres), 60)
@@ -39,6 +39,9 @@ class Server:
 
     def connect(self, **options):
         return psycopg.connect(host="127.0.0.1", port=self.postgres, user="test", **{"autocommit": True, **options})
+
+    def connect_standard(self, **options):
+        return psycopg.connect(host="127.0.0.1", port=self.standard, user="test", **{"autocommit": True, **options})
 
     def metric(self, name):
         page = urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics").read().decode()

@@ -74,6 +74,8 @@ const KINDS: [&Kind; 0] = [];
 pub struct Plan {
     services: Vec<(&'static Kind, Properties)>,
     limits: Limits,
+    /// Whether SQL opens a PostgreSQL port that no setting names.
+    opens_postgres: bool,
     /// Whether Connect forgets its connectors when it stops, unless it already has stored ones.
     pub transient_connectors: bool,
 }
@@ -99,8 +101,11 @@ impl Plan {
                 "ottla.services: '{name}' is not one of registry, connect, sql, proxy, console, all and none"
             ));
         }
-        let mut plan =
-            Self { limits: Limits::parse(take_prefixed(properties, Limits::PREFIX))?, ..Self::default() };
+        let mut plan = Self {
+            limits: Limits::parse(take_prefixed(properties, Limits::PREFIX))?,
+            opens_postgres: all_by_default,
+            ..Self::default()
+        };
         for kind in KINDS {
             let prefix = format!("ottla.{}.", kind.name);
             let own = take_prefixed(properties, &prefix);
@@ -186,6 +191,7 @@ pub struct Context {
     /// Whether these are the only services of its cluster.
     is_only: bool,
     transient_connectors: bool,
+    opens_postgres: bool,
     /// Whether other services or this process send requests to the services.
     has_companions: bool,
     bound: Vec<Bound>,
@@ -206,6 +212,7 @@ impl Context {
             monitor: Arc::default(),
             is_only,
             transient_connectors: false,
+            opens_postgres: false,
             has_companions: true,
             bound: Vec::new(),
         }
@@ -301,6 +308,10 @@ impl Context {
         });
         let [name, title, scheme] = [kind.name, kind.title, access.scheme()].map(str::to_owned);
         self.bound.push(Bound { name, title, scheme, address, host, private });
+        #[cfg(feature = "analytics")]
+        if kind.name == sql::KIND.name {
+            access = sql::bind_postgres(self, &properties, access).map_err(|error| failed(&error))?;
+        }
         Ok((listener, self.build(kind, properties, access).map_err(|error| failed(&error))?))
     }
 }
@@ -330,7 +341,11 @@ impl Services {
     /// An invalid setting, or a configured address that cannot be bound.
     pub fn start(plan: Plan, context: Context) -> Result<Self, String> {
         let mut services = Self {
-            context: Context { transient_connectors: plan.transient_connectors, ..context },
+            context: Context {
+                transient_connectors: plan.transient_connectors,
+                opens_postgres: plan.opens_postgres,
+                ..context
+            },
             supervisors: Vec::new(),
         };
         if plan.services.is_empty() {

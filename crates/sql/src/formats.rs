@@ -4,7 +4,7 @@
 
 pub(crate) mod delimited;
 pub(crate) mod json;
-mod json_scan;
+pub(crate) mod json_scan;
 mod kafka;
 pub(crate) mod schema_registry;
 

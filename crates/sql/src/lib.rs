@@ -50,3 +50,5 @@ pub use error::{Error, ErrorKind, Result};
 pub use functions::user_defined::Function;
 pub use schemaless_filter::{Candidate, Predicate};
 pub use server::{Options, Server};
+
+const NEEDS_ANALYTICS: &str = "Standard SQL and Parquet output need a build with the feature `analytics`.";

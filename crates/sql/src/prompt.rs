@@ -22,19 +22,23 @@ macro_rules! outln {
 
 mod editor;
 mod entities;
+mod export;
 mod shop;
 mod table;
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 
 use serde_json::{Value as Json, json};
 
 use crate::error::{Error, Result};
 use crate::http_client::Address;
+use crate::script::Dialect;
 use crate::syntax::parser::{Parsed, statements};
+use crate::syntax::standard;
 use crate::syntax::statement::{Show, Statement};
 use crate::syntax::variables::substitute;
+use export::{Export, Output};
 pub use shop::{shop, shop_until};
 
 /// What the command line asks for.
@@ -43,7 +47,8 @@ pub struct Arguments {
     /// The server's URL; `None` to find or start a local one.
     pub server: Option<String>,
     execute: Option<String>,
-    is_json: bool,
+    output: Output,
+    dialect: Dialect,
     variables: BTreeMap<String, String>,
 }
 
@@ -52,7 +57,8 @@ pub const USAGE: &str = "\
 ottla sql [URL]                    open an interactive prompt; if no server is running, start one on http://127.0.0.1:8088
 ottla sql --execute 'STATEMENTS'   run the statements and exit
 ottla sql --file FILE              run the statements in a file and exit
-    --output JSON | TABULAR        output format
+    --dialect ksql | standard      the language of queries: ksqlDB's (default), or standard SQL
+    --output FORMAT                TABULAR (default) or JSON; CSV or PARQUET for the rows of one query
     --user NAME --password TEXT    log in to the server at URL
     --define NAME=VALUE            set a variable, ${NAME} in statements";
 
@@ -74,7 +80,11 @@ impl Arguments {
                 }
                 "-u" | "--user" => login[0] = Some(value()?),
                 "-p" | "--password" => login[1] = Some(value()?),
-                "--output" => parsed.is_json = value()?.eq_ignore_ascii_case("json"),
+                "--output" => {
+                    parsed.output =
+                        Output::parse(&value()?).ok_or("--output is TABULAR, JSON, CSV or PARQUET")?
+                }
+                "--dialect" => parsed.dialect = value()?.parse().map_err(|error: Error| error.message)?,
                 "-d" | "--define" => {
                     let pair = value()?;
                     let (name, value) = pair.split_once('=').ok_or("--define wants NAME=VALUE")?;
@@ -86,6 +96,9 @@ impl Arguments {
                 url if parsed.server.is_none() => parsed.server = Some(url.to_owned()),
                 extra => return Err(format!("unexpected argument '{extra}'\n\n{USAGE}")),
             }
+        }
+        if parsed.output.is_file() && parsed.execute.is_none() {
+            return Err("--output CSV and PARQUET need --execute or --file".to_owned());
         }
         match (login.map(|part| part.as_deref().map(service::http::encode_segment)), &mut parsed.server) {
             ([None, None], _) => {}
@@ -107,9 +120,11 @@ fn read_text(file: &str) -> std::io::Result<String> {
 struct Prompt {
     server: Address,
     is_interactive: bool,
-    is_json: bool,
+    output: Output,
+    dialect: Dialect,
     properties: BTreeMap<String, String>,
     variables: BTreeMap<String, String>,
+    has_exported: bool,
     /// The stack of nested `run script` files.
     scripts: Vec<String>,
 }
@@ -123,11 +138,17 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
             return false;
         }
     };
+    if arguments.output == Output::Parquet && std::io::stdout().is_terminal() {
+        eprintln!("Parquet is binary: redirect standard output to a file.");
+        return false;
+    }
     let properties = BTreeMap::new();
     let mut prompt = Prompt {
         server,
         is_interactive: arguments.execute.is_none(),
-        is_json: arguments.is_json,
+        output: arguments.output,
+        dialect: arguments.dialect,
+        has_exported: false,
         properties,
         variables: arguments.variables,
         scripts: Vec::new(),
@@ -162,8 +183,12 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
             "help" => outln!("{HELP}"),
             "clear" => print!("\x1b[2J\x1b[H"),
             "version" => outln!("{}", env!("CARGO_PKG_VERSION")),
-            "output json" => prompt.is_json = true,
-            "output tabular" | "output" => prompt.is_json = false,
+            "output json" => prompt.output = Output::Json,
+            "output tabular" | "output" => prompt.output = Output::Tabular,
+            line if let Some(name) = line.strip_prefix("dialect ") => match name.trim().parse() {
+                Ok(dialect) => prompt.dialect = dialect,
+                Err(error) => outln!("{error}"),
+            },
             "server" => outln!("{}", prompt.server),
             other => match other.strip_prefix("run script ") {
                 Some(_) => {
@@ -177,6 +202,8 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
     }
 }
 
+const ONE_QUERY: &str = "--output CSV and PARQUET write the rows of one SELECT.";
+
 const HELP: &str = "\
 Statements end with a semicolon. To get started:
   SHOW TOPICS;                                   list topics
@@ -184,7 +211,7 @@ Statements end with a semicolon. To get started:
   CREATE STREAM s (id INT KEY, name STRING) WITH (KAFKA_TOPIC='topic', VALUE_FORMAT='JSON', PARTITIONS=1);
   SELECT * FROM s EMIT CHANGES;                  stream new rows until Ctrl-C
   SET 'auto.offset.reset' = 'earliest';          read from the earliest offset
-Prompt commands: help, run script FILE, output json | tabular, server, clear, version, exit";
+Prompt commands: help, run script FILE, dialect ksql | standard, output json | tabular, server, clear, version, exit";
 
 impl Prompt {
     async fn greet(&self) {
@@ -246,28 +273,47 @@ impl Prompt {
 
     /// Runs all statements of a text, up to the first one that is refused.
     async fn text(&mut self, text: &str) -> bool {
-        let sql = match substitute(text, &self.variables) {
-            Ok(sql) => sql,
-            Err(error) => {
-                outln!("{error}");
-                return false;
+        let outcome = self.statements(text).await;
+        outcome.inspect_err(|error| self.say(&error.message)).is_ok()
+    }
+
+    /// Prints a message where it cannot end up in an exported file.
+    fn say(&self, message: &str) {
+        if self.output.is_file() { eprintln!("{message}") } else { outln!("{message}") }
+    }
+
+    async fn statements(&mut self, text: &str) -> Result<()> {
+        let sql = substitute(text, &self.variables)?;
+        let pieces = match self.dialect {
+            Dialect::Ksql => vec![sql.to_string()],
+            Dialect::Standard => {
+                standard::split(&sql).into_iter().map(|piece| format!("{};", &sql[piece])).collect()
             }
         };
-        let all = match statements(&sql) {
-            Ok(all) => all,
-            Err(error) => {
-                outln!("{}", error.explain(&sql));
-                return false;
+        // A query in standard SQL is parsed by the server.
+        let mut all = Vec::new();
+        for piece in pieces {
+            if self.dialect == Dialect::Standard && standard::is_query(&piece) {
+                all.push((None, piece));
+                continue;
             }
-        };
-        for Parsed { statement, text } in all {
-            let text = format!("{};", &sql[text]);
-            if let Err(error) = self.one(&statement, &text).await {
-                outln!("{}", error.message);
-                return false;
+            let parsed = statements(&piece).map_err(|error| Error::statement(error.explain(&piece)))?;
+            all.extend(
+                parsed
+                    .into_iter()
+                    .map(|Parsed { statement, text }| (Some(statement), format!("{};", &piece[text]))),
+            );
+        }
+        for (statement, text) in all {
+            match statement {
+                Some(statement) => self.one(&statement, &text).await?,
+                None => {
+                    self.rows("/standard-query", json!({"sql": text, "properties": self.properties}), false)
+                        .await?
+                }
             }
         }
-        true
+        Ok(())
     }
 
     async fn one(&mut self, statement: &Statement, text: &str) -> Result<()> {
@@ -275,11 +321,14 @@ impl Prompt {
             Statement::Set { name, value } => {
                 let warning = crate::settings::property_validation::session(name, value)?;
                 self.properties.insert(name.clone(), value.clone());
-                outln!("{}", warning.unwrap_or_else(|| format!("'{name}' is '{value}' from now on.")));
+                self.say(&warning.unwrap_or_else(|| format!("'{name}' is '{value}' from now on.")));
             }
             Statement::Unset(name) => drop(self.properties.remove(name)),
             Statement::Define { name, value } => drop(self.variables.insert(name.clone(), value.clone())),
             Statement::Undefine(name) => drop(self.variables.remove(name)),
+            Statement::Show(_) | Statement::Print { .. } if self.output.is_file() => {
+                return Err(Error::statement(ONE_QUERY));
+            }
             Statement::Show(Show::Variables) => {
                 let rows = self
                     .variables
@@ -289,7 +338,9 @@ impl Prompt {
                 table::print(&["Variable", "Value"], &rows);
             }
             Statement::RunScript(file) => self.script(file).await?,
-            Statement::Select(query) => self.rows(text, query.emit.is_some()).await?,
+            Statement::Select(query) => {
+                self.rows("/query-stream?warnings=true", self.query(text), query.emit.is_some()).await?
+            }
             Statement::Print { .. } => self.lines(text).await?,
             _ => {
                 let body = json!({"ksql": text, "streamsProperties": self.properties, "sessionVariables": self.variables});
@@ -297,7 +348,13 @@ impl Prompt {
                 if status != 200 {
                     return Err(refused(&answer));
                 }
-                if self.is_json {
+                if self.output.is_file() {
+                    self.say(
+                        &answer[0]["commandStatus"]["message"]
+                            .as_str()
+                            .map_or_else(|| answer.to_string(), str::to_owned),
+                    );
+                } else if self.output == Output::Json {
                     outln!("{}", serde_json::to_string_pretty(&answer).unwrap_or_default());
                 } else {
                     answer.as_array().into_iter().flatten().for_each(entities::print);
@@ -312,12 +369,12 @@ impl Prompt {
     }
 
     /// Prints the rows of a query as they arrive. Ctrl-C ends a push query.
-    async fn rows(&self, text: &str, goes_on: bool) -> Result<()> {
-        let mut answer = self
-            .server
-            .stream("/query-stream?warnings=true", &self.query(text))
-            .await
-            .map_err(Error::server)?;
+    async fn rows(&mut self, path: &str, request: Json, goes_on: bool) -> Result<()> {
+        if self.output.is_file() && std::mem::replace(&mut self.has_exported, true) {
+            return Err(Error::statement(ONE_QUERY));
+        }
+        let mut answer = self.server.stream(path, &request).await.map_err(Error::server)?;
+        let mut export: Option<Export> = None;
         let mut live: Option<table::Live> = None;
         let (mut count, mut interrupted) = (0_u64, std::pin::pin!(tokio::signal::ctrl_c()));
         loop {
@@ -326,6 +383,10 @@ impl Prompt {
                 _ = &mut interrupted, if goes_on || self.is_interactive => None,
             };
             let Some(line) = line else { break };
+            if let Some(export) = export.as_mut().filter(|_| line.starts_with('[')) {
+                export.row(&line)?;
+                continue;
+            }
             if let (Ok(row), Some(live)) = (table::cells(&line), &mut live) {
                 live.row(row);
                 count += 1;
@@ -339,8 +400,13 @@ impl Prompt {
                 eprintln!("{warning}");
                 continue;
             }
-            if self.is_json { outln!("{line}") } else { live = Some(table::Live::new(&json, goes_on)) }
+            match self.output {
+                Output::Json => outln!("{line}"),
+                Output::Tabular => live = Some(table::Live::new(&json, goes_on)),
+                output => export = Some(Export::start(output, &json)?),
+            }
         }
+        export.map_or(Ok(()), Export::finish)?;
         if let Some(mut live) = live {
             live.flush();
             outln!("{count} {}", if count == 1 { "row" } else { "rows" });
@@ -377,8 +443,8 @@ mod tests {
         let parse = |line: &str| Arguments::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
         let parsed = parse("http://a:1 --output JSON -d x=1 --execute SHOW").unwrap();
         assert_eq!(
-            (parsed.server.as_deref(), parsed.execute.as_deref(), parsed.is_json),
-            (Some("http://a:1"), Some("SHOW"), true)
+            (parsed.server.as_deref(), parsed.execute.as_deref(), parsed.output),
+            (Some("http://a:1"), Some("SHOW"), Output::Json)
         );
         assert_eq!(parsed.variables["x"], "1");
         assert!(parse("--nonsense").is_err());

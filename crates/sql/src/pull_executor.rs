@@ -10,6 +10,8 @@
 
 mod aggregate;
 mod decode;
+#[cfg(feature = "analytics")]
+mod decode_columns;
 mod join;
 mod row_operators;
 mod session_windows;
@@ -24,6 +26,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use decode::Decoder;
+#[cfg(feature = "analytics")]
+pub(crate) use decode_columns::ColumnDecoder;
 pub(crate) use row_operators::RowByRow;
 use row_operators::{Stage, feed};
 

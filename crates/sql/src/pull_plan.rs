@@ -73,7 +73,7 @@ pub(crate) struct Scan {
     pub(crate) timestamps: RangeInclusive<i64>,
 }
 
-const UNBOUNDED: RangeInclusive<i64> = i64::MIN..=i64::MAX;
+pub(crate) const UNBOUNDED: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
 /// Returns the results of the aggregates, the window's bounds if any, and the groups.
 pub(crate) struct Aggregation {

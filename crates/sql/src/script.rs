@@ -1,8 +1,32 @@
 //! What an editor needs to know about SQL text without running it.
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::syntax::parser::{Parsed, statements};
+use crate::syntax::standard;
 use crate::syntax::statement::Statement;
+
+/// The language of queries. Other statements are always ksqlDB's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// ksqlDB's.
+    #[default]
+    Ksql,
+    /// Standard SQL, as PostgreSQL writes it.
+    Standard,
+}
+
+impl std::str::FromStr for Dialect {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<Self> {
+        match &*name.to_lowercase() {
+            "ksql" => Ok(Self::Ksql),
+            "standard" => Ok(Self::Standard),
+            _ => Err(Error::statement(format!("the dialect is ksql or standard, not '{name}'"))),
+        }
+    }
+}
 
 /// What a statement does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,6 +34,8 @@ use crate::syntax::statement::Statement;
 pub enum Effect {
     /// It returns rows.
     Query,
+    /// It returns rows, and is in standard SQL.
+    StandardQuery,
     /// It returns a description and changes nothing.
     Describe,
     /// It sets a property of the session, or removes it if there is no value.
@@ -46,6 +72,26 @@ pub fn split(script: &str) -> Result<Vec<(String, Effect)>> {
         (format!("{};", &script[text]), effect)
     };
     Ok(statements(script)?.into_iter().map(classify).collect())
+}
+
+/// Like [`split`], for a script whose queries are in standard SQL. The last statement needs no semicolon.
+///
+/// # Errors
+/// A syntax error in a statement other than a query.
+pub fn split_standard(script: &str) -> Result<Vec<(String, Effect)>> {
+    let mut all = Vec::new();
+    for piece in standard::split(script) {
+        let text = format!("{};", &script[piece.clone()]);
+        if standard::is_query(&text) {
+            all.push((text, Effect::StandardQuery));
+        } else {
+            all.extend(
+                split(&text)
+                    .map_err(|error| Error { offset: error.offset.map(|at| at + piece.start), ..error })?,
+            );
+        }
+    }
+    Ok(all)
 }
 
 /// The names of all functions.

@@ -3,6 +3,7 @@
 //! ```text
 //! rest, postgres ──► session ──► command_topic ──► command_replay (the engine) ──► persistent_queries
 //!                      ├──► pull_query ──► topic_scan, table_shards (on disk, here or on peers)
+//!                      ├──► standard_query ──► the crate `analytics`, over the same scans
 //!                      └──► push_query
 //! ```
 //! Invariant: a server starts whatever the command topic contains. A statement that fails on replay is
@@ -34,6 +35,8 @@ mod schema_access;
 mod schema_registry;
 mod session;
 mod sink_retention;
+#[cfg(feature = "analytics")]
+mod standard_query;
 mod statement_inputs;
 mod table_shards;
 mod tenants;
@@ -41,6 +44,8 @@ mod topic_ids;
 mod topic_scan;
 mod topics;
 mod undeclared_topics;
+#[cfg(not(feature = "analytics"))]
+mod without_analytics;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -160,6 +165,8 @@ struct Inner {
     tenants: Arc<Tenants>,
     read_only: ReadOnlyTopics,
     recent_topics: undeclared_topics::RecentTopics,
+    #[cfg(feature = "analytics")]
+    sampled_columns: standard_query::SampledColumns,
     /// One for each pull query that has a thread.
     pull_permits: Arc<Semaphore>,
     pull_permits_max: usize,
@@ -265,6 +272,8 @@ impl Server {
             tenants,
             read_only,
             recent_topics: Default::default(),
+            #[cfg(feature = "analytics")]
+            sampled_columns: Default::default(),
             pull_permits: Arc::new(Semaphore::new(pull_permits_max)),
             pull_permits_max,
             spilled_bytes: AtomicU64::new(0),

@@ -30,6 +30,36 @@ fn writable(context: &Context, properties: &Properties) -> Option<Vec<PathBuf>> 
     Some(vec![if is_usable { state } else { std::env::temp_dir() }])
 }
 
+/// Binds the port for standard SQL, so that its first client can start the service. The default leaves 5432 to PostgreSQL.
+#[cfg(feature = "analytics")]
+pub(super) fn bind_postgres(
+    context: &mut Context,
+    properties: &Properties,
+    access: Access,
+) -> std::io::Result<Access> {
+    use service::http::bind;
+    let socket = match properties.get("postgres.listener") {
+        Some(address) if !address.is_empty() => bind(address).map_err(|error| {
+            std::io::Error::other(format!("cannot bind postgres.listener={address}: {error}"))
+        })?,
+        None if context.opens_postgres => bind("127.0.0.1:8432").or_else(|error| {
+            tracing::warn!("Standard SQL uses another port: {error}");
+            bind("127.0.0.1:0")
+        })?,
+        _ => return Ok(access),
+    };
+    let [name, title, scheme] = ["postgres", "PostgreSQL port", "postgresql"].map(str::to_owned);
+    context.bound.push(super::Bound {
+        name,
+        title,
+        scheme,
+        address: socket.local_addr()?,
+        host: None,
+        private: None,
+    });
+    Ok(access.with_protocol_socket(socket))
+}
+
 struct Sql {
     options: Options,
     client: client::Secured,

@@ -2,6 +2,7 @@
 
 use serde_json::{Value as Json, json};
 use service::http::{Method, Response};
+use sql::script::Dialect;
 pub use sql::script::Effect;
 
 use crate::Service::Sql;
@@ -18,6 +19,18 @@ pub fn split(script: &str) -> Result<Vec<(String, Effect)>> {
     })
 }
 
+/// Like [`split`], with the queries in the dialect of this name.
+///
+/// # Errors
+/// An unknown dialect, or a syntax error.
+pub fn split_in(dialect: Option<&str>, script: &str) -> Result<Vec<(String, Effect)>> {
+    let invalid = |error: sql::Error| Error::invalid(error.explain(script));
+    match dialect.map(str::parse).transpose().map_err(invalid)? {
+        Some(Dialect::Standard) => sql::script::split_standard(script).map_err(invalid),
+        _ => split(script),
+    }
+}
+
 /// Runs one statement. The body of the response is JSON lines for a query, and a JSON array otherwise.
 ///
 /// # Errors
@@ -25,6 +38,7 @@ pub fn split(script: &str) -> Result<Vec<(String, Effect)>> {
 pub async fn run(session: &Session, statement: &str, effect: &Effect, properties: &Json) -> Result<Response> {
     let (path, body) = match effect {
         Effect::Query => ("/query-stream", json!({"sql": statement, "properties": properties})),
+        Effect::StandardQuery => ("/standard-query", json!({"sql": statement, "properties": properties})),
         _ => ("/ksql", json!({"ksql": statement, "streamsProperties": properties})),
     };
     session.send(Sql, Method::POST, path, Some(&body)).await

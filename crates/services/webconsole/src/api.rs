@@ -216,11 +216,13 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
         "connectors.plugins" => connectors::plugins(session).await?.into(),
         "sql.catalog" => queries::catalog(session).await?,
         "sql.split" => {
-            let statements = queries::split(params.text("script")?)?.into_iter();
+            let statements =
+                queries::split_in(params.optional("dialect"), params.text("script")?)?.into_iter();
             let statement = |(text, effect)| match effect {
                 queries::Effect::Set(name, value) => json!({"text": text, "property": name, "value": value}),
                 effect => {
-                    json!({"text": text, "destroys": effect == queries::Effect::Destroy, "is_query": effect == queries::Effect::Query})
+                    let is_query = matches!(effect, queries::Effect::Query | queries::Effect::StandardQuery);
+                    json!({"text": text, "destroys": effect == queries::Effect::Destroy, "is_query": is_query})
                 }
             };
             statements.map(statement).collect()

@@ -129,10 +129,12 @@ pub(crate) async fn export(session: &Session, params: &Params) -> Result<Respons
 
 /// Runs one statement and passes the server's response on unchanged, so that its numbers keep their digits.
 pub(crate) async fn sql(session: &Session, params: &Params, read_only: bool) -> Result<Response> {
-    let [(statement, effect)] = &queries::split(params.text("statement")?)?[..] else {
+    let [(statement, effect)] =
+        &queries::split_in(params.optional("dialect"), params.text("statement")?)?[..]
+    else {
         return Err(Error::invalid("Send one statement at a time."));
     };
-    if read_only && !matches!(effect, Effect::Query | Effect::Describe) {
+    if read_only && !matches!(effect, Effect::Query | Effect::StandardQuery | Effect::Describe) {
         return Err(crate::api::read_only());
     }
     let mut response = queries::run(session, statement, effect, &json!(params.map("properties"))).await?;

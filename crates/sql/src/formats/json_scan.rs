@@ -14,7 +14,7 @@ use crate::data::value::Value;
 
 /// What the scan of a value has learned about it.
 #[derive(Clone, Copy)]
-enum Token {
+pub(crate) enum Token {
     /// A string without escapes.
     Text,
     /// `digits` · 10^-`scale`, from at most [`DIGITS_MAX`] digits without an exponent.
@@ -25,6 +25,26 @@ enum Token {
     },
     LongNumber,
     Other,
+}
+
+impl Token {
+    /// The number times 10^`wanted`, if it has no more fractional digits than that.
+    #[inline(always)]
+    pub(crate) fn unscaled(self, wanted: u32) -> Option<i64> {
+        let Self::Number { is_negative, digits, scale } = self else { return None };
+        let factor = POWERS_OF_TEN.get(wanted.checked_sub(scale.into())? as usize)?;
+        (digits as i64).checked_mul(*factor as i64).map(|number| if is_negative { -number } else { number })
+    }
+
+    #[inline(always)]
+    pub(crate) fn double(self) -> Option<f64> {
+        let Self::Number { is_negative, digits: digits @ ..0x20_0000_0000_0000, scale } = self else {
+            return None;
+        };
+        // Both operands are exact, so the quotient is rounded correctly.
+        let number = digits as i64 as f64 / POWERS_OF_TEN[usize::from(scale)] as i64 as f64;
+        Some(if is_negative { -number } else { number })
+    }
 }
 
 /// So many digits fit into an `i64`.
@@ -44,14 +64,14 @@ const ONES: u64 = u64::MAX / 255;
 
 /// How a member's name matched a column's. The last member with the best match counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Match {
+pub(crate) enum Match {
     None,
     OtherCase,
     Exact,
 }
 
 /// A column's `"name":` as one word. Members usually come in the order of the columns, so one comparison recognizes the next.
-pub(super) struct Name {
+pub(crate) struct Name {
     /// Zero if the name does not fit, needs an escape, or differs from another only in case.
     length: usize,
     exact: u128,
@@ -61,7 +81,7 @@ pub(super) struct Name {
 }
 
 impl Name {
-    pub(super) fn of(columns: &[Field]) -> Vec<Self> {
+    pub(crate) fn of(columns: &[Field]) -> Vec<Self> {
         let mut counts = std::collections::HashMap::<_, usize>::new();
         columns.iter().for_each(|column| *counts.entry(column.name.to_uppercase()).or_default() += 1);
         let name = |Field { name, .. }: &Field| {
@@ -116,11 +136,32 @@ pub(super) fn read(
         values.resize_with(columns.len(), Value::default);
     }
     let mut row = Target { columns, used, matches, values };
-    Scanner { text, at: 0 }.object(names, &mut row)?;
+    scan(text, names, &mut row)?;
     for (value, _) in row.values.iter_mut().zip(row.matches).filter(|(_, found)| **found == Match::None) {
         *value = Value::Null;
     }
     Some(())
+}
+
+/// Passes the members of an object to `row`.
+#[inline(always)]
+pub(crate) fn scan(text: &str, names: &[Name], row: &mut impl Members) -> Option<()> {
+    Scanner { text, at: 0 }.object(names, row)
+}
+
+/// Receives the members that belong to columns.
+pub(crate) trait Members {
+    fn columns(&self) -> &[Field];
+
+    /// Converts a member's value, whose text is `text[range]`, unless a better match has set the column.
+    fn set(
+        &mut self,
+        index: usize,
+        found: Match,
+        token: Token,
+        text: &str,
+        range: Range<usize>,
+    ) -> Option<()>;
 }
 
 /// The row that is being read.
@@ -131,8 +172,11 @@ struct Target<'a> {
     values: &'a mut [Value],
 }
 
-impl Target<'_> {
-    /// Converts a member's value, whose text is `text[range]`, unless a better match has set the column.
+impl Members for Target<'_> {
+    fn columns(&self) -> &[Field] {
+        self.columns
+    }
+
     #[inline(always)]
     fn set(
         &mut self,
@@ -147,8 +191,6 @@ impl Target<'_> {
         }
         self.matches[index] = found;
         let (value, is_used) = (&mut self.values[index], self.used.get(index) != Some(&false));
-        let signed =
-            |is_negative: bool, digits: u64| if is_negative { -(digits as i64) } else { digits as i64 };
         // Each arm assigns its own value, which saves a copy through the stack.
         match (token, &self.columns[index].kind) {
             (Token::Text, SqlType::String)
@@ -158,27 +200,18 @@ impl Target<'_> {
             (Token::Text, SqlType::String) => {
                 *value = Value::String(text[range.start + 1..range.end - 1].into())
             }
-            (Token::Number { is_negative, digits, scale: 0 }, SqlType::Bigint) => {
-                *value = Value::Bigint(signed(is_negative, digits))
+            (_, SqlType::Bigint) if let Some(number) = token.unscaled(0) => *value = Value::Bigint(number),
+            (_, SqlType::Integer) if let Some(number) = token.unscaled(0) => {
+                *value = Value::Integer(number.try_into().ok()?)
             }
-            (Token::Number { is_negative, digits, scale: 0 }, SqlType::Integer) => {
-                *value = Value::Integer(signed(is_negative, digits).try_into().ok()?)
-            }
-            // Both operands are exact, so the quotient is rounded correctly.
-            (
-                Token::Number { is_negative, digits: digits @ ..0x20_0000_0000_0000, scale },
-                SqlType::Double,
-            ) => {
-                let number = digits as i64 as f64 / POWERS_OF_TEN[usize::from(scale)] as i64 as f64;
-                *value = Value::Double(if is_negative { -number } else { number });
-            }
+            (_, SqlType::Double) if let Some(number) = token.double() => *value = Value::Double(number),
             (_, kind) => *value = convert(&text[range], token, kind)?,
         }
         Some(())
     }
 }
 
-fn convert(raw: &str, token: Token, kind: &SqlType) -> Option<Value> {
+pub(crate) fn convert(raw: &str, token: Token, kind: &SqlType) -> Option<Value> {
     match (token, kind) {
         (Token::Number { .. } | Token::LongNumber, SqlType::Double) => {
             raw.parse().ok().filter(|number: &f64| number.is_finite()).map(Value::Double)
@@ -217,7 +250,7 @@ impl Scanner<'_> {
         self.take(byte).then_some(())
     }
 
-    fn object(mut self, names: &[Name], row: &mut Target<'_>) -> Option<()> {
+    fn object(mut self, names: &[Name], row: &mut impl Members) -> Option<()> {
         let (bytes, mut next) = (self.text.as_bytes(), 0);
         self.expect(b'{')?;
         loop {
@@ -243,14 +276,15 @@ impl Scanner<'_> {
 
     /// Returns the position after the member, and the last column that it belongs to.
     #[inline(never)]
-    fn unexpected_member(mut self, row: &mut Target<'_>) -> Option<(usize, Option<usize>)> {
+    fn unexpected_member(mut self, row: &mut impl Members) -> Option<(usize, Option<usize>)> {
         self.expect(b'"')?;
         let start = self.at;
         self.skip_plain_text()?;
         let name = &self.text[start..self.at - 1];
         self.expect(b':')?;
         let ((token, range), mut last) = (self.value()?, None);
-        for (index, column) in row.columns.iter().enumerate() {
+        for index in 0..row.columns().len() {
+            let column = &row.columns()[index];
             if is_spelling_of(name, &column.name) {
                 let found = if name == column.name { Match::Exact } else { Match::OtherCase };
                 row.set(index, found, token, self.text, range.clone())?;

@@ -81,7 +81,8 @@ const WORDS: &[&str] = &[
 ];
 
 /// Words that stand alone on a line.
-const COMMANDS: &[&str] = &["exit", "quit", "help", "clear", "version", "output", "server", "run script"];
+const COMMANDS: &[&str] =
+    &["exit", "quit", "help", "clear", "version", "dialect", "output", "server", "run script"];
 
 #[derive(Default)]
 struct Known(Vec<String>);

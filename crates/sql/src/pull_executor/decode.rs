@@ -67,6 +67,16 @@ impl Decoder {
         if !self.timestamps.contains(&record.place.timestamp) {
             return Ok(None);
         }
+        if let Err(reason) = self.try_decode(record)? {
+            problems.add_unreadable(&self.source.topic, reason);
+            return Ok(None);
+        }
+        Ok(Some(&self.value.2))
+    }
+
+    /// Returns the row, or where and why the record is unreadable.
+    #[inline]
+    pub(super) fn try_decode(&mut self, record: &RawRecord<'_>) -> Result<Result<&[Value], String>> {
         let read = self.read(record);
         let Place { partition, offset, .. } = record.place;
         let topic = &self.source.topic;
@@ -79,11 +89,8 @@ impl Decoder {
             )));
         }
         Ok(read
-            .inspect_err(|error| {
-                problems.add_unreadable(topic, format!("{topic}-{partition} offset {offset}: {error}"))
-            })
-            .ok()
-            .map(|()| &self.value.2[..]))
+            .map(|()| &self.value.2[..])
+            .map_err(|error| format!("{topic}-{partition} offset {offset}: {error}")))
     }
 
     /// See [`Source::initial_row`].

@@ -8,9 +8,11 @@ use tokio::net::TcpListener;
 use super::table_shards::membership::{PAGE_PATH, STATUS_PATH};
 use super::{Server, postgres};
 use crate::error::{Error, Result};
+use crate::script::Dialect;
+use crate::settings::property_validation::STANDARD_LISTENER;
 
 impl Server {
-    /// Serves the REST API on `listener`, and the PostgreSQL protocol on `ksql.postgres.listener` if that is set, until
+    /// Serves the REST API on `listener`, and the PostgreSQL protocol on `postgres.listener` and `ksql.postgres.listener`, until
     /// [`Self::close`]. The servers of a service that do this share the rows of tables; one that only serves its
     /// [`Self::router`] stores all rows, creates queries without an owner, and leaves those that have one to the others.
     ///
@@ -20,13 +22,20 @@ impl Server {
         let failed = |error: &dyn std::fmt::Display| Error::server(error.to_string());
         self.0.owners.set_access(&access);
         self.0.queries.reconcile();
-        if let Some(address) = self.0.properties.get(postgres::PROPERTY).filter(|address| !address.is_empty())
+        for (property, dialect) in
+            [(STANDARD_LISTENER, Dialect::Standard), (postgres::PROPERTY, Dialect::Ksql)]
         {
-            let socket = service::http::bind(address).and_then(TcpListener::from_std);
+            let address = self.0.properties.get(property).unwrap_or_default();
+            let socket = match access.protocol_socket() {
+                Some(bound) if dialect == Dialect::Standard => bound.try_clone(),
+                _ if address.is_empty() => continue,
+                _ => service::http::bind(address),
+            };
             let socket = socket
-                .map_err(|error| failed(&format!("cannot bind {}={address}: {error}", postgres::PROPERTY)))?;
-            tracing::info!(address = %socket.local_addr().map_err(|error| failed(&error))?, "serving the PostgreSQL protocol");
-            self.spawn(postgres::serve(self.clone(), socket, Arc::new(access.clone())));
+                .and_then(TcpListener::from_std)
+                .map_err(|error| failed(&format!("cannot bind {property}={address}: {error}")))?;
+            tracing::info!(address = %socket.local_addr().map_err(|error| failed(&error))?, property, "serving the PostgreSQL protocol");
+            self.spawn(postgres::serve(self.clone(), socket, Arc::new(access.clone()), dialect));
         }
         let address = listener.local_addr().map_err(|error| failed(&error))?;
         let url = match self.0.properties.get("ksql.advertised.listener") {

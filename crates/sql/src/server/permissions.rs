@@ -20,6 +20,8 @@ use crate::syntax::statement::{Assert, Query, Settings, Show, Statement};
 pub(super) enum Rejection {
     Denied(Denied),
     Invalid(Error),
+    /// An error of standard SQL, with its SQLSTATE.
+    Coded(&'static str, Error),
 }
 
 impl std::convert::From<Denied> for Rejection {
@@ -38,7 +40,7 @@ impl Rejection {
     pub(super) fn into_error(self) -> Error {
         match self {
             Self::Denied(denied) => Error::statement(denied.to_string()),
-            Self::Invalid(error) => error,
+            Self::Invalid(error) | Self::Coded(_, error) => error,
         }
     }
 }

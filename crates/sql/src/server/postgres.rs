@@ -1,15 +1,19 @@
 //! The PostgreSQL wire protocol, for queries. Logins, TLS and ACLs are those of the REST API.
 //!
 //! ```text
-//! startup (TLS, password) ──► connection (simple and extended queries) ──► command ──► the server's queries
-//!                                                                            └──► pg_catalog (for psql, JDBC)
+//! startup (TLS, password) ──► connection (simple and extended queries) ──► portal ──► the server's queries ──► rows
+//!                               standard SQL: standard_command, copy ◄───────┴──► ksqlDB's dialect: command, pg_catalog
 //! ```
 
 mod command;
 mod connection;
+mod copy;
 mod pg_catalog;
 mod portal;
+mod rows;
 mod settings;
+mod standard_command;
+mod standard_values;
 mod startup;
 mod values;
 
@@ -27,6 +31,9 @@ use tokio::task::JoinSet;
 use super::Server;
 use super::permissions::Rejection;
 use crate::error::{Error, ErrorKind};
+use crate::script::Dialect;
+pub(super) use settings::Settings;
+pub(super) use standard_values::make_readable;
 
 pub(super) const PROPERTY: &str = "ksql.postgres.listener";
 const SERVER_VERSION: &str = "15.0";
@@ -89,6 +96,7 @@ impl From<Rejection> for Failure {
         match rejection {
             Rejection::Denied(denied) => Self::new(INSUFFICIENT_PRIVILEGE, denied.to_string()),
             Rejection::Invalid(error) => error.into(),
+            Rejection::Coded(code, error) => Self::new(code, error.message),
         }
     }
 }
@@ -104,7 +112,7 @@ impl Cancellations {
 }
 
 /// Serves connections until the future is dropped.
-pub(super) async fn serve(server: Server, listener: TcpListener, access: Arc<Access>) {
+pub(super) async fn serve(server: Server, listener: TcpListener, access: Arc<Access>, dialect: Dialect) {
     let (mut connections, budget, cancellations) =
         (JoinSet::new(), LoginBudget::default(), Arc::<Cancellations>::default());
     loop {
@@ -132,7 +140,7 @@ pub(super) async fn serve(server: Server, listener: TcpListener, access: Arc<Acc
             let secret = u128::from_str_radix(&security::random_text(), 16).expect("it is hexadecimal");
             let (key, cancel) = (((secret >> 32) as i32 & i32::MAX, secret as i32), Arc::new(Notify::new()));
             cancellations.lock().insert(key, cancel.clone());
-            connection::run(server, client, key, &cancel).await;
+            connection::run(server, client, dialect, key, &cancel).await;
             cancellations.lock().remove(&key);
         });
     }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use security::quota::QuotaType;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::results::{Found, Results, WAITING};
 use super::table_shards::{PageRequest, SHARDS, key_prefix, shard_of};
-use super::tenants::Tenant;
+use super::tenants::{QuerySlot, Tenant};
 use super::topic_scan::{Ranges, TopicScan, with_raw};
 use super::{Server, bounded_queue};
 use crate::budget::Budget;
@@ -115,7 +115,7 @@ impl Server {
     }
 
     /// The table of a query that has stopped for good holds partial totals.
-    fn check_current(&self, source: &Source) -> Result<()> {
+    pub(super) fn check_current(&self, source: &Source) -> Result<()> {
         if source.kind != Kind::Table || !source.is_filled_by_query {
             return Ok(());
         }
@@ -160,21 +160,13 @@ impl Server {
         Ok(Some(Fetched(pages)))
     }
 
-    async fn run_on_thread(
-        &self,
-        plan: Plan,
-        properties: &Properties,
-        problems: Arc<Problems>,
-        tenant: Tenant,
-    ) -> Result<mpsc::Receiver<Result<Found>>> {
-        for scan in plan.scans() {
-            if super::topics::describe(&self.0.admin, &scan.source.topic).await?.is_none() {
-                return Err(Error::server(format!(
-                    "The topic '{}' of {} does not exist.",
-                    scan.source.topic, scan.source.name
-                )));
-            }
-        }
+    pub(super) async fn check_topic_exists(&self, Source { topic, name, .. }: &Source) -> Result<()> {
+        let found = super::topics::describe(&self.0.admin, topic).await?;
+        found.map(drop).ok_or_else(|| Error::server(format!("The topic '{topic}' of {name} does not exist.")))
+    }
+
+    /// Waits until the user and the server may run another query.
+    pub(super) async fn admit(&self, tenant: &Tenant, properties: &Properties) -> Result<Admission> {
         let slot = tenant.slot().await?;
         let permit = tokio::time::timeout(QUEUE_TIMEOUT, self.0.pull_permits.clone().acquire_owned())
             .await
@@ -189,15 +181,28 @@ impl Server {
             |limit| self.read(|state| state.engine.properties.limit(limit)).min(properties.limit(limit));
         let (memory, threads) = (limit(limits::MEMORY) as usize, limit(limits::THREADS) as usize);
         let threads = threads.min(std::thread::available_parallelism().map_or(1, usize::from));
-        let spill = Spill::new(self.0.tables.directory().into(), limit(limits::SPILL));
+        Ok(Admission { memory, threads, spill_bytes: limit(limits::SPILL), _permits: (slot, permit.ok()) })
+    }
+
+    async fn run_on_thread(
+        &self,
+        plan: Plan,
+        properties: &Properties,
+        problems: Arc<Problems>,
+        tenant: Tenant,
+    ) -> Result<mpsc::Receiver<Result<Found>>> {
+        for scan in plan.scans() {
+            self.check_topic_exists(&scan.source).await?;
+        }
+        let admission = self.admit(&tenant, properties).await?;
+        let Admission { memory, threads, spill_bytes, .. } = admission;
+        let spill = Spill::new(self.0.tables.directory().into(), spill_bytes);
         let (sender, rows) = mpsc::channel(WAITING);
         // An error must reach even a client that has stopped reading, or it would take its rows for all of them.
         let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
-        let cluster =
-            Cluster { server: self.clone(), runtime: Handle::current(), sender, quotas: tenant.quotas };
+        let cluster = Cluster::new(self, sender, tenant.quotas);
         let budget = Budget::of(properties);
         let run = move || {
-            service::panics::unwind_on_this_thread();
             let is_canceled = || cluster.sender.is_closed();
             let resources = Resources {
                 storage: &cluster,
@@ -209,20 +214,38 @@ impl Server {
                 budget,
             };
             let outcome = catch_unwind(AssertUnwindSafe(|| {
-                pull_executor::execute(&plan, &resources, &|row| cluster.send(row))
+                pull_executor::execute(&plan, &resources, &|row| cluster.send(row.to_vec()))
             }));
             cluster.server.0.spilled_bytes.fetch_add(spill.used(), std::sync::atomic::Ordering::Relaxed);
-            drop((permit, slot));
-            if let Err(error) =
-                outcome.unwrap_or_else(|_| Err(Error::server("Internal error: see the server's log.")))
-            {
+            drop(admission);
+            if let Err(error) = outcome.unwrap_or_else(|_| Err(internal_error())) {
                 for_error.send(Err(error));
             }
         };
-        let thread =
-            std::thread::Builder::new().name("sql-query".into()).stack_size(crate::STACK_BYTES).spawn(run);
-        thread.map(|_| rows).map_err(|error| Error::server(format!("cannot start a thread: {error}")))
+        spawn_query_thread(run).map(|()| rows)
     }
+}
+
+/// The limits of a query, which counts as running until this is dropped.
+pub(super) struct Admission {
+    pub(super) memory: usize,
+    pub(super) threads: usize,
+    pub(super) spill_bytes: u64,
+    _permits: (QuerySlot, Option<OwnedSemaphorePermit>),
+}
+
+/// The error of a query that has panicked.
+pub(super) fn internal_error() -> Error {
+    Error::server("Internal error: see the server's log.")
+}
+
+pub(super) fn spawn_query_thread(run: impl FnOnce() + Send + 'static) -> Result<()> {
+    let thread =
+        std::thread::Builder::new().name("sql-query".into()).stack_size(crate::STACK_BYTES).spawn(|| {
+            service::panics::unwind_on_this_thread();
+            run();
+        });
+    thread.map(drop).map_err(|error| Error::server(format!("cannot start a thread: {error}")))
 }
 
 /// Returns `None` if the results are too large to be collected.
@@ -251,7 +274,7 @@ fn run_inline(
 }
 
 /// The topics and tables of the cluster, for threads outside the runtime.
-struct Cluster {
+pub(super) struct Cluster {
     server: Server,
     runtime: Handle,
     sender: mpsc::Sender<Result<Found>>,
@@ -259,19 +282,28 @@ struct Cluster {
 }
 
 impl Cluster {
+    pub(super) fn new(server: &Server, sender: mpsc::Sender<Result<Found>>, quotas: Arc<Quotas>) -> Self {
+        Self { server: server.clone(), runtime: Handle::current(), sender, quotas }
+    }
+
+    /// Completes when the client is gone.
+    pub(super) async fn closed(&self) {
+        self.sender.closed().await
+    }
+
     /// Blocks until the future completes or the client is gone.
     fn wait<T>(&self, future: impl Future<Output = Result<T>>) -> Result<T> {
         self.runtime.block_on(async {
             tokio::select! {
                 biased;
-                () = self.sender.closed() => Err(pull_executor::canceled()),
+                () = self.closed() => Err(pull_executor::canceled()),
                 output = future => output,
             }
         })
     }
 
-    fn send(&self, row: &[Value]) -> Outcome {
-        let (found, size) = (Found { values: row.to_vec(), is_gone: false }, memory_size(row));
+    pub(super) fn send(&self, values: Vec<Value>) -> Outcome {
+        let (size, found) = (memory_size(&values), Found { values, is_gone: false });
         let Err(error) = bounded_queue::try_send(&self.sender, Ok(found), size) else {
             return Ok(());
         };
@@ -286,7 +318,7 @@ impl Cluster {
         })?)
     }
 
-    fn read_table(&self, scan: &Scan, visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome) -> Outcome {
+    pub(super) fn read_table(&self, scan: &Scan, visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome) -> Outcome {
         let pages = |request| Pages::open(self, &scan.source, request);
         if let Some(keys) = &scan.keys {
             return keys.iter().try_for_each(|key| {
@@ -306,6 +338,26 @@ impl Cluster {
         visit_rows(merged, |merged| merged.current().expect("there is an entry").block.bytes(), visit)
     }
 
+    /// Reads these ranges from the first timestamp of a scan on.
+    #[cfg(feature = "analytics")]
+    pub(super) fn read_topic_since(
+        &self,
+        scan: &Scan,
+        mut ranges: Ranges,
+        visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome,
+    ) -> Outcome {
+        let (connected, since) =
+            (self.wait(TopicScan::connect(&self.server, &self.quotas))?, *scan.timestamps.start());
+        if since > 0 {
+            for (partition, later) in
+                self.wait(connected.ranges(&scan.source.topic, &scan.partitions, since))?
+            {
+                ranges.entry(partition).and_modify(|range| range.start = range.start.max(later.start));
+            }
+        }
+        self.read_topic(ranges, Some(connected), visit)
+    }
+
     fn read_topic(
         &self,
         ranges: Ranges,
@@ -322,29 +374,33 @@ impl Cluster {
     }
 }
 
+/// Divides the offsets that a scan needs among at least one and at most `count` readers.
+pub(super) fn shares(mut ranges: Ranges, scan: &Scan, count: usize) -> Vec<Ranges> {
+    for range in ranges.values_mut() {
+        *range = range.start.max(*scan.offsets.start())..range.end.min(scan.offsets.end().saturating_add(1));
+    }
+    ranges.retain(|one, range| !range.is_empty() && scan.partitions.contains(&one.partition.0.into()));
+    let records: i64 = ranges.values().map(|range| range.end - range.start).sum();
+    let mut shares =
+        vec![Ranges::new(); count.min(ranges.len()).min((records / RECORDS_PER_THREAD) as usize).max(1)];
+    let count = shares.len();
+    ranges.into_iter().enumerate().for_each(|(index, range)| shares[index % count].extend([range]));
+    shares
+}
+
 impl Storage for Cluster {
     fn open<'a>(&'a self, scan: &'a Scan, count: usize) -> Result<Vec<Reader<'a>>> {
         if scan.source.kind == Kind::Table {
             return Ok(vec![Box::new(|visit| self.read_table(scan, visit))]);
         }
         let first = self.wait(TopicScan::connect(&self.server, &self.quotas))?;
-        let mut ranges =
+        let ranges =
             self.wait(first.ranges(&scan.source.topic, &scan.partitions, *scan.timestamps.start()))?;
-        for range in ranges.values_mut() {
-            *range =
-                range.start.max(*scan.offsets.start())..range.end.min(scan.offsets.end().saturating_add(1));
-        }
-        ranges.retain(|_, range| !range.is_empty());
-        let records: i64 = ranges.values().map(|range| range.end - range.start).sum();
-        let mut shares =
-            vec![Ranges::new(); count.min(ranges.len()).min((records / RECORDS_PER_THREAD) as usize).max(1)];
-        let count = shares.len();
-        ranges.into_iter().enumerate().for_each(|(index, range)| shares[index % count].extend([range]));
         let connected = std::iter::once(Some(first)).chain(std::iter::repeat_with(|| None));
         let reader = |(ranges, connected)| -> Reader<'a> {
             Box::new(move |visit| self.read_topic(ranges, connected, visit))
         };
-        Ok(shares.into_iter().zip(connected).map(reader).collect())
+        Ok(shares(ranges, scan, count).into_iter().zip(connected).map(reader).collect())
     }
 }
 

@@ -1,5 +1,6 @@
 //! Starts and explains the queries of clients.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use service::http::Operation;
@@ -15,6 +16,21 @@ use crate::schema::Schema;
 use crate::stored_plan::Step;
 use crate::streaming_query::Target;
 use crate::syntax::statement::Query;
+
+/// A query in standard SQL.
+#[cfg_attr(not(feature = "analytics"), expect(dead_code, reason = "it is refused unread"))]
+pub(super) struct StandardRequest<'a> {
+    pub(super) sql: &'a str,
+    /// PostgreSQL's type of each, or 0 if that is unknown, and its value as text.
+    pub(super) parameters: &'a [(u32, Option<String>)],
+    /// The name of a user without a login.
+    pub(super) user: &'a str,
+    pub(super) settings: BTreeMap<String, String>,
+    /// Otherwise the results have only their columns.
+    pub(super) is_run: bool,
+    /// Applied to each value of the results, with its type.
+    pub(super) convert: fn(&mut crate::Value, u32),
+}
 
 /// What a query would do.
 pub(super) struct Explained {
@@ -35,7 +51,7 @@ impl Server {
     /// Authorizes a query. Returns the session's engine, with a stream for each topic that the query names directly.
     pub(super) async fn engine_for(&self, query: &Query, session: &Session) -> Result<Engine, Rejection> {
         let mut engine = self.engine(session);
-        self.declare_topics(query, &mut engine, session).await?;
+        self.declare_topics(query.sources(), &mut engine, session).await?;
         super::permissions::authorize_query(query, &engine, session)?;
         Ok(engine)
     }

@@ -37,6 +37,7 @@ pub(super) fn router(server: Server) -> Router {
         .route("/ksql/terminate", post(statements::terminate))
         .route("/query", post(queries::query))
         .route("/query-stream", post(queries::query_stream))
+        .route("/standard-query", post(queries::standard_query))
         .route("/ws/query", get(websocket::query))
         .route(STATUS_PATH, get(peers::status))
         .route(PAGE_PATH, get(peers::page))

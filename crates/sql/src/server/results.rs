@@ -1,6 +1,6 @@
 //! The results of a client's query, for every protocol. Dropping them ends the query.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::mpsc;
 
@@ -36,6 +36,10 @@ pub(super) struct Results {
     /// Whether it is a pull query of a table.
     pub(super) is_lookup: bool,
     pub(super) problems: Arc<Problems>,
+    /// For standard SQL, PostgreSQL's type of each column.
+    pub(super) type_ids: Option<Vec<u32>>,
+    /// For standard SQL, the code of the error in `rows`.
+    pub(super) sqlstate: Arc<OnceLock<&'static str>>,
     reported: u64,
     server: Server,
 }
@@ -54,6 +58,8 @@ impl Results {
             limit: None,
             is_lookup: false,
             problems,
+            type_ids: None,
+            sqlstate: Arc::default(),
             reported: 0,
             server: server.clone(),
         }

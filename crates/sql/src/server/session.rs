@@ -181,7 +181,7 @@ impl Server {
             Err(Rejection::Invalid(error)) if error.kind == ErrorKind::Server => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
-            Err(Rejection::Invalid(_)) => StatusCode::BAD_REQUEST,
+            Err(_) => StatusCode::BAD_REQUEST,
         };
         session.caller.record_change(&change.to_string(), status);
         outcome

@@ -81,6 +81,8 @@ pub(super) struct Tables {
     wake: Arc<Notify>,
 }
 
+const SPILL_DIRECTORY: &str = "spill";
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -124,6 +126,8 @@ impl Tables {
         let (directory, file, id) = claimed.map_err(|error| {
             Error::server(format!("cannot use {}: {error}; set state.dir", parent.display()))
         })?;
+        // A server that was killed has left the files of its queries.
+        let _ = std::fs::remove_dir_all(directory.join(SPILL_DIRECTORY));
         let (wake, halts) = (Arc::new(Notify::new()), Arc::<Halts>::default());
         Ok(Arc::new(Self {
             directory,
@@ -142,6 +146,15 @@ impl Tables {
     /// Where queries spill.
     pub(super) fn directory(&self) -> &Path {
         &self.directory
+    }
+
+    /// Where queries in standard SQL spill. Their files have names.
+    #[cfg(feature = "analytics")]
+    pub(super) fn spill_directory(&self) -> PathBuf {
+        let path = self.directory.join(SPILL_DIRECTORY);
+        // If this fails, the query reports why.
+        let _ = std::fs::create_dir(&path);
+        path
     }
 
     pub(super) fn status(&self) -> Status {

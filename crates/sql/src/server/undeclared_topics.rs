@@ -19,7 +19,7 @@ use crate::formats::Format;
 use crate::formats::schema_registry::subject;
 use crate::json_column_inference;
 use crate::schema::is_pseudo;
-use crate::syntax::statement::{Constraint, Create, Element, Kind, Query, Setting, Statement};
+use crate::syntax::statement::{Constraint, Create, Element, Kind, Setting, Statement};
 
 /// This many of the oldest and of the newest records are sampled, spread over the partitions.
 const SAMPLE_RECORDS: i64 = 1000;
@@ -110,11 +110,11 @@ impl Server {
     /// Adds a stream for each name that is no source that the caller may see, but such a topic.
     pub(super) async fn declare_topics(
         &self,
-        query: &Query,
+        mut names: Vec<&str>,
         engine: &mut Engine,
         session: &Session,
     ) -> Result<(), Rejection> {
-        let (mut names, caller) = (query.sources(), &session.caller);
+        let caller = &session.caller;
         let visible =
             |name: &str| engine.catalog.sources.get(name).filter(|source| caller.sees_topic(&source.topic));
         if self.0.owners.has_acls() {
@@ -126,8 +126,7 @@ impl Server {
         }
         let mut topics = self.0.admin.list_topics(false).await.map_err(unreachable)?;
         topics.retain(|topic| caller.sees_topic(topic) && topic.as_ref() != self.0.options.command_topic());
-        let schemas = engine.catalog.schemas.clone();
-        engine.catalog.schemas = self.read(|state| state.restricted(schemas, session.user.as_ref()));
+        self.restrict_schemas(engine, session);
         names.sort_unstable();
         names.dedup();
         for name in names {
@@ -152,7 +151,13 @@ impl Server {
         Ok(())
     }
 
-    async fn sample(&self, topic: &str, session: &Session) -> Result<Vec<ConsumerRecord>> {
+    /// Makes an engine infer columns only from schemas that the user may read.
+    pub(super) fn restrict_schemas(&self, engine: &mut Engine, session: &Session) {
+        let schemas = engine.catalog.schemas.clone();
+        engine.catalog.schemas = self.read(|state| state.restricted(schemas, session.user.as_ref()));
+    }
+
+    pub(super) async fn sample(&self, topic: &str, session: &Session) -> Result<Vec<ConsumerRecord>> {
         let tenant = self.0.tenants.of_session(session).await;
         let _slot = tenant.slot().await?;
         let mut scan = TopicScan::connect(self, &tenant.quotas).await?;
@@ -184,7 +189,7 @@ impl Server {
     }
 }
 
-fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> Result<Source> {
+pub(super) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> Result<Source> {
     let keys: Vec<&Bytes> = sample.iter().filter_map(|record| record.key.as_ref()).collect();
     let values: Vec<&Bytes> = sample.iter().filter_map(|record| record.value.as_ref()).collect();
     let registered = |is_key: bool, data: &[&Bytes]| {

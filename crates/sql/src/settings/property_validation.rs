@@ -8,8 +8,11 @@ use crate::formats::Format;
 
 pub(crate) const READ_ONLY_TOPICS: &str = "ksql.readonly.topics";
 pub(crate) const LOG_VALUES: &str = "ksql.logging.processing.rows.include";
+pub(crate) const SKIP_UNDECODABLE: &str = "ksql.query.standard.skip.undecodable";
+pub(crate) const STANDARD_LISTENER: &str = "postgres.listener";
 
-const FLAGS: [&str; 8] = [
+const FLAGS: [&str; 9] = [
+    SKIP_UNDECODABLE,
     LOG_VALUES,
     "ksql.logging.processing.stream.auto.create",
     "ksql.logging.processing.topic.auto.create",
@@ -20,7 +23,8 @@ const FLAGS: [&str; 8] = [
     "ksql.query.pull.table.scan.enabled",
 ];
 /// A request cannot set these.
-const SERVER_ONLY: [&str; 15] = [
+const SERVER_ONLY: [&str; 16] = [
+    STANDARD_LISTENER,
     READ_ONLY_TOPICS,
     session_limits::DENYLIST,
     limits::ROW_MEMORY.0,
@@ -113,6 +117,8 @@ fn is_effective(name: &str, value: &str) -> Result<bool> {
         | "ksql.postgres.listener"
         | "ksql.logging.processing.topic.name"
         | "ksql.logging.processing.stream.name" => true,
+        STANDARD_LISTENER if cfg!(feature = "analytics") || value.is_empty() => true,
+        STANDARD_LISTENER => return Err(Error::statement(format!("{name}: {}", crate::NEEDS_ANALYTICS))),
         READ_ONLY_TOPICS => topic_patterns(value).map(|_| true)?,
         session_limits::DENYLIST => true,
         name if let Some(limited) = name.strip_prefix(session_limits::PREFIX) => {

@@ -29,6 +29,8 @@ pub struct Access {
     pub(super) more: Vec<(Arc<TcpListener>, Option<Arc<Tls>>)>,
     /// The listener for other services of this node, and their password.
     pub(super) private: Option<(Arc<TcpListener>, String)>,
+    /// The listener of a protocol other than HTTP.
+    protocol: Option<Arc<TcpListener>>,
     pub(super) has_small_limits: bool,
     tls_settings: Settings,
 }
@@ -41,6 +43,7 @@ struct Handover {
     /// The stores in use. Those on disk may have failed the renewal checks.
     stores: Option<(Properties, BTreeMap<String, Vec<u8>>)>,
     private_password: Option<String>,
+    has_protocol: bool,
 }
 
 impl Access {
@@ -172,6 +175,17 @@ impl Access {
         Ok(Some(url))
     }
 
+    /// Adds a listener that the service serves itself, with another protocol. A client of it starts the service too.
+    #[must_use]
+    pub fn with_protocol_socket(self, socket: TcpListener) -> Self {
+        Self { protocol: Some(Arc::new(socket)), ..self }
+    }
+
+    /// The argument of [`Self::with_protocol_socket`].
+    pub fn protocol_socket(&self) -> Option<&TcpListener> {
+        self.protocol.as_deref()
+    }
+
     /// `http` or `https`, as on the first listener.
     pub fn scheme(&self) -> &'static str {
         if self.tls.is_some() { "https" } else { "http" }
@@ -188,7 +202,7 @@ impl Access {
     /// The sockets other than the one that [`Self::listen`] returned.
     pub fn other_sockets(&self) -> impl Iterator<Item = &TcpListener> {
         let private = self.private.iter().map(|(socket, _)| &**socket);
-        self.more.iter().map(|(socket, _)| &**socket).chain(private)
+        self.more.iter().map(|(socket, _)| &**socket).chain(private).chain(self.protocol_socket())
     }
 
     /// Returns the argument of [`Self::take_over`]. It contains secrets.
@@ -202,6 +216,7 @@ impl Access {
                 .map(|tls| tls.stores())
                 .map(|stores| (stores.settings.properties().clone(), stores.files)),
             private_password: self.private.as_ref().map(|(_, password)| password.clone()),
+            has_protocol: self.protocol.is_some(),
         })
     }
 
@@ -209,9 +224,10 @@ impl Access {
     ///
     /// # Errors
     /// The sockets or the settings are not those of that process.
-    pub fn take_over(&mut self, handover: serde_json::Value, sockets: Vec<TcpListener>) -> Result<()> {
-        let Handover { is_https, stores, private_password } =
+    pub fn take_over(&mut self, handover: serde_json::Value, mut sockets: Vec<TcpListener>) -> Result<()> {
+        let Handover { is_https, stores, private_password, has_protocol } =
             serde_json::from_value(handover).map_err(|error| Error::Config(error.to_string()))?;
+        self.protocol = sockets.pop_if(|_| has_protocol).map(Arc::new);
         if is_https.len() + usize::from(private_password.is_some()) != sockets.len() + 1 {
             return Err(Error::Config("the number of inherited sockets is wrong".to_owned()));
         }

@@ -75,6 +75,7 @@ async function showRows(batches, isLive, into) {
     for (const line of batch) {
       const message = line[0] === "{" && parse(line);
       if (message.error_code) throw new Error(message.message);
+      if (message.warning) into.append(notice("warn", message.warning));
       if (message.columnNames || !list) {
         const titles = message.columnNames ?? ["Record"];
         const columns = titles.map((title, key) => ({ title, key, style: /^(INT|BIGINT|DOUBLE|DECIMAL)/.test(message.columnTypes?.[key]) ? "number" : "" }));
@@ -98,15 +99,18 @@ function confirm(statements) {
 }
 
 /** @param {Record<string, string>} params */
-export function sql({ text }) {
+export function sql({ text, dialect: chosen }) {
+  const choices = [["ksql", "ksqlDB"], ["standard", "Standard SQL"]].map(([value, label]) => h("option", { value, selected: value === chosen }, label));
+  const dialect = h("select", { "aria-label": "Dialect of queries", onchange: () => loadCatalog() }, choices);
   const [host, results, sidebar, status] = [h("div.editor"), h("div.stack", {}, empty("No results yet", "Write a statement and press Ctrl+Enter.")), h("div"), h("span.row")];
   const [view, properties] = [viewSignal(), {}];
   let names = [];
   let running = new AbortController();
   const drawCatalog = ({ sources, functions }) => {
     const quoted = (label) => (/^[A-Z_][A-Z0-9_]*$/.test(label) ? label : `\`${label.replaceAll("`", "``")}\``);
-    const named = ({ name, type }) => ({ label: name, apply: quoted(name), detail: type.toLowerCase() });
-    names = [...sources.map(named), ...sources.flatMap(({ columns }) => columns.map(named)), ...functions.map((label) => ({ label, detail: "function" }))];
+    const standard = (label) => `"${(label === label.toUpperCase() ? label.toLowerCase() : label).replaceAll('"', '""')}"`;
+    const named = ({ name, type }) => ({ label: name, apply: dialect.value === "standard" ? standard(name) : quoted(name), detail: type.toLowerCase() });
+    names = [...sources.map(named), ...sources.flatMap(({ columns }) => columns.map(named)), ...(dialect.value === "standard" ? [] : functions).map((label) => ({ label, detail: "function" }))];
     const column = ({ name, type }) => h("li.mono", {}, name, " ", h("span.muted", {}, type.toLowerCase()));
     const item = ({ name, type, columns }) => h("details", {}, h("summary", {}, name, " ", badge(type.toLowerCase())), h("ul", {}, columns.map(column)));
     return sources.length ? h("div", {}, sources.map(item)) : h("p.muted", {}, "None yet. CREATE STREAM gives a topic columns.");
@@ -118,7 +122,7 @@ export function sql({ text }) {
       else properties[property] = value;
       return into.append(notice("good", `${property} is ${value ?? "unset"} for the following statements.`));
     }
-    const batches = lines("sql.run", { statement, properties }, signal);
+    const batches = lines("sql.run", { statement, properties, dialect: dialect.value }, signal);
     if (is_query) return showRows(batches, /\bemit\s+(changes|final)\b|^\s*print\b/i.test(statement), into);
     let body = "";
     for await (const batch of batches) body += batch.join("");
@@ -132,11 +136,11 @@ export function sql({ text }) {
     const [own, { state }, output] = [running, await editor, h("div.stack")];
     const script = state.sliceDoc(state.selection.main.from, state.selection.main.to) || state.doc.toString();
     try {
-      const statements = await call("sql.split", { script: script.trim() || "SHOW STREAMS;" });
+      const statements = await call("sql.split", { script: script.trim() || "SHOW STREAMS;", dialect: dialect.value });
       const destroying = statements.filter(({ destroys }) => destroys);
       if (destroying.length && !(await confirm(destroying))) return;
       // Only queries go into the URL and the browser's history: other statements may hold passwords.
-      remember({ text: script.length < URL_TEXT_MAX && statements.every(({ is_query }) => is_query) && script });
+      remember({ text: script.length < URL_TEXT_MAX && statements.every(({ is_query }) => is_query) && script, dialect: dialect.value !== "ksql" && dialect.value });
       fill(results, output);
       fill(status, badge("Running", "good"), button("Stop", () => own.abort()));
       for (const [index, statement] of statements.entries()) {
@@ -154,6 +158,6 @@ export function sql({ text }) {
   };
   const editor = openEditor(host, text ?? "", () => names, run);
   loadCatalog();
-  const toolbar = h("div.row", {}, button("Run", run, "primary"), status, h("span.muted", {}, "Ctrl+Enter runs all, or the selection. Ctrl+Space completes."));
+  const toolbar = h("div.row", {}, button("Run", run, "primary"), dialect, status, h("span.muted", {}, "Ctrl+Enter runs all, or the selection. Ctrl+Space completes."));
   return [heading("SQL"), h("div.workbench", {}, h("div.stack", {}, card(null, host, toolbar), card("Results", results)), card("Streams and tables", sidebar))];
 }

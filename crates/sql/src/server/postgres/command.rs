@@ -1,13 +1,26 @@
 //! What a statement from a PostgreSQL client asks for. Pure.
 
+use super::standard_command::Destination;
 use super::{Failure, NOT_SUPPORTED, Result, pg_catalog};
 use crate::syntax::expression::Expression;
 use crate::syntax::lexer::{Token, tokens};
 use crate::syntax::parser::statements_with;
 use crate::syntax::statement::{Query, Statement};
 
+pub(super) const ONLY_QUERIES: &str =
+    "The PostgreSQL port is for queries. Use `ottla sql` or the REST API for this statement.";
+
 pub(super) enum Command {
     Empty,
+    /// A query in standard SQL.
+    Standard(String, Destination),
+    Fetch {
+        cursor: String,
+        count: usize,
+        is_move: bool,
+    },
+    /// One cursor, or all.
+    Close(Option<String>),
     Query(Box<Query>),
     Explain(Box<Query>),
     /// A query of `pg_catalog`.
@@ -72,6 +85,11 @@ pub(super) fn parse(sql: &str, parameters: Vec<Expression>) -> Result<Command> {
     if pg_catalog::is_catalog_query(sql) {
         return Ok(Command::Catalog);
     }
+    parse_uncataloged(sql, parameters)
+}
+
+/// Parses anything but a query of `pg_catalog`.
+pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Result<Command> {
     let all: Vec<Token> = tokens(sql)?
         .into_iter()
         .map(|placed| placed.token)
@@ -144,10 +162,7 @@ pub(super) fn parse(sql: &str, parameters: Vec<Expression>) -> Result<Command> {
                     Command::Session(Box::new(statement))
                 }
                 _ => {
-                    return Err(Failure::new(
-                        NOT_SUPPORTED,
-                        "The PostgreSQL port is for queries. Use `ottla sql` or the REST API for this statement.",
-                    ));
+                    return Err(Failure::new(NOT_SUPPORTED, ONLY_QUERIES));
                 }
             }
         }

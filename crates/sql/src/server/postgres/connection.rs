@@ -17,6 +17,7 @@ use super::{Failure, PROTOCOL_VIOLATION, QUERY_CANCELED, Result, SERVER_VERSION,
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::functions::user_defined::Function;
+use crate::script::Dialect;
 use crate::server::Server;
 use crate::server::session::Session;
 
@@ -27,6 +28,9 @@ const NAMED_BYTES_MAX: usize = 8 << 20;
 
 pub(super) struct Connection {
     pub(super) server: Server,
+    pub(super) dialect: Dialect,
+    /// The name that the client gave.
+    pub(super) user: String,
     pub(super) outgoing: Outgoing,
     pub(super) identity: Identity,
     pub(super) session: Session,
@@ -41,6 +45,7 @@ pub(super) struct Connection {
 pub(super) async fn run(
     server: Server,
     Client { mut incoming, outgoing, identity, parameters }: Client,
+    dialect: Dialect,
     key: (i32, i32),
     cancel: &Notify,
 ) {
@@ -52,13 +57,15 @@ pub(super) async fn run(
         constant("current_database", "ottla".to_owned()),
         constant("current_catalog", "ottla".to_owned()),
         constant("current_user", user.clone()),
-        constant("session_user", user),
+        constant("session_user", user.clone()),
         constant("current_schema", "public".to_owned()),
     ];
     let (session, (settings, statements, portals, sql)) =
         (Session { functions, ..Session::default() }, Default::default());
     let mut connection = Connection {
         server,
+        dialect,
+        user,
         outgoing,
         identity,
         session,
@@ -99,7 +106,7 @@ pub(super) async fn run(
     }
 }
 
-fn insert<T>(
+pub(super) fn insert<T>(
     all: &mut HashMap<String, T>,
     name: Option<String>,
     value: T,
@@ -154,7 +161,7 @@ impl Connection {
         }
         if ends_cycle {
             if !self.is_in_transaction {
-                self.portals.clear();
+                self.end_portals();
             }
             let status =
                 if self.is_in_transaction { TransactionStatus::Transaction } else { TransactionStatus::Idle };
@@ -176,7 +183,8 @@ impl Connection {
                 self.outgoing.push(Backend::ParseComplete(ParseComplete::new()))
             }
             Frontend::Bind(bind) => {
-                let portal = self.statement(bind.statement_name.as_deref())?.bind(&bind)?;
+                let dialect = self.dialect;
+                let portal = self.statement(bind.statement_name.as_deref())?.bind(&bind, dialect)?;
                 insert(&mut self.portals, bind.portal_name, portal, Portal::size)?;
                 self.outgoing.push(Backend::BindComplete(BindComplete::new()))
             }
@@ -219,7 +227,7 @@ impl Connection {
             .ok_or_else(|| Failure::new("26000", format!("prepared statement \"{name}\" does not exist")))
     }
 
-    fn take_portal(&mut self, name: Option<String>) -> Result<(String, Portal)> {
+    pub(super) fn take_portal(&mut self, name: Option<String>) -> Result<(String, Portal)> {
         let name = name.unwrap_or_default();
         self.portals
             .remove_entry(&name)
@@ -228,15 +236,18 @@ impl Connection {
 
     async fn simple_query(&mut self, sql: &str) -> Result<()> {
         sql.clone_into(&mut self.sql);
-        let mut pieces =
-            if pg_catalog::is_catalog_query(sql) { Vec::new() } else { crate::syntax::parser::split(sql)? };
+        let mut pieces = match self.dialect {
+            Dialect::Standard => crate::syntax::standard::split(sql),
+            Dialect::Ksql if pg_catalog::is_catalog_query(sql) => Vec::new(),
+            Dialect::Ksql => crate::syntax::parser::split(sql)?,
+        };
         if pieces.len() < 2 {
             pieces = std::iter::once(0..sql.len()).collect();
         }
         for piece in pieces {
             let start = piece.start;
             let outcome = async {
-                let mut portal = Portal::simple(&sql[piece])?;
+                let mut portal = Portal::simple(&sql[piece], self.dialect)?;
                 self.describe_portal(&mut portal, false).await?;
                 self.execute(&mut portal, None).await
             };

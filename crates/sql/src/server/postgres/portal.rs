@@ -1,21 +1,24 @@
 //! Prepared statements, and the portals that run them.
 
-use bytes::{BufMut, BytesMut};
 use pgwire::messages::PgWireBackendMessage as Backend;
-use pgwire::messages::data::{DataRow, FieldDescription, NoData, ParameterDescription, RowDescription};
+use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{Bind, PortalSuspended};
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, NoticeResponse};
-use service::http::Caller;
 use tokio::sync::mpsc;
 
 use super::command::{self, Command};
-use super::connection::Connection;
+use super::connection::{self, Connection};
 use super::pg_catalog::{self, Listing};
+use super::rows::{Output, Running, Shape, is_binary};
+use super::standard_command::{self, Destination};
+use super::standard_values::parameter_text;
 use super::values::{self, is_unspecified, kind_of, type_of};
-use super::{Failure, INSUFFICIENT_PRIVILEGE, NOT_SUPPORTED, PROTOCOL_VIOLATION, Result, fields};
+use super::{Failure, NOT_SUPPORTED, PROTOCOL_VIOLATION, Result, fields};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::schema::{Column, Role, Schema};
+use crate::script::Dialect;
+use crate::server::query_dispatch::StandardRequest;
 use crate::server::results::{Found, Results};
 use crate::syntax::expression::Expression;
 
@@ -31,22 +34,16 @@ pub(super) struct Prepared {
 pub(super) struct Portal {
     sql: String,
     parameters: Vec<Expression>,
+    /// For standard SQL, the type and the text of each parameter.
+    arguments: Vec<(u32, Option<String>)>,
     /// The bytes of its parameters.
     bound: usize,
     command: Command,
     formats: Vec<i16>,
     described: Option<Vec<u32>>,
-    /// Once it has started, with the permissions that it started with.
-    running: Option<(Results, Caller)>,
-}
-
-/// No format means text, and one format applies to all.
-fn is_binary(formats: &[i16], index: usize) -> bool {
-    formats.get(if formats.len() == 1 { 0 } else { index }) == Some(&1)
-}
-
-fn type_ids(schema: &Schema) -> Vec<u32> {
-    schema.0.iter().map(|column| type_of(&column.kind).oid).collect()
+    running: Option<Running>,
+    /// Whether it is a cursor that outlives its transaction.
+    is_held: bool,
 }
 
 impl Prepared {
@@ -54,7 +51,7 @@ impl Prepared {
         self.sql.len() + size_of_val(&self.parameter_types[..])
     }
 
-    pub(super) fn bind(&self, bind: &Bind) -> Result<Portal> {
+    pub(super) fn bind(&self, bind: &Bind, dialect: Dialect) -> Result<Portal> {
         if bind.parameters.len() != self.parameter_types.len() {
             let (given, needed) = (bind.parameters.len(), self.parameter_types.len());
             return Err(Failure::new(
@@ -62,54 +59,71 @@ impl Prepared {
                 format!("bind message supplies {given} parameters, but prepared statement requires {needed}"),
             ));
         }
-        let decode = |(index, oid): (usize, &u32)| {
-            values::decode(
-                *oid,
-                bind.parameters[index].as_deref(),
-                is_binary(&bind.parameter_format_codes, index),
-            )
-            .ok_or_else(|| {
-                Failure::new(
-                    "22P02",
-                    format!(
-                        "parameter ${} is not a valid {}",
-                        index + 1,
-                        kind_of(*oid).map_or("value", |kind| type_of(&kind).name)
-                    ),
-                )
-            })
-        };
-        let parameters: Vec<Expression> =
-            self.parameter_types.iter().enumerate().map(decode).collect::<Result<_>>()?;
-        let (formats, described) = (bind.result_column_format_codes.clone(), self.described.clone());
+        let (mut parameters, mut arguments) = (Vec::new(), Vec::new());
+        for (index, (oid, bytes)) in self.parameter_types.iter().zip(&bind.parameters).enumerate() {
+            let (bytes, is_binary) = (bytes.as_deref(), is_binary(&bind.parameter_format_codes, index));
+            let invalid = || {
+                let kind = kind_of(*oid).map_or("value", |kind| type_of(&kind).name);
+                Failure::new("22P02", format!("parameter ${} is not a valid {kind}", index + 1))
+            };
+            match dialect {
+                Dialect::Ksql => parameters.push(values::decode(*oid, bytes, is_binary).ok_or_else(invalid)?),
+                Dialect::Standard => {
+                    let text = bytes.map(|bytes| parameter_text(*oid, bytes, is_binary).ok_or_else(invalid));
+                    arguments.push((*oid, text.transpose()?));
+                }
+            }
+        }
+        let command = parse(&self.sql, parameters.clone(), dialect)?;
         Ok(Portal {
-            command: command::parse(&self.sql, parameters.clone())?,
-            sql: self.sql.clone(),
             parameters,
+            arguments,
             bound: bind.parameters.iter().flatten().map(|value| value.len()).sum(),
-            formats,
-            described,
-            running: None,
+            formats: bind.result_column_format_codes.clone(),
+            described: self.described.clone(),
+            ..Portal::new(&self.sql, command)
         })
     }
 }
 
-impl Portal {
-    pub(super) fn size(&self) -> usize {
-        self.sql.len() + self.bound + size_of_val(&self.parameters[..])
+fn parse(sql: &str, parameters: Vec<Expression>, dialect: Dialect) -> Result<Command> {
+    match dialect {
+        Dialect::Ksql => command::parse(sql, parameters),
+        Dialect::Standard => standard_command::parse(sql),
     }
+}
 
-    pub(super) fn simple(sql: &str) -> Result<Self> {
-        Ok(Self {
-            command: command::parse(sql, Vec::new())?,
+impl Portal {
+    fn new(sql: &str, command: Command) -> Self {
+        Self {
+            command,
             sql: sql.to_owned(),
             parameters: Vec::new(),
+            arguments: Vec::new(),
             bound: 0,
             formats: Vec::new(),
             described: None,
             running: None,
-        })
+            is_held: false,
+        }
     }
+
+    pub(super) fn size(&self) -> usize {
+        self.sql.len() + self.bound + size_of_val(&self.parameters[..]) + size_of_val(&self.arguments[..])
+    }
+
+    pub(super) fn simple(sql: &str, dialect: Dialect) -> Result<Self> {
+        Ok(Self::new(sql, parse(sql, Vec::new(), dialect)?))
+    }
+}
+
+/// A null of each type, where 0 is an unknown one.
+fn nulls(types: &[u32]) -> Vec<(u32, Option<String>)> {
+    types.iter().map(|oid| (if is_unspecified(*oid) { 0 } else { *oid }, None)).collect()
+}
+
+fn no_cursor(name: &str) -> Failure {
+    Failure::new("34000", format!("cursor \"{name}\" does not exist"))
 }
 
 /// A null of the parameter's type, or a placeholder while that is unknown.
@@ -132,8 +146,43 @@ impl Connection {
         })
     }
 
+    fn request<'a>(
+        &'a self,
+        sql: &'a str,
+        parameters: &'a [(u32, Option<String>)],
+        is_run: bool,
+    ) -> StandardRequest<'a> {
+        StandardRequest {
+            sql,
+            parameters,
+            user: &self.user,
+            settings: self.settings.all(),
+            is_run,
+            convert: |_, _| (),
+        }
+    }
+
+    async fn prepare_standard(&mut self, sql: String, mut types: Vec<u32>) -> Result<Prepared> {
+        types.resize(types.len().max(standard_command::parameter_count(&sql)), 0);
+        if let Command::Standard(query, _) = standard_command::parse(&sql)?
+            && types.iter().copied().any(is_unspecified)
+        {
+            self.authenticate().await?;
+            let nulls = nulls(&types);
+            let request = self.request(&query, &nulls, false);
+            let inferred = self.server.infer_parameters(request, &self.session).await?;
+            for (oid, inferred) in types.iter_mut().zip(inferred).filter(|(oid, _)| is_unspecified(**oid)) {
+                *oid = inferred.unwrap_or(values::TEXT);
+            }
+        }
+        Ok(Prepared { sql, parameter_types: types, described: None })
+    }
+
     pub(super) async fn prepare(&mut self, sql: String, mut types: Vec<u32>) -> Result<Prepared> {
         sql.clone_into(&mut self.sql);
+        if self.dialect == Dialect::Standard {
+            return self.prepare_standard(sql, types).await;
+        }
         let (count, row_counts) = command::parameters(&sql);
         types.resize(types.len().max(count), 0);
         if let Some(index) = types.iter().position(|oid| !is_unspecified(*oid) && kind_of(*oid).is_none()) {
@@ -165,21 +214,29 @@ impl Connection {
         let (sql, types) =
             self.statement(name).map(|prepared| (prepared.sql.clone(), prepared.parameter_types.clone()))?;
         let kinds: Vec<_> = types.iter().map(|oid| kind_of(*oid)).collect();
-        let command = command::parse(&sql, kinds.iter().enumerate().map(placeholder).collect())?;
+        let command = parse(&sql, kinds.iter().enumerate().map(placeholder).collect(), self.dialect)?;
         self.sql.clone_from(&sql);
         self.authenticate().await?;
-        let schema = match &command {
+        let shape = match &command {
+            Command::Standard(query, Destination::Client) => {
+                let nulls = nulls(&types);
+                let request = self.request(query, &nulls, false);
+                Some(Shape::of(&self.server.standard_query(request, &self.session).await?))
+            }
+            Command::Fetch { cursor, is_move: false, .. } => Some(self.cursor_shape(cursor)?),
             Command::Query(query) if query.emit.is_none() => {
                 let engine = self.server.engine_for(query, &self.session).await?;
-                Some(crate::pull_plan::bind(query, &engine.catalog, &engine.properties, &|_| false)?.1)
+                Some(crate::pull_plan::bind(query, &engine.catalog, &engine.properties, &|_| false)?.1.into())
             }
-            Command::Query(query) => Some(self.server.explain(query, &self.session).await?.schema),
-            Command::Explain(_) => Some(text_schema(&[EXPLAIN_COLUMN.to_owned()])),
-            other => self.listing(other, &sql, &[]).await?.map(|listing| text_schema(&listing.columns)),
+            Command::Query(query) => Some(self.server.explain(query, &self.session).await?.schema.into()),
+            Command::Explain(_) => Some(text_schema(&[EXPLAIN_COLUMN.to_owned()]).into()),
+            other => {
+                self.listing(other, &sql, &[]).await?.map(|listing| text_schema(&listing.columns).into())
+            }
         };
         self.outgoing.push(Backend::ParameterDescription(ParameterDescription::new(types)))?;
-        self.statement(name)?.described = schema.as_ref().map(type_ids);
-        self.outgoing.push(schema.map_or(Backend::NoData(NoData::new()), |schema| description(&schema, &[])))
+        self.statement(name)?.described = shape.as_ref().map(|shape| shape.type_ids.clone());
+        self.outgoing.push(shape.map_or(Backend::NoData(NoData::new()), |shape| shape.description(&[])))
     }
 
     /// The rows of a command that is not a query, if it has any.
@@ -217,6 +274,10 @@ impl Connection {
         self.sql.clone_from(&portal.sql);
         self.authenticate().await?;
         let results = match &portal.command {
+            Command::Standard(query, _) => {
+                let request = self.request(query, &portal.arguments, true);
+                self.server.standard_query(request, &self.session).await?
+            }
             Command::Query(query) => self.server.query(query, &portal.sql, &self.session).await?,
             other => {
                 let Some(Listing { columns, rows }) =
@@ -238,17 +299,22 @@ impl Connection {
                 format!("target lists can have at most {COLUMNS_MAX} entries"),
             ));
         }
-        if portal.described.as_ref().is_some_and(|described| *described != type_ids(&results.schema)) {
+        if portal.described.as_ref().is_some_and(|described| *described != Shape::of(&results).type_ids) {
             return Err(Failure::new(NOT_SUPPORTED, "cached plan must not change result type"));
         }
-        portal.running = Some((results, self.session.caller.clone()));
+        portal.running = Some(Running { results, caller: self.session.caller.clone() });
         Ok(())
     }
 
     pub(super) async fn describe_portal(&mut self, portal: &mut Portal, sends_no_data: bool) -> Result<()> {
         self.start(portal).await?;
-        match &portal.running {
-            Some((results, _)) => self.outgoing.push(description(&results.schema, &portal.formats)),
+        let shape = match &portal.command {
+            Command::Standard(_, Destination::Copy(_) | Destination::Cursor { .. }) => None,
+            Command::Fetch { cursor, is_move: false, .. } => Some(self.cursor_shape(cursor)?),
+            _ => portal.running.as_ref().map(|running| Shape::of(&running.results)),
+        };
+        match shape {
+            Some(shape) => self.outgoing.push(shape.description(&portal.formats)),
             None if sends_no_data => self.outgoing.push(Backend::NoData(NoData::new())),
             None => Ok(()),
         }
@@ -257,20 +323,77 @@ impl Connection {
     pub(super) async fn execute(&mut self, portal: &mut Portal, max_rows: Option<usize>) -> Result<()> {
         let is_resumed = portal.running.is_some();
         self.start(portal).await?;
-        if let Some((results, caller)) = &mut portal.running {
-            let (identity, revoked) = (self.identity.clone(), || {
-                Failure::new(INSUFFICIENT_PRIVILEGE, "The caller is no longer authorized.")
-            });
-            if is_resumed && identity.is_revoked(caller).await {
-                return Err(revoked());
+        let (limit, rows) = (max_rows.unwrap_or(usize::MAX), Output::Rows(&portal.formats));
+        let tag = match (&mut portal.command, &mut portal.running) {
+            (Command::Standard(_, Destination::Cursor { name, is_held }), running) => {
+                self.declare(
+                    name,
+                    Portal { running: running.take(), is_held: *is_held, ..Portal::new("", Command::Empty) },
+                )?;
+                Some("DECLARE CURSOR".to_owned())
             }
-            return tokio::select! {
-                biased;
-                () = identity.revoked(caller) => Err(revoked()),
-                sent = self.send_rows(results, &portal.formats, max_rows) => sent,
-            };
+            (Command::Standard(_, Destination::Copy(format)), Some(running)) => Some(format!(
+                "COPY {}",
+                self.send(running, is_resumed, Output::Copy(format), usize::MAX).await?
+            )),
+            (Command::Fetch { cursor, count, is_move: true }, _) => {
+                Some(format!("MOVE {}", self.fetch(cursor, Output::Discard, *count).await?))
+            }
+            (Command::Fetch { cursor, count, .. }, _) => {
+                let sent = self.fetch(cursor, rows, limit.min(*count)).await?;
+                *count -= sent;
+                (sent < limit).then(|| format!("FETCH {sent}"))
+            }
+            (_, Some(running)) => {
+                let sent = self.send(running, is_resumed, rows, limit).await?;
+                (sent < limit).then(|| format!("SELECT {sent}"))
+            }
+            (command, None) => return self.change_session(command),
+        };
+        self.outgoing.push(match tag {
+            Some(tag) => Backend::CommandComplete(CommandComplete::new(tag)),
+            None => Backend::PortalSuspended(PortalSuspended::new()),
+        })
+    }
+
+    fn declare(&mut self, name: &str, cursor: Portal) -> Result<()> {
+        if !cursor.is_held && !self.is_in_transaction {
+            return Err(Failure::new("25P01", "DECLARE CURSOR can only be used in transaction blocks"));
         }
-        let tag = match &portal.command {
+        if self.portals.contains_key(name) {
+            return Err(Failure::new("42P03", format!("cursor \"{name}\" already exists")));
+        }
+        connection::insert(&mut self.portals, Some(name.to_owned()), cursor, Portal::size)
+    }
+
+    fn cursor_shape(&self, name: &str) -> Result<Shape> {
+        let running = self.portals.get(name).and_then(|cursor| cursor.running.as_ref());
+        running.map(|running| Shape::of(&running.results)).ok_or_else(|| no_cursor(name))
+    }
+
+    /// An error or a cancellation closes the cursor.
+    async fn fetch(&mut self, name: &str, output: Output<'_>, count: usize) -> Result<usize> {
+        let (name, mut cursor) = self.take_portal(Some(name.to_owned()))?;
+        let sent =
+            self.send(cursor.running.as_mut().ok_or_else(|| no_cursor(&name))?, true, output, count).await?;
+        self.portals.insert(name, cursor);
+        Ok(sent)
+    }
+
+    /// Closes the portals that end with a transaction.
+    pub(super) fn end_portals(&mut self) {
+        self.portals.retain(|_, portal| portal.is_held);
+    }
+
+    fn change_session(&mut self, command: &Command) -> Result<()> {
+        let tag = match command {
+            Command::Close(Some(name)) => {
+                self.portals.remove(name).map(|_| "CLOSE CURSOR").ok_or_else(|| no_cursor(name))?
+            }
+            Command::Close(None) => {
+                self.portals.clear();
+                "CLOSE CURSOR ALL"
+            }
             Command::Set(name, value) => {
                 let warning = self.settings.set(name, value.clone())?;
                 self.warn(warning).map(|()| if value.is_some() { "SET" } else { "RESET" })?
@@ -285,53 +408,20 @@ impl Connection {
             }
             Command::End(tag) => {
                 self.is_in_transaction = false;
-                self.portals.clear();
+                self.end_portals();
                 tag
             }
             Command::NoOp(tag) => tag,
             Command::Deallocate(name, tag) => {
                 self.statements.retain(|known, _| name.as_ref().is_some_and(|name| name != known));
                 if *tag == "DISCARD ALL" {
-                    (self.settings, self.session.properties) = Default::default();
+                    (self.settings, self.session.properties, self.portals) = Default::default();
                 }
                 tag
             }
             _ => return self.outgoing.push(Backend::EmptyQueryResponse(EmptyQueryResponse::new())),
         };
         self.outgoing.push(Backend::CommandComplete(CommandComplete::new(tag.to_owned())))
-    }
-
-    async fn send_rows(
-        &mut self,
-        results: &mut Results,
-        formats: &[i16],
-        max_rows: Option<usize>,
-    ) -> Result<()> {
-        let (mut count, mut cell) = (0, Vec::new());
-        while max_rows != Some(count) {
-            if self.outgoing.buffer.len() > 64 << 10 || results.rows.is_empty() && !results.rows.is_closed() {
-                self.outgoing.flush().await?;
-            }
-            let Some(found) = results.rows.recv().await else {
-                let warning = results.warning();
-                self.warn(warning)?;
-                return self
-                    .outgoing
-                    .push(Backend::CommandComplete(CommandComplete::new(format!("SELECT {count}"))));
-            };
-            let (found, mut data) = (found?, BytesMut::new());
-            for (index, (value, column)) in found.values.iter().zip(&results.schema.0).enumerate() {
-                cell.clear();
-                if !value.is_null() {
-                    values::encode(&mut cell, value, &column.kind, is_binary(formats, index));
-                }
-                data.put_i32(if value.is_null() { -1 } else { cell.len() as i32 });
-                data.put_slice(&cell);
-            }
-            self.outgoing.push(Backend::DataRow(DataRow::new(data, found.values.len() as i16)))?;
-            count += 1;
-        }
-        self.outgoing.push(Backend::PortalSuspended(PortalSuspended::new()))
     }
 }
 
@@ -344,20 +434,4 @@ fn text_schema(names: &[String]) -> Schema {
             .map(|name| Column { name: name.clone(), kind: SqlType::String, role: Role::Value })
             .collect(),
     )
-}
-
-fn description(schema: &Schema, formats: &[i16]) -> Backend {
-    let field = |(index, column): (usize, &Column)| {
-        let own = type_of(&column.kind);
-        FieldDescription::new(
-            column.name.replace('\0', ""),
-            0,
-            0,
-            own.oid,
-            own.size,
-            own.modifier,
-            is_binary(formats, index).into(),
-        )
-    };
-    Backend::RowDescription(RowDescription::new(schema.0.iter().enumerate().map(field).collect()))
 }

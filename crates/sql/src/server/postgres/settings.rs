@@ -18,7 +18,8 @@ pub(super) const FIXED: [(&str, &str); 8] = [
 ];
 
 /// Other values that hold, whatever a client sets.
-const IMPLIED: [(&str, &str); 5] = [
+const IMPLIED: [(&str, &str); 6] = [
+    ("max_index_keys", "32"),
     ("transaction_isolation", "read committed"),
     ("transaction_read_only", "on"),
     ("search_path", "public"),
@@ -26,8 +27,10 @@ const IMPLIED: [(&str, &str); 5] = [
     ("max_identifier_length", "63"),
 ];
 
+const DEFAULTS: [(&str, &str); 2] = [("statement_timeout", "0"), ("application_name", "")];
+
 #[derive(Default)]
-pub(super) struct Settings {
+pub(in crate::server) struct Settings {
     given: BTreeMap<String, String>,
     pub(super) statement_timeout: Option<Duration>,
 }
@@ -64,14 +67,16 @@ impl Settings {
         Ok(None)
     }
 
+    pub(in crate::server) fn all(&self) -> BTreeMap<String, String> {
+        let constants = FIXED.iter().chain(&IMPLIED).chain(&DEFAULTS);
+        constants
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .chain(self.given.clone())
+            .collect()
+    }
+
     pub(super) fn get(&self, name: &str) -> Result<&str> {
-        let default = || {
-            ["statement_timeout", "application_name"]
-                .iter()
-                .zip(["0", ""])
-                .find(|(known, _)| **known == name)
-                .map(|(_, value)| value)
-        };
+        let default = || DEFAULTS.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
         let found = self.given.get(name).map(String::as_str).or(constant(name)).or_else(default);
         found.ok_or_else(|| Failure::new("42704", format!("unrecognized configuration parameter \"{name}\"")))
     }

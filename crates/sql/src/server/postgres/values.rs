@@ -15,23 +15,23 @@ use crate::syntax::expression::Expression;
 const BOOL: u32 = 16;
 const BYTEA: u32 = 17;
 const INT8: u32 = 20;
-const INT2: u32 = 21;
-const INT4: u32 = 23;
+pub(super) const INT2: u32 = 21;
+pub(super) const INT4: u32 = 23;
 pub(super) const TEXT: u32 = 25;
 const JSON: u32 = 114;
-const FLOAT4: u32 = 700;
-const FLOAT8: u32 = 701;
+pub(super) const FLOAT4: u32 = 700;
+pub(super) const FLOAT8: u32 = 701;
 const UNKNOWN: u32 = 705;
 const DATE: u32 = 1082;
-const TIME: u32 = 1083;
-const TIMESTAMP: u32 = 1114;
-const TIMESTAMPTZ: u32 = 1184;
+pub(super) const TIME: u32 = 1083;
+pub(super) const TIMESTAMP: u32 = 1114;
+pub(super) const TIMESTAMPTZ: u32 = 1184;
 const NUMERIC: u32 = 1700;
 const UUID: u32 = 2950;
 
 /// PostgreSQL counts from 2000-01-01.
 const EPOCH_DAYS: i32 = 10_957;
-const EPOCH_MILLIS: i64 = EPOCH_DAYS as i64 * 86_400_000;
+pub(super) const EPOCH_MILLIS: i64 = EPOCH_DAYS as i64 * 86_400_000;
 const NUMERIC_NEGATIVE: u16 = 0x4000;
 
 /// A type as PostgreSQL describes it.
@@ -177,7 +177,7 @@ fn decode_numeric(bytes: &[u8]) -> Option<Decimal> {
     Some(Decimal::new(if sign == 0 { unscaled } else { -unscaled }, scale.into()))
 }
 
-fn decode_binary(oid: u32, bytes: &[u8]) -> Option<Value> {
+pub(super) fn decode_binary(oid: u32, bytes: &[u8]) -> Option<Value> {
     let (int, long) = (
         || Some(i32::from_be_bytes(bytes.try_into().ok()?)),
         || Some(i64::from_be_bytes(bytes.try_into().ok()?)),

@@ -11,9 +11,10 @@ use serde_json::{Map, Value as Json, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::super::query_dispatch::StandardRequest;
 use super::super::results::{Found, Results};
 use super::super::session::Session;
-use super::super::{Server, bounded_queue};
+use super::super::{Server, bounded_queue, postgres};
 use super::responses::{Answer, Failure, JSON, json, read, streamed, texts};
 use super::statements::Request;
 use crate::error::Error;
@@ -192,6 +193,30 @@ pub(super) async fn query_stream(
     if accepts.contains(OBJECTS) {
         return Ok(objects(results, OBJECTS).await);
     }
+    Ok(arrays(results, is_array, uri.query() == Some("warnings=true")).await)
+}
+
+/// Like `/query-stream?warnings=true`, for standard SQL.
+pub(super) async fn standard_query(State(server): State<Server>, session: Session, bytes: Bytes) -> Answer {
+    let StreamRequest { sql, properties, session_variables } = read(&bytes)?;
+    if !session_variables.is_empty() {
+        return Err(Failure::generic(400, "Standard SQL has no sessionVariables."));
+    }
+    let request = StandardRequest {
+        sql: &sql,
+        parameters: &[],
+        user: "anonymous",
+        settings: postgres::Settings::default().all(),
+        is_run: true,
+        convert: postgres::make_readable,
+    };
+    let results = server.standard_query(request, &Session { properties: texts(properties), ..session }).await;
+    Ok(arrays(results.map_err(|rejection| Failure::rejected(rejection, &sql, Vec::new()))?, false, true)
+        .await)
+}
+
+/// Responds with a header and an array for each row: in one array, or on a line each.
+async fn arrays(results: Results, is_array: bool, warns: bool) -> Response {
     let (sender, response) = streamed(if is_array { JSON } else { DELIMITED });
     let columns = || results.schema.0.iter();
     let id = if results.id.is_empty() { Json::Null } else { results.id.clone().into() };
@@ -208,8 +233,8 @@ pub(super) async fn query_stream(
         format!("{between}{value}{after}")
     };
     let end = move |_: Option<&str>| if is_array { "]\n".to_owned() } else { String::new() };
-    tokio::spawn(write(results, sender, line, end, uri.query() == Some("warnings=true")));
-    Ok(response)
+    tokio::spawn(write(results, sender, line, end, warns));
+    response
 }
 
 pub(super) async fn close(State(server): State<Server>, bytes: Bytes) -> Answer {

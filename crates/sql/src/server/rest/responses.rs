@@ -51,7 +51,7 @@ impl Failure {
 
     pub(super) fn rejected(rejection: Rejection, sql: &str, before: Vec<Json>) -> Self {
         match rejection {
-            Rejection::Invalid(error) => Self::statement(&error, sql, before),
+            Rejection::Invalid(error) | Rejection::Coded(_, error) => Self::statement(&error, sql, before),
             Rejection::Denied(denied) => {
                 let mut failure = Self::from(denied);
                 (failure.body["statementText"], failure.body["entities"]) = (sql.into(), before.into());

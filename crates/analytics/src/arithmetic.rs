@@ -1,0 +1,157 @@
+//! Arithmetic that fails or widens where DataFusion's would wrap around or truncate.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, AsArray, Datum};
+use datafusion::arrow::compute::kernels::{arity, numeric};
+use datafusion::arrow::datatypes::{DataType, Float64Type, TimeUnit};
+use datafusion::arrow::error::ArrowError;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, cast, lit,
+};
+use datafusion::optimizer::AnalyzerRule;
+use datafusion::physical_expr_common::datum::apply;
+
+use crate::functions::columnar;
+
+/// Converts the argument of SUM to a type that cannot overflow.
+pub(crate) const WIDEN: &str = "widen";
+/// Converts a decimal to a double. DataFusion's quotients of decimals keep only four more digits.
+pub(crate) const APPROXIMATE: &str = "approximate";
+/// Converts an argument of `generate_series` to the types that DataFusion's accepts.
+pub(crate) const SERIES_BOUND: &str = "series_bound";
+
+pub(crate) fn conversions() -> [ScalarUDF; 3] {
+    let conversion = |name, target: fn(&DataType) -> DataType| {
+        columnar(
+            name,
+            1,
+            move |kinds| target(&kinds[0]),
+            |call| call.args[0].cast_to(call.return_type(), None),
+        )
+    };
+    [
+        conversion(WIDEN, |kind| match *kind {
+            DataType::Int64 | DataType::UInt64 => DataType::Decimal128(20, 0),
+            DataType::Decimal128(precision @ 29.., scale) => DataType::Decimal256(precision, scale),
+            _ => kind.clone(),
+        }),
+        conversion(SERIES_BOUND, |kind| match kind {
+            DataType::Timestamp(_, zone) => DataType::Timestamp(TimeUnit::Nanosecond, zone.clone()),
+            _ if kind.is_integer() => DataType::Int64,
+            _ => kind.clone(),
+        }),
+        conversion(APPROXIMATE, |kind| if kind.is_decimal() { DataType::Float64 } else { kind.clone() }),
+    ]
+}
+
+/// Rewrites all expressions of a plan from the inside out. Their types must not change.
+pub(crate) fn rewrite_expressions(
+    plan: LogicalPlan,
+    rewrite: &dyn Fn(Expr, &DFSchema) -> Result<Transformed<Expr>>,
+) -> Result<LogicalPlan> {
+    plan.transform_up_with_subqueries(|plan| {
+        let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
+        plan.map_expressions(|expression| {
+            let name = names.save(&expression);
+            Ok(expression.transform_up(|part| rewrite(part, &schema))?.update_data(|new| name.restore(new)))
+        })?
+        .map_data(LogicalPlan::recompute_schema)
+    })
+    .data()
+}
+
+type Kernel = fn(&dyn Datum, &dyn Datum) -> Result<ArrayRef, ArrowError>;
+
+fn checked(name: &str, kernel: Kernel, operands: [Expr; 2]) -> Expr {
+    columnar(name, 2, |kinds| kinds[0].clone(), move |call| apply(&call.args[0], &call.args[1], kernel))
+        .call(operands.into())
+}
+
+fn divide_doubles() -> ScalarUDF {
+    columnar(
+        "divide",
+        2,
+        |_| DataType::Float64,
+        |call| {
+            let (a, b) = (call.args[0].to_array(call.number_rows)?, call.args[1].to_array(call.number_rows)?);
+            let divide = |a: f64, b: f64| if b == 0.0 { Err(ArrowError::DivideByZero) } else { Ok(a / b) };
+            let quotients = arity::try_binary::<_, _, _, Float64Type>(
+                a.as_primitive::<Float64Type>(),
+                b.as_primitive::<Float64Type>(),
+                divide,
+            )?;
+            Ok((Arc::new(quotients) as ArrayRef).into())
+        },
+    )
+}
+
+fn round_ties_even() -> ScalarUDF {
+    columnar(
+        "round_ties_even",
+        1,
+        |_| DataType::Float64,
+        |call| {
+            let numbers = call.args[0].to_array(call.number_rows)?;
+            let rounded = numbers.as_primitive::<Float64Type>().unary::<_, Float64Type>(f64::round_ties_even);
+            Ok((Arc::new(rounded) as ArrayRef).into())
+        },
+    )
+}
+
+/// Runs after type coercion, so both operands of an operator have one type.
+#[derive(Debug)]
+pub(crate) struct CheckedArithmetic;
+
+fn rewrite(expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let is_integer = |operand: &Expr| operand.get_type(schema).is_ok_and(|kind| kind.is_integer());
+    let is_double = |operand: &Expr| operand.get_type(schema).is_ok_and(|kind| kind == DataType::Float64);
+    Ok(Transformed::yes(match expression {
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: op @ (Operator::Plus | Operator::Minus | Operator::Multiply),
+            right,
+        }) if is_integer(&left) && is_integer(&right) => match op {
+            Operator::Plus => checked("add", numeric::add, [*left, *right]),
+            Operator::Minus => checked("subtract", numeric::sub, [*left, *right]),
+            _ => checked("multiply", numeric::mul, [*left, *right]),
+        },
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Divide, right })
+            if is_double(&left) && is_double(&right) =>
+        {
+            divide_doubles().call(vec![*left, *right])
+        }
+        Expr::Negative(operand) if is_integer(&operand) => checked(
+            "subtract",
+            numeric::sub,
+            [lit(ScalarValue::new_zero(&operand.get_type(schema)?)?), *operand],
+        ),
+        // A cast to an integer rounds.
+        Expr::Cast(mut own) if own.field.data_type().is_integer() => {
+            *own.expr = match own.expr.get_type(schema)? {
+                kind if kind.is_floating() => {
+                    round_ties_even().call(vec![cast(*own.expr, DataType::Float64)])
+                }
+                kind if kind.is_decimal() => cast(*own.expr, DataType::Decimal128(38, 0)),
+                _ => *own.expr,
+            };
+            Expr::Cast(own)
+        }
+        other => return Ok(Transformed::no(other)),
+    }))
+}
+
+impl AnalyzerRule for CheckedArithmetic {
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        rewrite_expressions(plan, &rewrite)
+    }
+
+    fn name(&self) -> &str {
+        "checked_arithmetic"
+    }
+}

@@ -1,0 +1,104 @@
+//! Errors, with PostgreSQL's codes.
+
+use datafusion::arrow::error::ArrowError;
+use datafusion::common::{DataFusionError, SchemaError};
+use datafusion::sql::sqlparser::parser::ParserError;
+
+/// Why a statement has failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct Error {
+    /// The SQLSTATE.
+    pub code: &'static str,
+    /// For the user.
+    pub message: String,
+}
+
+/// The crate's result type.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+impl Error {
+    /// The query needs more memory or disk space than it may use.
+    pub const INSUFFICIENT_RESOURCES: &str = "53000";
+
+    /// Returns an error with this SQLSTATE.
+    pub fn new(code: &'static str, message: impl Into<String>) -> Self {
+        Self { code, message: message.into() }
+    }
+
+    pub(crate) fn unsupported(what: impl std::fmt::Display) -> Self {
+        Self::new("0A000", format!("{what} is not supported"))
+    }
+
+    pub(crate) fn too_complex(limit: usize, what: &str) -> Self {
+        Self::new("54001", format!("the statement is too complex: it has more than {limit} {what}"))
+    }
+
+    pub(crate) fn out_of_range(what: &str) -> Self {
+        Self::new("22003", format!("{what} out of range"))
+    }
+
+    /// There is no table of this name.
+    pub fn undefined_table(name: &str) -> Self {
+        Self::new("42P01", format!("relation \"{name}\" does not exist"))
+    }
+
+    fn of_arrow(error: &ArrowError) -> Self {
+        match error {
+            ArrowError::DivideByZero => Self::new("22012", "division by zero"),
+            ArrowError::ArithmeticOverflow(text) => Self::new("22003", format!("value out of range: {text}")),
+            ArrowError::CastError(text) | ArrowError::ParseError(text) => Self::new("22P02", text),
+            other => Self::new("22000", other.to_string()),
+        }
+    }
+}
+
+impl From<Error> for DataFusionError {
+    fn from(error: Error) -> Self {
+        Self::External(Box::new(error))
+    }
+}
+
+impl From<ArrowError> for Error {
+    fn from(error: ArrowError) -> Self {
+        Self::of_arrow(&error)
+    }
+}
+
+impl From<ParserError> for Error {
+    fn from(error: ParserError) -> Self {
+        match error {
+            ParserError::TokenizerError(text) | ParserError::ParserError(text) => {
+                Self::new("42601", format!("syntax error: {text}"))
+            }
+            ParserError::RecursionLimitExceeded => Self::new("54001", "the statement is nested too deeply"),
+        }
+    }
+}
+
+impl From<DataFusionError> for Error {
+    fn from(error: DataFusionError) -> Self {
+        let root = error.find_root();
+        let code = match root {
+            DataFusionError::External(inner) if let Some(own) = inner.downcast_ref::<Self>() => {
+                return own.clone();
+            }
+            DataFusionError::ArrowError(inner, _) => return Self::of_arrow(inner),
+            DataFusionError::SchemaError(inner, _)
+                if matches!(**inner, SchemaError::FieldNotFound { .. }) =>
+            {
+                "42703"
+            }
+            DataFusionError::SchemaError(..) => "42702",
+            DataFusionError::SQL(..) => "42601",
+            DataFusionError::Plan(_) => "42000",
+            DataFusionError::NotImplemented(_) => "0A000",
+            DataFusionError::ResourcesExhausted(_) => Self::INSUFFICIENT_RESOURCES,
+            DataFusionError::Execution(_) => "22000",
+            _ => "XX000",
+        };
+        let message = root.message();
+        Self::new(code, &message[..message.floor_char_boundary(1000)])
+    }
+}

@@ -1,0 +1,148 @@
+//! Scalar functions from closures, and those of PostgreSQL that DataFusion lacks.
+
+use std::fmt;
+use std::hash::{Hash, Hasher};
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::Result;
+use datafusion::logical_expr::{
+    ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
+};
+use datafusion_pg_catalog::pg_catalog::{array_bounds_udf, quote_ident_udf};
+use formats::data::cast::display;
+use formats::data::types::SqlType;
+use formats::data::value::Value;
+
+use crate::batch::array;
+use crate::error::Error;
+use crate::types::arrow_type;
+use crate::values::{Times, rows};
+
+type ReturnType = dyn Fn(&[DataType]) -> Result<DataType> + Send + Sync;
+type Body = dyn Fn(ScalarFunctionArgs) -> Result<ColumnarValue> + Send + Sync;
+
+/// A function of any arguments. Its name identifies it.
+struct Closure {
+    name: String,
+    signature: Signature,
+    returns: Box<ReturnType>,
+    body: Box<Body>,
+}
+
+impl fmt::Debug for Closure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+impl PartialEq for Closure {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for Closure {}
+
+impl Hash for Closure {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.name.hash(state);
+    }
+}
+
+impl ScalarUDFImpl for Closure {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
+        (self.returns)(arguments)
+    }
+
+    fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        (self.body)(arguments)
+    }
+}
+
+/// A function over columns, with at least so many arguments.
+pub(crate) fn columnar(
+    name: &str,
+    least: usize,
+    returns: impl Fn(&[DataType]) -> DataType + Send + Sync + 'static,
+    body: impl Fn(ScalarFunctionArgs) -> Result<ColumnarValue> + Send + Sync + 'static,
+) -> ScalarUDF {
+    let too_few = Error::new("42883", format!("function {name} has too few arguments"));
+    ScalarUDF::new_from_impl(Closure {
+        name: name.to_owned(),
+        signature: Signature::one_of(
+            vec![TypeSignature::Nullary, TypeSignature::VariadicAny],
+            Volatility::Immutable,
+        ),
+        returns: Box::new(
+            move |kinds| if kinds.len() < least { Err(too_few.clone().into()) } else { Ok(returns(kinds)) },
+        ),
+        body: Box::new(body),
+    })
+}
+
+/// A function that is called for each row. If one of its first `least` arguments is null, so is its result.
+pub(crate) fn by_row(
+    name: &str,
+    least: usize,
+    kind: SqlType,
+    body: impl Fn(&[Value]) -> crate::Result<Value> + Send + Sync + 'static,
+) -> ScalarUDF {
+    let returns = arrow_type(&kind);
+    columnar(
+        name,
+        least,
+        move |_| returns.clone(),
+        move |call| {
+            let columns =
+                call.args.iter().map(|one| one.to_array(call.number_rows)).collect::<Result<Vec<_>>>()?;
+            let results = rows(&columns, call.number_rows, Times::Millis)?.map(|row| {
+                if row[..least].iter().any(Value::is_null) { Ok(Value::Null) } else { body(&row) }
+            });
+            Ok(array(&results.collect::<crate::Result<Vec<_>>>()?, &kind)?.into())
+        },
+    )
+}
+
+fn quote_literal(value: &Value) -> String {
+    if value.is_null() { "NULL".to_owned() } else { format!("'{}'", display(value).replace('\'', "''")) }
+}
+
+fn format(arguments: &[Value], bytes_max: usize) -> crate::Result<Value> {
+    let (pattern, mut rest, mut text) = (display(&arguments[0]), arguments[1..].iter(), String::new());
+    let mut next = || rest.next().ok_or_else(|| Error::new("22023", "too few arguments for format()"));
+    let mut letters = pattern.chars();
+    while let Some(letter) = letters.next() {
+        match (letter == '%').then(|| letters.next()) {
+            None | Some(Some('%')) => text.push(letter),
+            Some(Some('s')) => text.extend(Some(next()?).filter(|value| !value.is_null()).map(display)),
+            Some(Some('I')) => text += &crate::catalog::quote_identifier(&display(next()?)),
+            Some(Some('L')) => text += &quote_literal(next()?),
+            _ => return Err(Error::unsupported("a format() specifier other than %s, %I and %L")),
+        }
+        crate::size_limits::check("format", text.len(), bytes_max)?;
+    }
+    Ok(Value::text(text))
+}
+
+pub(crate) fn all(bytes_max: usize) -> Vec<ScalarUDF> {
+    let mut all = vec![
+        array_bounds_udf::create_array_lower_udf(),
+        array_bounds_udf::create_array_upper_udf(),
+        quote_ident_udf::create_parse_ident_udf(),
+        by_row("quote_ident", 1, SqlType::String, |row| {
+            Ok(Value::text(crate::catalog::quote_identifier(&display(&row[0]))))
+        }),
+        by_row("quote_literal", 1, SqlType::String, |row| Ok(Value::text(quote_literal(&row[0])))),
+        by_row("format", 1, SqlType::String, move |row| format(row, bytes_max)),
+    ];
+    all.extend(crate::arithmetic::conversions());
+    all
+}

@@ -1,0 +1,85 @@
+//! Writes rows as a Parquet file.
+
+use std::io::{self, Write};
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::parquet::arrow::ArrowWriter;
+use datafusion::parquet::basic::Compression;
+use datafusion::parquet::file::properties::WriterProperties;
+use formats::data::types::{Field, SqlType};
+use formats::data::value::Value;
+
+use crate::batch::BatchBuilder;
+use crate::types::arrow_schema;
+use crate::values::cast;
+
+const ROW_GROUP_BYTES: usize = 64 << 20;
+
+/// A Parquet file that is being written. Without [`Self::finish`] it has no footer, so no reader accepts it.
+pub struct ParquetWriter {
+    writer: ArrowWriter<Box<dyn Write + Send>>,
+    schema: SchemaRef,
+    rows: BatchBuilder,
+}
+
+impl ParquetWriter {
+    /// The type in which a column's values are passed. Times are ISO 8601 text, which can have microseconds.
+    pub fn input_type(kind: &SqlType) -> &SqlType {
+        if matches!(kind, SqlType::Time | SqlType::Timestamp) { &SqlType::String } else { kind }
+    }
+
+    /// Starts a file with these columns.
+    ///
+    /// # Errors
+    /// Columns that Parquet cannot hold.
+    pub fn new(out: Box<dyn Write + Send>, columns: &[Field]) -> io::Result<Self> {
+        let mut names = std::collections::BTreeSet::new();
+        if let Some(Field { name, .. }) = columns.iter().find(|column| !names.insert(&column.name)) {
+            return Err(io::Error::other(format!("two columns are named {name}: rename one with AS")));
+        }
+        let input = |column: &Field| Field {
+            name: column.name.clone(),
+            kind: Self::input_type(&column.kind).clone(),
+        };
+        let (schema, properties) =
+            (arrow_schema(columns), WriterProperties::builder().set_compression(Compression::SNAPPY));
+        Ok(Self {
+            writer: ArrowWriter::try_new(out, schema.clone(), Some(properties.build()))?,
+            rows: BatchBuilder::new(&columns.iter().map(input).collect::<Vec<_>>(), 8192),
+            schema,
+        })
+    }
+
+    /// Appends a row of about so many bytes.
+    ///
+    /// # Errors
+    /// A value that is out of range, or a failed write.
+    pub fn write(&mut self, row: &[Value], bytes: usize) -> io::Result<()> {
+        self.rows.row(bytes).iter_mut().zip(row).for_each(|(column, value)| column.push(value));
+        if self.rows.is_full() { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let batch = self.rows.finish().and_then(|batch| {
+            let columns = batch.0.columns().iter().zip(self.schema.fields());
+            let columns =
+                columns.map(|(column, field)| cast(column, field.data_type())).collect::<Result<_, _>>()?;
+            Ok(RecordBatch::try_new(self.schema.clone(), columns)?)
+        });
+        self.writer.write(&batch.map_err(io::Error::other)?)?;
+        if self.writer.memory_size() > ROW_GROUP_BYTES {
+            self.writer.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Writes the last rows and the footer.
+    ///
+    /// # Errors
+    /// Those of [`Self::write`].
+    pub fn finish(mut self) -> io::Result<()> {
+        self.flush()?;
+        self.writer.into_inner()?.flush()
+    }
+}

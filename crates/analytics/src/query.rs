@@ -1,0 +1,172 @@
+//! Plans and runs a statement, on threads that end with it.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{RecordBatch, StringArray};
+use datafusion::arrow::datatypes::DataType;
+use datafusion::execution::{SendableRecordBatchStream, SessionState};
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::{ExecutionPlan, displayable, execute_stream};
+use datafusion::sql::{parser, sqlparser::ast};
+use futures_util::{FutureExt, TryStreamExt};
+use tokio::runtime::Runtime;
+
+use crate::batch::Batch;
+use crate::error::{Error, Result};
+use crate::session::{self, Environment, Goal};
+use crate::syntax::{Statement, shown_name};
+use crate::types::{Column, oid_of, source_type};
+
+const EXPLAIN_COLUMN: &str = "QUERY PLAN";
+
+/// A planned statement. Its methods block, and must be called outside an asynchronous runtime. Dropping it waits for its readers.
+pub struct Query {
+    execution: Execution,
+    runtime: Option<Runtime>,
+}
+
+struct Execution {
+    statement: Statement,
+    environment: Environment,
+    state: SessionState,
+    goal: Goal,
+    logical: LogicalPlan,
+    running: Option<(Arc<dyn ExecutionPlan>, SendableRecordBatchStream)>,
+    has_returned_rows: bool,
+}
+
+fn logical_plan(statement: &Statement, state: &SessionState) -> Result<LogicalPlan> {
+    let tree = parser::Statement::Statement(Box::new(ast::Statement::Query(statement.query.clone())));
+    Ok(state.statement_to_plan(tree).now_or_never().expect("all tables are in memory")?)
+}
+
+impl Query {
+    /// Resolves the names and types of a statement, and optimizes it.
+    ///
+    /// # Errors
+    /// An invalid or unsupported statement.
+    pub fn plan(statement: Statement, environment: Environment) -> Result<Self> {
+        let goal = Goal::Speed;
+        let mut state = session::state(&statement, &environment, goal)?;
+        state.mark_start_execution();
+        let logical = state.optimize(&logical_plan(&statement, &state)?)?;
+        let execution = Execution {
+            statement,
+            environment,
+            state,
+            goal,
+            logical,
+            running: None,
+            has_returned_rows: false,
+        };
+        Ok(Self { execution, runtime: None })
+    }
+
+    /// Returns the type of each of so many parameters, if it is [unknown](crate::Parameter::Unknown) and its use implies one.
+    pub fn infer_parameters(
+        statement: &Statement,
+        environment: &Environment,
+        count: usize,
+    ) -> Vec<Option<u32>> {
+        // If it cannot be planned like this, any error comes with the query.
+        let plan = session::state(statement, environment, Goal::Speed)
+            .and_then(|state| logical_plan(statement, &state));
+        let types = plan.ok().and_then(|plan| plan.get_parameter_types().ok()).unwrap_or_default();
+        let oid = |name: String| {
+            let inferred = types.get(&name).cloned().flatten().filter(|kind| !kind.is_null());
+            statement.hints.oid(&name, inferred)
+        };
+        (1..=count).map(|number| oid(format!("${number}"))).collect()
+    }
+
+    /// The columns of the result.
+    pub fn columns(&self) -> Vec<Column> {
+        let column = |name: &str, kind| Column {
+            name: shown_name(name).to_owned(),
+            kind: source_type(kind),
+            oid: oid_of(kind),
+        };
+        if self.execution.statement.is_explain {
+            return vec![column(EXPLAIN_COLUMN, &DataType::Utf8)];
+        }
+        self.execution
+            .logical
+            .schema()
+            .fields()
+            .iter()
+            .map(|field| column(field.name(), field.data_type()))
+            .collect()
+    }
+
+    /// Returns the next rows, or `None` at the end.
+    ///
+    /// # Errors
+    /// The query has failed, or `canceled` has completed.
+    pub fn next(&mut self, canceled: impl Future<Output = ()>) -> Result<Option<Batch>> {
+        let limits = &self.execution.environment.limits;
+        let runtime = match &mut self.runtime {
+            Some(runtime) => runtime,
+            none => none.insert(
+                tokio::runtime::Builder::new_multi_thread()
+                    .worker_threads(limits.partitions())
+                    .max_blocking_threads(4096)
+                    .thread_name("sql-analytics")
+                    .thread_stack_size(limits.stack_bytes)
+                    .on_thread_start(limits.on_thread_start)
+                    .build()
+                    .map_err(|error| Error::new("58000", format!("cannot start threads: {error}")))?,
+            ),
+        };
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = canceled => Err(Error::new("57014", "The query was canceled.")),
+                batch = self.execution.next_or_retry() => Ok(batch?.map(Batch)),
+            }
+        })
+    }
+
+    /// The bytes that it has spilled.
+    pub fn spilled_bytes(&self) -> usize {
+        fn total(plan: &Arc<dyn ExecutionPlan>) -> usize {
+            let own = plan.metrics().and_then(|metrics| metrics.spilled_bytes());
+            own.unwrap_or(0) + plan.children().into_iter().map(total).sum::<usize>()
+        }
+        self.execution.running.as_ref().map_or(0, |(plan, _)| total(plan))
+    }
+}
+
+impl Execution {
+    /// Estimates can be too low. A query that runs out of memory before its first row starts again with a plan that needs less.
+    async fn next_or_retry(&mut self) -> Result<Option<RecordBatch>> {
+        let mut outcome = self.next().await;
+        if outcome.as_ref().is_err_and(|error| error.code == Error::INSUFFICIENT_RESOURCES)
+            && self.goal == Goal::Speed
+            && !self.has_returned_rows
+        {
+            (self.running, self.goal) = (None, Goal::Memory);
+            self.state = session::state(&self.statement, &self.environment, self.goal)?;
+            outcome = self.next().await;
+        }
+        self.has_returned_rows |= matches!(&outcome, Ok(Some(batch)) if batch.num_rows() > 0);
+        outcome
+    }
+
+    async fn next(&mut self) -> Result<Option<RecordBatch>> {
+        let (_, stream) = match &mut self.running {
+            Some(running) => running,
+            None if self.has_returned_rows => return Ok(None),
+            none => {
+                let plan =
+                    self.state.query_planner().create_physical_plan(&self.logical, &self.state).await?;
+                if self.statement.is_explain {
+                    let text = displayable(&*plan).indent(false).to_string();
+                    let lines = StringArray::from(text.lines().collect::<Vec<_>>());
+                    return Ok(Some(RecordBatch::try_from_iter([(EXPLAIN_COLUMN, Arc::new(lines) as _)])?));
+                }
+                none.insert((plan.clone(), execute_stream(plan, self.state.task_ctx())?))
+            }
+        };
+        Ok(stream.try_next().await?)
+    }
+}

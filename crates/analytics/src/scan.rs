@@ -1,0 +1,163 @@
+//! The caller's tables as DataFusion's table providers. Each reader blocks on a thread of its own.
+
+use std::fmt;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::stats::Precision;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{Result, Statistics};
+use datafusion::datasource::source::{DataSource, DataSourceExec};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::physical_expr::projection::ProjectionExprs;
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
+use datafusion::physical_plan::stream::{RecordBatchReceiverStream, RecordBatchStreamAdapter};
+use datafusion::physical_plan::{DisplayFormatType, ExecutionPlan, Partitioning};
+use formats::data::types::Field;
+use futures_util::{StreamExt, stream};
+
+use crate::batch::{Batch, BatchBuilder};
+use crate::bounds::Bounds;
+use crate::types::arrow_schema;
+
+/// Fills the builder with a part of a table, and passes each full batch on until the function returns false. The rows that it
+/// leaves in the builder are the last batch. It may be called again.
+pub type Reader = Arc<dyn Fn(&mut BatchBuilder, &dyn Fn(Batch) -> bool) -> crate::Result<()> + Send + Sync>;
+
+/// How a table will be read.
+pub struct Scan {
+    /// At least one. Together they return each row once.
+    pub readers: Vec<Reader>,
+    /// An estimate.
+    pub rows: usize,
+    /// For EXPLAIN.
+    pub description: String,
+}
+
+/// A topic, stream or table.
+pub trait Table: Send + Sync {
+    /// Its columns, with those of [`Statement::system_columns`](crate::Statement::system_columns).
+    fn columns(&self) -> &[Field];
+
+    /// Plans a scan of these columns with at most so many readers. It must not block.
+    ///
+    /// # Errors
+    /// The scan is not allowed.
+    fn scan(&self, columns: &[usize], bounds: &Bounds<'_>, readers: usize) -> crate::Result<Scan>;
+}
+
+pub(crate) struct Provider(pub(crate) Arc<dyn Table>);
+
+impl fmt::Debug for Provider {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Provider").finish_non_exhaustive()
+    }
+}
+
+#[async_trait::async_trait]
+impl TableProvider for Provider {
+    fn schema(&self) -> SchemaRef {
+        arrow_schema(self.0.columns())
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let all = self.0.columns();
+        let used = projection.cloned().unwrap_or_else(|| (0..all.len()).collect());
+        let batch_rows = state.config().batch_size().min(limit.unwrap_or(usize::MAX)).max(1);
+        let readers = if limit == Some(batch_rows) { 1 } else { state.config().target_partitions() };
+        let scan = self.0.scan(&used, &Bounds(filters), readers)?;
+        let columns: Vec<Field> = used.iter().map(|index| all[*index].clone()).collect();
+        Ok(DataSourceExec::from_data_source(Source {
+            schema: arrow_schema(&columns),
+            columns,
+            scan,
+            batch_rows,
+        }))
+    }
+}
+
+struct Source {
+    columns: Vec<Field>,
+    schema: SchemaRef,
+    scan: Scan,
+    batch_rows: usize,
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<&str> = self.columns.iter().map(|column| &*column.name).collect();
+        write!(f, "{}, columns=[{}]", self.scan.description, names.join(", "))
+    }
+}
+
+impl DataSource for Source {
+    fn open(&self, partition: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let (reader, mut rows) =
+            (self.scan.readers[partition].clone(), BatchBuilder::new(&self.columns, self.batch_rows));
+        let mut batches = RecordBatchReceiverStream::builder(self.schema.clone(), 1);
+        // A reader holds fetched records, so it starts only when its rows are wanted.
+        let start = async move {
+            let sender = batches.tx();
+            batches.spawn_blocking(move || {
+                let send = |batch: Batch| sender.blocking_send(Ok(batch.0)).is_ok();
+                reader(&mut rows, &send)?;
+                send(rows.finish()?);
+                Ok(())
+            });
+            batches.build()
+        };
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), stream::once(start).flatten())))
+    }
+
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self:?}")
+    }
+
+    fn output_partitioning(&self) -> Partitioning {
+        Partitioning::UnknownPartitioning(self.scan.readers.len())
+    }
+
+    fn eq_properties(&self) -> EquivalenceProperties {
+        EquivalenceProperties::new(self.schema.clone())
+    }
+
+    fn partition_statistics(&self, partition: Option<usize>) -> Result<Arc<Statistics>> {
+        let rows = self.scan.rows / partition.map_or(1, |_| self.scan.readers.len());
+        Ok(Arc::new(Statistics::new_unknown(&self.schema).with_num_rows(Precision::Inexact(rows))))
+    }
+
+    fn with_fetch(&self, _: Option<usize>) -> Option<Arc<dyn DataSource>> {
+        None
+    }
+
+    fn fetch(&self) -> Option<usize> {
+        None
+    }
+
+    fn try_swapping_with_projection(&self, _: &ProjectionExprs) -> Result<Option<Arc<dyn DataSource>>> {
+        Ok(None)
+    }
+
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+}

@@ -1,0 +1,155 @@
+//! Configures DataFusion for one statement.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use datafusion::catalog::{
+    CatalogProvider, MemoryCatalogProvider, MemorySchemaProvider, SchemaProvider, TableProvider,
+};
+use datafusion::execution::memory_pool::FairSpillPool;
+use datafusion::execution::object_store::ObjectStoreUrl;
+use datafusion::execution::runtime_env::RuntimeEnvBuilder;
+use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder, SessionStateDefaults};
+use datafusion::optimizer::Analyzer;
+use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
+use datafusion::prelude::SessionConfig;
+
+use crate::arithmetic::CheckedArithmetic;
+use crate::catalog::{self, Catalog, DATABASE, Listing, PUBLIC};
+use crate::error::{Error, Result};
+use crate::joins::SpillingJoins;
+use crate::scan::{Provider, Table};
+use crate::size_limits::{self, BoundedConcatenation};
+use crate::subqueries::Subqueries;
+use crate::syntax::Statement;
+use crate::types::{TypeNames, UTC};
+
+/// What a query may use.
+pub struct Limits {
+    /// In bytes, for all operators together.
+    pub memory: usize,
+    /// The most bytes that one function call may build for a batch of rows.
+    pub value_bytes: usize,
+    /// The most bytes in spill files.
+    pub spill_bytes: u64,
+    /// Where they are.
+    pub spill_directory: PathBuf,
+    /// The most threads that run operators, and that read one table.
+    pub threads: usize,
+    /// The stack size of each.
+    pub stack_bytes: usize,
+    /// Runs on each when it starts.
+    pub on_thread_start: fn(),
+}
+
+/// All that a statement can see.
+pub struct Environment {
+    /// Those of [`Statement::tables`].
+    pub tables: BTreeMap<String, Arc<dyn Table>>,
+    /// What the catalog lists, as far as [`Statement::catalog_use`] asks for it.
+    pub listings: Vec<Listing>,
+    /// The value of `current_user`.
+    pub user: String,
+    /// The rows of `pg_settings`.
+    pub settings: BTreeMap<String, String>,
+    /// What it may use.
+    pub limits: Limits,
+}
+
+/// What a plan is optimized for.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Goal {
+    Speed,
+    /// One thread, small batches, and no hash joins.
+    Memory,
+}
+
+/// Threads divide the memory. With less than this each, they would spill more than they gain.
+const THREAD_BYTES_MIN: usize = 16 << 20;
+
+impl Limits {
+    pub(crate) fn partitions(&self) -> usize {
+        self.threads.min(self.memory / THREAD_BYTES_MIN).max(1)
+    }
+}
+
+fn config(limits: &Limits, goal: Goal) -> SessionConfig {
+    let (partitions, bytes_per_row) =
+        if goal == Goal::Speed { (limits.partitions(), 8 << 10) } else { (1, 128 << 10) };
+    let share = limits.memory / partitions;
+    let mut config = SessionConfig::new()
+        .with_default_catalog_and_schema(DATABASE, PUBLIC)
+        .with_create_default_catalog_and_schema(false)
+        .with_target_partitions(partitions)
+        .with_round_robin_repartition(false)
+        .with_batch_size((share / bytes_per_row).clamp(16, 8192))
+        .with_sort_spill_reservation_bytes(share / 64)
+        .with_sort_in_place_threshold_bytes(share / 32);
+    let options = config.options_mut();
+    options.execution.time_zone = Some(UTC.to_owned());
+    options.sql_parser.parse_float_as_decimal = true;
+    options.sql_parser.map_string_types_to_utf8view = false;
+    // Tools rely on the order of a subquery, which PostgreSQL keeps.
+    options.sql_parser.enable_subquery_sort_elimination = false;
+    // These serve scans of files.
+    options.optimizer.enable_leaf_expression_pushdown = false;
+    config.set_bool("datafusion.optimizer.enable_dynamic_filter_pushdown", false)
+}
+
+pub(crate) fn state(statement: &Statement, environment: &Environment, goal: Goal) -> Result<SessionState> {
+    let limits = &environment.limits;
+    let runtime = RuntimeEnvBuilder::new()
+        .with_memory_pool(Arc::new(FairSpillPool::new(limits.memory)))
+        .with_temp_file_path(&limits.spill_directory)
+        .with_max_temp_directory_size(limits.spill_bytes)
+        .build_arc()?;
+    runtime.deregister_object_store(ObjectStoreUrl::local_filesystem().as_ref())?;
+    let mut analyzer = Analyzer::new().rules;
+    analyzer.extend([
+        Arc::new(Subqueries) as _,
+        Arc::new(TypeCoercion::new()) as _,
+        Arc::new(CheckedArithmetic) as _,
+        Arc::new(BoundedConcatenation(limits.value_bytes)) as _,
+    ]);
+    let mut physical = PhysicalOptimizer::new().rules;
+    physical.insert(
+        0,
+        Arc::new(SpillingJoins { build_bytes: if goal == Goal::Speed { limits.memory / 2 } else { 0 } }),
+    );
+    let mut state = SessionStateBuilder::new()
+        .with_config(config(limits, goal))
+        .with_runtime_env(runtime)
+        .with_expr_planners(SessionStateDefaults::default_expr_planners())
+        .with_type_planner(Arc::new(TypeNames))
+        .with_scalar_functions(size_limits::bounded(
+            SessionStateDefaults::default_scalar_functions(),
+            limits.value_bytes,
+        ))
+        .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())
+        .with_window_functions(SessionStateDefaults::default_window_functions())
+        .with_table_function_list(SessionStateDefaults::default_table_functions())
+        .with_analyzer_rules(analyzer)
+        .with_physical_optimizer_rules(physical)
+        .build();
+    let catalog = Arc::new(Catalog::new(environment));
+    for function in crate::functions::all(limits.value_bytes).into_iter().chain(catalog::functions(&catalog))
+    {
+        state.register_udf(Arc::new(function))?;
+    }
+    let (database, mut schemas) = (MemoryCatalogProvider::new(), BTreeMap::<_, MemorySchemaProvider>::new());
+    for (schema, name) in &statement.relations {
+        let table: Option<Arc<dyn TableProvider>> = match &**schema {
+            PUBLIC => environment.tables.get(name).map(|table| Arc::new(Provider(table.clone())) as _),
+            _ => catalog.table(schema, name)?,
+        };
+        let table = table.ok_or_else(|| Error::undefined_table(&format!("{schema}.{name}")))?;
+        schemas.entry(schema).or_default().register_table(name.clone(), table)?;
+    }
+    for (name, schema) in schemas {
+        database.register_schema(name, Arc::new(schema))?;
+    }
+    state.catalog_list().register_catalog(DATABASE.to_owned(), Arc::new(database));
+    Ok(state)
+}

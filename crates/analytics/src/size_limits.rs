@@ -1,0 +1,148 @@
+//! Limits the functions whose result can be far larger than their arguments. DataFusion's memory pool does not count values.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, AsArray};
+use datafusion::arrow::compute::kernels::length::length;
+use datafusion::arrow::datatypes::{DataType, FieldRef, Int64Type};
+use datafusion::common::Result;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::Transformed;
+use datafusion::logical_expr::{
+    BinaryExpr, ColumnarValue, Expr, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature,
+};
+use datafusion::optimizer::AnalyzerRule;
+
+use crate::arithmetic::rewrite_expressions;
+use crate::error::Error;
+use crate::functions::columnar;
+use crate::values::cast;
+
+/// These build values of any size, and PostgreSQL has no such scalar functions.
+const REMOVED: [&str; 6] =
+    ["array_repeat", "array_resize", "range", "generate_series", "arrow_cast", "arrow_try_cast"];
+
+/// Estimates the bytes of a result from the arguments: the lengths of strings and arrays, and the values of integers.
+fn estimator(name: &str) -> Option<fn(&[usize]) -> usize> {
+    Some(match name {
+        "repeat" | "array_to_string" => |sizes| sizes[0].saturating_mul(sizes[1]),
+        "lpad" | "rpad" => |sizes| sizes[1],
+        "replace" => |sizes| (sizes[0] / sizes[1].max(1)).saturating_mul(sizes[2]),
+        "regexp_replace" => {
+            |sizes| if sizes.len() > 3 { sizes[0].saturating_mul(sizes[2]) } else { sizes[0] }
+        }
+        "encode" => |sizes| 2 * sizes[0],
+        "concat" => |sizes| sizes.iter().fold(0, |total, size| size.saturating_add(total)),
+        "concat_ws" => {
+            |sizes| sizes.iter().fold(0, |total, size| size.saturating_add(total).saturating_add(sizes[0]))
+        }
+        _ => return None,
+    })
+}
+
+pub(crate) fn check(name: &str, bytes: usize, bytes_max: usize) -> crate::Result<()> {
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+    Err(Error::new(
+        Error::INSUFFICIENT_RESOURCES,
+        format!("the results of {name} need more than {bytes_max} bytes"),
+    ))
+}
+
+/// One size for a constant, or else one for each row.
+fn sizes(argument: &ColumnarValue) -> Result<Vec<usize>> {
+    let array = argument.to_array(1)?;
+    let numbers = if array.data_type().is_integer() { Ok(array) } else { length(&array) };
+    let Ok(numbers) = numbers else { return Ok(vec![0]) };
+    let numbers = cast(&numbers, &DataType::Int64)?;
+    Ok(numbers.as_primitive::<Int64Type>().iter().map(|size| size.unwrap_or(0).max(0) as usize).collect())
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Bounded(Arc<ScalarUDF>, usize);
+
+impl ScalarUDFImpl for Bounded {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn signature(&self) -> &Signature {
+        self.0.signature()
+    }
+
+    fn coerce_types(&self, kinds: &[DataType]) -> Result<Vec<DataType>> {
+        self.0.coerce_types(kinds)
+    }
+
+    fn return_type(&self, kinds: &[DataType]) -> Result<DataType> {
+        self.0.return_type(kinds)
+    }
+
+    fn return_field_from_args(&self, arguments: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        self.0.return_field_from_args(arguments)
+    }
+
+    fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let estimate = estimator(self.name()).expect("only such functions are wrapped");
+        let (columns, mut row, mut total) =
+            (call.args.iter().map(sizes).collect::<Result<Vec<_>>>()?, Vec::new(), 0);
+        for index in 0..call.number_rows {
+            row.clear();
+            row.extend(columns.iter().map(|column| column[index.min(column.len() - 1)]));
+            total = estimate(&row).saturating_add(total);
+        }
+        check(self.name(), total, self.1)?;
+        self.0.invoke_with_args(call)
+    }
+}
+
+pub(crate) fn bounded(mut functions: Vec<Arc<ScalarUDF>>, bytes_max: usize) -> Vec<Arc<ScalarUDF>> {
+    functions.retain(|function| !REMOVED.contains(&function.name()));
+    for function in functions.iter_mut().filter(|function| estimator(function.name()).is_some()) {
+        *function = Arc::new(ScalarUDF::new_from_impl(Bounded(function.clone(), bytes_max)));
+    }
+    functions
+}
+
+/// Checks the result of each concatenation and constructor, which can double a value in each of many subqueries.
+#[derive(Debug)]
+pub(crate) struct BoundedConcatenation(pub(crate) usize);
+
+impl AnalyzerRule for BoundedConcatenation {
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        let bytes_max = self.0;
+        let checked = columnar(
+            "bounded",
+            1,
+            |kinds| kinds[0].clone(),
+            move |mut call| {
+                let bytes = match &call.args[0] {
+                    ColumnarValue::Array(array) => array.get_buffer_memory_size(),
+                    ColumnarValue::Scalar(value) => value.size().saturating_mul(call.number_rows),
+                };
+                check("a concatenation", bytes, bytes_max)?;
+                Ok(call.args.swap_remove(0))
+            },
+        );
+        rewrite_expressions(plan, &|expression, _| {
+            let grows = match &expression {
+                Expr::BinaryExpr(BinaryExpr { op, .. }) => *op == Operator::StringConcat,
+                Expr::ScalarFunction(call) => {
+                    ["array_concat", "make_array", "overlay"].contains(&call.name())
+                }
+                _ => false,
+            };
+            Ok(if grows {
+                Transformed::yes(checked.call(vec![expression]))
+            } else {
+                Transformed::no(expression)
+            })
+        })
+    }
+
+    fn name(&self) -> &str {
+        "bounded_concatenation"
+    }
+}

@@ -1,0 +1,263 @@
+//! Subqueries in expressions. DataFusion turns the common ones into joins. It refuses the others, or evaluates IN with two truth
+//! values, so those are rewritten first:
+//!
+//! - IN, ANY and ALL become EXISTS, with explicit tests for nulls.
+//! - Any other subquery is computed once for each distinct value of its outer columns, and joined: see [`dependent_join`].
+
+mod dependent_join;
+
+use std::sync::Arc;
+
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::{Column, DFSchema, ExprSchema, JoinType, Result, ScalarValue};
+use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::{
+    conjunction, merge_schema, split_conjunction, split_conjunction_owned,
+};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, Filter, LogicalPlan, LogicalPlanBuilder, Operator, Subquery, binary_expr, exists, lit,
+    when,
+};
+use datafusion::optimizer::AnalyzerRule;
+
+use crate::error::Error;
+
+/// The rewrites copy parts of the plan, so nested subqueries multiply its size.
+const OPERATORS_MAX: usize = 5000;
+
+#[derive(Debug)]
+pub(crate) struct Subqueries;
+
+impl AnalyzerRule for Subqueries {
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        let mut rewriter = Rewriter::default();
+        plan.transform_down_with_subqueries(|plan| rewriter.operator(plan)).data()
+    }
+
+    fn name(&self) -> &str {
+        "subqueries"
+    }
+}
+
+fn subquery_of(expression: &Expr) -> Option<&Subquery> {
+    match expression {
+        Expr::ScalarSubquery(subquery)
+        | Expr::Exists(Exists { subquery, .. })
+        | Expr::InSubquery(InSubquery { subquery, .. })
+        | Expr::SetComparison(SetComparison { subquery, .. }) => Some(subquery),
+        _ => None,
+    }
+}
+
+/// Visits all parts of the expressions of one operator.
+fn visit_expressions(plan: &LogicalPlan, visit: &mut dyn FnMut(&Expr)) {
+    plan.apply_expressions(|expression| {
+        expression.apply(|part| {
+            visit(part);
+            Ok(TreeNodeRecursion::Continue)
+        })
+    })
+    .expect("the visitor does not fail");
+}
+
+fn has_subqueries(plan: &LogicalPlan) -> bool {
+    let mut found = false;
+    visit_expressions(plan, &mut |part| found |= subquery_of(part).is_some());
+    found
+}
+
+/// The columns of enclosing queries that a plan uses, also in its own subqueries.
+fn outer_columns(plan: &LogicalPlan) -> Vec<Column> {
+    let inputs = plan.inputs();
+    let mut found: Vec<Column> = inputs.iter().flat_map(|input| outer_columns(input)).collect();
+    let is_outer = |column: &Column| !inputs.iter().any(|input| input.schema().has_column(column));
+    visit_expressions(plan, &mut |part| match part {
+        Expr::OuterReferenceColumn(_, column) => found.push(column.clone()),
+        _ => found.extend(
+            subquery_of(part).into_iter().flat_map(|inner| outer_columns(&inner.subquery)).filter(is_outer),
+        ),
+    });
+    found.sort();
+    found.dedup();
+    found
+}
+
+/// Whether the outer columns occur only in filters at the top, which DataFusion moves into a join.
+fn is_simple(mut plan: &LogicalPlan) -> bool {
+    let outer = outer_columns(plan);
+    while !outer_columns(plan).is_empty() {
+        plan = match plan {
+            _ if has_subqueries(plan) => return false,
+            LogicalPlan::Filter(filter) if !outer.iter().any(|column| plan.schema().has_column(column)) => {
+                &filter.input
+            }
+            LogicalPlan::Projection(projection) if !plan.contains_outer_reference() => &projection.input,
+            LogicalPlan::SubqueryAlias(alias) => &alias.input,
+            _ => return false,
+        };
+    }
+    true
+}
+
+/// Whether it aggregates the rows whose columns equal outer ones, and is null if there are none.
+fn is_simple_aggregate(plan: &LogicalPlan) -> bool {
+    let LogicalPlan::Projection(projection) = plan else { return false };
+    let LogicalPlan::Aggregate(aggregate) = &*projection.input else { return false };
+    let LogicalPlan::Filter(filter) = &*aggregate.input else { return false };
+    let is_key = |condition: &Expr| match condition {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => matches!(
+            (&**left, &**right),
+            (Expr::Column(_), Expr::OuterReferenceColumn(..))
+                | (Expr::OuterReferenceColumn(..), Expr::Column(_))
+        ),
+        _ => false,
+    };
+    let is_null_if_empty = |call: &Expr| matches!(call.clone().unalias(), Expr::AggregateFunction(call) if ["min", "max", "sum", "avg"].contains(&call.func.name()));
+    aggregate.group_expr.is_empty()
+        && aggregate.aggr_expr.iter().all(is_null_if_empty)
+        && [plan, &projection.input].iter().all(|one| !one.contains_outer_reference() && !has_subqueries(one))
+        && split_conjunction(&filter.predicate).into_iter().all(|one| !one.contains_outer() || is_key(one))
+        && outer_columns(&filter.input).is_empty()
+        && is_simple(&aggregate.input)
+}
+
+fn columns(schema: &DFSchema) -> Vec<Expr> {
+    schema.columns().into_iter().map(Expr::Column).collect()
+}
+
+fn filter(input: LogicalPlan, condition: Expr) -> Result<LogicalPlan> {
+    Filter::try_new(condition, Arc::new(input)).map(LogicalPlan::Filter)
+}
+
+fn project(input: LogicalPlan, expressions: Vec<Expr>) -> Result<LogicalPlan> {
+    datafusion::logical_expr::Projection::try_new(expressions, Arc::new(input)).map(LogicalPlan::Projection)
+}
+
+fn only_column(plan: &LogicalPlan) -> Result<Expr> {
+    let only = <[Expr; 1]>::try_from(columns(plan.schema())).map(|[column]| column);
+    Ok(only.map_err(|_| Error::new("42601", "subquery must return only one column"))?)
+}
+
+#[derive(Default)]
+struct Rewriter {
+    operators: usize,
+    names: usize,
+}
+
+impl Rewriter {
+    fn unique_name(&mut self) -> String {
+        self.names += 1;
+        format!("__subquery_{}", self.names)
+    }
+
+    fn operator(&mut self, plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+        self.operators += 1;
+        if self.operators.max(self.names) > OPERATORS_MAX {
+            return Err(Error::too_complex(OPERATORS_MAX, "operators").into());
+        }
+        if !has_subqueries(&plan) {
+            return Ok(Transformed::no(plan));
+        }
+        let plan = match plan {
+            LogicalPlan::Join(mut join) if join.join_type == JoinType::Inner && join.filter.is_some() => {
+                let condition = join.filter.take().expect("it was checked");
+                filter(LogicalPlan::Join(join), condition)?
+            }
+            other => other,
+        };
+        let (output, schema, names) =
+            (columns(plan.schema()), merge_schema(&plan.inputs()), NamePreserver::new(&plan));
+        let is_filter = matches!(plan, LogicalPlan::Filter(_));
+        // The subqueries of an outer join may use the columns of one of its sides.
+        let inputs: Vec<LogicalPlan> = plan.inputs().into_iter().cloned().collect();
+        let mut joined = inputs.clone();
+        let mut rewrite = |whole: Expr| {
+            if is_filter && is_semi_join(&whole) {
+                return Ok(whole);
+            }
+            let mut join = |this: &mut Self, part: Expr| {
+                let Some(inner) = subquery_of(&part).map(|inner| inner.subquery.clone()) else {
+                    return Ok(Transformed::no(part));
+                };
+                let outer = outer_columns(&inner);
+                let is_supported = match part {
+                    Expr::Exists(_) => is_filter && is_simple(&inner) && !outer.is_empty(),
+                    _ => outer.is_empty() || is_filter && is_simple_aggregate(&inner),
+                };
+                if is_supported {
+                    return Ok(Transformed::no(part));
+                }
+                let side = inputs
+                    .iter()
+                    .position(|input| outer.iter().all(|column| input.schema().has_column(column)));
+                let side = side.ok_or_else(|| Error::unsupported("a subquery in this place"))?;
+                this.join(&inputs[side], &mut joined[side], &part, &outer).map(Transformed::yes)
+            };
+            let expanded = whole.transform_up(|part| {
+                let Some((value, operator, inner, is_negated)) = as_any(&part) else {
+                    return Ok(Transformed::no(part));
+                };
+                let any = self.any(value.clone(), operator, inner, &schema)?;
+                Ok(Transformed::yes(if is_negated { !any } else { any }))
+            })?;
+            expanded.data.transform_up(|part| join(self, part)).data()
+        };
+        let plan = plan.map_expressions(|expression| {
+            let name = names.save(&expression);
+            let parts = if is_filter { split_conjunction_owned(expression) } else { vec![expression] };
+            let parts = parts.into_iter().map(&mut rewrite).collect::<Result<Vec<_>>>()?;
+            Ok(Transformed::yes(name.restore(conjunction(parts).expect("there is a part"))))
+        })?;
+        let mut joined = joined.into_iter();
+        let plan = plan
+            .data
+            .map_children(|_| Ok(Transformed::yes(joined.next().expect("there is one for each"))))?;
+        let plan = plan.data.recompute_schema()?;
+        Ok(Transformed::yes(if plan.schema().fields().len() == output.len() {
+            plan
+        } else {
+            project(plan, output)?
+        }))
+    }
+
+    /// `value operator ANY (rows)`, with three truth values.
+    fn any(&mut self, value: Expr, operator: Operator, rows: &Subquery, schema: &DFSchema) -> Result<Expr> {
+        let item = only_column(&rows.subquery)?.alias("item");
+        let rows = LogicalPlanBuilder::from(project((*rows.subquery).clone(), vec![item])?)
+            .alias(self.unique_name())?
+            .build()?;
+        let item = only_column(&rows)?;
+        let outer = value.clone().transform_up(|part| match part {
+            Expr::Column(column) => Ok(Transformed::yes(Expr::OuterReferenceColumn(
+                schema.field_from_column(&column)?.clone(),
+                column,
+            ))),
+            other => Ok(Transformed::no(other)),
+        })?;
+        let has = |condition| filter(rows.clone(), condition).map(|rows| exists(Arc::new(rows)));
+        let is_unknown = has(item.clone().is_null())?.or(value.is_null().and(exists(Arc::new(rows.clone()))));
+        when(has(binary_expr(outer.data, operator, item))?, lit(true))
+            .when(is_unknown, lit(ScalarValue::Boolean(None)))
+            .otherwise(lit(false))
+    }
+}
+
+/// Whether it is an IN that DataFusion gets right as a whole condition, where unknown counts as false.
+fn is_semi_join(condition: &Expr) -> bool {
+    matches!(condition, Expr::InSubquery(InSubquery { expr, subquery, negated: false })
+        if matches!(**expr, Expr::Column(_)) && outer_columns(&subquery.subquery).is_empty())
+}
+
+/// Reads IN, ANY and ALL as an ANY that may be negated.
+fn as_any(expression: &Expr) -> Option<(&Expr, Operator, &Subquery, bool)> {
+    match expression {
+        Expr::InSubquery(own) => Some((&own.expr, Operator::Eq, &own.subquery, own.negated)),
+        Expr::SetComparison(own) if own.quantifier == SetQuantifier::Any => {
+            Some((&own.expr, own.op, &own.subquery, false))
+        }
+        Expr::SetComparison(own) => Some((&own.expr, own.op.negate()?, &own.subquery, true)),
+        _ => None,
+    }
+}

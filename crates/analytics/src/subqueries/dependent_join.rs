@@ -1,0 +1,255 @@
+//! Turns a correlated subquery into a join.
+//!
+//! The domain is the distinct values of the outer columns. It is joined in below the operators of the subquery that use them, and
+//! each operator above then works per value of the domain. The result has one row per value, and is joined with the outer rows.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, AsArray};
+use datafusion::arrow::datatypes::Int64Type;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{Column, JoinType, NullEquality, Result};
+use datafusion::functions::expr_fn::coalesce;
+use datafusion::functions_aggregate::expr_fn::{count, first_value};
+use datafusion::functions_window::expr_fn::row_number;
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{
+    Aggregate, Distinct, Expr, ExprFunctionExt, Limit, LogicalPlan, LogicalPlanBuilder, ScalarUDF, ident, lit,
+};
+
+use super::{Rewriter, columns, filter, only_column, outer_columns, project, subquery_of};
+use crate::error::Error;
+use crate::functions::columnar;
+
+/// Returns its second argument. The first is the number of the subquery's rows.
+fn checked_result(name: &str, rows_max: i64) -> ScalarUDF {
+    columnar(
+        name,
+        2,
+        |kinds| kinds[1].clone(),
+        move |mut call| {
+            let counts = call.args[0].to_array(call.number_rows)?;
+            // The domain comes from a second evaluation of the outer rows.
+            if counts.null_count() > 0 {
+                return Err(Error::new(
+                    "40001",
+                    "the rows that a subquery depends on changed during the query",
+                )
+                .into());
+            }
+            if counts.as_primitive::<Int64Type>().values().iter().any(|count| *count > rows_max) {
+                return Err(Error::new(
+                    "21000",
+                    "more than one row returned by a subquery used as an expression",
+                )
+                .into());
+            }
+            Ok(call.args.swap_remove(1))
+        },
+    )
+}
+
+fn aggregate(input: LogicalPlan, groups: Vec<Expr>, calls: Vec<Expr>) -> Result<LogicalPlan> {
+    Aggregate::try_new(Arc::new(input), groups, calls).map(LogicalPlan::Aggregate)
+}
+
+/// A left join in which nulls are equal.
+fn left_join(left: LogicalPlan, right: LogicalPlan, keys: (Vec<Column>, Vec<Column>)) -> Result<LogicalPlan> {
+    LogicalPlanBuilder::from(left)
+        .join_detailed(right, JoinType::Left, keys, None, NullEquality::NullEqualsNull)?
+        .build()
+}
+
+struct Domain<'a> {
+    plan: LogicalPlan,
+    outer: &'a [Column],
+    /// Its name for each outer column.
+    own: Vec<Column>,
+}
+
+impl Rewriter {
+    /// Adds the result of EXISTS or of a scalar subquery to `joined`, which has the rows of `input`. Returns its replacement.
+    pub(super) fn join(
+        &mut self,
+        input: &LogicalPlan,
+        joined: &mut LogicalPlan,
+        part: &Expr,
+        outer: &[Column],
+    ) -> Result<Expr> {
+        let mut inner = (*subquery_of(part).expect("it is a subquery").subquery).clone();
+        let (rows, value) = (self.unique_name(), self.unique_name());
+        let mut calls = vec![count(lit(1)).alias(&rows)];
+        let result = if let Expr::Exists(exists) = part {
+            let test = |count: Expr| if exists.negated { count.eq(lit(0_i64)) } else { count.gt(lit(0_i64)) };
+            if outer.is_empty() {
+                inner = aggregate(
+                    LogicalPlanBuilder::from(inner).limit(0, Some(1))?.build()?,
+                    Vec::new(),
+                    calls,
+                )?;
+                return Ok(test(datafusion::logical_expr::scalar_subquery(Arc::new(inner))));
+            }
+            checked_result("subquery_exists", i64::MAX).call(vec![ident(&rows), test(ident(&rows))])
+        } else {
+            calls.push(first_value(only_column(&inner)?, Vec::new()).alias(&value));
+            checked_result("subquery_value", 1).call(vec![ident(rows), ident(value)])
+        };
+        let own: Vec<Column> = outer.iter().map(|_| Column::from_name(self.unique_name())).collect();
+        let distinct =
+            aggregate(input.clone(), outer.iter().cloned().map(Expr::Column).collect(), Vec::new())?;
+        let domain = Domain { plan: project(distinct, renamed(outer, &own))?, outer, own };
+        let results = self.push_down(&domain, aggregate(inner, Vec::new(), calls)?)?;
+        *joined = left_join(std::mem::take(joined), results, (outer.to_vec(), domain.own))?;
+        Ok(result)
+    }
+
+    /// Returns a plan without outer columns, which has the columns of `plan` and then those of the domain.
+    fn push_down(&mut self, domain: &Domain<'_>, plan: LogicalPlan) -> Result<LogicalPlan> {
+        if outer_columns(&plan).is_empty() {
+            return LogicalPlanBuilder::from(plan).cross_join(domain.plan.clone())?.build();
+        }
+        let output = domain.after(columns(plan.schema()));
+        let mut below = |input| self.push_down(domain, Arc::unwrap_or_clone(input));
+        let pushed = match domain.substitute(plan)? {
+            LogicalPlan::Filter(own) => return filter(below(own.input)?, own.predicate),
+            LogicalPlan::Projection(own) => return project(below(own.input)?, domain.after(own.expr)),
+            LogicalPlan::Sort(own) if own.fetch.is_none() => return below(own.input),
+            LogicalPlan::Distinct(Distinct::All(input)) => {
+                LogicalPlan::Distinct(Distinct::All(Arc::new(below(input)?)))
+            }
+            LogicalPlan::SubqueryAlias(own) => {
+                let qualified: Vec<_> =
+                    domain.own.iter().map(|column| column.with_relation(own.alias.clone())).collect();
+                let aliased = LogicalPlanBuilder::from(below(own.input)?).alias(own.alias)?.build()?;
+                return project(aliased, [columns(&own.schema), renamed(&qualified, &domain.own)].concat());
+            }
+            LogicalPlan::Aggregate(own) if own.group_expr.is_empty() => {
+                return self.global_aggregate(domain, own);
+            }
+            LogicalPlan::Aggregate(own) if !matches!(own.group_expr[0], Expr::GroupingSet(_)) => {
+                aggregate(below(own.input)?, domain.after(own.group_expr), own.aggr_expr)?
+            }
+            LogicalPlan::Limit(own) => self.limit(domain, own)?,
+            LogicalPlan::Join(mut own)
+                if matches!(own.join_type, JoinType::Inner | JoinType::Left)
+                    && outer_columns(&own.right).is_empty() =>
+            {
+                own.left = Arc::new(below(own.left)?);
+                LogicalPlan::Join(own).recompute_schema()?
+            }
+            LogicalPlan::Join(mut own)
+                if matches!(own.join_type, JoinType::Inner | JoinType::Right)
+                    && outer_columns(&own.left).is_empty() =>
+            {
+                own.right = Arc::new(below(own.right)?);
+                LogicalPlan::Join(own).recompute_schema()?
+            }
+            LogicalPlan::Union(own) => {
+                let inputs =
+                    own.inputs.into_iter().map(|input| below(input).map(Arc::new)).collect::<Result<_>>()?;
+                return datafusion::logical_expr::Union::try_new_with_loose_types(inputs)
+                    .map(LogicalPlan::Union);
+            }
+            other => {
+                return Err(
+                    Error::unsupported(format!("a correlated subquery with {}", other.display())).into()
+                );
+            }
+        };
+        project(pushed, output)
+    }
+
+    /// An aggregate without GROUP BY also has a row for the values of the domain that match nothing.
+    fn global_aggregate(&mut self, domain: &Domain<'_>, own: Aggregate) -> Result<LogicalPlan> {
+        let result = |(call, column): (&Expr, Column)| match call.clone().unalias_nested().data {
+            Expr::AggregateFunction(call)
+                if ["count", "regr_count", "approx_distinct"].contains(&call.func.name()) =>
+            {
+                coalesce(vec![Expr::Column(column.clone()), lit(0_u8)]).alias(column.name)
+            }
+            _ => Expr::Column(column),
+        };
+        let output = domain.after(own.aggr_expr.iter().zip(own.schema.columns()).map(result).collect());
+        let input = self.push_down(domain, Arc::unwrap_or_clone(own.input))?;
+        let grouped = aggregate(input, domain.after(Vec::new()), own.aggr_expr)?;
+        let keys: Vec<Column> = domain.own.iter().map(|_| Column::from_name(self.unique_name())).collect();
+        let grouped = project(grouped, [columns(&own.schema), renamed(&domain.own, &keys)].concat())?;
+        project(left_join(domain.plan.clone(), grouped, (domain.own.clone(), keys))?, output)
+    }
+
+    fn limit(&mut self, domain: &Domain<'_>, own: Limit) -> Result<LogicalPlan> {
+        if let LogicalPlan::Projection(above) = &*own.input {
+            let limit = LogicalPlan::Limit(Limit { input: above.input.clone(), ..own.clone() });
+            return self.push_down(domain, project(limit, above.expr.clone())?);
+        }
+        let order = match domain.substitute((*own.input).clone())? {
+            LogicalPlan::Sort(sort) => sort.expr,
+            _ => vec![Expr::Column(domain.own[0].clone()).sort(true, false)],
+        };
+        let name = self.unique_name();
+        let number =
+            row_number().partition_by(domain.after(Vec::new())).order_by(order).build()?.alias(&name);
+        let input = self.push_down(domain, Arc::unwrap_or_clone(own.input))?;
+        let or = |bound: Option<Box<Expr>>, default: i64| {
+            coalesce(bound.map(|own| *own).into_iter().chain([lit(default)]).collect())
+        };
+        let position =
+            datafusion::logical_expr::cast(ident(name), datafusion::arrow::datatypes::DataType::Int64)
+                - or(own.skip, 0);
+        filter(
+            LogicalPlanBuilder::from(input).window([number])?.build()?,
+            position.between(lit(1_i64), or(own.fetch, i64::MAX)),
+        )
+    }
+}
+
+fn renamed(old: &[Column], new: &[Column]) -> Vec<Expr> {
+    old.iter().zip(new).map(|(old, new)| Expr::Column(old.clone()).alias(&new.name)).collect()
+}
+
+impl Domain<'_> {
+    fn after(&self, mut expressions: Vec<Expr>) -> Vec<Expr> {
+        expressions.extend(self.own.iter().cloned().map(Expr::Column));
+        expressions
+    }
+
+    /// Makes one operator and its subqueries use the domain's columns.
+    fn substitute(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
+        replace(plan, &self.outer.iter().zip(&self.own).collect::<Vec<_>>(), false)
+    }
+}
+
+fn replace(plan: LogicalPlan, pairs: &[(&Column, &Column)], is_nested: bool) -> Result<LogicalPlan> {
+    let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
+    let unshadowed: Vec<_> = pairs.iter().copied().filter(|(old, _)| !schema.has_column(old)).collect();
+    let part = |mut part: Expr| {
+        match &mut part {
+            Expr::OuterReferenceColumn(_, column)
+                if let Some((_, new)) = pairs.iter().find(|(old, _)| *old == column) =>
+            {
+                *column = (*new).clone();
+                if !is_nested {
+                    part = Expr::Column((*new).clone());
+                }
+            }
+            Expr::ScalarSubquery(subquery)
+            | Expr::Exists(super::Exists { subquery, .. })
+            | Expr::InSubquery(super::InSubquery { subquery, .. })
+            | Expr::SetComparison(super::SetComparison { subquery, .. }) => {
+                let inner = (*subquery.subquery)
+                    .clone()
+                    .transform_up(|plan| replace(plan, &unshadowed, true).map(Transformed::yes))?;
+                subquery.outer_ref_columns = inner.data.all_out_ref_exprs();
+                subquery.subquery = Arc::new(inner.data);
+            }
+            _ => {}
+        }
+        Ok(Transformed::yes(part))
+    };
+    plan.map_expressions(|expression| {
+        let name = names.save(&expression);
+        Ok(expression.transform_up(part)?.update_data(|new| name.restore(new)))
+    })
+    .data()
+}

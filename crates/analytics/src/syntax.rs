@@ -1,0 +1,222 @@
+//! Parses a statement in PostgreSQL's dialect, and rewrites it to one that DataFusion gives the same meaning.
+
+mod clauses;
+mod column_names;
+mod date_patterns;
+mod empty_catalogs;
+mod expressions;
+mod parameters;
+mod relations;
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    self, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Query, Value,
+    VisitMut, VisitorMut, visit_expressions_mut,
+};
+use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::parser::Parser;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use crate::catalog::{CatalogUse, PG_CATALOG, PUBLIC};
+use crate::error::{Error, Result};
+pub(crate) use column_names::shown_name;
+pub use parameters::Parameter;
+
+const TOKENS_MAX: usize = 100_000;
+const NESTING_MAX: usize = 100;
+
+/// A query, or EXPLAIN of one.
+pub struct Statement {
+    pub(crate) query: Box<Query>,
+    pub(crate) is_explain: bool,
+    /// Each with its schema.
+    pub(crate) relations: BTreeSet<(String, String)>,
+    pub(crate) hints: parameters::Hints,
+    system_columns: Vec<&'static str>,
+    names_tables: bool,
+}
+
+impl Statement {
+    /// The columns that every table has, and that `*` leaves out.
+    pub const SYSTEM_COLUMNS: [&str; 3] = ["rowtime", "rowpartition", "rowoffset"];
+
+    /// Parses one statement, with the values of `$1`, `$2` and so on.
+    ///
+    /// # Errors
+    /// A syntax error, an unsupported clause, or anything but a query.
+    pub fn parse(sql: &str, parameters: &[Parameter]) -> Result<Self> {
+        let tokens = tokens(sql)?;
+        let has_word = |name: &&str| tokens.iter().any(|one| is_word(&one.token, name));
+        let system_columns: Vec<_> = Self::SYSTEM_COLUMNS.into_iter().filter(has_word).collect();
+        let names_tables = ["regclass", "to_regclass", "has_table_privilege"].iter().any(has_word);
+        let mut parser = parser().with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
+        let is_explain = parser.parse_keyword(Keyword::EXPLAIN);
+        let mut query = parser.parse_query()?;
+        while parser.consume_token(&Token::SemiColon) {}
+        parser.expect_token(&Token::EOF)?;
+        let relations = walk(&mut query, relations::Resolver::default())?.found;
+        walk(&mut query, column_names::Namer)?;
+        let hints = walk(&mut query, parameters::Binder::new(parameters))?.hints;
+        let is_catalog = !relations.is_empty() && relations.iter().all(|(schema, _)| schema != PUBLIC);
+        if is_catalog {
+            walk(&mut query, empty_catalogs::Pruner)?;
+        }
+        walk(&mut query, clauses::Rewriter { system_columns: &system_columns })?;
+        walk(&mut query, expressions::Rewriter { is_catalog })?;
+        Ok(Self { query, is_explain, relations, hints, system_columns, names_tables })
+    }
+
+    /// The names of the tables that it reads, other than those of the catalog.
+    pub fn tables(&self) -> impl Iterator<Item = &str> {
+        self.relations.iter().filter(|(schema, _)| schema == PUBLIC).map(|(_, name)| &**name)
+    }
+
+    /// Those of [`Self::SYSTEM_COLUMNS`] that it names. Each table must have exactly these.
+    pub fn system_columns(&self) -> &[&'static str] {
+        &self.system_columns
+    }
+
+    /// What it needs to know of all tables.
+    pub fn catalog_use(&self) -> CatalogUse {
+        let uses = self
+            .relations
+            .iter()
+            .filter(|(schema, _)| schema != PUBLIC)
+            .map(|(_, name)| CatalogUse::of(name));
+        uses.fold(if self.names_tables { CatalogUse::Names } else { CatalogUse::None }, Ord::max)
+    }
+}
+
+fn parser() -> Parser<'static> {
+    Parser::new(&PostgreSqlDialect {})
+}
+
+fn is_word(token: &Token, name: &str) -> bool {
+    matches!(token, Token::Word(word) if word.value.eq_ignore_ascii_case(name))
+}
+
+/// Leaves out `pg_catalog.` before types and functions.
+fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>> {
+    let mut all = parser().try_with_sql(sql)?.into_tokens();
+    all.retain(|one| !matches!(one.token, Token::Whitespace(_)));
+    if all.len() > TOKENS_MAX {
+        return Err(Error::too_complex(TOKENS_MAX, "tokens"));
+    }
+    let at = |index: usize| all.get(index).map_or(&Token::EOF, |one| &one.token);
+    let is_qualifier = |index: usize| {
+        let before = at(index.wrapping_sub(1));
+        is_word(at(index), PG_CATALOG)
+            && *at(index + 1) == Token::Period
+            && (*before == Token::DoubleColon || is_word(before, "as") || *at(index + 3) == Token::LParen)
+    };
+    let kept = (0..all.len()).filter(|index| !is_qualifier(*index) && !is_qualifier(index.wrapping_sub(1)));
+    Ok(kept.map(|index| all[index].clone()).collect())
+}
+
+type Flow = ControlFlow<Error>;
+
+fn flow(outcome: Result<()>) -> Flow {
+    outcome.map_or_else(Flow::Break, Flow::Continue)
+}
+
+fn walk<V: VisitorMut<Break = Error>>(query: &mut Query, mut visitor: V) -> Result<V> {
+    query.visit(&mut visitor).break_value().map_or(Ok(visitor), Err)
+}
+
+fn normalized(name: &Ident) -> String {
+    if name.quote_style.is_some() { name.value.clone() } else { name.value.to_ascii_lowercase() }
+}
+
+fn quoted(name: impl Into<String>) -> Ident {
+    Ident::with_quote('"', name)
+}
+
+pub(crate) fn last_name(name: &ObjectName) -> String {
+    name.0.last().and_then(|part| part.as_ident()).map(normalized).unwrap_or_default()
+}
+
+/// The name of a column, without its table.
+fn column_name(expression: &Expr) -> Option<String> {
+    match expression {
+        Expr::Identifier(name) => Some(normalized(name)),
+        Expr::CompoundIdentifier(parts) => parts.last().map(normalized),
+        _ => None,
+    }
+}
+
+fn null() -> Expr {
+    Expr::value(Value::Null)
+}
+
+fn string(text: impl Into<String>) -> Expr {
+    Expr::value(Value::SingleQuotedString(text.into()))
+}
+
+fn as_string(expression: &Expr) -> Option<&str> {
+    match expression {
+        Expr::Value(own)
+            if let Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) = &own.value =>
+        {
+            Some(text)
+        }
+        Expr::Nested(inner)
+        | Expr::Cast { expr: inner, data_type: ast::DataType::Text | ast::DataType::Varchar(None), .. } => {
+            as_string(inner)
+        }
+        _ => None,
+    }
+}
+
+fn take(expression: &mut Expr) -> Expr {
+    std::mem::replace(expression, null())
+}
+
+fn cast(value: Expr, data_type: ast::DataType) -> Expr {
+    Expr::Cast { kind: ast::CastKind::Cast, expr: Box::new(value), data_type, array: false, format: None }
+}
+
+/// Parses an expression that has no user's text, and puts a part in the place of each `_`.
+fn template<const N: usize>(text: &str, parts: [Expr; N]) -> Expr {
+    let mut whole =
+        parser().try_with_sql(text).and_then(|mut own| own.parse_expr()).expect("templates are valid");
+    let mut parts = parts.into_iter();
+    let _ = visit_expressions_mut(&mut whole, |part| {
+        if matches!(part, Expr::Identifier(name) if name.value == "_") {
+            *part = parts.next().expect("there is a part for each place");
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    whole
+}
+
+/// Like [`template`], for a query. Returns it with its SELECT changed.
+fn query_template(text: &str, change: impl FnOnce(&mut ast::Select)) -> Box<Query> {
+    let mut query =
+        parser().try_with_sql(text).and_then(|mut own| own.parse_query()).expect("templates are valid");
+    if let ast::SetExpr::Select(select) = &mut *query.body {
+        change(select);
+    }
+    query
+}
+
+fn positional(arguments: &mut [FunctionArg]) -> Vec<&mut Expr> {
+    let all = arguments.iter_mut();
+    all.filter_map(
+        |one| if let FunctionArg::Unnamed(FunctionArgExpr::Expr(own)) = one { Some(own) } else { None },
+    )
+    .collect()
+}
+
+fn arguments(call: &mut Function) -> Vec<&mut Expr> {
+    if let FunctionArguments::List(list) = &mut call.args { positional(&mut list.args) } else { Vec::new() }
+}
+
+fn item_expression(item: &mut ast::SelectItem) -> Option<&mut Expr> {
+    match item {
+        ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+        _ => None,
+    }
+}

@@ -1,0 +1,126 @@
+//! Most of the catalog never has a row: there are no indexes, triggers or policies. A SELECT that needs a row of such a table has
+//! no result, whatever else it says. It is replaced before it is planned, because tools use rare syntax in just these queries.
+
+use std::ops::ControlFlow;
+use std::sync::LazyLock;
+
+use datafusion::execution::SessionStateDefaults;
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArguments, GroupByExpr, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor,
+    TableWithJoins, Value, Visit, Visitor, VisitorMut,
+};
+
+use super::column_names::item_name;
+use super::relations::table_name;
+use super::{Flow, column_name, last_name, null, query_template, quoted, template};
+use crate::catalog;
+use crate::error::Error;
+
+/// Looks for an aggregate outside subqueries.
+struct Aggregates {
+    depth: usize,
+}
+
+impl Visitor for Aggregates {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expression: &Expr) -> ControlFlow<()> {
+        static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
+            let all = SessionStateDefaults::default_aggregate_functions();
+            all.iter().flat_map(|one| one.aliases().iter().cloned().chain([one.name().to_owned()])).collect()
+        });
+        let is_aggregate = |name: String| name.ends_with("_agg") || NAMES.contains(&name);
+        match expression {
+            Expr::Function(call)
+                if self.depth == 0 && call.over.is_none() && is_aggregate(last_name(&call.name)) =>
+            {
+                ControlFlow::Break(())
+            }
+            _ => ControlFlow::Continue(()),
+        }
+    }
+}
+
+fn is_empty_factor(factor: &TableFactor) -> bool {
+    match factor {
+        TableFactor::Derived { subquery, .. } => is_empty(&subquery.body),
+        TableFactor::NestedJoin { table_with_joins, .. } => is_empty_join(table_with_joins),
+        TableFactor::UNNEST { array_exprs, .. } => array_exprs
+            .iter()
+            .all(|array| column_name(array).is_some_and(|name| catalog::is_null_array(&name))),
+        _ => table_name(factor).is_some_and(|(schema, name)| catalog::is_always_empty(schema, name)),
+    }
+}
+
+fn is_empty_join(from: &TableWithJoins) -> bool {
+    from.joins.iter().fold(is_empty_factor(&from.relation), |is_empty, join| match join.join_operator {
+        JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_) => {
+            is_empty || is_empty_factor(&join.relation)
+        }
+        JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => is_empty,
+        _ => false,
+    })
+}
+
+fn is_empty_select(select: &Select) -> bool {
+    let has_groups = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(|key| column_name(key).is_some()));
+    (select.from.iter().any(is_empty_join) || select.selection == Some(Expr::value(Value::Boolean(false))))
+        && (has_groups
+            || select.having.is_none() && select.projection.visit(&mut Aggregates { depth: 0 }).is_continue())
+}
+
+fn is_empty(body: &SetExpr) -> bool {
+    match body {
+        SetExpr::Select(select) => is_empty_select(select),
+        SetExpr::Query(query) => is_empty(&query.body),
+        SetExpr::SetOperation { left, right, .. } => is_empty(left) && is_empty(right),
+        _ => false,
+    }
+}
+
+pub(super) struct Pruner;
+
+impl VisitorMut for Pruner {
+    type Break = Error;
+
+    fn post_visit_select(&mut self, select: &mut Select) -> Flow {
+        let column = |item| Some(SelectItem::ExprWithAlias { expr: null(), alias: quoted(item_name(item)?) });
+        if is_empty_select(select)
+            && let Some(projection) = select.projection.iter().map(column).collect()
+        {
+            query_template("SELECT 1 WHERE false", |empty| *select = Select { projection, ..empty.clone() });
+        }
+        Flow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> Flow {
+        query.order_by.take_if(|_| is_empty(&query.body));
+        Flow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {
+        *expression = match expression {
+            Expr::Subquery(query) if is_empty(&query.body) => null(),
+            Expr::Exists { subquery, negated } | Expr::InSubquery { subquery, negated, .. }
+                if is_empty(&subquery.body) =>
+            {
+                Expr::value(Value::Boolean(*negated))
+            }
+            Expr::Function(call) if matches!(&call.args, FunctionArguments::Subquery(query) if is_empty(&query.body)) => {
+                template("CAST(ARRAY[] AS TEXT[])", [])
+            }
+            _ => return Flow::Continue(()),
+        };
+        Flow::Continue(())
+    }
+}

@@ -1,0 +1,274 @@
+//! Rewrites the expressions that DataFusion lacks, or gives another value or type than PostgreSQL.
+
+use datafusion::sql::sqlparser::ast::{
+    ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, Expr, Function, FunctionArguments,
+    Ident, Query, Select, SetExpr, TableFactor, UnaryOperator, Value, VisitorMut,
+};
+
+use super::parameters::{array_items, literal};
+use super::{
+    Flow, arguments, as_string, cast, column_name, date_patterns, flow, item_expression, last_name,
+    normalized, null, query_template, string, take, template,
+};
+use crate::arithmetic::{APPROXIMATE, WIDEN};
+use crate::error::{Error, Result};
+
+pub(super) struct Rewriter {
+    /// Whether the statement reads only the catalog.
+    pub(super) is_catalog: bool,
+}
+
+/// Whether it is a keyword that calls a function.
+pub(super) fn is_session_value(value: &Expr) -> bool {
+    matches!(value, Expr::Identifier(name)
+        if name.quote_style.is_none() && ["current_schema", "current_role"].contains(&&*normalized(name)))
+}
+
+fn wrap(value: &mut Expr, text: &str) {
+    *value = template(text, [take(value)]);
+}
+
+fn convert(value: &mut Expr, function: &str) {
+    // DataFusion infers the type of a parameter only from an operator.
+    if !matches!(value, Expr::Value(own) if matches!(own.value, Value::Placeholder(_))) {
+        wrap(value, &format!("{function}(_)"));
+    }
+}
+
+/// Makes a small literal an INTEGER, in a place where that decides the type of a result. DataFusion's are BIGINT.
+fn narrow(value: &mut Expr) {
+    match value {
+        Expr::Nested(inner) | Expr::UnaryOp { op: UnaryOperator::Minus, expr: inner } => narrow(inner),
+        Expr::Value(own) if matches!(&own.value, Value::Number(digits, _) if digits.parse::<i32>().is_ok()) =>
+        {
+            *value = cast(take(value), DataType::Integer(None));
+        }
+        _ => {}
+    }
+}
+
+/// The name of a type such as `regclass`, whose values are ids of catalog objects and are shown as their names.
+fn reference_type(kind: &DataType) -> Option<&'static str> {
+    let name = match kind {
+        DataType::Regclass => return Some("regclass"),
+        DataType::Custom(name, _) => last_name(name),
+        _ => return None,
+    };
+    ["regtype", "regnamespace", "regproc"].into_iter().find(|known| *known == name)
+}
+
+fn show_reference(value: &mut Expr) {
+    match value {
+        Expr::Nested(inner) => show_reference(inner),
+        Expr::Function(call)
+            if let name @ ("regclass" | "regtype" | "regnamespace") =
+                last_name(&call.name).trim_start_matches("to_") =>
+        {
+            let function = format!("{name}out");
+            convert(value, &function)
+        }
+        _ => {}
+    }
+}
+
+fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
+    Ok(Some(match kind {
+        _ if let Some(name) = reference_type(kind) => template(&format!("{name}(_)"), [take(value)]),
+        DataType::Varchar(Some(CharacterLength::IntegerLength { length, .. }))
+        | DataType::CharacterVarying(Some(CharacterLength::IntegerLength { length, .. }))
+        | DataType::Character(Some(CharacterLength::IntegerLength { length, .. }))
+        | DataType::Char(Some(CharacterLength::IntegerLength { length, .. })) => {
+            template(&format!("left(CAST(_ AS TEXT), {length})"), [take(value)])
+        }
+        _ if let Some(text) = as_string(value) => literal(text, kind)?,
+        DataType::Text | DataType::Varchar(None) => {
+            show_reference(value);
+            return Ok(None);
+        }
+        _ => return Ok(None),
+    }))
+}
+
+/// The elements of an array that the statement lists.
+fn elements(array: &mut Expr) -> Result<Option<Vec<Expr>>> {
+    Ok(match array {
+        _ if let Some(text) = as_string(array) => {
+            Some(array_items(text)?.into_iter().map(|item| item.map_or_else(null, string)).collect())
+        }
+        Expr::Nested(inner) => elements(inner)?,
+        Expr::Array(own) => Some(std::mem::take(&mut own.elem)),
+        Expr::Cast { expr, data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(kind, _)), .. } => {
+            elements(expr)?.map(|items| items.into_iter().map(|item| cast(item, (**kind).clone())).collect())
+        }
+        _ => None,
+    })
+}
+
+fn in_list(value: &mut Expr, array: &mut Expr, negated: bool) -> Result<Option<Expr>> {
+    Ok(elements(array)?.map(|list| match list.is_empty() {
+        true => Expr::value(Value::Boolean(negated)),
+        false => Expr::InList { expr: take(value).into(), list, negated },
+    }))
+}
+
+/// DataFusion's parts are whole numbers.
+fn date_part(field: &str, value: Expr) -> Expr {
+    let (field, divisor) = match field.to_lowercase().trim_matches('\'').trim_end_matches('s') {
+        "second" => (string("microsecond"), " / 1000000"),
+        "millisecond" => (string("microsecond"), " / 1000"),
+        other => (string(other), ""),
+    };
+    template(&format!("(CAST(date_part(_, _) AS FLOAT8){divisor})"), [field, value])
+}
+
+fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
+    let name = last_name(&call.name);
+    if let (FunctionArguments::Subquery(query), "array") = (&mut call.args, &*name) {
+        let all = query_template(
+            "SELECT coalesce(array_agg(item), ARRAY[]) FROM (SELECT 1) AS items (item)",
+            |select| {
+                if let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation {
+                    std::mem::swap(subquery, query);
+                }
+            },
+        );
+        return Ok(Some(Expr::Subquery(all)));
+    }
+    let result = match (&*name, &mut arguments(call)[..]) {
+        ("sum", [value]) => {
+            narrow(value);
+            convert(value, WIDEN);
+            None
+        }
+        ("avg" | "mean", [value]) => {
+            convert(value, APPROXIMATE);
+            None
+        }
+        ("median" | "log" | "ln" | "log10" | "sqrt" | "exp" | "power" | "pow", values) => {
+            values.iter_mut().for_each(|value| **value = cast(take(value), DataType::Float8));
+            None
+        }
+        ("coalesce" | "nullif" | "greatest" | "least" | "abs", values) => {
+            values.iter_mut().for_each(|value| narrow(value));
+            None
+        }
+        ("to_char" | "to_date" | "to_timestamp", [_, pattern]) => {
+            let text = as_string(pattern)
+                .ok_or_else(|| Error::unsupported(format!("{name} with a pattern that is not a literal")))?;
+            **pattern = string(date_patterns::translate(text)?);
+            None
+        }
+        ("date_part", [field, value]) if let Some(field) = as_string(field) => {
+            return Ok(Some(date_part(field, take(value))));
+        }
+        ("mod", [a, b]) => return Ok(Some(template("(_ % _)", [take(a), take(b)]))),
+        ("date", [value]) => return Ok(Some(cast(take(value), DataType::Date))),
+        ("localtimestamp", []) => return Ok(Some(template("CAST(now() AS TIMESTAMP)", []))),
+        ("row_number" | "rank" | "dense_rank" | "approx_distinct", _) => Some(DataType::BigInt(None)),
+        ("ntile" | "cardinality" | "array_length" | "array_position", _) => Some(DataType::Integer(None)),
+        _ => None,
+    };
+    if name == "percentile_cont" {
+        call.within_group.iter_mut().for_each(|key| key.expr = cast(take(&mut key.expr), DataType::Float8));
+    }
+    let synonyms = [("every", "bool_and"), ("variance", "var_samp"), ("ceiling", "ceil"), ("sign", "signum")];
+    if let Some((_, own)) = synonyms.iter().find(|(known, _)| *known == name) {
+        call.name = vec![Ident::new(*own)].into();
+    }
+    Ok(result.map(|kind| cast(Expr::Function(call.clone()), kind)))
+}
+
+impl Rewriter {
+    fn operator(&self, left: &mut Expr, operator: &mut BinaryOperator, right: &mut Expr) -> Option<Expr> {
+        use BinaryOperator::*;
+        match operator {
+            Plus | Minus | Multiply | Modulo => [left, right].into_iter().for_each(narrow),
+            Divide => {
+                for operand in [left, right] {
+                    narrow(operand);
+                    convert(operand, APPROXIMATE);
+                }
+            }
+            PGExp => {
+                return Some(template(
+                    "power(CAST(_ AS FLOAT8), CAST(_ AS FLOAT8))",
+                    [take(left), take(right)],
+                ));
+            }
+            PGCustomBinaryOperator(name) => {
+                let known = [Eq, NotEq, PGRegexMatch, PGRegexIMatch, PGRegexNotMatch, PGRegexNotIMatch];
+                *operator = known.into_iter().find(|one| name.last() == Some(&one.to_string()))?;
+            }
+            // The catalog has the names of functions in place of their ids.
+            Eq | NotEq if self.is_catalog && ["typreceive", "typsend"].contains(&&*column_name(left)?) => {
+                convert(right, "regproc")
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn rewrite(&self, expression: &mut Expr) -> Result<()> {
+        let new = match expression {
+            _ if is_session_value(expression) => Some(template(&format!("{expression}()"), [])),
+            Expr::Function(call) => rewrite_call(call)?,
+            Expr::BinaryOp { left, op, right } => self.operator(left, op, right),
+            Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, .. } => {
+                rewrite_cast(expr, data_type)?
+            }
+            Expr::TypedString(own) => rewrite_cast(&mut Expr::Value(own.value.clone()), &own.data_type)?,
+            Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. } => in_list(left, right, false)?,
+            Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } => in_list(left, right, true)?,
+            Expr::Extract { field, expr, .. } => Some(date_part(&field.to_string(), take(expr))),
+            Expr::Collate { expr, collation }
+                if ["default", "C", "POSIX"].contains(&&*last_name(collation)) =>
+            {
+                Some(take(expr))
+            }
+            Expr::Collate { collation, .. } => {
+                return Err(Error::unsupported(format!("the collation {collation}")));
+            }
+            Expr::SimilarTo { .. } => return Err(Error::unsupported("SIMILAR TO")),
+            Expr::Case { conditions, else_result, .. } => {
+                conditions
+                    .iter_mut()
+                    .map(|when| &mut when.result)
+                    .chain(else_result.as_deref_mut())
+                    .for_each(narrow);
+                None
+            }
+            Expr::Array(array) => {
+                array.elem.iter_mut().for_each(narrow);
+                None
+            }
+            _ => None,
+        };
+        if let Some(new) = new {
+            *expression = new;
+        }
+        Ok(())
+    }
+}
+
+impl VisitorMut for Rewriter {
+    type Break = Error;
+
+    fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {
+        flow(self.rewrite(expression))
+    }
+
+    fn post_visit_select(&mut self, select: &mut Select) -> Flow {
+        for value in select.projection.iter_mut().filter_map(item_expression) {
+            narrow(value);
+            show_reference(value);
+        }
+        Flow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> Flow {
+        if let SetExpr::Values(values) = &mut *query.body {
+            values.rows.iter_mut().flat_map(|row| row.iter_mut()).for_each(narrow);
+        }
+        Flow::Continue(())
+    }
+}

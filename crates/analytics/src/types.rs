@@ -1,0 +1,204 @@
+//! Maps between the types of sources, of Arrow and of PostgreSQL.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
+use datafusion::logical_expr::planner::TypePlanner;
+use datafusion::sql::sqlparser::ast::{self, ExactNumberInfo, TimezoneInfo};
+use formats::data::types::{self as source, SqlType};
+
+pub(crate) const UTC: &str = "+00:00";
+pub(crate) const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
+pub(crate) const TIME: DataType = DataType::Time64(TimeUnit::Microsecond);
+
+/// A column of a result.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Column {
+    /// It need not be unique.
+    pub name: String,
+    /// The nearest type that sources have.
+    pub kind: SqlType,
+    /// PostgreSQL's type.
+    pub oid: u32,
+}
+
+/// A type of PostgreSQL.
+pub(crate) struct PgType {
+    pub(crate) oid: u32,
+    pub(crate) array: u32,
+    /// As in `pg_type`.
+    pub(crate) name: &'static str,
+    pub(crate) sql: &'static str,
+    pub(crate) length: i32,
+}
+
+const fn pg(oid: u32, array: u32, name: &'static str, sql: &'static str, length: i32) -> PgType {
+    PgType { oid, array, name, sql, length }
+}
+
+pub(crate) static PG_TYPES: [PgType; 21] = [
+    pg(16, 1000, "bool", "boolean", 1),
+    pg(17, 1001, "bytea", "bytea", -1),
+    pg(18, 1002, "char", "\"char\"", 1),
+    pg(19, 1003, "name", "name", 64),
+    pg(20, 1016, "int8", "bigint", 8),
+    pg(21, 1005, "int2", "smallint", 2),
+    pg(23, 1007, "int4", "integer", 4),
+    pg(25, 1009, "text", "text", -1),
+    pg(26, 1028, "oid", "oid", 4),
+    pg(114, 199, "json", "json", -1),
+    pg(700, 1021, "float4", "real", 4),
+    pg(701, 1022, "float8", "double precision", 8),
+    pg(1042, 1014, "bpchar", "bpchar", -1),
+    pg(1043, 1015, "varchar", "character varying", -1),
+    pg(1082, 1182, "date", "date", 4),
+    pg(1083, 1183, "time", "time without time zone", 8),
+    pg(1114, 1115, "timestamp", "timestamp without time zone", 8),
+    pg(1184, 1185, "timestamptz", "timestamp with time zone", 8),
+    pg(1186, 1187, "interval", "interval", 16),
+    pg(1700, 1231, "numeric", "numeric", -1),
+    pg(2950, 2951, "uuid", "uuid", 16),
+];
+
+impl PgType {
+    /// Returns the type or its element type, and whether it is an array.
+    pub(crate) fn with_oid(oid: u32) -> Option<(&'static Self, bool)> {
+        PG_TYPES.iter().find(|one| one.oid == oid || one.array == oid).map(|one| (one, one.array == oid))
+    }
+
+    /// Like [`Self::with_oid`]. Nested types other than arrays of scalars are `json`.
+    pub(crate) fn of(kind: &DataType) -> (&'static Self, bool) {
+        let name = match kind {
+            DataType::Int8 | DataType::UInt8 | DataType::Int16 => "int2",
+            DataType::Float16 | DataType::Float32 => "float4",
+            DataType::Timestamp(_, Some(_)) => "timestamptz",
+            DataType::Interval(_) | DataType::Duration(_) => "interval",
+            DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _)
+                if !item.data_type().is_nested() =>
+            {
+                return (Self::of(item.data_type()).0, true);
+            }
+            _ => match source_type(kind) {
+                SqlType::Boolean => "bool",
+                SqlType::Integer => "int4",
+                SqlType::Bigint => "int8",
+                SqlType::Double => "float8",
+                SqlType::Decimal { .. } => "numeric",
+                SqlType::String => "text",
+                SqlType::Bytes => "bytea",
+                SqlType::Date => "date",
+                SqlType::Time => "time",
+                SqlType::Timestamp => "timestamp",
+                _ => "json",
+            },
+        };
+        (PG_TYPES.iter().find(|one| one.name == name).expect("the table has these names"), false)
+    }
+}
+
+pub(crate) fn oid_of(kind: &DataType) -> u32 {
+    let (own, is_array) = PgType::of(kind);
+    if is_array { own.array } else { own.oid }
+}
+
+pub(crate) fn arrow_fields(fields: &[source::Field]) -> Fields {
+    fields.iter().map(|field| Field::new(&field.name, arrow_type(&field.kind), true)).collect()
+}
+
+pub(crate) fn arrow_schema(fields: &[source::Field]) -> SchemaRef {
+    Arc::new(Schema::new(arrow_fields(fields)))
+}
+
+pub(crate) fn map_fields(key: &SqlType, value: &SqlType) -> Fields {
+    vec![Field::new("key", arrow_type(key), false), Field::new("value", arrow_type(value), true)].into()
+}
+
+pub(crate) fn map_entries(fields: Fields) -> FieldRef {
+    Arc::new(Field::new_struct("entries", fields, false))
+}
+
+/// A decimal with more digits than Arrow's have is text.
+pub(crate) fn arrow_type(kind: &SqlType) -> DataType {
+    match kind {
+        SqlType::Boolean => DataType::Boolean,
+        SqlType::Integer => DataType::Int32,
+        SqlType::Bigint => DataType::Int64,
+        SqlType::Double => DataType::Float64,
+        SqlType::Decimal { precision: precision @ ..=38, scale } => {
+            DataType::Decimal128(*precision as u8, *scale as i8)
+        }
+        SqlType::Decimal { precision: precision @ ..=76, scale } => {
+            DataType::Decimal256(*precision as u8, *scale as i8)
+        }
+        SqlType::String | SqlType::Decimal { .. } | SqlType::Named(_) => DataType::Utf8,
+        SqlType::Bytes => DataType::Binary,
+        SqlType::Date => DataType::Date32,
+        SqlType::Time => TIME,
+        SqlType::Timestamp => TIMESTAMP,
+        SqlType::Array(item) => DataType::new_list(arrow_type(item), true),
+        SqlType::Map(key, value) => DataType::Map(map_entries(map_fields(key, value)), false),
+        SqlType::Struct(fields) => DataType::Struct(arrow_fields(fields)),
+    }
+}
+
+pub(crate) fn source_type(kind: &DataType) -> SqlType {
+    use DataType::*;
+    match kind {
+        Boolean => SqlType::Boolean,
+        Int8 | Int16 | Int32 | UInt8 | UInt16 => SqlType::Integer,
+        Int64 | UInt32 | UInt64 => SqlType::Bigint,
+        Float16 | Float32 | Float64 => SqlType::Double,
+        Decimal32(digits, scale)
+        | Decimal64(digits, scale)
+        | Decimal128(digits, scale)
+        | Decimal256(digits, scale) => {
+            let zeros = u32::from(scale.min(&0).unsigned_abs());
+            SqlType::decimal(u32::from(*digits) + zeros, *scale.max(&0) as u32)
+        }
+        Binary | LargeBinary | BinaryView | FixedSizeBinary(_) => SqlType::Bytes,
+        Date32 | Date64 => SqlType::Date,
+        Time32(_) | Time64(_) => SqlType::Time,
+        Timestamp(..) => SqlType::Timestamp,
+        List(item) | LargeList(item) | FixedSizeList(item, _) => {
+            SqlType::array(source_type(item.data_type()))
+        }
+        Map(entries, _) if let Struct(pair) = entries.data_type() => {
+            SqlType::map(source_type(pair[0].data_type()), source_type(pair[1].data_type()))
+        }
+        Struct(fields) => SqlType::Struct(
+            fields
+                .iter()
+                .map(|one| source::Field { name: one.name().clone(), kind: source_type(one.data_type()) })
+                .collect(),
+        ),
+        Dictionary(_, values) => source_type(values),
+        _ => SqlType::String,
+    }
+}
+
+/// The type names that DataFusion lacks, or gives another meaning than PostgreSQL.
+#[derive(Debug)]
+pub(crate) struct TypeNames;
+
+impl TypePlanner for TypeNames {
+    fn plan_type_field(&self, name: &ast::DataType) -> datafusion::common::Result<Option<FieldRef>> {
+        use ast::DataType::*;
+        let kind = match name {
+            Float(ExactNumberInfo::None | ExactNumberInfo::Precision(25..)) => DataType::Float64,
+            Timestamp(None | Some(6), TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => {
+                DataType::Timestamp(TimeUnit::Microsecond, Some(UTC.into()))
+            }
+            Timestamp(None, _) => TIMESTAMP,
+            Time(None, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => TIME,
+            CharacterVarying(_) | Character(_) | Uuid => DataType::Utf8,
+            Custom(name, _) => match &*crate::syntax::last_name(name) {
+                "name" | "char" | "bpchar" => DataType::Utf8,
+                "oid" => DataType::Int32,
+                _ => return Ok(None),
+            },
+            _ => return Ok(None),
+        };
+        Ok(Some(Arc::new(Field::new("", kind, true))))
+    }
+}

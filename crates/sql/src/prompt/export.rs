@@ -1,0 +1,120 @@
+//! Writes the rows of a query to standard output as CSV or Parquet.
+
+use serde_json::Value as Json;
+use serde_json::value::RawValue;
+
+use crate::error::{Error, Result};
+
+/// The formats of `--output`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Output {
+    #[default]
+    Tabular,
+    Json,
+    Csv,
+    Parquet,
+}
+
+impl Output {
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let all = [
+            ("tabular", Self::Tabular),
+            ("json", Self::Json),
+            ("csv", Self::Csv),
+            ("parquet", Self::Parquet),
+        ];
+        all.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, output)| output)
+    }
+
+    /// Whether standard output has only the rows of a query.
+    pub(super) fn is_file(self) -> bool {
+        matches!(self, Self::Csv | Self::Parquet)
+    }
+}
+
+pub(super) enum Export {
+    Csv,
+    #[cfg(feature = "analytics")]
+    Parquet(Box<analytics::ParquetWriter>, Vec<crate::Field>),
+}
+
+fn failed(error: impl std::fmt::Display) -> Error {
+    Error::server(format!("cannot write the rows: {error}"))
+}
+
+fn texts(list: &Json) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Json::as_str)
+}
+
+/// An empty string has quotes, unlike a null. Text that a spreadsheet would evaluate gets an apostrophe.
+fn csv_text(text: &str) -> String {
+    let is_formula = (text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r']))
+        && !(text.starts_with('-') && text.parse::<f64>().is_ok());
+    match is_formula || text.is_empty() || text.contains([',', ';', '\t', '"', '\r', '\n']) {
+        true => format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\"")),
+        false => text.to_owned(),
+    }
+}
+
+fn csv_cell(raw: &RawValue) -> String {
+    match serde_json::from_str::<Option<String>>(raw.get()) {
+        Ok(text) => text.as_deref().map(csv_text).unwrap_or_default(),
+        Err(_) => csv_text(raw.get()),
+    }
+}
+
+impl Export {
+    pub(super) fn start(output: Output, header: &Json) -> Result<Self> {
+        if output == Output::Parquet {
+            return Self::parquet(header);
+        }
+        outln!("{}", texts(&header["columnNames"]).map(csv_text).collect::<Vec<_>>().join(","));
+        Ok(Self::Csv)
+    }
+
+    #[cfg(feature = "analytics")]
+    fn parquet(header: &Json) -> Result<Self> {
+        let column = |(name, kind): (&str, &str)| {
+            Ok(crate::Field { name: name.to_owned(), kind: crate::syntax::parser::kind(kind)? })
+        };
+        let columns = texts(&header["columnNames"])
+            .zip(texts(&header["columnTypes"]))
+            .map(column)
+            .collect::<Result<Vec<_>>>()?;
+        let writer = analytics::ParquetWriter::new(Box::new(std::io::stdout()), &columns).map_err(failed)?;
+        Ok(Self::Parquet(Box::new(writer), columns))
+    }
+
+    #[cfg(not(feature = "analytics"))]
+    fn parquet(_: &Json) -> Result<Self> {
+        Err(Error::statement(crate::NEEDS_ANALYTICS))
+    }
+
+    /// Writes a row, which is a JSON array.
+    pub(super) fn row(&mut self, line: &str) -> Result<()> {
+        let cells: Vec<&RawValue> = serde_json::from_str(line).map_err(failed)?;
+        match self {
+            Self::Csv => outln!("{}", cells.into_iter().map(csv_cell).collect::<Vec<_>>().join(",")),
+            #[cfg(feature = "analytics")]
+            Self::Parquet(writer, columns) => {
+                let kinds = columns.iter().map(|column| analytics::ParquetWriter::input_type(&column.kind));
+                let values = cells
+                    .iter()
+                    .zip(kinds)
+                    .map(|(cell, kind)| crate::formats::json::read_value(cell.get(), kind));
+                writer
+                    .write(&values.collect::<Result<Vec<_>, _>>().map_err(failed)?, line.len())
+                    .map_err(failed)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(self) -> Result<()> {
+        match self {
+            Self::Csv => Ok(()),
+            #[cfg(feature = "analytics")]
+            Self::Parquet(writer, _) => writer.finish().map_err(failed),
+        }
+    }
+}

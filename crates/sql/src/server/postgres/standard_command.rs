@@ -1,0 +1,143 @@
+//! What a statement in standard SQL asks for: a query, COPY, or a command for a cursor. The others are in [`super::command`]. Pure.
+
+use super::command::{self, Command};
+use super::copy::CopyFormat;
+use super::{Failure, NOT_SUPPORTED, Result};
+use crate::syntax::standard::{is_query, split, tokens};
+
+/// Where the rows of a query go.
+#[derive(Clone)]
+pub(super) enum Destination {
+    Client,
+    Copy(CopyFormat),
+    Cursor { name: String, is_held: bool },
+}
+
+/// The rest of a statement.
+pub(super) struct Words<'a>(&'a str);
+
+pub(super) fn syntax_error() -> Failure {
+    Failure::new("42601", "syntax error")
+}
+
+fn unsupported<T>(message: &str) -> Result<T> {
+    Err(Failure::new(NOT_SUPPORTED, message))
+}
+
+impl<'a> Words<'a> {
+    fn peek(&self) -> Option<&'a str> {
+        tokens(self.0).next().map(|token| &self.0[token])
+    }
+
+    /// The next token: a word in lower case, or what is between quotes.
+    pub(super) fn next(&mut self) -> Option<String> {
+        let token = tokens(self.0).next()?;
+        let text = &self.0[token.clone()];
+        self.0 = &self.0[token.end..];
+        let unquoted = |quote: &str| {
+            Some(text.strip_prefix(quote)?.strip_suffix(quote)?.replace(&quote.repeat(2), quote))
+        };
+        match text {
+            r"E'\t'" | r"e'\t'" => Some("\t".to_owned()),
+            _ if text.starts_with(['"', '\'']) || text.ends_with('\'') => {
+                unquoted("\"").or_else(|| unquoted("'"))
+            }
+            _ => Some(text.to_ascii_lowercase()),
+        }
+    }
+
+    pub(super) fn take(&mut self, word: &str) -> bool {
+        self.peek().is_some_and(|next| next.eq_ignore_ascii_case(word)) && self.next().is_some()
+    }
+
+    pub(super) fn take_any(&mut self, words: &[&str]) -> bool {
+        words.iter().any(|word| self.take(word))
+    }
+
+    /// What is between the next parentheses, if they come next.
+    fn parenthesized(&mut self) -> Option<&'a str> {
+        let (text, mut depth) = (self.take("(").then_some(self.0)?, 1);
+        let end = tokens(text).find(|token| {
+            depth += i32::from(&text[token.clone()] == "(") - i32::from(&text[token.clone()] == ")");
+            depth == 0
+        })?;
+        self.0 = &text[end.end..];
+        Some(&text[..end.start])
+    }
+
+    fn last_name(mut self) -> Result<String> {
+        self.next().filter(|_| self.peek().is_none()).ok_or_else(syntax_error)
+    }
+
+    fn copy(mut self) -> Result<Command> {
+        let query = self.parenthesized().map(str::to_owned).unwrap_or_else(|| {
+            let start = self.0;
+            while self.next().is_some() && self.take(".") {}
+            let table = &start[..start.len() - self.0.len()];
+            format!("SELECT {} FROM {table}", self.parenthesized().unwrap_or("*"))
+        });
+        if !(self.take("to") && self.take("stdout")) {
+            return unsupported("Only COPY … TO STDOUT is supported. In psql, \\copy writes it to a file.");
+        }
+        Ok(Command::Standard(query, Destination::Copy(CopyFormat::parse(&mut self)?)))
+    }
+
+    fn declare(mut self) -> Result<Command> {
+        let name = self.next().filter(|name| !name.is_empty()).ok_or_else(syntax_error)?;
+        if self.take("no") != self.take("scroll") || !self.take("cursor") {
+            return unsupported("The only options of a cursor are NO SCROLL and WITH HOLD.");
+        }
+        let is_held = self.take("with");
+        if (is_held || self.take("without")) != self.take("hold") || !self.take("for") {
+            return Err(syntax_error());
+        }
+        Ok(Command::Standard(self.0.to_owned(), Destination::Cursor { name, is_held }))
+    }
+
+    fn fetch(mut self, is_move: bool) -> Result<Command> {
+        self.take_any(&["forward", "next"]);
+        if self.take_any(&["backward", "prior", "first", "last", "absolute", "relative", "-", "0"]) {
+            return unsupported("A cursor can only move forward.");
+        }
+        let count = self.peek().and_then(|word| word.parse().ok()).inspect(|_| drop(self.next()));
+        let count = count.unwrap_or_else(|| if self.take("all") { usize::MAX } else { 1 });
+        self.take_any(&["from", "in"]);
+        Ok(Command::Fetch { cursor: self.last_name()?, count, is_move })
+    }
+}
+
+pub(super) fn parameter_count(sql: &str) -> usize {
+    tokens(sql)
+        .filter_map(|token| sql[token].strip_prefix('$')?.parse::<u16>().ok())
+        .max()
+        .unwrap_or(0)
+        .into()
+}
+
+pub(super) fn parse(text: &str) -> Result<Command> {
+    let sql = match &split(text)[..] {
+        [] => return Ok(Command::Empty),
+        [only] => &text[only.clone()],
+        _ => return Err(Failure::new("42601", "A prepared statement cannot contain several statements.")),
+    };
+    let (mut words, query) =
+        (Words(sql), |sql: &str| Ok(Command::Standard(sql.to_owned(), Destination::Client)));
+    match &*words.next().unwrap_or_default() {
+        "select" if words.take("pg_advisory_unlock_all") => command::parse(sql, Vec::new()),
+        _ if is_query(sql) => query(sql),
+        "explain" => unsupported("EXPLAIN takes a query, and has no options."),
+        "table" => query(&format!("SELECT * FROM {}", words.0)),
+        "show" if words.take_any(&["tables", "streams"]) => {
+            unsupported("Use \\dt or information_schema.tables.")
+        }
+        "copy" => words.copy(),
+        "declare" => words.declare(),
+        verb @ ("fetch" | "move") => words.fetch(verb == "move"),
+        "close" if words.take("all") => Ok(Command::Close(None)),
+        "close" => Ok(Command::Close(Some(words.last_name()?))),
+        "alter" | "create" | "delete" | "drop" | "grant" | "insert" | "merge" | "truncate" | "update" => {
+            Err(Failure::new("25006", command::ONLY_QUERIES))
+        }
+        _ => command::parse_uncataloged(sql, Vec::new()),
+    }
+}

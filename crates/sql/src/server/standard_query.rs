@@ -1,0 +1,184 @@
+//! Queries in standard SQL. The crate `analytics` plans and runs each on threads of its own, within the limits of a pull query.
+//!
+//! Invariant: a query gets only the tables that its caller may read, and its catalog lists only those that the caller may describe.
+
+mod names;
+mod sources;
+mod table;
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+use analytics::{Environment, Limits, Parameter, Query, Statement};
+use tokio::sync::{mpsc, oneshot};
+
+use super::Server;
+use super::permissions::Rejection;
+use super::pull_query::{Admission, Cluster, internal_error, spawn_query_thread};
+use super::query_dispatch::StandardRequest;
+use super::results::{Found, Results, WAITING};
+use super::session::Session;
+use crate::budget::Budget;
+use crate::error::{Error, ErrorKind, Result};
+use crate::processing_errors::Problems;
+use crate::pull_executor::Stop;
+use crate::schema::{Column, Role, Schema};
+use crate::settings::limits;
+pub(super) use sources::SampledColumns;
+use table::{Reading, SourceTable};
+
+const SYSTEM_ERROR: &str = "58000";
+
+fn to_analytics(error: Error) -> analytics::Error {
+    analytics::Error::new(if error.kind == ErrorKind::Server { SYSTEM_ERROR } else { "22000" }, error.message)
+}
+
+fn from_analytics(error: analytics::Error) -> Error {
+    match error.code {
+        SYSTEM_ERROR => Error::server(error.message),
+        analytics::Error::INSUFFICIENT_RESOURCES => Error::statement(format!(
+            "The query exceeds {}, {} or {}: {error}",
+            limits::MEMORY.0,
+            limits::SPILL.0,
+            limits::ROW_MEMORY.0
+        )),
+        _ => Error::statement(error.message),
+    }
+}
+
+impl From<analytics::Error> for Rejection {
+    fn from(error: analytics::Error) -> Self {
+        Self::Coded(error.code, from_analytics(error))
+    }
+}
+
+/// A statement that is authorized and may have a thread.
+struct Admitted {
+    statement: Statement,
+    environment: Environment,
+    admission: Admission,
+    problems: Arc<Problems>,
+    /// The readers of its tables stop waiting when this is dropped.
+    readers: mpsc::Receiver<Result<Found>>,
+}
+
+impl Server {
+    async fn admit_standard(
+        &self,
+        request: StandardRequest<'_>,
+        session: &Session,
+    ) -> Result<Admitted, Rejection> {
+        self.check_properties(session)?;
+        let (mut engine, tenant) = (self.engine(session), self.0.tenants.of_session(session).await);
+        let parameter = |(oid, text): &(u32, Option<String>)| match oid {
+            0 => Parameter::Unknown,
+            _ => Parameter::Typed(*oid, text.clone()),
+        };
+        let parameters: Vec<_> = request.parameters.iter().map(parameter).collect();
+        let statement = tenant.evaluate(false, || Statement::parse(request.sql, &parameters)).await?;
+        let listings = self.listings(statement.catalog_use(), &engine, session).await?;
+        let sources = self.resolve_tables(statement.tables().collect(), &mut engine, session).await?;
+        let admission = self.admit(&tenant, &engine.properties).await?;
+        let ((sender, readers), problems) = (mpsc::channel(1), Arc::<Problems>::default());
+        let limits = Limits {
+            memory: admission.memory,
+            value_bytes: Budget::of(&engine.properties).bytes(),
+            spill_bytes: admission.spill_bytes,
+            spill_directory: self.0.tables.spill_directory(),
+            threads: admission.threads,
+            stack_bytes: crate::STACK_BYTES,
+            on_thread_start: service::panics::unwind_on_this_thread,
+        };
+        let cluster = Cluster::new(self, sender, tenant.quotas.clone());
+        let reading =
+            Arc::new(Reading { cluster, problems: problems.clone(), properties: engine.properties });
+        let mut tables = BTreeMap::new();
+        for (name, source) in sources {
+            let ranges = if request.is_run {
+                self.current_ranges(&source, &tenant).await?
+            } else {
+                Default::default()
+            };
+            tables.insert(
+                name,
+                Arc::new(SourceTable::new(source, ranges, statement.system_columns(), &reading)) as _,
+            );
+        }
+        let user = session.user.as_ref().map_or(request.user, |user| user.name()).to_owned();
+        let environment = Environment { tables, listings, user, settings: request.settings, limits };
+        Ok(Admitted { statement, environment, admission, problems, readers })
+    }
+
+    /// Returns the type that the use of each parameter implies.
+    pub(super) async fn infer_parameters(
+        &self,
+        request: StandardRequest<'_>,
+        session: &Session,
+    ) -> Result<Vec<Option<u32>>, Rejection> {
+        let (count, (sender, types)) = (request.parameters.len(), oneshot::channel());
+        let admitted = self.admit_standard(request, session).await?;
+        spawn_query_thread(move || {
+            let types = Query::infer_parameters(&admitted.statement, &admitted.environment, count);
+            drop(admitted);
+            let _ = sender.send(types);
+        })?;
+        Ok(types.await.map_err(|_| internal_error())?)
+    }
+
+    pub(super) async fn standard_query(
+        &self,
+        request: StandardRequest<'_>,
+        session: &Session,
+    ) -> Result<Results, Rejection> {
+        let (is_run, convert) = (request.is_run, request.convert);
+        let Admitted { statement, environment, admission, problems, readers } =
+            self.admit_standard(request, session).await?;
+        let ((sender, rows), (planned, columns)) = (mpsc::channel(WAITING), oneshot::channel());
+        let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
+        let (client, sqlstate) = (Cluster::new(self, sender, Arc::default()), Arc::<OnceLock<_>>::default());
+        let (server, code) = (self.clone(), sqlstate.clone());
+        spawn_query_thread(move || {
+            let _admission = admission;
+            let query = Query::plan(statement, environment);
+            let _ = planned.send(query.as_ref().map(Query::columns).map_err(Clone::clone));
+            let (Ok(mut query), true) = (query, is_run) else { return };
+            let outcome = catch_unwind(AssertUnwindSafe(|| send_rows(&mut query, &client, convert)));
+            server.0.spilled_bytes.fetch_add(query.spilled_bytes() as u64, Ordering::Relaxed);
+            match outcome.unwrap_or_else(|_| Err(to_analytics(internal_error()))) {
+                Ok(()) => drop(for_error),
+                Err(error) => {
+                    code.get_or_init(|| error.code);
+                    for_error.send(Err(from_analytics(error)));
+                }
+            }
+            // The client need not wait for the threads to end.
+            drop((readers, client));
+        })?;
+        let columns = columns.await.map_err(|_| internal_error())??;
+        let type_ids = Some(columns.iter().map(|column| column.oid).collect());
+        let column = |own: analytics::Column| Column { name: own.name, kind: own.kind, role: Role::Value };
+        let mut results =
+            Results::new(self, Schema(columns.into_iter().map(column).collect()), rows, problems);
+        (results.type_ids, results.sqlstate) = (type_ids, sqlstate);
+        Ok(results)
+    }
+}
+
+fn send_rows(
+    query: &mut Query,
+    client: &Cluster,
+    convert: fn(&mut crate::Value, u32),
+) -> analytics::Result<()> {
+    let columns = query.columns();
+    while let Some(batch) = query.next(client.closed())? {
+        for mut row in batch.rows()? {
+            row.iter_mut().zip(&columns).for_each(|(value, column)| convert(value, column.oid));
+            if let Err(Stop::Failed(error)) = client.send(row) {
+                return Err(to_analytics(*error));
+            }
+        }
+    }
+    Ok(())
+}

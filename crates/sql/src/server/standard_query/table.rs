@@ -1,0 +1,166 @@
+//! A stream, table or topic as a table of standard SQL.
+
+use std::sync::Arc;
+
+use analytics::{Batch, BatchBuilder, Bounds, Reader};
+
+use super::{names, to_analytics};
+use crate::catalog::Source;
+use crate::data::types::{Field, SqlType};
+use crate::data::value::Value;
+use crate::error::{Error, Result};
+use crate::processing_errors::Problems;
+use crate::pull_executor::{ColumnDecoder, Outcome, RawRecord, Stop};
+use crate::pull_plan::{Scan, UNBOUNDED};
+use crate::server::pull_query::{Cluster, shares};
+use crate::server::topic_scan::Ranges;
+use crate::settings::Properties;
+use crate::settings::property_validation::SKIP_UNDECODABLE;
+use crate::streaming_query::Columns;
+use crate::syntax::statement::Kind;
+
+/// With more combinations of key values, the table is scanned.
+const KEYS_MAX: usize = 100_000;
+
+/// What the scans of one query share.
+pub(super) struct Reading {
+    pub(super) cluster: Cluster,
+    pub(super) problems: Arc<Problems>,
+    pub(super) properties: Properties,
+}
+
+pub(super) struct SourceTable {
+    source: Arc<Source>,
+    /// What its topic held when the query started.
+    ranges: Ranges,
+    columns: Vec<Field>,
+    slots: Vec<usize>,
+    reading: Arc<Reading>,
+}
+
+impl SourceTable {
+    pub(super) fn new(
+        source: Arc<Source>,
+        ranges: Ranges,
+        system_columns: &[&str],
+        reading: &Arc<Reading>,
+    ) -> Self {
+        let (columns, slots) = names::columns(&source, system_columns);
+        Self { source, ranges, columns, slots, reading: reading.clone() }
+    }
+
+    /// The only keys that can match.
+    fn keys(&self, bounds: &Bounds<'_>) -> Option<Vec<Vec<Value>>> {
+        let columns =
+            Some(&self.columns[..self.source.schema.keys().len()]).filter(|keys| !keys.is_empty())?;
+        columns.iter().try_fold(vec![Vec::new()], |keys, column| {
+            // Equal values of the other types can differ in their bytes.
+            let is_exact = matches!(
+                column.kind,
+                SqlType::String | SqlType::Integer | SqlType::Bigint | SqlType::Bytes | SqlType::Date
+            );
+            let values = bounds
+                .values(&column.name)
+                .filter(|values| is_exact && values.len() * keys.len() <= KEYS_MAX)?;
+            Some(
+                keys.iter()
+                    .flat_map(|key| {
+                        values.iter().map(|value| [&key[..], std::slice::from_ref(value)].concat())
+                    })
+                    .collect(),
+            )
+        })
+    }
+
+    fn plan(&self, slots: &[usize], bounds: &Bounds<'_>) -> Result<Scan> {
+        let (source, is_table) = (self.source.clone(), self.source.kind == Kind::Table);
+        let mut used = vec![false; Columns::of(&source, &source.name).1.0.len()];
+        slots.iter().for_each(|slot| used[*slot] = true);
+        let keys = is_table.then(|| self.keys(bounds)).flatten();
+        let switch =
+            if is_table { "ksql.query.pull.table.scan.enabled" } else { "ksql.query.pull.stream.enabled" };
+        if keys.is_none() && !self.reading.properties.is(switch, true) {
+            return Err(Error::statement(format!(
+                "The query needs a scan of {}, but {switch} is false.",
+                source.name
+            )));
+        }
+        let range = |name| if is_table { UNBOUNDED } else { bounds.range(name) };
+        let timestamps = if source.timestamp.is_some() { UNBOUNDED } else { range("rowtime") };
+        Ok(Scan {
+            source,
+            used,
+            keys,
+            partitions: range("rowpartition"),
+            offsets: range("rowoffset"),
+            timestamps,
+        })
+    }
+}
+
+impl analytics::Table for SourceTable {
+    fn columns(&self) -> &[Field] {
+        &self.columns
+    }
+
+    fn scan(
+        &self,
+        columns: &[usize],
+        bounds: &Bounds<'_>,
+        readers: usize,
+    ) -> analytics::Result<analytics::Scan> {
+        let slots: Arc<[usize]> = columns.iter().map(|index| self.slots[*index]).collect();
+        let scan = Arc::new(self.plan(&slots, bounds).map_err(to_analytics)?);
+        let shares =
+            shares(self.ranges.clone(), &scan, if self.source.kind == Kind::Table { 1 } else { readers });
+        let records =
+            shares.iter().flat_map(Ranges::values).map(|range| (range.end - range.start) as usize).sum();
+        let extent = match &scan.keys {
+            Some(keys) => format!("keys={}", keys.len()),
+            None if scan.timestamps == UNBOUNDED => format!("offsets={records}"),
+            None => format!("offsets={records}, timestamps={:?}", scan.timestamps),
+        };
+        let reader = |ranges: Ranges| -> Reader {
+            let (reading, scan, slots) = (self.reading.clone(), scan.clone(), slots.clone());
+            Arc::new(move |rows, send| match reading.read(&scan, &slots, ranges.clone(), rows, send) {
+                Err(Stop::Failed(error)) => Err(to_analytics(*error)),
+                _ => Ok(()),
+            })
+        };
+        Ok(analytics::Scan {
+            readers: shares.into_iter().map(reader).collect(),
+            rows: scan.keys.as_ref().map_or(records, Vec::len),
+            description: format!("topic={}, {extent}", self.source.topic),
+        })
+    }
+}
+
+impl Reading {
+    fn read(
+        &self,
+        scan: &Scan,
+        slots: &[usize],
+        ranges: Ranges,
+        rows: &mut BatchBuilder,
+        send: &dyn Fn(Batch) -> bool,
+    ) -> Outcome {
+        let skipped = self.properties.is(SKIP_UNDECODABLE, false).then_some(&*self.problems);
+        let (mut decoder, mut is_empty) = (ColumnDecoder::new(scan, slots, skipped)?, true);
+        let mut visit = |record: RawRecord<'_>| {
+            is_empty = false;
+            decoder.append(&record, rows)?;
+            if rows.is_full() && !send(rows.finish().map_err(super::from_analytics)?) {
+                return Err(Stop::Done);
+            }
+            Ok(())
+        };
+        match scan.source.kind {
+            Kind::Table => self.cluster.read_table(scan, &mut visit)?,
+            _ => self.cluster.read_topic_since(scan, ranges, &mut visit)?,
+        }
+        if is_empty {
+            decoder.append_initial_row(rows);
+        }
+        Ok(())
+    }
+}

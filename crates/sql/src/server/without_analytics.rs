@@ -1,0 +1,30 @@
+//! Stands in for `standard_query` in a build without the feature `analytics`.
+
+use super::Server;
+use super::permissions::Rejection;
+use super::query_dispatch::StandardRequest;
+use super::results::Results;
+use super::session::Session;
+use crate::error::Error;
+
+fn refused<T>() -> Result<T, Rejection> {
+    Err(Rejection::Coded("0A000", Error::statement(crate::NEEDS_ANALYTICS)))
+}
+
+impl Server {
+    pub(super) async fn standard_query(
+        &self,
+        _: StandardRequest<'_>,
+        _: &Session,
+    ) -> Result<Results, Rejection> {
+        refused()
+    }
+
+    pub(super) async fn infer_parameters(
+        &self,
+        _: StandardRequest<'_>,
+        _: &Session,
+    ) -> Result<Vec<Option<u32>>, Rejection> {
+        refused()
+    }
+}
