@@ -23,10 +23,12 @@ use crate::functions::columnar;
 pub(crate) const WIDEN: &str = "widen";
 /// Converts a decimal to a double. DataFusion's quotients of decimals keep only four more digits.
 pub(crate) const APPROXIMATE: &str = "approximate";
+/// The cast to NUMERIC without a precision.
+pub(crate) const NUMERIC: &str = "to_numeric";
 /// Converts an argument of `generate_series` to the types that DataFusion's accepts.
 pub(crate) const SERIES_BOUND: &str = "series_bound";
 
-pub(crate) fn conversions() -> [ScalarUDF; 3] {
+pub(crate) fn conversions() -> [ScalarUDF; 4] {
     let conversion = |name, target: fn(&DataType) -> DataType| {
         columnar(
             name,
@@ -46,11 +48,16 @@ pub(crate) fn conversions() -> [ScalarUDF; 3] {
             _ if kind.is_integer() => DataType::Int64,
             _ => kind.clone(),
         }),
+        conversion(NUMERIC, |kind| match kind {
+            _ if kind.is_decimal() => kind.clone(),
+            _ if kind.is_integer() => DataType::Decimal128(20, 0),
+            _ => DataType::Decimal128(38, 15),
+        }),
         conversion(APPROXIMATE, |kind| if kind.is_decimal() { DataType::Float64 } else { kind.clone() }),
     ]
 }
 
-/// Rewrites all expressions of a plan from the inside out. Their types must not change.
+/// Rewrites all expressions of a plan from the inside out.
 pub(crate) fn rewrite_expressions(
     plan: LogicalPlan,
     rewrite: &dyn Fn(Expr, &DFSchema) -> Result<Transformed<Expr>>,

@@ -74,6 +74,10 @@ pub(crate) fn is_always_empty(schema: &str, name: &str) -> bool {
     rows::of(name).is_none() && !layouts::has_constant_rows(name) && layouts::exists(schema, name)
 }
 
+pub(crate) fn column_names(schema: &str, name: &str) -> Option<Vec<String>> {
+    Some(layouts::table(schema, name)?.schema().fields().iter().map(|field| field.name().clone()).collect())
+}
+
 pub(crate) fn quote_identifier(name: &str) -> String {
     static RESERVED: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
         let keywords = layouts::table(PG_CATALOG, KEYWORDS).expect("it is built in");

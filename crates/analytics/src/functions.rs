@@ -134,6 +134,7 @@ fn format(arguments: &[Value], bytes_max: usize) -> crate::Result<Value> {
 
 pub(crate) fn all(bytes_max: usize) -> Vec<ScalarUDF> {
     let mut all = vec![
+        crate::times::timezone(),
         array_bounds_udf::create_array_lower_udf(),
         array_bounds_udf::create_array_upper_udf(),
         quote_ident_udf::create_parse_ident_udf(),

@@ -1,8 +1,8 @@
 //! Standard SQL on Apache DataFusion, with PostgreSQL's names, types and catalog.
 //!
 //! ```text
-//! text ──► syntax (checks, rewrites) ──► DataFusion's planner ──► subqueries, arithmetic ──► its optimizer ──► joins ──► query
-//!                                           └──► scan (the caller's tables), catalog, functions
+//! text ──► syntax ──► DataFusion's planner ──► coercion, subqueries, arithmetic, corrections ──► its optimizer ──► joins
+//!                       └──► scan (the caller's tables), catalog, functions, times
 //! ```
 //! Invariants: a statement reads only the tables that the caller supplies; no file format or object store is registered. Where
 //! DataFusion's result would differ from the standard's, the statement is rewritten or refused.
@@ -13,6 +13,8 @@ mod arithmetic;
 mod batch;
 mod bounds;
 mod catalog;
+mod coercion;
+mod corrections;
 mod error;
 mod functions;
 mod joins;
@@ -23,6 +25,7 @@ mod session;
 mod size_limits;
 mod subqueries;
 mod syntax;
+mod times;
 mod types;
 mod values;
 

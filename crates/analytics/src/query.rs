@@ -35,8 +35,13 @@ struct Execution {
     has_returned_rows: bool,
 }
 
-fn logical_plan(statement: &Statement, state: &SessionState) -> Result<LogicalPlan> {
-    let tree = parser::Statement::Statement(Box::new(ast::Statement::Query(statement.query.clone())));
+fn logical_plan(
+    statement: &mut Statement,
+    environment: &Environment,
+    state: &SessionState,
+) -> Result<LogicalPlan> {
+    let query = statement.rewrite(&|schema, table| environment.column_names(schema, table))?;
+    let tree = parser::Statement::Statement(Box::new(ast::Statement::Query(query)));
     Ok(state.statement_to_plan(tree).now_or_never().expect("all tables are in memory")?)
 }
 
@@ -45,11 +50,11 @@ impl Query {
     ///
     /// # Errors
     /// An invalid or unsupported statement.
-    pub fn plan(statement: Statement, environment: Environment) -> Result<Self> {
+    pub fn plan(mut statement: Statement, environment: Environment) -> Result<Self> {
         let goal = Goal::Speed;
         let mut state = session::state(&statement, &environment, goal)?;
         state.mark_start_execution();
-        let logical = state.optimize(&logical_plan(&statement, &state)?)?;
+        let logical = state.optimize(&logical_plan(&mut statement, &environment, &state)?)?;
         let execution = Execution {
             statement,
             environment,
@@ -64,13 +69,13 @@ impl Query {
 
     /// Returns the type of each of so many parameters, if it is [unknown](crate::Parameter::Unknown) and its use implies one.
     pub fn infer_parameters(
-        statement: &Statement,
+        statement: &mut Statement,
         environment: &Environment,
         count: usize,
     ) -> Vec<Option<u32>> {
         // If it cannot be planned like this, any error comes with the query.
         let plan = session::state(statement, environment, Goal::Speed)
-            .and_then(|state| logical_plan(statement, &state));
+            .and_then(|state| logical_plan(statement, environment, &state));
         let types = plan.ok().and_then(|plan| plan.get_parameter_types().ok()).unwrap_or_default();
         let oid = |name: String| {
             let inferred = types.get(&name).cloned().flatten().filter(|kind| !kind.is_null());

@@ -18,12 +18,15 @@ use datafusion::prelude::SessionConfig;
 
 use crate::arithmetic::CheckedArithmetic;
 use crate::catalog::{self, Catalog, DATABASE, Listing, PUBLIC};
+use crate::coercion::CommonTypes;
+use crate::corrections::Corrections;
 use crate::error::{Error, Result};
 use crate::joins::SpillingJoins;
 use crate::scan::{Provider, Table};
 use crate::size_limits::{self, BoundedConcatenation};
 use crate::subqueries::Subqueries;
 use crate::syntax::Statement;
+use crate::times::IntervalOperators;
 use crate::types::{TypeNames, UTC};
 
 /// What a query may use.
@@ -69,6 +72,17 @@ pub(crate) enum Goal {
 /// Threads divide the memory. With less than this each, they would spill more than they gain.
 const THREAD_BYTES_MIN: usize = 16 << 20;
 
+impl Environment {
+    /// The columns that `*` has for a table.
+    pub(crate) fn column_names(&self, schema: &str, table: &str) -> Option<Vec<String>> {
+        if schema != PUBLIC {
+            return catalog::column_names(schema, table);
+        }
+        let names = self.tables.get(table)?.columns().iter().map(|column| column.name.clone());
+        Some(names.filter(|name| !Statement::SYSTEM_COLUMNS.contains(&&**name)).collect())
+    }
+}
+
 impl Limits {
     pub(crate) fn partitions(&self) -> usize {
         self.threads.min(self.memory / THREAD_BYTES_MIN).max(1)
@@ -107,10 +121,12 @@ pub(crate) fn state(statement: &Statement, environment: &Environment, goal: Goal
         .build_arc()?;
     runtime.deregister_object_store(ObjectStoreUrl::local_filesystem().as_ref())?;
     let mut analyzer = Analyzer::new().rules;
+    analyzer.insert(0, Arc::new(CommonTypes));
     analyzer.extend([
         Arc::new(Subqueries) as _,
         Arc::new(TypeCoercion::new()) as _,
         Arc::new(CheckedArithmetic) as _,
+        Arc::new(Corrections) as _,
         Arc::new(BoundedConcatenation(limits.value_bytes)) as _,
     ]);
     let mut physical = PhysicalOptimizer::new().rules;
@@ -121,7 +137,9 @@ pub(crate) fn state(statement: &Statement, environment: &Environment, goal: Goal
     let mut state = SessionStateBuilder::new()
         .with_config(config(limits, goal))
         .with_runtime_env(runtime)
-        .with_expr_planners(SessionStateDefaults::default_expr_planners())
+        .with_expr_planners(
+            [vec![Arc::new(IntervalOperators) as _], SessionStateDefaults::default_expr_planners()].concat(),
+        )
         .with_type_planner(Arc::new(TypeNames))
         .with_scalar_functions(size_limits::bounded(
             SessionStateDefaults::default_scalar_functions(),

@@ -84,21 +84,17 @@ fn outer_columns(plan: &LogicalPlan) -> Vec<Column> {
     found
 }
 
-/// Whether the outer columns occur only in filters at the top, which DataFusion moves into a join.
-fn is_simple(mut plan: &LogicalPlan) -> bool {
-    let outer = outer_columns(plan);
-    while !outer_columns(plan).is_empty() {
-        plan = match plan {
-            _ if has_subqueries(plan) => return false,
-            LogicalPlan::Filter(filter) if !outer.iter().any(|column| plan.schema().has_column(column)) => {
-                &filter.input
-            }
-            LogicalPlan::Projection(projection) if !plan.contains_outer_reference() => &projection.input,
-            LogicalPlan::SubqueryAlias(alias) => &alias.input,
-            _ => return false,
-        };
+/// Whether the outer columns occur only in a filter at the top, which DataFusion moves into a join.
+fn is_simple(plan: &LogicalPlan) -> bool {
+    match plan {
+        _ if has_subqueries(plan) => false,
+        LogicalPlan::Projection(own) => !plan.contains_outer_reference() && is_simple(&own.input),
+        LogicalPlan::Filter(own) => {
+            outer_columns(&own.input).is_empty()
+                && !outer_columns(plan).iter().any(|column| plan.schema().has_column(column))
+        }
+        _ => false,
     }
-    true
 }
 
 /// Whether it aggregates the rows whose columns equal outer ones, and is null if there are none.
@@ -119,7 +115,6 @@ fn is_simple_aggregate(plan: &LogicalPlan) -> bool {
         && aggregate.aggr_expr.iter().all(is_null_if_empty)
         && [plan, &projection.input].iter().all(|one| !one.contains_outer_reference() && !has_subqueries(one))
         && split_conjunction(&filter.predicate).into_iter().all(|one| !one.contains_outer() || is_key(one))
-        && outer_columns(&filter.input).is_empty()
         && is_simple(&aggregate.input)
 }
 
@@ -195,11 +190,21 @@ impl Rewriter {
                 let side = side.ok_or_else(|| Error::unsupported("a subquery in this place"))?;
                 this.join(&inputs[side], &mut joined[side], &part, &outer).map(Transformed::yes)
             };
+            // As a whole condition, unknown counts as false.
+            let whole = match as_any(&whole) {
+                Some((value, operator, inner, false)) if is_filter => {
+                    self.any(value.clone(), operator, inner, &schema)?.0
+                }
+                _ => whole,
+            };
             let expanded = whole.transform_up(|part| {
                 let Some((value, operator, inner, is_negated)) = as_any(&part) else {
                     return Ok(Transformed::no(part));
                 };
-                let any = self.any(value.clone(), operator, inner, &schema)?;
+                let (is_true, is_unknown) = self.any(value.clone(), operator, inner, &schema)?;
+                let any = when(is_true, lit(true))
+                    .when(is_unknown, lit(ScalarValue::Boolean(None)))
+                    .otherwise(lit(false))?;
                 Ok(Transformed::yes(if is_negated { !any } else { any }))
             })?;
             expanded.data.transform_up(|part| join(self, part)).data()
@@ -222,13 +227,37 @@ impl Rewriter {
         }))
     }
 
-    /// `value operator ANY (rows)`, with three truth values.
-    fn any(&mut self, value: Expr, operator: Operator, rows: &Subquery, schema: &DFSchema) -> Result<Expr> {
+    /// Returns whether `value operator ANY (rows)` is true, and otherwise, whether it is unknown.
+    fn any(
+        &mut self,
+        value: Expr,
+        operator: Operator,
+        rows: &Subquery,
+        schema: &DFSchema,
+    ) -> Result<(Expr, Expr)> {
         let item = only_column(&rows.subquery)?.alias("item");
-        let rows = LogicalPlanBuilder::from(project((*rows.subquery).clone(), vec![item])?)
-            .alias(self.unique_name())?
-            .build()?;
-        let item = only_column(&rows)?;
+        let (rows, item, own) = match &*rows.subquery {
+            // With one filter it stays simple.
+            LogicalPlan::Projection(above)
+                if let LogicalPlan::Filter(below) = &*above.input
+                    && is_simple(&rows.subquery)
+                    && below.predicate.contains_outer()
+                    && !value.exists(|part| Ok(subquery_of(part).is_some()))? =>
+            {
+                (
+                    (*below.input).clone(),
+                    above.expr[0].clone().unalias_nested().data,
+                    Some(below.predicate.clone()),
+                )
+            }
+            other => {
+                let rows = LogicalPlanBuilder::from(project(other.clone(), vec![item])?)
+                    .alias(self.unique_name())?
+                    .build()?;
+                let item = only_column(&rows)?;
+                (rows, item, None)
+            }
+        };
         let outer = value.clone().transform_up(|part| match part {
             Expr::Column(column) => Ok(Transformed::yes(Expr::OuterReferenceColumn(
                 schema.field_from_column(&column)?.clone(),
@@ -236,11 +265,12 @@ impl Rewriter {
             ))),
             other => Ok(Transformed::no(other)),
         })?;
-        let has = |condition| filter(rows.clone(), condition).map(|rows| exists(Arc::new(rows)));
-        let is_unknown = has(item.clone().is_null())?.or(value.is_null().and(exists(Arc::new(rows.clone()))));
-        when(has(binary_expr(outer.data, operator, item))?, lit(true))
-            .when(is_unknown, lit(ScalarValue::Boolean(None)))
-            .otherwise(lit(false))
+        let has = |condition: Expr| {
+            filter(rows.clone(), own.iter().cloned().fold(condition, Expr::and))
+                .map(|rows| exists(Arc::new(rows)))
+        };
+        let is_unknown = has(item.clone().is_null())?.or(value.is_null().and(has(lit(true))?));
+        Ok((has(binary_expr(outer.data, operator, item))?, is_unknown))
     }
 }
 

@@ -2,11 +2,13 @@
 
 mod clauses;
 mod column_names;
+mod conditions;
 mod date_patterns;
 mod empty_catalogs;
 mod expressions;
 mod parameters;
 mod relations;
+mod scopes;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -30,7 +32,8 @@ const NESTING_MAX: usize = 100;
 
 /// A query, or EXPLAIN of one.
 pub struct Statement {
-    pub(crate) query: Box<Query>,
+    query: Box<Query>,
+    parameters: Vec<Parameter>,
     pub(crate) is_explain: bool,
     /// Each with its schema.
     pub(crate) relations: BTreeSet<(String, String)>,
@@ -47,7 +50,7 @@ impl Statement {
     ///
     /// # Errors
     /// A syntax error, an unsupported clause, or anything but a query.
-    pub fn parse(sql: &str, parameters: &[Parameter]) -> Result<Self> {
+    pub fn parse(sql: &str, parameters: Vec<Parameter>) -> Result<Self> {
         let tokens = tokens(sql)?;
         let has_word = |name: &&str| tokens.iter().any(|one| is_word(&one.token, name));
         let system_columns: Vec<_> = Self::SYSTEM_COLUMNS.into_iter().filter(has_word).collect();
@@ -58,15 +61,29 @@ impl Statement {
         while parser.consume_token(&Token::SemiColon) {}
         parser.expect_token(&Token::EOF)?;
         let relations = walk(&mut query, relations::Resolver::default())?.found;
-        walk(&mut query, column_names::Namer)?;
-        let hints = walk(&mut query, parameters::Binder::new(parameters))?.hints;
-        let is_catalog = !relations.is_empty() && relations.iter().all(|(schema, _)| schema != PUBLIC);
+        Ok(Self {
+            query,
+            parameters,
+            is_explain,
+            relations,
+            hints: Default::default(),
+            system_columns,
+            names_tables,
+        })
+    }
+
+    /// Returns the query for DataFusion's planner, and sets the hints.
+    pub(crate) fn rewrite(&mut self, layouts: scopes::Layouts<'_>) -> Result<Box<Query>> {
+        let mut query = self.query.clone();
+        let is_catalog = !self.relations.is_empty() && self.tables().next().is_none();
         if is_catalog {
             walk(&mut query, empty_catalogs::Pruner)?;
         }
-        walk(&mut query, clauses::Rewriter { system_columns: &system_columns })?;
+        walk(&mut query, clauses::Rewriter)?;
+        walk(&mut query, scopes::Expander::new(layouts))?;
+        self.hints = walk(&mut query, parameters::Binder::new(&self.parameters))?.hints;
         walk(&mut query, expressions::Rewriter { is_catalog })?;
-        Ok(Self { query, is_explain, relations, hints, system_columns, names_tables })
+        Ok(query)
     }
 
     /// The names of the tables that it reads, other than those of the catalog.
@@ -124,6 +141,37 @@ fn flow(outcome: Result<()>) -> Flow {
 
 fn walk<V: VisitorMut<Break = Error>>(query: &mut Query, mut visitor: V) -> Result<V> {
     query.visit(&mut visitor).break_value().map_or(Ok(visitor), Err)
+}
+
+/// Visits the expressions of a tree from the inside out, except those of its subqueries.
+fn visit_own(tree: &mut impl VisitMut, visit: impl FnMut(&mut Expr)) {
+    struct Own<F> {
+        depth: usize,
+        visit: F,
+    }
+
+    impl<F: FnMut(&mut Expr)> VisitorMut for Own<F> {
+        type Break = Error;
+
+        fn pre_visit_query(&mut self, _: &mut Query) -> Flow {
+            self.depth += 1;
+            Flow::Continue(())
+        }
+
+        fn post_visit_query(&mut self, _: &mut Query) -> Flow {
+            self.depth -= 1;
+            Flow::Continue(())
+        }
+
+        fn post_visit_expr(&mut self, part: &mut Expr) -> Flow {
+            if self.depth == 0 {
+                (self.visit)(part);
+            }
+            Flow::Continue(())
+        }
+    }
+
+    let _ = tree.visit(&mut Own { depth: 0, visit });
 }
 
 fn normalized(name: &Ident) -> String {

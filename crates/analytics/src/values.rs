@@ -3,8 +3,8 @@
 use datafusion::arrow::array::{Array, ArrayRef, AsArray};
 use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{
-    ArrowPrimitiveType, DataType, Date32Type, Decimal128Type, DurationMicrosecondType, Float64Type,
-    Int32Type, Int64Type, IntervalMonthDayNanoType, Time64MicrosecondType, TimestampMicrosecondType,
+    ArrowPrimitiveType, DataType, Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type,
+    Time64MicrosecondType, TimestampMicrosecondType,
 };
 use formats::data::decimal::Decimal;
 use formats::data::types::SqlType;
@@ -13,8 +13,6 @@ use formats::data::value::Value;
 use crate::batch::Batch;
 use crate::error::{Error, Result};
 use crate::types::source_type;
-
-const DAY_MICROS: i64 = 86_400_000_000;
 
 /// How times, timestamps and intervals are represented.
 #[derive(Clone, Copy, PartialEq)]
@@ -69,12 +67,11 @@ pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
             let columns = columns.collect::<Result<Vec<_>>>()?;
             each(&|row| Ok(Value::Struct(columns.iter().map(|column| column[row].clone()).collect())))
         }
-        (DataType::Interval(_), _) if is_exact => primitives::<IntervalMonthDayNanoType>(array, |span| {
-            interval(span.months, span.days, span.nanoseconds / 1000)
-        }),
-        (DataType::Duration(_), _) if is_exact => primitives::<DurationMicrosecondType>(array, |micros| {
-            interval(0, (micros / DAY_MICROS) as i32, micros % DAY_MICROS)
-        }),
+        (DataType::Interval(_) | DataType::Duration(_), _) if is_exact => {
+            Ok(collect(&crate::times::intervals(array)?, |own| {
+                interval(own.months, own.days, own.nanoseconds / 1000)
+            }))
+        }
         (DataType::Decimal128(_, scale @ 0..), _) => {
             Ok(collect(array.as_primitive::<Decimal128Type>(), |unscaled| {
                 Value::decimal(Decimal::new(unscaled, *scale as u32))

@@ -1,19 +1,14 @@
 //! Rewrites the clauses that DataFusion lacks, and refuses those that it would ignore or get wrong.
 
 use datafusion::sql::sqlparser::ast::{
-    ExceptSelectItem, Expr, FunctionArguments, Ident, JoinConstraint, JoinOperator, LimitClause, ObjectName,
-    Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, SetOperator, SetQuantifier,
-    TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins, VisitorMut, WildcardAdditionalOptions,
+    Expr, FunctionArguments, Ident, LimitClause, ObjectName, Query, Select, SelectItem, SetExpr, SetOperator,
+    SetQuantifier, TableAlias, TableAliasColumnDef, TableFactor, VisitorMut, WindowType,
 };
 
-use super::relations::table_name;
-use super::{Flow, flow, last_name, normalized, positional, query_template, quoted, take, template};
-use crate::catalog::PUBLIC;
-use crate::error::{Error, Result};
+use super::{Flow, last_name, positional, query_template, quoted, take, template, visit_own};
+use crate::error::Error;
 
-pub(super) struct Rewriter<'a> {
-    pub(super) system_columns: &'a [&'static str],
-}
+pub(super) struct Rewriter;
 
 fn refuse(is_used: bool, what: &str) -> Flow {
     if is_used { Flow::Break(Error::unsupported(what)) } else { Flow::Continue(()) }
@@ -26,80 +21,26 @@ fn check_set_operations(body: &SetExpr) -> Flow {
     check_set_operations(right)
 }
 
-/// The relations of a FROM clause.
-#[derive(Default)]
-struct Relations {
-    /// Each name, and whether it has system columns.
-    all: Vec<(Option<String>, bool)>,
-    merges_columns: bool,
-    is_natural: bool,
-}
-
-impl Relations {
-    fn add(&mut self, from: &TableWithJoins) {
-        for factor in std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation)) {
-            let name = match factor {
-                TableFactor::NestedJoin { table_with_joins, .. } => {
-                    self.add(table_with_joins);
-                    continue;
-                }
-                TableFactor::Table { name, alias: None, .. } => Some(last_name(name)),
-                TableFactor::Table { alias, .. }
-                | TableFactor::Derived { alias, .. }
-                | TableFactor::UNNEST { alias, .. } => alias.as_ref().map(|alias| normalized(&alias.name)),
-                _ => None,
-            };
-            self.all.push((name, table_name(factor).is_some_and(|(schema, _)| schema == PUBLIC)));
-        }
-        for join in &from.joins {
-            use JoinOperator::*;
-            if let Join(on) | Inner(on) | Left(on) | LeftOuter(on) | Right(on) | RightOuter(on)
-            | FullOuter(on) = &join.join_operator
-            {
-                self.merges_columns |= matches!(on, JoinConstraint::Using(_));
-                self.is_natural |= *on == JoinConstraint::Natural;
-            }
-        }
-    }
-}
-
-impl Rewriter<'_> {
-    fn hide_system_columns(&self, select: &mut Select) -> Result<()> {
-        let Some((first, others)) = self.system_columns.split_first() else { return Ok(()) };
-        let mut relations = Relations::default();
-        select.from.iter().for_each(|from| relations.add(from));
-        if !relations.all.iter().any(|(_, is_table)| *is_table) {
-            return Ok(());
-        }
-        let refused = || Error::unsupported(format!("{first} together with NATURAL, or with * and USING,"));
-        let wildcard = |name: String| {
-            let opt_except = relations.all.contains(&(Some(name.clone()), true)).then(|| ExceptSelectItem {
-                first_element: quoted(*first),
-                additional_elements: others.iter().copied().map(quoted).collect(),
-            });
-            let table = SelectItemQualifiedWildcardKind::ObjectName(vec![quoted(name)].into());
-            SelectItem::QualifiedWildcard(
-                table,
-                WildcardAdditionalOptions { opt_except, ..Default::default() },
-            )
-        };
-        for item in std::mem::take(&mut select.projection) {
-            match item {
-                _ if relations.is_natural => return Err(refused()),
-                SelectItem::Wildcard(_) => {
-                    for (name, _) in &relations.all {
-                        select.projection.push(wildcard(
-                            name.clone().filter(|_| !relations.merges_columns).ok_or_else(refused)?,
-                        ));
-                    }
-                }
-                SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
-                    select.projection.push(wildcard(last_name(&name)))
-                }
-                other => select.projection.push(other),
-            }
-        }
-        Ok(())
+/// Keeps the ORDER BY of a subquery if a function depends on it. DataFusion drops one without a LIMIT.
+pub(super) fn keep_order(select: &mut Select) {
+    let mut needs_order = false;
+    visit_own(&mut select.projection, |part| {
+        needs_order |= matches!(part, Expr::Function(call) if match &call.over {
+            Some(WindowType::WindowSpec(window)) => window.order_by.is_empty(),
+            _ => last_name(&call.name).ends_with("_agg"),
+        });
+    });
+    if let [from] = &mut select.from[..]
+        && let TableFactor::Derived { subquery, .. } = &mut from.relation
+        && needs_order
+        && subquery.order_by.is_some()
+    {
+        let limit = Some(template(&(i64::MAX >> 16).to_string(), []));
+        subquery.limit_clause.get_or_insert(LimitClause::LimitOffset {
+            limit,
+            offset: None,
+            limit_by: Vec::new(),
+        });
     }
 }
 
@@ -116,7 +57,7 @@ fn name_column(alias: &mut Option<TableAlias>, function: &str) {
     }
 }
 
-impl VisitorMut for Rewriter<'_> {
+impl VisitorMut for Rewriter {
     type Break = Error;
 
     fn post_visit_query(&mut self, query: &mut Query) -> Flow {
@@ -134,8 +75,8 @@ impl VisitorMut for Rewriter<'_> {
     }
 
     fn post_visit_select(&mut self, select: &mut Select) -> Flow {
-        refuse(select.into.is_some(), "SELECT INTO")?;
-        flow(self.hide_system_columns(select))
+        keep_order(select);
+        refuse(select.into.is_some(), "SELECT INTO")
     }
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> Flow {

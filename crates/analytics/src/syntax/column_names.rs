@@ -2,13 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use datafusion::sql::sqlparser::ast::{
-    AccessExpr, Expr, OrderByKind, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
-    Value, VisitorMut,
-};
+use datafusion::sql::sqlparser::ast::{AccessExpr, Expr, Select, SelectItem};
 
-use super::{Flow, column_name, item_expression, last_name, normalized, quoted, take};
-use crate::error::Error;
+use super::{column_name, item_expression, last_name, normalized, quoted, take};
 use crate::types::PG_TYPES;
 
 const SUFFIX: char = '\u{1}';
@@ -67,69 +63,17 @@ fn fallback_name(value: &Expr) -> String {
     PG_TYPES.iter().find(|one| one.sql == kind).map_or(kind, |one| one.name).to_owned()
 }
 
-/// Whether a `*` of the same list has this column too.
-fn is_in_wildcard(select: &Select, wildcards: &[SelectItem], value: &Expr) -> bool {
-    let is_own = column_name(value).is_some_and(|name| !super::Statement::SYSTEM_COLUMNS.contains(&&*name));
-    is_own
-        && wildcards.iter().any(|item| match (item, value) {
-            (
-                SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(table), _),
-                Expr::CompoundIdentifier(parts),
-            ) => parts.iter().rev().nth(1).map(normalized) == Some(last_name(table)),
-            (SelectItem::QualifiedWildcard(..), _) => {
-                matches!(&select.from[..], [only] if only.joins.is_empty())
-            }
-            _ => true,
-        })
+pub(super) fn hidden_name(name: &str, index: usize) -> String {
+    format!("{name}{SUFFIX}{index}")
 }
 
-pub(super) struct Namer;
-
-impl VisitorMut for Namer {
-    type Break = Error;
-
-    /// Sorts by position where possible: a column of the input may have the name of one of the result.
-    fn pre_visit_query(&mut self, query: &mut Query) -> Flow {
-        if let (SetExpr::Select(select), Some(order)) = (&mut *query.body, &mut query.order_by)
-            && let OrderByKind::Expressions(keys) = &mut order.kind
-        {
-            for key in keys.iter_mut().filter(|key| !matches!(key.expr, Expr::Identifier(_) | Expr::Value(_)))
-            {
-                if let Some(index) =
-                    select.projection.iter_mut().map_while(item_expression).position(|item| *item == key.expr)
-                {
-                    key.expr = Expr::value(Value::Number((index + 1).to_string(), false));
-                }
-            }
+pub(super) fn name_columns(select: &mut Select) {
+    let mut taken = BTreeSet::new();
+    for (index, item) in select.projection.iter_mut().enumerate() {
+        let (Some(mut name), Some(value)) = (item_name(item), item_expression(item)) else { continue };
+        while !taken.insert(name.clone()) {
+            name = hidden_name(&name, index);
         }
-        Flow::Continue(())
-    }
-
-    fn pre_visit_select(&mut self, select: &mut Select) -> Flow {
-        let (mut items, mut taken) = (std::mem::take(&mut select.projection), BTreeSet::new());
-        let wildcards: Vec<_> = items.iter().filter(|item| item_name(item).is_none()).cloned().collect();
-        for (index, item) in items.iter_mut().enumerate() {
-            let is_named = matches!(item, SelectItem::ExprWithAlias { .. });
-            let (Some(mut name), Some(value)) = (item_name(item), item_expression(item)) else { continue };
-            let is_column = column_name(value).as_ref() == Some(&name);
-            let is_derived = !is_named
-                && !wildcards.is_empty()
-                && matches!(value, Expr::Cast { .. } | Expr::Case { .. } | Expr::Subquery(_));
-            if !taken.insert(name.clone())
-                || is_derived
-                || is_column && is_in_wildcard(select, &wildcards, value)
-            {
-                name = format!("{name}{SUFFIX}{index}");
-            } else if is_column
-                && matches!(value, Expr::Identifier(_))
-                && !super::expressions::is_session_value(value)
-            {
-                *item = SelectItem::UnnamedExpr(take(value));
-                continue;
-            }
-            *item = SelectItem::ExprWithAlias { expr: take(value), alias: quoted(name) };
-        }
-        select.projection = items;
-        Flow::Continue(())
+        *item = SelectItem::ExprWithAlias { expr: take(value), alias: quoted(name) };
     }
 }

@@ -1,54 +1,31 @@
 //! Most of the catalog never has a row: there are no indexes, triggers or policies. A SELECT that needs a row of such a table has
 //! no result, whatever else it says. It is replaced before it is planned, because tools use rare syntax in just these queries.
 
-use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
 use datafusion::execution::SessionStateDefaults;
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArguments, GroupByExpr, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor,
-    TableWithJoins, Value, Visit, Visitor, VisitorMut,
+    TableWithJoins, Value, VisitorMut,
 };
 
 use super::column_names::item_name;
 use super::relations::table_name;
-use super::{Flow, column_name, last_name, null, query_template, quoted, template};
+use super::{Flow, column_name, last_name, null, query_template, quoted, template, visit_own};
 use crate::catalog;
 use crate::error::Error;
 
-/// Looks for an aggregate outside subqueries.
-struct Aggregates {
-    depth: usize,
-}
-
-impl Visitor for Aggregates {
-    type Break = ();
-
-    fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
-        self.depth += 1;
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
-        self.depth -= 1;
-        ControlFlow::Continue(())
-    }
-
-    fn pre_visit_expr(&mut self, expression: &Expr) -> ControlFlow<()> {
-        static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
-            let all = SessionStateDefaults::default_aggregate_functions();
-            all.iter().flat_map(|one| one.aliases().iter().cloned().chain([one.name().to_owned()])).collect()
-        });
-        let is_aggregate = |name: String| name.ends_with("_agg") || NAMES.contains(&name);
-        match expression {
-            Expr::Function(call)
-                if self.depth == 0 && call.over.is_none() && is_aggregate(last_name(&call.name)) =>
-            {
-                ControlFlow::Break(())
-            }
-            _ => ControlFlow::Continue(()),
-        }
-    }
+fn has_aggregates(select: &Select) -> bool {
+    static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
+        let all = SessionStateDefaults::default_aggregate_functions();
+        all.iter().flat_map(|one| one.aliases().iter().cloned().chain([one.name().to_owned()])).collect()
+    });
+    let is_aggregate = |name: String| name.ends_with("_agg") || NAMES.contains(&name);
+    let mut found = false;
+    visit_own(&mut select.projection.clone(), |part| {
+        found |= matches!(part, Expr::Function(call) if call.over.is_none() && is_aggregate(last_name(&call.name)));
+    });
+    found
 }
 
 fn is_empty_factor(factor: &TableFactor) -> bool {
@@ -75,8 +52,7 @@ fn is_empty_join(from: &TableWithJoins) -> bool {
 fn is_empty_select(select: &Select) -> bool {
     let has_groups = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(|key| column_name(key).is_some()));
     (select.from.iter().any(is_empty_join) || select.selection == Some(Expr::value(Value::Boolean(false))))
-        && (has_groups
-            || select.having.is_none() && select.projection.visit(&mut Aggregates { depth: 0 }).is_continue())
+        && (has_groups || select.having.is_none() && !has_aggregates(select))
 }
 
 fn is_empty(body: &SetExpr) -> bool {

@@ -1,8 +1,8 @@
 //! Rewrites the expressions that DataFusion lacks, or gives another value or type than PostgreSQL.
 
 use datafusion::sql::sqlparser::ast::{
-    ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, Expr, Function, FunctionArguments,
-    Ident, Query, Select, SetExpr, TableFactor, UnaryOperator, Value, VisitorMut,
+    ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, ExactNumberInfo, Expr, Function,
+    FunctionArguments, Ident, Query, Select, SetExpr, TableFactor, UnaryOperator, Value, VisitorMut,
 };
 
 use super::parameters::{array_items, literal};
@@ -10,7 +10,7 @@ use super::{
     Flow, arguments, as_string, cast, column_name, date_patterns, flow, item_expression, last_name,
     normalized, null, query_template, string, take, template,
 };
-use crate::arithmetic::{APPROXIMATE, WIDEN};
+use crate::arithmetic::{APPROXIMATE, NUMERIC, WIDEN};
 use crate::error::{Error, Result};
 
 pub(super) struct Rewriter {
@@ -19,7 +19,7 @@ pub(super) struct Rewriter {
 }
 
 /// Whether it is a keyword that calls a function.
-pub(super) fn is_session_value(value: &Expr) -> bool {
+fn is_session_value(value: &Expr) -> bool {
     matches!(value, Expr::Identifier(name)
         if name.quote_style.is_none() && ["current_schema", "current_role"].contains(&&*normalized(name)))
 }
@@ -81,6 +81,9 @@ fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
             template(&format!("left(CAST(_ AS TEXT), {length})"), [take(value)])
         }
         _ if let Some(text) = as_string(value) => literal(text, kind)?,
+        DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None) => {
+            template(&format!("{NUMERIC}(_)"), [take(value)])
+        }
         DataType::Text | DataType::Varchar(None) => {
             show_reference(value);
             return Ok(None);
@@ -121,6 +124,24 @@ fn date_part(field: &str, value: Expr) -> Expr {
     template(&format!("(CAST(date_part(_, _) AS FLOAT8){divisor})"), [field, value])
 }
 
+fn percentile_disc(call: &mut Function) -> Result<Expr> {
+    let fraction = match &arguments(call)[..] {
+        [Expr::Value(own)] => own.to_string(),
+        _ => String::new(),
+    };
+    let (Ok(fraction @ 0.0..=1.0), [key], None, None) =
+        (fraction.parse::<f64>(), &call.within_group[..], &call.filter, &call.over)
+    else {
+        return Err(Error::unsupported("percentile_disc with FILTER, or without a literal from 0 to 1,"));
+    };
+    let direction = if key.options.asc == Some(false) { "DESC" } else { "ASC" };
+    let text = format!(
+        "array_element(array_agg(_ ORDER BY _ {direction} NULLS LAST), greatest(1, ceil({fraction} * count(_))::BIGINT))"
+    );
+    super::conditions::check_copy(&key.expr)?;
+    Ok(template(&text, [(); 3].map(|()| key.expr.clone())))
+}
+
 fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
     let name = last_name(&call.name);
     if let (FunctionArguments::Subquery(query), "array") = (&mut call.args, &*name) {
@@ -130,9 +151,13 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
                 if let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation {
                     std::mem::swap(subquery, query);
                 }
+                super::clauses::keep_order(select);
             },
         );
         return Ok(Some(Expr::Subquery(all)));
+    }
+    if name == "percentile_disc" {
+        return percentile_disc(call).map(Some);
     }
     let result = match (&*name, &mut arguments(call)[..]) {
         ("sum", [value]) => {
@@ -160,6 +185,11 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
         }
         ("date_part", [field, value]) if let Some(field) = as_string(field) => {
             return Ok(Some(date_part(field, take(value))));
+        }
+        ("regexp_replace", [_, _, replacement, ..]) => {
+            // Only a backslash is special in PostgreSQL's.
+            wrap(replacement, r"replace(replace(replace(_, '$', '$$'), '\\', '\${none}'), '\&', '${0}')");
+            None
         }
         ("mod", [a, b]) => return Ok(Some(template("(_ % _)", [take(a), take(b)]))),
         ("date", [value]) => return Ok(Some(cast(take(value), DataType::Date))),
@@ -211,13 +241,36 @@ impl Rewriter {
     fn rewrite(&self, expression: &mut Expr) -> Result<()> {
         let new = match expression {
             _ if is_session_value(expression) => Some(template(&format!("{expression}()"), [])),
+            _ if let Some(fields) = super::conditions::compare_rows(expression)? => Some(fields),
             Expr::Function(call) => rewrite_call(call)?,
+            // No decimal has the range of such a number.
+            Expr::Value(own)
+                if let Value::Number(text, _) = &own.value
+                    && text
+                        .split_once(['e', 'E'])
+                        .is_some_and(|(_, exponent)| !matches!(exponent.parse(), Ok(-15..=15))) =>
+            {
+                Some(cast(string(text), DataType::Float8))
+            }
+            Expr::Interval(own) if let Some(text) = as_string(&own.value) => {
+                *own.value = string(crate::times::interval_in_words(text));
+                None
+            }
+            Expr::AtTimeZone { timestamp, time_zone } => {
+                Some(template("timezone(_, _)", [take(time_zone), take(timestamp)]))
+            }
             Expr::BinaryOp { left, op, right } => self.operator(left, op, right),
             Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, .. } => {
                 rewrite_cast(expr, data_type)?
             }
             Expr::TypedString(own) => rewrite_cast(&mut Expr::Value(own.value.clone()), &own.data_type)?,
-            Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. } => in_list(left, right, false)?,
+            // DataFusion's ANY ignores the nulls of an array.
+            Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. }
+                if !matches!(**right, Expr::Subquery(_)) =>
+            {
+                in_list(left, right, false)?
+                    .or_else(|| Some(template("NOT (_ <> ALL (_))", [take(left), take(right)])))
+            }
             Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } => in_list(left, right, true)?,
             Expr::Extract { field, expr, .. } => Some(date_part(&field.to_string(), take(expr))),
             Expr::Collate { expr, collation }

@@ -8,6 +8,7 @@ use formats::data::decimal::Decimal;
 
 use super::{Flow, cast, flow, null, parser, string, take};
 use crate::error::{Error, Result};
+use crate::times::{interval_in_words, with_seconds};
 use crate::types::{PG_TYPES, PgType, oid_of};
 
 /// The most bytes in all uses of parameters. Each use is a copy.
@@ -85,8 +86,10 @@ pub(super) fn literal(text: &str, kind: &ast::DataType) -> Result<Expr> {
         | ast::DataType::Timestamp(_, ast::TimezoneInfo::None | ast::TimezoneInfo::WithoutTimeZone) => {
             let end =
                 text.get(10..).and_then(|time| time.find(['+', '-', 'Z'])).map_or(text.len(), |at| at + 10);
-            cast(string(text[..end].trim()), kind.clone())
+            cast(string(with_seconds(text[..end].trim())), kind.clone())
         }
+        ast::DataType::Timestamp(..) => cast(string(with_seconds(text)), kind.clone()),
+        ast::DataType::Interval { .. } => cast(string(interval_in_words(text)), kind.clone()),
         ast::DataType::Text | ast::DataType::Varchar(None) | ast::DataType::JSON => string(text),
         _ => cast(string(text), kind.clone()),
     })

@@ -27,6 +27,9 @@ pub(super) struct Resolver {
     pub(super) found: BTreeSet<(String, String)>,
     scopes: Vec<Scope>,
     depth: usize,
+    /// Whether a query of WITH calls `random` or `uuid`.
+    has_random: bool,
+    used: BTreeSet<String>,
 }
 
 impl Resolver {
@@ -87,7 +90,14 @@ impl VisitorMut for Resolver {
         args.take_if(|_| parts == [catalog::KEYWORDS]);
         let (schema, table) = match &parts[..] {
             _ if args.is_some() => return self.grow(1),
-            [table] if let Some(size) = self.size_of_named(table) => return self.grow(size),
+            [table] if let Some(size) = self.size_of_named(table) => {
+                if !self.used.insert(table.clone()) && self.has_random {
+                    return Flow::Break(Error::unsupported(
+                        "a second use of a WITH query with random values",
+                    ));
+                }
+                return self.grow(size);
+            }
             [table] => (if catalog::has_table(table) { PG_CATALOG } else { PUBLIC }, table),
             [schema, table] => (&**schema, table),
             [database, schema, table] if database == DATABASE => (&**schema, table),
@@ -98,7 +108,9 @@ impl VisitorMut for Resolver {
         self.grow(1)
     }
 
-    fn pre_visit_expr(&mut self, _: &mut Expr) -> Flow {
+    fn pre_visit_expr(&mut self, part: &mut Expr) -> Flow {
+        self.has_random |= matches!(part, Expr::Function(call) if ["random", "rand", "uuid"].contains(&&*super::last_name(&call.name)))
+            && self.scopes.iter().any(|scope| !scope.pending.is_empty());
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Flow::Break(Error::too_complex(DEPTH_MAX, "levels of operators"));
@@ -106,7 +118,8 @@ impl VisitorMut for Resolver {
         Flow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, _: &mut Expr) -> Flow {
+    fn post_visit_expr(&mut self, part: &mut Expr) -> Flow {
+        super::conditions::reassociate(part);
         self.depth -= 1;
         Flow::Continue(())
     }

@@ -77,7 +77,7 @@ impl Server {
             _ => Parameter::Typed(*oid, text.clone()),
         };
         let parameters: Vec<_> = request.parameters.iter().map(parameter).collect();
-        let statement = tenant.evaluate(false, || Statement::parse(request.sql, &parameters)).await?;
+        let statement = tenant.evaluate(false, || Statement::parse(request.sql, parameters)).await?;
         let listings = self.listings(statement.catalog_use(), &engine, session).await?;
         let sources = self.resolve_tables(statement.tables().collect(), &mut engine, session).await?;
         let admission = self.admit(&tenant, &engine.properties).await?;
@@ -118,9 +118,9 @@ impl Server {
         session: &Session,
     ) -> Result<Vec<Option<u32>>, Rejection> {
         let (count, (sender, types)) = (request.parameters.len(), oneshot::channel());
-        let admitted = self.admit_standard(request, session).await?;
+        let mut admitted = self.admit_standard(request, session).await?;
         spawn_query_thread(move || {
-            let types = Query::infer_parameters(&admitted.statement, &admitted.environment, count);
+            let types = Query::infer_parameters(&mut admitted.statement, &admitted.environment, count);
             drop(admitted);
             let _ = sender.send(types);
         })?;

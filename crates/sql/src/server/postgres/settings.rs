@@ -18,7 +18,8 @@ pub(super) const FIXED: [(&str, &str); 8] = [
 ];
 
 /// Other values that hold, whatever a client sets.
-const IMPLIED: [(&str, &str); 6] = [
+const IMPLIED: [(&str, &str); 7] = [
+    ("default_transaction_isolation", "read committed"),
     ("max_index_keys", "32"),
     ("transaction_isolation", "read committed"),
     ("transaction_read_only", "on"),

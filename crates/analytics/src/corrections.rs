@@ -1,0 +1,141 @@
+//! Corrects casts and functions whose results differ from PostgreSQL's, and hides expressions from the simplifications of
+//! DataFusion that ignore nulls or rounding. This runs after type coercion.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{AsArray, StringArray};
+use datafusion::arrow::datatypes::{DataType, Float64Type};
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::functions::expr_fn::greatest;
+use datafusion::logical_expr::{BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, lit};
+use datafusion::optimizer::AnalyzerRule;
+
+use crate::arithmetic::rewrite_expressions;
+use crate::error::Error;
+use crate::functions::columnar;
+use crate::values::cast;
+
+#[derive(Debug)]
+pub(crate) struct Corrections;
+
+/// The same value, which the optimizer cannot look into.
+fn opaque(value: Expr) -> Expr {
+    columnar("opaque", 1, |kinds| kinds[0].clone(), |mut call| Ok(call.args.swap_remove(0))).call(vec![value])
+}
+
+fn positive(number: Expr) -> Expr {
+    let checked = columnar(
+        "positive",
+        1,
+        |kinds| kinds[0].clone(),
+        |mut call| {
+            let numbers = cast(&call.args[0].to_array(1)?, &DataType::Float64)?;
+            if numbers.as_primitive::<Float64Type>().iter().flatten().any(|number| number <= 0.0) {
+                return Err(
+                    Error::new("2201E", "cannot take the logarithm of zero or a negative number").into()
+                );
+            }
+            Ok(call.args.swap_remove(0))
+        },
+    );
+    checked.call(vec![number])
+}
+
+/// A double or timestamp as PostgreSQL writes it.
+fn to_text(value: Expr) -> Expr {
+    let convert = columnar(
+        "to_text",
+        1,
+        |_| DataType::Utf8,
+        |call| {
+            let texts = cast(&call.args[0].to_array(call.number_rows)?, &DataType::Utf8)?;
+            let text = |text: &str| {
+                let (text, zone) = text.strip_suffix('Z').map_or((text, ""), |text| (text, "+00"));
+                let has_fraction = text.contains('.') && !text.contains('e');
+                (if has_fraction { text.trim_end_matches('0').trim_end_matches('.') } else { text })
+                    .replace('T', " ")
+                    + zone
+            };
+            Ok(ColumnarValue::Array(Arc::new(
+                texts.as_string::<i32>().iter().map(|own| own.map(text)).collect::<StringArray>(),
+            )))
+        },
+    );
+    convert.call(vec![value])
+}
+
+/// The value that a condition compares with a list, and whether the condition is a plain IN or its equivalent.
+fn listed(condition: &Expr) -> Option<(&Expr, bool)> {
+    match condition {
+        Expr::InList(own) => Some((&own.expr, !own.negated)),
+        Expr::Not(inner) => listed(inner).map(|(value, _)| (value, false)),
+        Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::Eq | Operator::NotEq), right }) => {
+            let (value, other) = if left.any_column_refs() { (left, right) } else { (right, left) };
+            (!other.any_column_refs() && !other.contains_outer()).then_some((value, *op == Operator::Eq))
+        }
+        Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::And | Operator::Or), right }) => {
+            let (b, a) = (listed(right)?, listed(left)?);
+            (a.0 == b.0).then_some((a.0, a.1 && b.1 && *op == Operator::Or))
+        }
+        _ => None,
+    }
+}
+
+fn is_null(value: &Expr) -> bool {
+    if let Expr::Cast(own) = value {
+        is_null(&own.expr)
+    } else {
+        value.as_literal().is_some_and(ScalarValue::is_null)
+    }
+}
+
+fn scale(kind: &DataType) -> i8 {
+    if let DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) = kind { *scale } else { 0 }
+}
+
+fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let wrap = |part: &mut Expr, with: fn(Expr) -> Expr| *part = with(std::mem::take(part));
+    let combines_lists = matches!(listed(&expression), Some((_, false)));
+    match &mut expression {
+        // Lists of one value would be intersected or subtracted as sets.
+        Expr::BinaryExpr(own) if own.op.is_logic_operator() && combines_lists => wrap(&mut own.right, opaque),
+        Expr::InList(own) if own.list.iter().any(is_null) => wrap(&mut expression, opaque),
+        // This would become IS NOT NULL.
+        Expr::BinaryExpr(own) if own.op.to_string().contains('~') && *own.right == lit(".*") => {
+            *own.right = lit(".?")
+        }
+        Expr::Cast(own) => match (own.expr.get_type(schema)?, own.field.data_type()) {
+            (DataType::Float32 | DataType::Float64 | DataType::Timestamp(..), to) if to.is_string() => {
+                wrap(&mut own.expr, to_text)
+            }
+            // In a comparison, the cast would move to the other side.
+            (from, to) if scale(&from) > scale(to) || to.is_string() && !from.is_string() => {
+                wrap(&mut expression, opaque)
+            }
+            _ => {}
+        },
+        Expr::ScalarFunction(own) => match (own.func.name(), &mut own.args[..]) {
+            ("ln" | "log" | "log10", numbers) => numbers.iter_mut().for_each(|number| wrap(number, positive)),
+            // A negative index would count from the end.
+            ("array_element", [_, index]) => wrap(index, |index| greatest(vec![index, lit(0_i64)])),
+            ("date_part", [_, value]) if matches!(value.get_type(schema)?, DataType::Duration(_)) => {
+                wrap(value, |value| crate::times::to_interval().call(vec![value]))
+            }
+            _ => {}
+        },
+        _ => return Ok(Transformed::no(expression)),
+    }
+    Ok(Transformed::yes(expression))
+}
+
+impl AnalyzerRule for Corrections {
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        rewrite_expressions(plan, &rewrite)
+    }
+
+    fn name(&self) -> &str {
+        "corrections"
+    }
+}

@@ -1,0 +1,307 @@
+//! Resolves the columns of each FROM clause: expands `*`, and turns USING and NATURAL into ON.
+//!
+//! DataFusion has no hidden columns, takes a merged column from the wrong side of an outer join, and prefers the names of the
+//! result in the expressions of ORDER BY.
+
+use std::collections::VecDeque;
+
+use datafusion::sql::sqlparser::ast::{
+    Distinct, Expr, JoinConstraint, JoinOperator, OrderByKind, Query, Select, SelectItem,
+    SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins,
+    Value, VisitMut, VisitorMut,
+};
+
+use super::column_names::{hidden_name, item_name, name_columns};
+use super::relations::table_name;
+use super::{
+    Flow, column_name, flow, item_expression, last_name, normalized, query_template, quoted, take, template,
+    visit_own,
+};
+use crate::error::{Error, Result};
+
+/// As in PostgreSQL.
+const COLUMNS_MAX: usize = 1664;
+
+/// Returns the columns that `*` has for a schema and a table.
+pub(crate) type Layouts<'a> = &'a dyn Fn(&str, &str) -> Option<Vec<String>>;
+
+/// Names, each with the expression that it stands for.
+type Columns = Vec<(String, Expr)>;
+
+/// What a FROM clause offers.
+#[derive(Default)]
+struct Input {
+    tables: Vec<(String, Columns)>,
+    /// Those of `*`.
+    columns: Columns,
+    /// The names in USING.
+    merged: Vec<String>,
+}
+
+#[derive(Default)]
+struct Scope {
+    /// The queries of its WITH that have not been visited, and the others.
+    pending: VecDeque<TableAlias>,
+    named: Vec<(String, Vec<String>)>,
+    is_recursive: bool,
+    /// The names of its first SELECT.
+    output: Option<Vec<String>>,
+    /// The columns of its last FROM.
+    input: Columns,
+}
+
+pub(super) struct Expander<'a> {
+    layouts: Layouts<'a>,
+    scopes: Vec<Scope>,
+    aliases: usize,
+}
+
+fn output_names(body: &SetExpr) -> Vec<String> {
+    match body {
+        SetExpr::Select(select) => select.projection.iter().filter_map(item_name).collect(),
+        SetExpr::Query(query) => output_names(&query.body),
+        SetExpr::SetOperation { left, .. } => output_names(left),
+        SetExpr::Values(own) => (1..=own.rows.first().map_or(0, |row| row.len()))
+            .map(|number| format!("column{number}"))
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn renamed(alias: &TableAlias, names: Vec<String>) -> Vec<String> {
+    alias
+        .columns
+        .iter()
+        .map(|column| normalized(&column.name))
+        .chain(names.into_iter().skip(alias.columns.len()))
+        .collect()
+}
+
+/// The position of the only column with this name.
+fn find(columns: &Columns, name: &str) -> Option<usize> {
+    let mut found = (0..columns.len()).filter(|index| columns[*index].0 == name);
+    found.next().filter(|_| found.next().is_none())
+}
+
+/// Replaces the chosen bare names by what they stand for.
+fn qualify(tree: &mut impl VisitMut, columns: &Columns, is_chosen: impl Fn(&String) -> bool) {
+    visit_own(tree, |part| {
+        if let Expr::Identifier(name) = part
+            && let Some(index) =
+                Some(normalized(name)).filter(&is_chosen).and_then(|name| find(columns, &name))
+        {
+            *part = columns[index].1.clone();
+        }
+    });
+}
+
+impl<'a> Expander<'a> {
+    pub(super) fn new(layouts: Layouts<'a>) -> Self {
+        Self { layouts, scopes: Vec::new(), aliases: 0 }
+    }
+
+    fn columns_of_named(&self, name: &str) -> Option<Vec<String>> {
+        self.scopes.iter().enumerate().rev().find_map(|(depth, scope)| match scope.pending.front() {
+            Some(own) if scope.is_recursive && normalized(&own.name) == name => {
+                Some(renamed(own, self.scopes.get(depth + 1)?.output.clone().unwrap_or_default()))
+            }
+            _ => scope.named.iter().find(|(known, _)| known == name).map(|(_, names)| names.clone()),
+        })
+    }
+
+    fn factor(&mut self, factor: &mut TableFactor, input: &mut Input) -> Result<Columns> {
+        let layout = table_name(factor).map(|(schema, name)| (self.layouts)(schema, name));
+        let (alias, table, mut names) = match factor {
+            TableFactor::NestedJoin { table_with_joins, alias: None } => {
+                return self.joins(table_with_joins, input);
+            }
+            TableFactor::Table { name, alias, args: None, .. } => {
+                let name = last_name(name);
+                let names = layout
+                    .unwrap_or_else(|| self.columns_of_named(&name))
+                    .ok_or_else(|| Error::undefined_table(&name))?;
+                (alias, Some(name), names)
+            }
+            TableFactor::Derived { subquery, alias, .. } => (alias, None, output_names(&subquery.body)),
+            TableFactor::Table { alias, .. }
+            | TableFactor::UNNEST { alias, .. }
+            | TableFactor::Function { alias, .. }
+                if alias.as_ref().is_some_and(|alias| !alias.columns.is_empty()) =>
+            {
+                (alias, None, Vec::new())
+            }
+            other => return Err(Error::unsupported(format!("FROM {other}"))),
+        };
+        let table = table.filter(|_| alias.is_none()).unwrap_or_else(|| {
+            self.aliases += 1;
+            let name = quoted(format!("__table_{}", self.aliases));
+            let alias =
+                alias.get_or_insert(TableAlias { explicit: true, name, columns: Vec::new(), at: None });
+            if !alias.columns.is_empty() {
+                names = renamed(alias, std::mem::take(&mut names));
+                alias.columns = names
+                    .iter()
+                    .map(|name| TableAliasColumnDef { name: quoted(name), data_type: None })
+                    .collect();
+            }
+            normalized(&alias.name)
+        });
+        let columns: Columns = names
+            .iter()
+            .map(|name| (name.clone(), Expr::CompoundIdentifier(vec![quoted(&table), quoted(name)])))
+            .collect();
+        input.tables.push((table, columns.clone()));
+        Ok(columns)
+    }
+
+    fn joins(&mut self, from: &mut TableWithJoins, input: &mut Input) -> Result<Columns> {
+        let mut left = self.factor(&mut from.relation, input)?;
+        for join in &mut from.joins {
+            use JoinOperator::*;
+            let mut right = self.factor(&mut join.relation, input)?;
+            let (on, merge): (_, fn(Expr, Expr) -> Expr) = match &mut join.join_operator {
+                Join(on) | Inner(on) | CrossJoin(on) | Left(on) | LeftOuter(on) => (on, |left, _| left),
+                Right(on) | RightOuter(on) => (on, |_, right| right),
+                FullOuter(on) => (on, |left, right| template("coalesce(_, _)", [left, right])),
+                _ => return Err(Error::unsupported("this kind of join")),
+            };
+            let names: Vec<String> = match on {
+                JoinConstraint::Using(names) => names.iter().map(last_name).collect(),
+                JoinConstraint::Natural => left
+                    .iter()
+                    .map(|own| own.0.clone())
+                    .filter(|name| right.iter().any(|own| own.0 == *name))
+                    .collect(),
+                _ => {
+                    left.extend(right);
+                    qualify(on, &left, |name| input.merged.contains(name));
+                    continue;
+                }
+            };
+            let (mut merged, mut condition) = (Vec::new(), template("true", []));
+            for name in &names {
+                let missing =
+                    || Error::new("42703", format!("each side of the join must have one column \"{name}\""));
+                let (a, b) = find(&left, name).zip(find(&right, name)).ok_or_else(missing)?;
+                let (a, b) = (left.remove(a).1, right.remove(b).1);
+                condition = template("_ AND _ = _", [condition, a.clone(), b.clone()]);
+                merged.push((name.clone(), merge(a, b)));
+            }
+            (*on, left) = (JoinConstraint::On(condition), [merged, left, right].concat());
+            input.merged.extend(names);
+        }
+        Ok(left)
+    }
+
+    fn expand(&mut self, select: &mut Select) -> Result<()> {
+        let mut input = Input::default();
+        for from in &mut select.from {
+            let columns = self.joins(from, &mut input)?;
+            input.columns.extend(columns);
+        }
+        for item in std::mem::take(&mut select.projection) {
+            let columns = match item {
+                SelectItem::Wildcard(_) => &input.columns,
+                SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
+                    let name = last_name(&name);
+                    &input
+                        .tables
+                        .iter()
+                        .find(|table| table.0 == name)
+                        .ok_or_else(|| Error::undefined_table(&name))?
+                        .1
+                }
+                other => {
+                    select.projection.push(other);
+                    &Vec::new()
+                }
+            };
+            select.projection.extend(
+                columns
+                    .iter()
+                    .cloned()
+                    .map(|(name, expr)| SelectItem::ExprWithAlias { expr, alias: quoted(name) }),
+            );
+            if select.projection.len() > COLUMNS_MAX {
+                return Err(Error::too_complex(COLUMNS_MAX, "columns in a SELECT"));
+            }
+        }
+        name_columns(select);
+        let from = std::mem::take(&mut select.from);
+        qualify(select, &input.columns, |name| input.merged.contains(name));
+        select.from = from;
+        let scope = self.scopes.last_mut().expect("a SELECT is in a query");
+        scope.output.get_or_insert_with(|| select.projection.iter().filter_map(item_name).collect());
+        scope.input = input.columns;
+        Ok(())
+    }
+}
+
+/// A key of ORDER BY is a name or position in the result, or else an expression over the input. Such an expression becomes a
+/// column, which an enclosing SELECT leaves out again.
+fn resolve_order(query: &mut Query, input: &Columns) {
+    let names = output_names(&query.body);
+    let (SetExpr::Select(select), Some(order)) = (&mut *query.body, &mut query.order_by) else { return };
+    let OrderByKind::Expressions(keys) = &mut order.kind else { return };
+    let mut items: Vec<Expr> =
+        select.projection.iter_mut().filter_map(item_expression).map(|item| item.clone()).collect();
+    qualify(&mut items, input, |_| true);
+    for key in keys.iter_mut().map(|key| &mut key.expr) {
+        if matches!(key, Expr::Value(_))
+            || matches!(key, Expr::Identifier(name) if names.contains(&normalized(name)))
+        {
+            continue;
+        }
+        qualify(key, input, |_| true);
+        let mut uses_alias = false;
+        visit_own(key, |part| {
+            uses_alias |= matches!(part, Expr::Identifier(_))
+                && column_name(part).is_some_and(|name| names.contains(&name))
+        });
+        if let Some(index) = items.iter().position(|item| item == key) {
+            *key = Expr::value(Value::Number((index + 1).to_string(), false));
+        } else if !uses_alias && matches!(select.distinct, None | Some(Distinct::All)) {
+            let alias = quoted(hidden_name("order", select.projection.len()));
+            select.projection.push(SelectItem::ExprWithAlias { expr: take(key), alias: alias.clone() });
+            *key = Expr::Identifier(alias);
+        }
+    }
+    if select.projection.len() > names.len() {
+        let outer = query_template("SELECT 1 FROM (SELECT 1) AS __unsorted", |outer| {
+            outer.projection = names
+                .into_iter()
+                .map(|name| SelectItem::UnnamedExpr(Expr::Identifier(quoted(name))))
+                .collect();
+            if let TableFactor::Derived { subquery, .. } = &mut outer.from[0].relation {
+                std::mem::swap(&mut subquery.body, &mut query.body);
+            }
+        });
+        query.body = outer.body;
+    }
+}
+
+impl VisitorMut for Expander<'_> {
+    type Break = Error;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> Flow {
+        let pending =
+            query.with.iter().flat_map(|with| &with.cte_tables).map(|one| one.alias.clone()).collect();
+        let is_recursive = query.with.as_ref().is_some_and(|with| with.recursive);
+        self.scopes.push(Scope { pending, is_recursive, ..Scope::default() });
+        Flow::Continue(())
+    }
+
+    fn post_visit_select(&mut self, select: &mut Select) -> Flow {
+        flow(self.expand(select))
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> Flow {
+        resolve_order(query, &self.scopes.pop().unwrap_or_default().input);
+        if let Some(outer) = self.scopes.last_mut()
+            && let Some(alias) = outer.pending.pop_front()
+        {
+            outer.named.push((normalized(&alias.name), renamed(&alias, output_names(&query.body))));
+        }
+        Flow::Continue(())
+    }
+}
