@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::Result;
@@ -15,8 +16,13 @@ use formats::data::value::Value;
 
 use crate::batch::array;
 use crate::error::Error;
-use crate::types::arrow_type;
+use crate::types::{arrow_type, source_type};
 use crate::values::{Times, rows};
+
+/// The type of a call's result, and what computes it for each row of one batch.
+pub type BoundFunction = (SqlType, Box<dyn FnMut(&[Value]) -> crate::Result<Value>>);
+/// A scalar function of the caller. It gets the types of a call's arguments.
+pub type Function = Arc<dyn Fn(&[SqlType]) -> crate::Result<BoundFunction> + Send + Sync>;
 
 type ReturnType = dyn Fn(&[DataType]) -> Result<DataType> + Send + Sync;
 type Body = dyn Fn(ScalarFunctionArgs) -> Result<ColumnarValue> + Send + Sync;
@@ -77,10 +83,7 @@ pub(crate) fn columnar(
     let too_few = Error::new("42883", format!("function {name} has too few arguments"));
     ScalarUDF::new_from_impl(Closure {
         name: name.to_owned(),
-        signature: Signature::one_of(
-            vec![TypeSignature::Nullary, TypeSignature::VariadicAny],
-            Volatility::Immutable,
-        ),
+        signature: any_arguments(Volatility::Immutable),
         returns: Box::new(
             move |kinds| if kinds.len() < least { Err(too_few.clone().into()) } else { Ok(returns(kinds)) },
         ),
@@ -101,14 +104,41 @@ pub(crate) fn by_row(
         least,
         move |_| returns.clone(),
         move |call| {
-            let columns =
-                call.args.iter().map(|one| one.to_array(call.number_rows)).collect::<Result<Vec<_>>>()?;
-            let results = rows(&columns, call.number_rows, Times::Millis)?.map(|row| {
-                if row[..least].iter().any(Value::is_null) { Ok(Value::Null) } else { body(&row) }
-            });
-            Ok(array(&results.collect::<crate::Result<Vec<_>>>()?, &kind)?.into())
+            for_each_row(&call, &kind, |row| {
+                if row[..least].iter().any(Value::is_null) { Ok(Value::Null) } else { body(row) }
+            })
         },
     )
+}
+
+fn any_arguments(volatility: Volatility) -> Signature {
+    Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], volatility)
+}
+
+fn for_each_row(
+    call: &ScalarFunctionArgs,
+    kind: &SqlType,
+    mut body: impl FnMut(&[Value]) -> crate::Result<Value>,
+) -> Result<ColumnarValue> {
+    let columns = call.args.iter().map(|one| one.to_array(call.number_rows)).collect::<Result<Vec<_>>>()?;
+    let results = rows(&columns, call.number_rows, Times::Millis)?.map(|row| body(&row));
+    Ok(array(&results.collect::<crate::Result<Vec<_>>>()?, kind)?.into())
+}
+
+pub(crate) fn external(name: &str, function: &Function) -> ScalarUDF {
+    let (for_type, for_values) = (function.clone(), function.clone());
+    ScalarUDF::new_from_impl(Closure {
+        name: name.to_owned(),
+        signature: any_arguments(Volatility::Volatile),
+        returns: Box::new(move |kinds| {
+            Ok(arrow_type(&for_type(&Vec::from_iter(kinds.iter().map(source_type)))?.0))
+        }),
+        body: Box::new(move |call| {
+            let kinds: Vec<_> = call.args.iter().map(|one| source_type(&one.data_type())).collect();
+            let (kind, body) = for_values(&kinds)?;
+            for_each_row(&call, &kind, body)
+        }),
+    })
 }
 
 fn quote_literal(value: &Value) -> String {

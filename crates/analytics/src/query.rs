@@ -13,6 +13,7 @@ use tokio::runtime::Runtime;
 
 use crate::batch::Batch;
 use crate::error::{Error, Result};
+use crate::memory::RowWidth;
 use crate::session::{self, Environment, Goal};
 use crate::syntax::{Statement, shown_name};
 use crate::types::{Column, oid_of, source_type};
@@ -29,7 +30,6 @@ struct Execution {
     statement: Statement,
     environment: Environment,
     state: SessionState,
-    goal: Goal,
     logical: LogicalPlan,
     running: Option<(Arc<dyn ExecutionPlan>, SendableRecordBatchStream)>,
     has_returned_rows: bool,
@@ -40,7 +40,7 @@ fn logical_plan(
     environment: &Environment,
     state: &SessionState,
 ) -> Result<LogicalPlan> {
-    let query = statement.rewrite(&|schema, table| environment.column_names(schema, table))?;
+    let query = statement.rewrite(environment)?;
     let tree = parser::Statement::Statement(Box::new(ast::Statement::Query(query)));
     Ok(state.statement_to_plan(tree).now_or_never().expect("all tables are in memory")?)
 }
@@ -51,19 +51,11 @@ impl Query {
     /// # Errors
     /// An invalid or unsupported statement.
     pub fn plan(mut statement: Statement, environment: Environment) -> Result<Self> {
-        let goal = Goal::Speed;
-        let mut state = session::state(&statement, &environment, goal)?;
+        let mut state = session::state(&statement, &environment, Goal::Speed, RowWidth::DEFAULT)?;
         state.mark_start_execution();
         let logical = state.optimize(&logical_plan(&mut statement, &environment, &state)?)?;
-        let execution = Execution {
-            statement,
-            environment,
-            state,
-            goal,
-            logical,
-            running: None,
-            has_returned_rows: false,
-        };
+        let execution =
+            Execution { statement, environment, state, logical, running: None, has_returned_rows: false };
         Ok(Self { execution, runtime: None })
     }
 
@@ -74,7 +66,7 @@ impl Query {
         count: usize,
     ) -> Vec<Option<u32>> {
         // If it cannot be planned like this, any error comes with the query.
-        let plan = session::state(statement, environment, Goal::Speed)
+        let plan = session::state(statement, environment, Goal::Speed, RowWidth::DEFAULT)
             .and_then(|state| logical_plan(statement, environment, &state));
         let types = plan.ok().and_then(|plan| plan.get_parameter_types().ok()).unwrap_or_default();
         let oid = |name: String| {
@@ -144,17 +136,26 @@ impl Query {
 impl Execution {
     /// Estimates can be too low. A query that runs out of memory before its first row starts again with a plan that needs less.
     async fn next_or_retry(&mut self) -> Result<Option<RecordBatch>> {
-        let mut outcome = self.next().await;
-        if outcome.as_ref().is_err_and(|error| error.code == Error::INSUFFICIENT_RESOURCES)
-            && self.goal == Goal::Speed
-            && !self.has_returned_rows
-        {
-            (self.running, self.goal) = (None, Goal::Memory);
-            self.state = session::state(&self.statement, &self.environment, self.goal)?;
-            outcome = self.next().await;
+        let (mut goal, mut row_bytes) = (Goal::Speed, RowWidth::DEFAULT);
+        while !self.has_returned_rows {
+            let outcome = self.next().await;
+            if matches!(&outcome, Ok(Some(batch)) if batch.num_rows() == 0) {
+                continue;
+            }
+            let is_exhausted =
+                outcome.as_ref().is_err_and(|error| error.code == Error::INSUFFICIENT_RESOURCES);
+            match self.state.config().get_extension::<RowWidth>().and_then(|width| width.settle()) {
+                Some(wider) => row_bytes = wider,
+                None if is_exhausted && goal == Goal::Speed => goal = Goal::Memory,
+                None => {
+                    self.has_returned_rows = true;
+                    return outcome;
+                }
+            }
+            self.running = None;
+            self.state = session::state(&self.statement, &self.environment, goal, row_bytes)?;
         }
-        self.has_returned_rows |= matches!(&outcome, Ok(Some(batch)) if batch.num_rows() > 0);
-        outcome
+        self.next().await
     }
 
     async fn next(&mut self) -> Result<Option<RecordBatch>> {

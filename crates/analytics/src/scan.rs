@@ -20,6 +20,7 @@ use futures_util::{StreamExt, stream};
 
 use crate::batch::{Batch, BatchBuilder};
 use crate::bounds::Bounds;
+use crate::memory::RowWidth;
 use crate::types::arrow_schema;
 
 /// Fills the builder with a part of a table, and passes each full batch on until the function returns false. The rows that it
@@ -107,15 +108,18 @@ impl fmt::Debug for Source {
 }
 
 impl DataSource for Source {
-    fn open(&self, partition: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+    fn open(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let (reader, mut rows) =
             (self.scan.readers[partition].clone(), BatchBuilder::new(&self.columns, self.batch_rows));
         let mut batches = RecordBatchReceiverStream::builder(self.schema.clone(), 1);
+        let width = context.session_config().get_extension::<RowWidth>().expect("every session has it");
         // A reader holds fetched records, so it starts only when its rows are wanted.
         let start = async move {
             let sender = batches.tx();
             batches.spawn_blocking(move || {
-                let send = |batch: Batch| sender.blocking_send(Ok(batch.0)).is_ok();
+                let send = |Batch(batch)| {
+                    sender.blocking_send(width.check(&batch).map(|()| batch).map_err(Into::into)).is_ok()
+                };
                 reader(&mut rows, &send)?;
                 send(rows.finish()?);
                 Ok(())

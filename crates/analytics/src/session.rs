@@ -7,7 +7,6 @@ use std::sync::Arc;
 use datafusion::catalog::{
     CatalogProvider, MemoryCatalogProvider, MemorySchemaProvider, SchemaProvider, TableProvider,
 };
-use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::object_store::ObjectStoreUrl;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder, SessionStateDefaults};
@@ -21,7 +20,9 @@ use crate::catalog::{self, Catalog, DATABASE, Listing, PUBLIC};
 use crate::coercion::CommonTypes;
 use crate::corrections::Corrections;
 use crate::error::{Error, Result};
+use crate::functions::Function;
 use crate::joins::SpillingJoins;
+use crate::memory::{Pool, RowWidth};
 use crate::scan::{Provider, Table};
 use crate::size_limits::{self, BoundedConcatenation};
 use crate::subqueries::Subqueries;
@@ -51,6 +52,8 @@ pub struct Limits {
 pub struct Environment {
     /// Those of [`Statement::tables`].
     pub tables: BTreeMap<String, Arc<dyn Table>>,
+    /// Some of [`Statement::functions`]. A built-in function of the same name takes precedence.
+    pub functions: BTreeMap<String, Function>,
     /// What the catalog lists, as far as [`Statement::catalog_use`] asks for it.
     pub listings: Vec<Listing>,
     /// The value of `current_user`.
@@ -69,6 +72,8 @@ pub(crate) enum Goal {
     Memory,
 }
 
+/// A merge would otherwise take all free memory.
+const MERGED_FILES_MAX: usize = 16;
 /// Threads divide the memory. With less than this each, they would spill more than they gain.
 const THREAD_BYTES_MIN: usize = 16 << 20;
 
@@ -89,20 +94,22 @@ impl Limits {
     }
 }
 
-fn config(limits: &Limits, goal: Goal) -> SessionConfig {
-    let (partitions, bytes_per_row) =
-        if goal == Goal::Speed { (limits.partitions(), 8 << 10) } else { (1, 128 << 10) };
+fn config(limits: &Limits, goal: Goal, row_bytes: usize) -> SessionConfig {
+    let (partitions, batches) = if goal == Goal::Speed { (limits.partitions(), 128) } else { (1, 2048) };
     let share = limits.memory / partitions;
     let mut config = SessionConfig::new()
         .with_default_catalog_and_schema(DATABASE, PUBLIC)
         .with_create_default_catalog_and_schema(false)
         .with_target_partitions(partitions)
         .with_round_robin_repartition(false)
-        .with_batch_size((share / bytes_per_row).clamp(16, 8192))
+        .with_batch_size((share / batches / row_bytes).clamp(1, 8192))
+        .with_extension(Arc::new(RowWidth::new(row_bytes)))
         .with_sort_spill_reservation_bytes(share / 64)
         .with_sort_in_place_threshold_bytes(share / 32);
     let options = config.options_mut();
     options.execution.time_zone = Some(UTC.to_owned());
+    // It fails when its two planners disagree on whether a CASE can be null.
+    options.execution.skip_physical_aggregate_schema_check = true;
     options.sql_parser.parse_float_as_decimal = true;
     options.sql_parser.map_string_types_to_utf8view = false;
     // Tools rely on the order of a subquery, which PostgreSQL keeps.
@@ -112,10 +119,16 @@ fn config(limits: &Limits, goal: Goal) -> SessionConfig {
     config.set_bool("datafusion.optimizer.enable_dynamic_filter_pushdown", false)
 }
 
-pub(crate) fn state(statement: &Statement, environment: &Environment, goal: Goal) -> Result<SessionState> {
+pub(crate) fn state(
+    statement: &Statement,
+    environment: &Environment,
+    goal: Goal,
+    row_bytes: usize,
+) -> Result<SessionState> {
     let limits = &environment.limits;
     let runtime = RuntimeEnvBuilder::new()
-        .with_memory_pool(Arc::new(FairSpillPool::new(limits.memory)))
+        .with_memory_pool(Arc::new(Pool::new(limits.memory)))
+        .with_max_spill_merge_fan_in(MERGED_FILES_MAX)
         .with_temp_file_path(&limits.spill_directory)
         .with_max_temp_directory_size(limits.spill_bytes)
         .build_arc()?;
@@ -135,7 +148,7 @@ pub(crate) fn state(statement: &Statement, environment: &Environment, goal: Goal
         Arc::new(SpillingJoins { build_bytes: if goal == Goal::Speed { limits.memory / 2 } else { 0 } }),
     );
     let mut state = SessionStateBuilder::new()
-        .with_config(config(limits, goal))
+        .with_config(config(limits, goal, row_bytes))
         .with_runtime_env(runtime)
         .with_expr_planners(
             [vec![Arc::new(IntervalOperators) as _], SessionStateDefaults::default_expr_planners()].concat(),
@@ -155,6 +168,11 @@ pub(crate) fn state(statement: &Statement, environment: &Environment, goal: Goal
     for function in crate::functions::all(limits.value_bytes).into_iter().chain(catalog::functions(&catalog))
     {
         state.register_udf(Arc::new(function))?;
+    }
+    for (name, function) in &environment.functions {
+        if state.udf(name).is_err() && state.udaf(name).is_err() && state.udwf(name).is_err() {
+            state.register_udf(Arc::new(crate::functions::external(name, function)))?;
+        }
     }
     let (database, mut schemas) = (MemoryCatalogProvider::new(), BTreeMap::<_, MemorySchemaProvider>::new());
     for (schema, name) in &statement.relations {

@@ -2,6 +2,7 @@
 
 mod clauses;
 mod column_names;
+mod complexity;
 mod conditions;
 mod date_patterns;
 mod empty_catalogs;
@@ -24,6 +25,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::catalog::{CatalogUse, PG_CATALOG, PUBLIC};
 use crate::error::{Error, Result};
+use crate::session::Environment;
 pub(crate) use column_names::shown_name;
 pub use parameters::Parameter;
 
@@ -40,6 +42,7 @@ pub struct Statement {
     pub(crate) hints: parameters::Hints,
     system_columns: Vec<&'static str>,
     names_tables: bool,
+    functions: BTreeSet<String>,
 }
 
 impl Statement {
@@ -60,7 +63,9 @@ impl Statement {
         let mut query = parser.parse_query()?;
         while parser.consume_token(&Token::SemiColon) {}
         parser.expect_token(&Token::EOF)?;
-        let relations = walk(&mut query, relations::Resolver::default())?.found;
+        walk(&mut query, complexity::Meter::default())?;
+        let relations::Resolver { found: relations, functions, .. } =
+            walk(&mut query, relations::Resolver::default())?;
         Ok(Self {
             query,
             parameters,
@@ -69,20 +74,21 @@ impl Statement {
             hints: Default::default(),
             system_columns,
             names_tables,
+            functions,
         })
     }
 
     /// Returns the query for DataFusion's planner, and sets the hints.
-    pub(crate) fn rewrite(&mut self, layouts: scopes::Layouts<'_>) -> Result<Box<Query>> {
+    pub(crate) fn rewrite(&mut self, environment: &Environment) -> Result<Box<Query>> {
         let mut query = self.query.clone();
         let is_catalog = !self.relations.is_empty() && self.tables().next().is_none();
         if is_catalog {
             walk(&mut query, empty_catalogs::Pruner)?;
         }
         walk(&mut query, clauses::Rewriter)?;
-        walk(&mut query, scopes::Expander::new(layouts))?;
+        walk(&mut query, scopes::Expander::new(environment))?;
         self.hints = walk(&mut query, parameters::Binder::new(&self.parameters))?.hints;
-        walk(&mut query, expressions::Rewriter { is_catalog })?;
+        walk(&mut query, expressions::Rewriter { is_catalog, environment })?;
         Ok(query)
     }
 
@@ -94,6 +100,11 @@ impl Statement {
     /// Those of [`Self::SYSTEM_COLUMNS`] that it names. Each table must have exactly these.
     pub fn system_columns(&self) -> &[&'static str] {
         &self.system_columns
+    }
+
+    /// The names of the functions that it calls.
+    pub fn functions(&self) -> impl Iterator<Item = &str> {
+        self.functions.iter().map(|name| &**name)
     }
 
     /// What it needs to know of all tables.

@@ -86,6 +86,14 @@ impl VisitorMut for Rewriter {
             }
             TableFactor::Table { with_ordinality: true, .. }
             | TableFactor::Function { with_ordinality: true, .. } => refuse(true, "WITH ORDINALITY")?,
+            TableFactor::UNNEST { array_exprs, .. }
+                if array_exprs.iter().any(|array| super::column_name(array).is_some()) =>
+            {
+                return Flow::Break(Error::new(
+                    "0A000",
+                    "unnest of a column is supported only in the SELECT list",
+                ));
+            }
             TableFactor::UNNEST { alias, array_exprs, .. } if array_exprs.len() == 1 => {
                 name_column(alias, "unnest")
             }

@@ -12,8 +12,10 @@ use super::{
 };
 use crate::arithmetic::{APPROXIMATE, NUMERIC, WIDEN};
 use crate::error::{Error, Result};
+use crate::session::Environment;
 
-pub(super) struct Rewriter {
+pub(super) struct Rewriter<'a> {
+    pub(super) environment: &'a Environment,
     /// Whether the statement reads only the catalog.
     pub(super) is_catalog: bool,
 }
@@ -208,7 +210,7 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
     Ok(result.map(|kind| cast(Expr::Function(call.clone()), kind)))
 }
 
-impl Rewriter {
+impl Rewriter<'_> {
     fn operator(&self, left: &mut Expr, operator: &mut BinaryOperator, right: &mut Expr) -> Option<Expr> {
         use BinaryOperator::*;
         match operator {
@@ -242,7 +244,14 @@ impl Rewriter {
         let new = match expression {
             _ if is_session_value(expression) => Some(template(&format!("{expression}()"), [])),
             _ if let Some(fields) = super::conditions::compare_rows(expression)? => Some(fields),
-            Expr::Function(call) => rewrite_call(call)?,
+            Expr::Function(call) => {
+                let name = last_name(&call.name);
+                // The type of a rounded decimal depends on a literal.
+                if self.environment.functions.contains_key(&name) && !["round", "trunc"].contains(&&*name) {
+                    arguments(call).into_iter().for_each(narrow);
+                }
+                rewrite_call(call)?
+            }
             // No decimal has the range of such a number.
             Expr::Value(own)
                 if let Value::Number(text, _) = &own.value
@@ -303,7 +312,7 @@ impl Rewriter {
     }
 }
 
-impl VisitorMut for Rewriter {
+impl VisitorMut for Rewriter<'_> {
     type Break = Error;
 
     fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {

@@ -10,7 +10,6 @@ use crate::error::Error;
 
 /// Each use of a query of WITH counts with all its parts, because it is planned and run again.
 const RELATIONS_MAX: usize = 500;
-const DEPTH_MAX: usize = 1000;
 
 #[derive(Default)]
 struct Scope {
@@ -26,7 +25,7 @@ struct Scope {
 pub(super) struct Resolver {
     pub(super) found: BTreeSet<(String, String)>,
     scopes: Vec<Scope>,
-    depth: usize,
+    pub(super) functions: BTreeSet<String>,
     /// Whether a query of WITH calls `random` or `uuid`.
     has_random: bool,
     used: BTreeSet<String>,
@@ -108,19 +107,14 @@ impl VisitorMut for Resolver {
         self.grow(1)
     }
 
-    fn pre_visit_expr(&mut self, part: &mut Expr) -> Flow {
-        self.has_random |= matches!(part, Expr::Function(call) if ["random", "rand", "uuid"].contains(&&*super::last_name(&call.name)))
-            && self.scopes.iter().any(|scope| !scope.pending.is_empty());
-        self.depth += 1;
-        if self.depth > DEPTH_MAX {
-            return Flow::Break(Error::too_complex(DEPTH_MAX, "levels of operators"));
-        }
-        Flow::Continue(())
-    }
-
     fn post_visit_expr(&mut self, part: &mut Expr) -> Flow {
+        if let Expr::Function(call) = part {
+            let (name, is_in_with) =
+                (super::last_name(&call.name), self.scopes.iter().any(|scope| !scope.pending.is_empty()));
+            self.has_random |= is_in_with && ["random", "rand", "uuid"].contains(&&*name);
+            self.functions.insert(name);
+        }
         super::conditions::reassociate(part);
-        self.depth -= 1;
         Flow::Continue(())
     }
 }

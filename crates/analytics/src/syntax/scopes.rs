@@ -6,9 +6,9 @@
 use std::collections::VecDeque;
 
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, JoinConstraint, JoinOperator, OrderByKind, Query, Select, SelectItem,
-    SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins,
-    Value, VisitMut, VisitorMut,
+    Distinct, Expr, Function, FunctionArg, FunctionArguments, JoinConstraint, JoinOperator, OrderByKind,
+    Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableAliasColumnDef,
+    TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
 };
 
 use super::column_names::{hidden_name, item_name, name_columns};
@@ -18,12 +18,10 @@ use super::{
     visit_own,
 };
 use crate::error::{Error, Result};
+use crate::session::Environment;
 
 /// As in PostgreSQL.
 const COLUMNS_MAX: usize = 1664;
-
-/// Returns the columns that `*` has for a schema and a table.
-pub(crate) type Layouts<'a> = &'a dyn Fn(&str, &str) -> Option<Vec<String>>;
 
 /// Names, each with the expression that it stands for.
 type Columns = Vec<(String, Expr)>;
@@ -51,7 +49,7 @@ struct Scope {
 }
 
 pub(super) struct Expander<'a> {
-    layouts: Layouts<'a>,
+    environment: &'a Environment,
     scopes: Vec<Scope>,
     aliases: usize,
 }
@@ -83,6 +81,15 @@ fn find(columns: &Columns, name: &str) -> Option<usize> {
     found.next().filter(|_| found.next().is_none())
 }
 
+/// Extends a call of an earlier join, because DataFusion's plan doubles with each nested one.
+fn coalesce(mut left: Expr, right: Expr) -> Expr {
+    let Expr::Function(Function { args: FunctionArguments::List(list), .. }) = &mut left else {
+        return template("coalesce(_, _)", [left, right]);
+    };
+    list.args.push(FunctionArg::Unnamed(right.into()));
+    left
+}
+
 /// Replaces the chosen bare names by what they stand for.
 fn qualify(tree: &mut impl VisitMut, columns: &Columns, is_chosen: impl Fn(&String) -> bool) {
     visit_own(tree, |part| {
@@ -96,8 +103,8 @@ fn qualify(tree: &mut impl VisitMut, columns: &Columns, is_chosen: impl Fn(&Stri
 }
 
 impl<'a> Expander<'a> {
-    pub(super) fn new(layouts: Layouts<'a>) -> Self {
-        Self { layouts, scopes: Vec::new(), aliases: 0 }
+    pub(super) fn new(environment: &'a Environment) -> Self {
+        Self { environment, scopes: Vec::new(), aliases: 0 }
     }
 
     fn columns_of_named(&self, name: &str) -> Option<Vec<String>> {
@@ -110,7 +117,7 @@ impl<'a> Expander<'a> {
     }
 
     fn factor(&mut self, factor: &mut TableFactor, input: &mut Input) -> Result<Columns> {
-        let layout = table_name(factor).map(|(schema, name)| (self.layouts)(schema, name));
+        let layout = table_name(factor).map(|(schema, name)| self.environment.column_names(schema, name));
         let (alias, table, mut names) = match factor {
             TableFactor::NestedJoin { table_with_joins, alias: None } => {
                 return self.joins(table_with_joins, input);
@@ -162,7 +169,7 @@ impl<'a> Expander<'a> {
             let (on, merge): (_, fn(Expr, Expr) -> Expr) = match &mut join.join_operator {
                 Join(on) | Inner(on) | CrossJoin(on) | Left(on) | LeftOuter(on) => (on, |left, _| left),
                 Right(on) | RightOuter(on) => (on, |_, right| right),
-                FullOuter(on) => (on, |left, right| template("coalesce(_, _)", [left, right])),
+                FullOuter(on) => (on, coalesce),
                 _ => return Err(Error::unsupported("this kind of join")),
             };
             let names: Vec<String> = match on {

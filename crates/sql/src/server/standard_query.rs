@@ -2,6 +2,7 @@
 //!
 //! Invariant: a query gets only the tables that its caller may read, and its catalog lists only those that the caller may describe.
 
+mod functions;
 mod names;
 mod sources;
 mod table;
@@ -91,6 +92,7 @@ impl Server {
             stack_bytes: crate::STACK_BYTES,
             on_thread_start: service::panics::unwind_on_this_thread,
         };
+        let functions = functions::named(statement.functions(), &engine);
         let cluster = Cluster::new(self, sender, tenant.quotas.clone());
         let reading =
             Arc::new(Reading { cluster, problems: problems.clone(), properties: engine.properties });
@@ -107,7 +109,8 @@ impl Server {
             );
         }
         let user = session.user.as_ref().map_or(request.user, |user| user.name()).to_owned();
-        let environment = Environment { tables, listings, user, settings: request.settings, limits };
+        let environment =
+            Environment { tables, functions, listings, user, settings: request.settings, limits };
         Ok(Admitted { statement, environment, admission, problems, readers })
     }
 

@@ -13,4 +13,6 @@ mod prompt;
 mod query_ids;
 mod secured_node;
 mod servers;
+#[cfg(feature = "analytics")]
+mod standard;
 mod tenants;

@@ -25,7 +25,7 @@ fn folded_fields(fields: &[Field]) -> Vec<Field> {
     fields.iter().map(fold).collect()
 }
 
-fn folded_type(kind: &SqlType) -> SqlType {
+pub(super) fn folded_type(kind: &SqlType) -> SqlType {
     match kind {
         SqlType::Array(item) => SqlType::array(folded_type(item)),
         SqlType::Map(key, value) => SqlType::map(folded_type(key), folded_type(value)),

@@ -1,0 +1,69 @@
+//! Refuses expressions that would take long to plan. DataFusion's planner cannot be interrupted, its time is cubic in the depth of
+//! an expression, and it copies some operands.
+
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, VisitorMut};
+
+use super::{Flow, last_name};
+use crate::error::Error;
+
+const DEPTH_MAX: usize = 1000;
+/// About a sum of 150 terms.
+const COST_MAX: usize = 1_200_000;
+
+#[derive(Default)]
+struct Operator {
+    /// Without AND and OR, which are cheap.
+    depth: usize,
+    /// The sizes of all its operands, and of the last.
+    total: usize,
+    last: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Meter {
+    open: Vec<Operator>,
+    cost: usize,
+}
+
+fn is_logical(expression: &Expr) -> bool {
+    matches!(
+        expression,
+        Expr::Nested(_) | Expr::BinaryOp { op: BinaryOperator::And | BinaryOperator::Or, .. }
+    )
+}
+
+impl VisitorMut for Meter {
+    type Break = Error;
+
+    fn pre_visit_expr(&mut self, expression: &mut Expr) -> Flow {
+        let depth = self.open.last().map_or(0, |outer| outer.depth) + usize::from(!is_logical(expression));
+        self.open.push(Operator { depth, ..Operator::default() });
+        if self.open.len() > DEPTH_MAX {
+            return Flow::Break(Error::too_complex(DEPTH_MAX, "levels of operators"));
+        }
+        Flow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {
+        let Operator { depth, total, last } = self.open.pop().unwrap_or_default();
+        let size = 1 + match expression {
+            Expr::Function(call) if ["coalesce", "nvl", "ifnull"].contains(&&*last_name(&call.name)) => {
+                3 * total - 2 * last
+            }
+            Expr::Between { .. } | Expr::BinaryOp { op: BinaryOperator::Divide, .. } => total + total / 2,
+            Expr::InSubquery { .. } | Expr::AnyOp { .. } | Expr::AllOp { .. } => 3 * total,
+            _ => total,
+        };
+        if let Some(outer) = self.open.last_mut() {
+            (outer.total, outer.last) = (outer.total + size, size);
+        }
+        self.cost += if is_logical(expression) { 0 } else { size * depth };
+        if self.cost > COST_MAX {
+            return Flow::Break(Error::new(
+                "54001",
+                "the statement is too complex: its expressions are nested too deeply",
+            ));
+        }
+        Flow::Continue(())
+    }
+}

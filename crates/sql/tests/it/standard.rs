@@ -1,0 +1,409 @@
+//! Standard SQL, with tokio-postgres. `tests/sql/run` compares it with DuckDB, and has other clients.
+
+use futures_util::TryStreamExt;
+use security::acl::Operation;
+use serde_json::json;
+use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+
+use crate::history::write_orders;
+use crate::node::Node;
+use crate::secured_node::{PATIENCE, SecuredNode, stream};
+use crate::servers::Server;
+
+const ROWS: &str = "
+    CREATE STREAM t (id INT, n INT, d DECIMAL(5,2), f DOUBLE, g STRING, ts TIMESTAMP)
+      WITH (KAFKA_TOPIC='t', VALUE_FORMAT='JSON', PARTITIONS=4);
+    INSERT INTO t VALUES (1, 2000000000, 600, 1, 'a', '2026-05-04T09:15:00.5');
+    INSERT INTO t VALUES (2, 2000000000, 600, 3, 'a', '2026-05-04T09:21:00');
+    INSERT INTO t VALUES (3, NULL, NULL, NULL, NULL, NULL);
+    INSERT INTO t VALUES (4, 1, 1, 8, 'B', '2026-06-30T23:59:59');";
+
+struct Connection(Client);
+
+impl Connection {
+    async fn open(port: u16, login: &str) -> Result<Self, tokio_postgres::Error> {
+        let (client, connection) =
+            tokio_postgres::connect(&format!("host=127.0.0.1 port={port} {login}"), NoTls).await?;
+        tokio::spawn(connection);
+        Ok(Self(client))
+    }
+
+    /// The names and the rows of the last result, or the code and the message of an error.
+    async fn run(&self, sql: &str) -> Result<(String, String), (String, String)> {
+        let messages = self.0.simple_query(sql).await.map_err(|error| {
+            let error = error.as_db_error().unwrap_or_else(|| panic!("{sql}: {error}"));
+            (error.code().code().to_owned(), error.message().to_owned())
+        })?;
+        let (mut names, mut rows) = (Vec::new(), Vec::new());
+        for message in &messages {
+            match message {
+                SimpleQueryMessage::RowDescription(all) => {
+                    (names, rows) = (all.iter().map(|one| one.name()).collect(), Vec::new())
+                }
+                SimpleQueryMessage::Row(row) => rows
+                    .push(Vec::from_iter((0..row.len()).map(|at| row.get(at).unwrap_or("null"))).join("|")),
+                _ => {}
+            }
+        }
+        Ok((names.join("|"), rows.join("; ")))
+    }
+
+    async fn rows(&self, sql: &str) -> String {
+        self.run(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}")).1
+    }
+
+    async fn expect(&self, sql: &str, rows: &str) {
+        assert_eq!(self.rows(sql).await, rows, "{sql}");
+    }
+
+    async fn expect_plan(&self, sql: &str, part: &str) {
+        let plan = self.rows(&format!("EXPLAIN {sql}")).await;
+        assert!(plan.contains(part), "{sql}: {plan}");
+    }
+
+    async fn expect_error(&self, sql: &str, code: &str, text: &str) {
+        let found = self.run(sql).await;
+        assert!(
+            found.as_ref().is_err_and(|error| error.0 == code && error.1.contains(text)),
+            "{sql}: {found:?}"
+        );
+    }
+}
+
+async fn start() -> Option<(Node, Server, Connection)> {
+    let (node, port) = (Node::start_without_sql().await?, testkit::free_port());
+    let server = Server::start(&node, &["--set", &format!("postgres.listener=127.0.0.1:{port}")]);
+    server.listens().await;
+    Some((node, server, Connection::open(port, "user=anyone").await.unwrap()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_return_what_postgresql_returns() {
+    let Some((_node, server, client)) = start().await else { return };
+    server.execute(ROWS).await;
+    let lines = include_str!("../../testdata/standard.txt").lines();
+    let (lines, mut wrong) =
+        (Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with('#'))), String::new());
+    for [sql, expected] in lines.as_chunks().0 {
+        let outcome = client.run(sql).await;
+        let found = outcome
+            .as_ref()
+            .map_or_else(|(code, _)| format!("ERROR {code}"), |(names, rows)| format!("{names}: {rows}"));
+        if found.trim() != expected.trim() {
+            wrong += &format!("{sql}\n{expected}\n  {outcome:?}\n");
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong}");
+    let in_ksql = server.rows("SELECT SUM(n * 4000000000) FROM t;").await;
+    assert!(in_ksql.as_ref().is_err_and(|error| error.contains("overflow")), "{in_ksql:?}");
+
+    server.execute("CREATE FUNCTION twice(n INT) RETURNS INT RETURN 2 * n;").await;
+    client
+        .expect(
+            r#"SELECT twice(id), twice(3), extractjsonfield('{"a":5}', '$.' || g) FROM t WHERE id = 1"#,
+            "2|6|5",
+        )
+        .await;
+    client.expect_error("SELECT twice(n) FROM t", "22000", "overflows").await;
+    client.expect_error("SELECT parse_date(g, 'yyyy') FROM t", "22000", "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
+    let Some((_node, _server, client)) = start().await else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("rows.csv").display().to_string();
+    std::fs::write(&file, "a\n1\n").unwrap();
+    let doubling = |select: &str, from: &str| {
+        let steps = (0..40).map(|n| {
+            format!(", q{} AS (SELECT {select} FROM {})", n + 1, from.replace('q', &format!("q{n}")))
+        });
+        format!("WITH q0 AS (SELECT 'x' s){} SELECT length(s) FROM q40", steps.collect::<String>())
+    };
+    for (sql, code) in [
+        (format!("SELECT * FROM '{file}'"), "42P01"),
+        (format!("SELECT * FROM \"file://{file}\""), "42P01"),
+        (format!("SELECT * FROM read_csv('{file}')"), "42000"),
+        (format!("CREATE EXTERNAL TABLE e STORED AS CSV LOCATION '{file}'"), "25006"),
+        (format!("COPY (SELECT 2) TO '{file}'"), "0A000"),
+        (format!("EXPLAIN COPY (SELECT 2) TO '{file}'"), "0A000"),
+        ("WITH d AS (DELETE FROM t RETURNING *) SELECT 1".into(), "25006"),
+        ("SELECT 1 INTO t".into(), "0A000"),
+        ("SELECT 1 EXCEPT ALL SELECT 1".into(), "0A000"),
+        ("SELECT * FROM pg_type TABLESAMPLE SYSTEM (1)".into(), "0A000"),
+        ("SELECT to_char(now(), 'RM')".into(), "0A000"),
+        ("WITH r AS (SELECT random()) SELECT * FROM r a, r b".into(), "0A000"),
+        ("SELECT repeat('x', 2000000000)".into(), "53000"),
+        (doubling("s || s AS s", "q"), "53000"),
+        (doubling("a.s", "q a, q b"), "54001"),
+        (format!("SELECT 1{}", "+1".repeat(900)), "54001"),
+        (format!("SELECT {}oid{} FROM pg_type", "coalesce(".repeat(30), ", 1)".repeat(30)), "54001"),
+    ] {
+        client.expect_error(&sql, code, "").await;
+    }
+    assert_eq!(std::fs::read_to_string(file).unwrap(), "a\n1\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_format_and_type_is_read() {
+    let Some((_node, server, client)) = start().await else { return };
+    for format in ["JSON", "AVRO", "PROTOBUF", "JSON_SR"] {
+        server
+            .execute(&format!(
+                "CREATE STREAM in_{format} (k INT KEY, `Mixed` BOOLEAN, d DECIMAL(40,1), b BYTES, dt DATE, tm TIME, a ARRAY<BIGINT>,
+                   m MAP<STRING, INT>, s STRUCT<x STRING>) WITH (KAFKA_TOPIC='{format}', VALUE_FORMAT='{format}', PARTITIONS=2);
+                 INSERT INTO in_{format} VALUES (7, true, 1.5, TO_BYTES('a', 'utf8'), '2026-05-04', '09:15:00', ARRAY[1, 2],
+                   MAP('p' := 3), STRUCT(x := 'é'));"
+            ))
+            .await;
+        let (names, rows) =
+            client.run(&format!("SELECT *, (s).x, m['p'], rowoffset FROM in_{format}")).await.unwrap();
+        assert_eq!(names, "k|Mixed|d|b|dt|tm|a|m|s|x|m|rowoffset");
+        assert_eq!(rows, r#"7|t|1.5|\x61|2026-05-04|09:15:00|{1,2}|{"p":3}|{"x":"é"}|é|3|0"#, "{format}");
+    }
+    server
+        .execute(&format!(
+            "{ROWS} CREATE STREAM timed (g STRING, ts TIMESTAMP) WITH (KAFKA_TOPIC='t', VALUE_FORMAT='JSON', TIMESTAMP='ts');
+             CREATE TABLE hourly AS SELECT g, COUNT(*) n FROM timed WINDOW TUMBLING (SIZE 1 HOUR) WHERE g = 'a' GROUP BY g;"
+        ))
+        .await;
+    server.expect("SELECT n FROM hourly;", &[json!([2])]).await;
+    client.expect("SELECT * FROM hourly WHERE g = 'a'", "a|2026-05-04 09:00:00|2026-05-04 10:00:00|2").await;
+}
+
+/// A column of headers makes a stream use the row decoder.
+#[tokio::test(flavor = "multi_thread")]
+async fn both_json_decoders_accept_the_same_records() {
+    let Some((node, server, client)) = start().await else { return };
+    let record = r#"{"i":2147483647,"l":-12,"d":99.5,"f":0.25,"s":"ab","dt":"2024-02-29","ts":5,"I":1}"#;
+    let changes = (0..record.len()).flat_map(|at| {
+        ["", "0", "9", "-", ".", "\\", "\"", "55"]
+            .map(|new| [0, 1].map(|cut| format!("{}{new}{}", &record[..at], &record[at + cut..])))
+    });
+    node.write("changed", 1, changes.flatten().map(|value| ("k".to_owned(), value))).await;
+    let columns = "i INT, l BIGINT, d DECIMAL(4,2), f DOUBLE, s STRING, dt DATE, ts TIMESTAMP";
+    for (name, more) in [("direct", ""), ("by_row", ", h BYTES HEADER('h')")] {
+        server
+            .execute(&format!(
+                "CREATE STREAM {name} ({columns}{more}) WITH (KAFKA_TOPIC='changed', VALUE_FORMAT='JSON');"
+            ))
+            .await;
+    }
+    client.expect_error("SELECT count(*) FROM direct", "22000", "changed-0 offset 1:").await;
+    client.rows("SET ksql.query.standard.skip.undecodable = true").await;
+    let expected = client.rows("SELECT rowoffset, i, l, d, f, s, dt, ts FROM by_row").await;
+    assert!(expected.matches(';').count() > 300);
+    client.expect("SELECT rowoffset, * FROM direct", &expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scans_read_only_committed_records_within_their_bounds() {
+    let Some((node, server, client)) = start().await else { return };
+    server.execute(&stream("s", "s")).await;
+    server.execute("CREATE SOURCE TABLE t (k STRING PRIMARY KEY, v STRING) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='JSON');").await;
+    for n in 1..=6 {
+        server.execute(&format!("INSERT INTO s (rowtime, k, v) VALUES ({n}000, 'a', '{n}');")).await;
+    }
+    let options = client::Secured::from(client::ClientOptions::new(&node.address));
+    let mut producer = options.producer().transactional("aborting").await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    transaction
+        .send(client::Record::new("s").key("a").value(r#"{"v":"aborted"}"#))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
+    client.expect("SELECT count(*) FROM s", "6").await;
+    transaction.abort().await.unwrap();
+    server.expect("SELECT v FROM t;", &[json!(["6"])]).await;
+    for (sql, plan, rows) in [
+        ("SELECT max(v) FROM s", "columns=[v]", "6"),
+        ("SELECT v FROM s WHERE rowoffset > 1 AND rowoffset < 4", "offsets=2,", "3; 4"),
+        ("SELECT v FROM s WHERE rowpartition > 1", "offsets=0,", ""),
+        (
+            "SELECT v FROM s WHERE rowtime > to_timestamp(4) AND rowtime < '1970-01-01 00:00:05.0001'",
+            "4001..=5000",
+            "5",
+        ),
+        ("SELECT v FROM t WHERE k IN ('a', 'b', 'a')", "keys=2,", "6"),
+    ] {
+        client.expect_plan(sql, plan).await;
+        client.expect(sql, rows).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_queries_spill_and_end_with_their_client() {
+    const COUNT: u64 = 40_000;
+    let Some((node, server, client)) = start().await else { return };
+    write_orders(&node, COUNT as usize).await;
+    node.write(
+        "wide",
+        2,
+        (0..200).map(|n| (n.to_string(), json!({"n": n, "text": "x".repeat(20_000)}).to_string())),
+    )
+    .await;
+    let branches =
+        "SELECT 1 FROM orders a, orders b WHERE a.id = b.id AND a.amount = 1 OR a.id = b.id AND b.amount = 2";
+    client.expect_plan(branches, "HashJoinExec").await;
+    client.rows("SET ksql.query.pull.memory.bytes = 1000000").await;
+    let (join, total) =
+        ("SELECT count(*) FROM orders a JOIN orders b USING (rowkey)", COUNT * (COUNT - 1) / 2);
+    client.expect_plan(join, "SortMergeJoin").await;
+    for (sql, expected) in [
+        (join, COUNT),
+        (&format!("{join} WHERE a.customer <> '' AND b.customer <> '' AND a.id % 1 = 0"), COUNT),
+        ("SELECT count(*) FROM (VALUES (0), (1)) small (k) JOIN orders ON k = id % 2", COUNT),
+        ("SELECT count(DISTINCT rowkey) FROM orders", COUNT),
+        ("SELECT max(total) FROM (SELECT sum(id) OVER (ORDER BY rowkey) total FROM orders) s", total),
+    ] {
+        client.expect(sql, &expected.to_string()).await;
+    }
+    assert!(server.metric("ksql_pull_query_spilled_bytes").await > 0);
+    assert_eq!(client.0.query("SELECT text FROM wide WHERE n > 0 ORDER BY n", &[]).await.unwrap().len(), 199);
+    client.rows("SET ksql.query.pull.spill.bytes = 1000").await;
+    client.expect_error("SELECT * FROM orders ORDER BY rowkey", "53000", "ksql.query.pull.spill.bytes").await;
+
+    client.rows("DISCARD ALL; SET statement_timeout = 1500").await;
+    for endless in [
+        "SELECT count(*) FROM orders a, orders b WHERE a.id + b.id < 0",
+        "SELECT count(*) FROM orders a, orders b, orders c WHERE a.id + b.id + c.id < 0",
+        "SELECT count(*) FROM generate_series(1, 10000000) a, generate_series(1, 1000000) b WHERE a + b < 0",
+        "WITH RECURSIVE r (i) AS (SELECT 1 UNION ALL SELECT i FROM r) SELECT count(*) FROM r",
+    ] {
+        client.expect_error(endless, "57014", "timeout").await;
+        server.expect_metric("ksql_pull_queries_running", 0).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parameters_cursors_and_copy() {
+    let Some((node, server, client)) = start().await else { return };
+    write_orders(&node, 2000).await;
+    let sql = "SELECT id, $4::text[] FROM orders WHERE id = ANY ($1) AND customer <> $2 ORDER BY 1 LIMIT $3::INTEGER";
+    let texts = vec![Some("a,\"b\\"), None, Some("NULL"), Some("")];
+    let row = client.0.query_one(sql, &[&vec![9_i64, 5], &"' OR true --", &1, &texts]).await.unwrap();
+    assert_eq!((row.get(0), row.get(1)), (5_i64, texts));
+    assert!(
+        client.0.query(sql, &[&Vec::<i64>::new(), &"", &1, &None::<Vec<&str>>]).await.unwrap().is_empty()
+    );
+
+    let declare = "DECLARE c CURSOR FOR SELECT id FROM orders ORDER BY 1";
+    client.expect_error(declare, "25P01", "transaction").await;
+    client.expect(&format!("BEGIN; {declare}; MOVE 3 IN c; FETCH 2 FROM c"), "3; 4").await;
+    assert_eq!(client.0.query_one("FETCH NEXT c", &[]).await.unwrap().get::<_, i64>(0), 5);
+    client.expect_error("FETCH PRIOR c", "0A000", "forward").await;
+    server.expect_metric("ksql_pull_queries_running", 1).await;
+    client.expect_error("COMMIT; FETCH c", "34000", "does not exist").await;
+    server.expect_metric("ksql_pull_queries_running", 0).await;
+
+    for (options, expected) in [
+        ("", &b"a,\"\\t\t\\N\t\n"[..]),
+        ("WITH (FORMAT csv, HEADER)", b"x,y,z\n\"a,\"\"\t\",,\"\"\n"),
+        (
+            "BINARY",
+            b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0\0\x03\0\0\0\x04a,\"\t\xff\xff\xff\xff\0\0\0\0\xff\xff",
+        ),
+    ] {
+        let chunks = client
+            .0
+            .copy_out(&format!("COPY (SELECT 'a,\"\t' x, NULL y, '' z) TO STDOUT {options}"))
+            .await
+            .unwrap();
+        assert_eq!(chunks.try_collect::<Vec<_>>().await.unwrap().concat(), expected, "{options}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logins_acls_and_quotas_apply() {
+    let port = testkit::free_port();
+    let Some(node) = SecuredNode::start(&format!("postgres.listener=127.0.0.1:{port}")).await else { return };
+    let insert = format!("INSERT INTO a VALUES ('k', '{}');", "x".repeat(100_000));
+    node.execute("admin", &[stream("a", "alice.a"), stream("b", "bob.b"), insert].concat()).await;
+    assert!(Connection::open(port, "user=bob password=wrong").await.is_err());
+    let bob = Connection::open(port, "user=bob password=secret").await.unwrap();
+    let listing = "SELECT relname, has_table_privilege(oid, 'select'), current_user FROM pg_class ORDER BY 1";
+    let readers = [
+        "SELECT 1 FROM a",
+        "SELECT 1 FROM \"A\"",
+        "SELECT 1 FROM \"alice.a\"",
+        "EXPLAIN SELECT (SELECT max(v) FROM ottla.public.a) FROM b",
+        "WITH a AS (SELECT * FROM a) SELECT 1 FROM a",
+        "COPY a TO STDOUT",
+    ];
+    bob.expect(listing, "b|t|bob").await;
+    for sql in readers {
+        bob.expect_error(sql, "42P01", "does not exist").await;
+    }
+    node.allow("bob", Operation::Describe, "alice.").await;
+    bob.expect(listing, "a|f|bob; b|t|bob").await;
+    for sql in readers {
+        bob.expect_error(sql, "42501", "").await;
+    }
+    assert_eq!(node.post("bob", "/standard-query", json!({"sql": readers[0]}).to_string()).await.0, 403);
+    node.allow("bob", Operation::Read, "alice.").await;
+    bob.expect(readers[0], "1").await;
+    let user = [("user".to_owned(), Some("bob".to_owned()))].into();
+    node.admin().await.alter_client_quotas(user, &[("consumer_byte_rate", Some(100.0))]).await.unwrap();
+    let read = async || {
+        bob.run("SET statement_timeout = 3000")
+            .await
+            .and(bob.run(readers[0]).await)
+            .err()
+            .map(|error| error.0)
+    };
+    testkit::eventually_async("the quota delays the query", PATIENCE, read, |code| {
+        code.as_deref() == Some("57014")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_prompt_selects_the_dialect_and_exports() {
+    let Some(node) = Node::start().await else { return };
+    let run = async |dialect: &str, output: &str, sql: &str| {
+        let mut command = tokio::process::Command::new(&node.program);
+        command.args([
+            "sql",
+            &node.beside.sql.to_string(),
+            "--dialect",
+            dialect,
+            "--output",
+            output,
+            "--execute",
+            sql,
+        ]);
+        let done = command.output().await.unwrap();
+        (done.status.success(), String::from_utf8_lossy(&done.stdout).into_owned())
+    };
+    let script = format!("{ROWS} SELECT -d AS d, ts, '=1;' e, '' s, NULL n FROM t WHERE g ~ 'B'");
+    assert_eq!(
+        run("standard", "csv", &script).await,
+        (true, "d,ts,e,s,n\n-1.00,2026-06-30T23:59:59,\"'=1;\",\"\",\n".into())
+    );
+    assert_eq!(run("ksql", "CSV", "SELECT id FROM t WHERE id = 1;").await, (true, "ID\n1\n".into()));
+    assert_eq!(run("standard", "csv", "SELECT 1 a; SELECT 2").await, (false, "a\n1\n".into()));
+    for (sql, is_whole) in [("SELECT * FROM t", true), ("SELECT n + n FROM t", false)] {
+        let (has_succeeded, file) = run("standard", "parquet", sql).await;
+        assert_eq!((has_succeeded, file.len() > 4 && file.ends_with("PAR1")), (is_whole, is_whole), "{sql}");
+    }
+    node.beside.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_the_port_starts_the_service_of_a_node() {
+    let (Some(program), data, port) =
+        (testkit::ottla_binary(), tempfile::tempdir().unwrap(), testkit::free_port())
+    else {
+        return;
+    };
+    let properties = format!(
+        "ottla.services=sql\nottla.sql.listeners=http://127.0.0.1:0\nottla.sql.postgres.listener=127.0.0.1:{port}\n"
+    );
+    let _node = testkit::SingleNode::start(&program, data.path(), &properties);
+    let query = async || Connection::open(port, "user=me").await.ok()?.run("SELECT current_user").await.ok();
+    assert_eq!(
+        testkit::eventually_async("the port responds", PATIENCE, query, Option::is_some).await.unwrap().1,
+        "me"
+    );
+}
