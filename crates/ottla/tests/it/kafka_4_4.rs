@@ -47,7 +47,7 @@ fn an_unknown_feature_level_is_named_before_anything_is_written() {
             format!("server {}", rig.file(id)),
         ] {
             let (ok, said) = ottla(&line);
-            assert!(!ok && said.contains(&format!("{name} {level}")), "{line}: {said}");
+            assert!(!ok && said.contains(&format!("{name} at level {level}")), "{line}: {said}");
         }
         assert!(contents(&rig.dir(id)) == before, "node {id} changed its directory");
     }

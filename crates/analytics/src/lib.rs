@@ -1,0 +1,43 @@
+//! Standard SQL on Apache DataFusion, with PostgreSQL's names, types and catalog.
+//!
+//! ```text
+//! text ──► syntax ──► DataFusion's planner ──► coercion, subqueries, arithmetic, corrections ──► its optimizer ──► joins
+//!                       └──► scan (the caller's tables), catalog, functions, times
+//! ```
+//! Invariants: a statement reads only the tables that the caller supplies; no file format or object store is registered. Where
+//! DataFusion's result would differ from the standard's, the statement is rewritten or refused.
+//!
+//! No type of DataFusion or Arrow is part of the interface.
+
+mod arithmetic;
+mod batch;
+mod bounds;
+mod catalog;
+mod coercion;
+mod corrections;
+mod error;
+mod functions;
+mod joins;
+mod memory;
+mod parquet_writer;
+mod query;
+mod scan;
+mod session;
+mod size_limits;
+mod subqueries;
+mod syntax;
+mod times;
+mod types;
+mod values;
+
+pub use batch::{Batch, BatchBuilder, ColumnBuilder};
+pub use bounds::Bounds;
+pub use catalog::{CatalogUse, Listing};
+pub use error::{Error, Result};
+pub use functions::{BoundFunction, Function};
+pub use parquet_writer::ParquetWriter;
+pub use query::Query;
+pub use scan::{Reader, Scan, Table};
+pub use session::{Environment, Limits};
+pub use syntax::{Parameter, Statement};
+pub use types::Column;

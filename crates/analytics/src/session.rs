@@ -1,0 +1,191 @@
+//! Configures DataFusion for one statement.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use datafusion::catalog::{
+    CatalogProvider, MemoryCatalogProvider, MemorySchemaProvider, SchemaProvider, TableProvider,
+};
+use datafusion::execution::object_store::ObjectStoreUrl;
+use datafusion::execution::runtime_env::RuntimeEnvBuilder;
+use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder, SessionStateDefaults};
+use datafusion::optimizer::Analyzer;
+use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
+use datafusion::prelude::SessionConfig;
+
+use crate::arithmetic::CheckedArithmetic;
+use crate::catalog::{self, Catalog, DATABASE, Listing, PUBLIC};
+use crate::coercion::CommonTypes;
+use crate::corrections::Corrections;
+use crate::error::{Error, Result};
+use crate::functions::Function;
+use crate::joins::SpillingJoins;
+use crate::memory::{Pool, RowWidth};
+use crate::scan::{Provider, Table};
+use crate::size_limits::{self, BoundedConcatenation};
+use crate::subqueries::Subqueries;
+use crate::syntax::Statement;
+use crate::times::IntervalOperators;
+use crate::types::{TypeNames, UTC};
+
+/// What a query may use.
+pub struct Limits {
+    /// In bytes, for all operators together.
+    pub memory: usize,
+    /// The most bytes that one function call may build for a batch of rows.
+    pub value_bytes: usize,
+    /// The most bytes in spill files.
+    pub spill_bytes: u64,
+    /// Where they are.
+    pub spill_directory: PathBuf,
+    /// The most threads that run operators, and that read one table.
+    pub threads: usize,
+    /// The stack size of each.
+    pub stack_bytes: usize,
+    /// Runs on each when it starts.
+    pub on_thread_start: fn(),
+}
+
+/// All that a statement can see.
+pub struct Environment {
+    /// Those of [`Statement::tables`].
+    pub tables: BTreeMap<String, Arc<dyn Table>>,
+    /// Some of [`Statement::functions`]. A built-in function of the same name takes precedence.
+    pub functions: BTreeMap<String, Function>,
+    /// What the catalog lists, as far as [`Statement::catalog_use`] asks for it.
+    pub listings: Vec<Listing>,
+    /// The value of `current_user`.
+    pub user: String,
+    /// The rows of `pg_settings`.
+    pub settings: BTreeMap<String, String>,
+    /// What it may use.
+    pub limits: Limits,
+}
+
+/// What a plan is optimized for.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Goal {
+    Speed,
+    /// One thread, small batches, and no hash joins.
+    Memory,
+}
+
+/// A merge would otherwise take all free memory.
+const MERGED_FILES_MAX: usize = 16;
+/// Threads divide the memory. With less than this each, they would spill more than they gain.
+const THREAD_BYTES_MIN: usize = 16 << 20;
+
+impl Environment {
+    /// The columns that `*` has for a table.
+    pub(crate) fn column_names(&self, schema: &str, table: &str) -> Option<Vec<String>> {
+        if schema != PUBLIC {
+            return catalog::column_names(schema, table);
+        }
+        let names = self.tables.get(table)?.columns().iter().map(|column| column.name.clone());
+        Some(names.filter(|name| !Statement::SYSTEM_COLUMNS.contains(&&**name)).collect())
+    }
+}
+
+impl Limits {
+    pub(crate) fn partitions(&self) -> usize {
+        self.threads.min(self.memory / THREAD_BYTES_MIN).max(1)
+    }
+}
+
+fn config(limits: &Limits, goal: Goal, row_bytes: usize) -> SessionConfig {
+    let (partitions, batches) = if goal == Goal::Speed { (limits.partitions(), 128) } else { (1, 2048) };
+    let share = limits.memory / partitions;
+    let mut config = SessionConfig::new()
+        .with_default_catalog_and_schema(DATABASE, PUBLIC)
+        .with_create_default_catalog_and_schema(false)
+        .with_target_partitions(partitions)
+        .with_round_robin_repartition(false)
+        .with_batch_size((share / batches / row_bytes).clamp(1, 8192))
+        .with_extension(Arc::new(RowWidth::new(row_bytes)))
+        .with_sort_spill_reservation_bytes(share / 64)
+        .with_sort_in_place_threshold_bytes(share / 32);
+    let options = config.options_mut();
+    options.execution.time_zone = Some(UTC.to_owned());
+    // It fails when its two planners disagree on whether a CASE can be null.
+    options.execution.skip_physical_aggregate_schema_check = true;
+    options.sql_parser.parse_float_as_decimal = true;
+    options.sql_parser.map_string_types_to_utf8view = false;
+    // Tools rely on the order of a subquery, which PostgreSQL keeps.
+    options.sql_parser.enable_subquery_sort_elimination = false;
+    // These serve scans of files.
+    options.optimizer.enable_leaf_expression_pushdown = false;
+    config.set_bool("datafusion.optimizer.enable_dynamic_filter_pushdown", false)
+}
+
+pub(crate) fn state(
+    statement: &Statement,
+    environment: &Environment,
+    goal: Goal,
+    row_bytes: usize,
+) -> Result<SessionState> {
+    let limits = &environment.limits;
+    let runtime = RuntimeEnvBuilder::new()
+        .with_memory_pool(Arc::new(Pool::new(limits.memory)))
+        .with_max_spill_merge_fan_in(MERGED_FILES_MAX)
+        .with_temp_file_path(&limits.spill_directory)
+        .with_max_temp_directory_size(limits.spill_bytes)
+        .build_arc()?;
+    runtime.deregister_object_store(ObjectStoreUrl::local_filesystem().as_ref())?;
+    let mut analyzer = Analyzer::new().rules;
+    analyzer.insert(0, Arc::new(CommonTypes));
+    analyzer.extend([
+        Arc::new(Subqueries) as _,
+        Arc::new(TypeCoercion::new()) as _,
+        Arc::new(CheckedArithmetic) as _,
+        Arc::new(Corrections) as _,
+        Arc::new(BoundedConcatenation(limits.value_bytes)) as _,
+    ]);
+    let mut physical = PhysicalOptimizer::new().rules;
+    physical.insert(
+        0,
+        Arc::new(SpillingJoins { build_bytes: if goal == Goal::Speed { limits.memory / 2 } else { 0 } }),
+    );
+    let mut state = SessionStateBuilder::new()
+        .with_config(config(limits, goal, row_bytes))
+        .with_runtime_env(runtime)
+        .with_expr_planners(
+            [vec![Arc::new(IntervalOperators) as _], SessionStateDefaults::default_expr_planners()].concat(),
+        )
+        .with_type_planner(Arc::new(TypeNames))
+        .with_scalar_functions(size_limits::bounded(
+            SessionStateDefaults::default_scalar_functions(),
+            limits.value_bytes,
+        ))
+        .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())
+        .with_window_functions(SessionStateDefaults::default_window_functions())
+        .with_table_function_list(SessionStateDefaults::default_table_functions())
+        .with_analyzer_rules(analyzer)
+        .with_physical_optimizer_rules(physical)
+        .build();
+    let catalog = Arc::new(Catalog::new(environment));
+    for function in crate::functions::all(limits.value_bytes).into_iter().chain(catalog::functions(&catalog))
+    {
+        state.register_udf(Arc::new(function))?;
+    }
+    for (name, function) in &environment.functions {
+        if state.udf(name).is_err() && state.udaf(name).is_err() && state.udwf(name).is_err() {
+            state.register_udf(Arc::new(crate::functions::external(name, function)))?;
+        }
+    }
+    let (database, mut schemas) = (MemoryCatalogProvider::new(), BTreeMap::<_, MemorySchemaProvider>::new());
+    for (schema, name) in &statement.relations {
+        let table: Option<Arc<dyn TableProvider>> = match &**schema {
+            PUBLIC => environment.tables.get(name).map(|table| Arc::new(Provider(table.clone())) as _),
+            _ => catalog.table(schema, name)?,
+        };
+        let table = table.ok_or_else(|| Error::undefined_table(&format!("{schema}.{name}")))?;
+        schemas.entry(schema).or_default().register_table(name.clone(), table)?;
+    }
+    for (name, schema) in schemas {
+        database.register_schema(name, Arc::new(schema))?;
+    }
+    state.catalog_list().register_catalog(DATABASE.to_owned(), Arc::new(database));
+    Ok(state)
+}

@@ -1,0 +1,127 @@
+//! Rewrites the clauses that DataFusion lacks, and refuses those that it would ignore or get wrong.
+
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArguments, Ident, LimitClause, ObjectName, Query, Select, SelectItem, SetExpr, SetOperator,
+    SetQuantifier, TableAlias, TableAliasColumnDef, TableFactor, VisitorMut, WindowType,
+};
+
+use super::{Flow, last_name, positional, query_template, quoted, take, template, visit_own};
+use crate::error::Error;
+
+pub(super) struct Rewriter;
+
+fn refuse(is_used: bool, what: &str) -> Flow {
+    if is_used { Flow::Break(Error::unsupported(what)) } else { Flow::Continue(()) }
+}
+
+fn check_set_operations(body: &SetExpr) -> Flow {
+    let SetExpr::SetOperation { left, op, set_quantifier, right } = body else { return Flow::Continue(()) };
+    refuse(*op != SetOperator::Union && *set_quantifier == SetQuantifier::All, &format!("{op} ALL"))?;
+    check_set_operations(left)?;
+    check_set_operations(right)
+}
+
+/// Keeps the ORDER BY of a subquery if a function depends on it. DataFusion drops one without a LIMIT.
+pub(super) fn keep_order(select: &mut Select) {
+    let mut needs_order = false;
+    visit_own(&mut select.projection, |part| {
+        needs_order |= matches!(part, Expr::Function(call) if match &call.over {
+            Some(WindowType::WindowSpec(window)) => window.order_by.is_empty(),
+            _ => last_name(&call.name).ends_with("_agg"),
+        });
+    });
+    if let [from] = &mut select.from[..]
+        && let TableFactor::Derived { subquery, .. } = &mut from.relation
+        && needs_order
+        && subquery.order_by.is_some()
+    {
+        let limit = Some(template(&(i64::MAX >> 16).to_string(), []));
+        subquery.limit_clause.get_or_insert(LimitClause::LimitOffset {
+            limit,
+            offset: None,
+            limit_by: Vec::new(),
+        });
+    }
+}
+
+/// The only column of a function in FROM has the name of the table.
+fn name_column(alias: &mut Option<TableAlias>, function: &str) {
+    let alias = alias.get_or_insert_with(|| TableAlias {
+        explicit: true,
+        name: quoted(function),
+        columns: Vec::new(),
+        at: None,
+    });
+    if alias.columns.is_empty() {
+        alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
+    }
+}
+
+impl VisitorMut for Rewriter {
+    type Break = Error;
+
+    fn post_visit_query(&mut self, query: &mut Query) -> Flow {
+        refuse(!query.locks.is_empty() || query.for_clause.is_some(), "a FOR clause")?;
+        if let Some(fetch) = query.fetch.take() {
+            refuse(fetch.with_ties || fetch.percent, "FETCH with PERCENT or WITH TIES")?;
+            let none = LimitClause::LimitOffset { limit: None, offset: None, limit_by: Vec::new() };
+            let LimitClause::LimitOffset { limit: limit @ None, .. } = query.limit_clause.get_or_insert(none)
+            else {
+                return refuse(true, "FETCH together with LIMIT");
+            };
+            *limit = Some(fetch.quantity.unwrap_or_else(|| template("1", [])));
+        }
+        check_set_operations(&query.body)
+    }
+
+    fn post_visit_select(&mut self, select: &mut Select) -> Flow {
+        keep_order(select);
+        refuse(select.into.is_some(), "SELECT INTO")
+    }
+
+    fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> Flow {
+        match factor {
+            TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
+                refuse(true, "TABLESAMPLE")?
+            }
+            TableFactor::Table { with_ordinality: true, .. }
+            | TableFactor::Function { with_ordinality: true, .. } => refuse(true, "WITH ORDINALITY")?,
+            TableFactor::UNNEST { array_exprs, .. }
+                if array_exprs.iter().any(|array| super::column_name(array).is_some()) =>
+            {
+                return Flow::Break(Error::new(
+                    "0A000",
+                    "unnest of a column is supported only in the SELECT list",
+                ));
+            }
+            TableFactor::UNNEST { alias, array_exprs, .. } if array_exprs.len() == 1 => {
+                name_column(alias, "unnest")
+            }
+            TableFactor::Table { name, alias, args: Some(arguments), .. } => {
+                let function = last_name(name);
+                name_column(alias, &function);
+                if function == "generate_series" {
+                    *name = ObjectName::from(vec![Ident::new(function)]);
+                    for argument in positional(&mut arguments.args) {
+                        *argument =
+                            template(&format!("{}(_)", crate::arithmetic::SERIES_BOUND), [take(argument)]);
+                    }
+                } else {
+                    let mut call = template("f()", []);
+                    if let Expr::Function(own) = &mut call
+                        && let FunctionArguments::List(list) = &mut own.args
+                    {
+                        (own.name, list.args) = (name.clone(), std::mem::take(&mut arguments.args));
+                    }
+                    let subquery = query_template("SELECT 1", |select| {
+                        select.projection[0] = SelectItem::UnnamedExpr(call)
+                    });
+                    *factor =
+                        TableFactor::Derived { lateral: false, subquery, alias: alias.take(), sample: None };
+                }
+            }
+            _ => {}
+        }
+        Flow::Continue(())
+    }
+}
