@@ -27,6 +27,8 @@ calls! {
     produce_request::ProduceRequest => produce_response::ProduceResponse,
     fetch_request::FetchRequest => fetch_response::FetchResponse,
     list_offsets_request::ListOffsetsRequest => list_offsets_response::ListOffsetsResponse,
+    offset_for_leader_epoch_request::OffsetForLeaderEpochRequest
+        => offset_for_leader_epoch_response::OffsetForLeaderEpochResponse,
     metadata_request::MetadataRequest => metadata_response::MetadataResponse,
     find_coordinator_request::FindCoordinatorRequest => find_coordinator_response::FindCoordinatorResponse,
     offset_commit_request::OffsetCommitRequest => offset_commit_response::OffsetCommitResponse,

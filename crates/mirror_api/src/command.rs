@@ -72,7 +72,7 @@ pub enum PartitionChange {
     MissedTombstones,
     Failure(String),
     TruncateTo(i64),
-    StoppedAt(i64),
+    StoppedAt { offset: i64, last_epoch: Option<i32>, aborted_from: Option<i64> },
 }
 
 /// A change of a topic's [`State`].

@@ -29,6 +29,8 @@ pub const PREFIX: &str = "ottla.mirror";
 pub const COMMAND: &str = "ottla.mirror-command.";
 /// The broker config that returns its reports.
 pub const STATUS: &str = "ottla.mirror-status";
+/// The topic config that returns its [`TopicMirror::truncation`].
+pub const TRUNCATION: &str = "ottla.mirror-truncation";
 /// The client id of a mirror's requests.
 pub const CLIENT_ID: &str = "ottla-mirror";
 

@@ -54,7 +54,10 @@ pub struct PartitionReport {
     pub lag_ms: Option<i64>,
     /// The time since the last successful fetch, or since this broker became the leader.
     pub fetch_age_ms: i64,
-    pub has_open_transaction: bool,
+    /// The first offset of the oldest transaction whose marker is not copied.
+    pub open_transaction: Option<i64>,
+    /// The leader epoch of the last copied batch.
+    pub last_epoch: Option<i32>,
     /// The work of `Truncating` or `Stopping` is done and replicated.
     pub is_ready: bool,
     pub error: Option<String>,
@@ -94,6 +97,10 @@ pub struct CoordinatorReport {
     /// The source's bootstrap servers.
     pub source: String,
     pub source_cluster_id: Option<String>,
+    /// The settings that include and exclude topics, groups, ACLs and configs.
+    pub filters: BTreeMap<String, String>,
+    /// See [`crate::Definition::started`].
+    pub started: Option<String>,
     pub state: State,
     pub topics: BTreeMap<String, TopicReport>,
     /// The [`crate::Definition::version`].

@@ -11,6 +11,9 @@ pub const SOURCE_CLUSTER_ID: &str = "source.cluster.id";
 const EXCLUDED_CONFIGS: &str = "(leader|follower).replication.throttled.replicas,message.timestamp.*.max.ms,\
                                 min.insync.replicas,unclean.leader.election.enable";
 
+/// The prefixes of topic configs that belong to one cluster.
+const NEVER_COPIED: [&str; 4] = ["remote.", "local.retention.", "mirror.", "ottla."];
+
 /// The parsed settings. They have no `Debug`, because `login` holds secrets.
 #[non_exhaustive]
 pub struct Settings {
@@ -20,7 +23,7 @@ pub struct Settings {
     pub topics: Filter,
     pub groups: Filter,
     pub acls: Filter,
-    pub excluded_configs: Patterns,
+    excluded_configs: Patterns,
     pub start_at: StartAt,
     /// -1 for the cluster's default.
     pub replication_factor: i16,
@@ -31,7 +34,7 @@ pub struct Settings {
     pub promote_idle_ms: i64,
 }
 
-/// Where the copy of a newly discovered topic begins.
+/// Where the copies of the first topics begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StartAt {
@@ -56,7 +59,7 @@ fn invalid(name: &str, reason: impl ToString) -> SettingsError {
 #[derive(Clone, Debug, Default)]
 pub struct Patterns {
     names: std::collections::BTreeSet<String>,
-    expressions: Vec<Regex>,
+    expressions: Vec<(String, Regex)>,
 }
 
 impl Patterns {
@@ -77,18 +80,34 @@ impl Patterns {
         for entry in Self::entries(list) {
             if entry.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
                 patterns.names.insert(entry.to_owned());
+            } else if entry.contains(['"', '\'', ';', '#', ' ', '\t']) {
+                // Such a list would match nothing, and so exclude nothing.
+                let advice = r"separate entries with commas, without quotes or comments; write such a character as in \x20";
+                return Err(invalid(name, format!("{entry:.100}: {advice}")));
             } else {
-                let expression = Regex::new(&format!("(?s)^(?:{entry})$"));
-                patterns
-                    .expressions
-                    .push(expression.map_err(|error| invalid(name, format!("{entry:.100}: {error}")))?);
+                let expression = Regex::new(&format!("(?s)^(?:{entry})$"))
+                    .map_err(|error| invalid(name, format!("{entry:.100}: {error}")))?;
+                patterns.expressions.push((entry.to_owned(), expression));
             }
         }
         Ok(patterns)
     }
 
     pub fn matches(&self, name: &str) -> bool {
-        self.names.contains(name) || self.expressions.iter().any(|expression| expression.is_match(name))
+        self.names.contains(name) || self.expressions.iter().any(|(_, expression)| expression.is_match(name))
+    }
+
+    /// Returns the entries that match none of `names`, except the default `.*`.
+    pub fn unmatched(&self, names: &std::collections::BTreeSet<&str>) -> Vec<&String> {
+        let expressions = self
+            .expressions
+            .iter()
+            .filter(|(text, one)| text != ".*" && !names.iter().any(|name| one.is_match(name)));
+        self.names
+            .iter()
+            .filter(|name| !names.contains(name.as_str()))
+            .chain(expressions.map(|(text, _)| text))
+            .collect()
     }
 
     /// Returns the entries that are plain names.
@@ -136,6 +155,11 @@ impl Remaining {
 }
 
 impl Settings {
+    /// Returns whether the copies get this topic config from the source.
+    pub fn copies_config(&self, name: &str) -> bool {
+        !NEVER_COPIED.iter().any(|prefix| name.starts_with(prefix)) && !self.excluded_configs.matches(name)
+    }
+
     /// # Errors
     /// A setting is missing, unknown or invalid. The login is checked only when a broker connects.
     pub fn parse(all: &BTreeMap<String, String>) -> Result<Self, SettingsError> {

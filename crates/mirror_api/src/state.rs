@@ -60,6 +60,8 @@ pub struct TopicMirror {
     /// The only partition count that CreatePartitions may ask for.
     pub source_partitions: i32,
     pub stop: Option<Stop>,
+    /// The version at which the last truncation began or ended. A reader must then discard what it has replayed.
+    pub truncation: Option<i64>,
 }
 
 /// How a topic stopped mirroring.
@@ -90,6 +92,10 @@ pub struct PartitionMirror {
     pub truncate_to: Option<i64>,
     /// The end of the copy when mirroring stopped.
     pub stopped_at: Option<i64>,
+    /// The leader epoch of the last copied batch.
+    pub last_epoch: Option<i32>,
+    /// The first offset of the oldest transaction that the stop aborted. The source may have committed it.
+    pub aborted_from: Option<i64>,
 }
 
 impl PartitionMirror {

@@ -23,13 +23,19 @@ class Clients:
     def work(self, cluster, backlog):
         """Both leave a backlog, so that they continue in the middle of their topics."""
         application = local.start([*QUICK_JAVA, str(Path(__file__).with_name("Counter.java")), cluster.bootstrap], self.home / "counter.log")
-        members = [Consumer({**cluster.client, "group.id": "audit", "auto.offset.reset": "earliest"}) for _ in range(2)]
+        # With automatic storing, librdkafka's close() commits a prefetched transaction marker, past records that it never delivered.
+        settings = {"group.id": "audit", "auto.offset.reset": "earliest", "enable.auto.offset.store": False}
+        members = [Consumer({**cluster.client, **settings}) for _ in range(2)]
         for member in members:
             member.subscribe(["output"])
 
         def has_consumed():
             for member in members:
-                self.consumed += [one.value().decode() for one in member.consume(50, 0.1) if one.error() is None]
+                for _ in range(50):
+                    if (message := member.poll(0.05)) is None or message.error():
+                        break
+                    self.consumed.append(message.value().decode())
+                    member.store_offsets(message)
             return len(self.consumed) >= self.produced - backlog
         for _ in range(3):
             self.produce(cluster)
@@ -52,7 +58,7 @@ def main(home, kind):
     clients.work(west, backlog=300)
     # Only Ottla can copy. The former program gets its directory back after the promotion.
     east.replace(1, "ottla")
-    assert "The source has all records" in east.ottla(f"mirror reverse from-west --source {west.bootstrap} --yes")
+    assert "The source has received all records" in east.ottla(f"mirror reverse from-west --source {west.bootstrap} --yes")
     east.ottla("mirror promote from-west")
     east.ottla("mirror delete from-west --yes")
     east.replace(1, kind)

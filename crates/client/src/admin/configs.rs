@@ -231,7 +231,7 @@ impl Admin {
 
 impl ResourceType {
     /// Returns the resource type's wire code.
-    /// Returns its code in requests.
+
     pub fn number(self) -> i8 {
         match self {
             Self::Topic => 2,

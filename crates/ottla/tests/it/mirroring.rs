@@ -47,7 +47,7 @@ says later ottla topic list
 says '^4 10$' offsets
 says "$(east kafka-topics --describe --topic t | grep -o 'TopicId: \S*')" ottla kafka-topics --describe --topic t
 refuses mirror ottla topic partitions t 9 --yes
-refuses 'already exists' mirror
+refuses 'exists already' mirror
 ottla topic create own; east topic create own
 says 'own: it is not mirrored' ottla status
 refuses 'promotion is cancelled' ottla mirror promote m --timeout 2
@@ -142,10 +142,10 @@ fn only_the_acls_that_the_mirror_created_are_deleted() {
         r#"
 both $acls
 for user in shared own; do ottla acl create $user read --topic x; done
-for user in shared copied; do east acl create $user read --topic x; done
-users() { echo $(ottla acl list | grep -oE 'shared|own|copied' | sort); }
-mirror; says '^copied own shared$' users
-east kafka-acls --remove --topic x --force; says '^own shared$' users"#,
+for user in shared copied kept; do east acl create $user read --topic x; done
+users() { echo $(ottla acl list | grep -oE 'shared|own|copied|kept' | sort); }
+mirror; says '^copied kept own shared$' users; ottla acl create kept read --topic x
+east kafka-acls --remove --topic x --force; says '^kept own shared$' users"#,
     );
 }
 
@@ -184,5 +184,56 @@ tool --pause --topics t; says PAUSED tool --describe --json; tool --resume --top
 refuses mirror tool --delete
 tool --stop --topics t; ottla produce t x; tool --delete
 test "$(ottla kafka-topics --list --exclude-internal)" = t"#,
+    );
+}
+
+#[test]
+fn a_late_start_skips_neither_state_nor_later_topics_and_a_reversal_keeps_the_history() {
+    check(
+        r#"
+both; east topic create c --partitions 1 -c cleanup.policy=compact; east produce c value -k key
+mirror -c start.at=latest; says '^10 10$' offsets; says '^0 1$' offsets c
+ottla mirror pause m; east topic create later --partitions 1; seq 5 | east produce later
+ottla mirror resume m || true; says '^0 5$' offsets later; ottla mirror promote m
+refuses '0-9 of t-0 were never copied' east mirror reverse back --source 127.0.0.1:9092 --yes"#,
+    );
+}
+
+#[test]
+fn a_failover_names_the_topics_and_partitions_that_were_never_copied() {
+    check(
+        r#"
+both; refuses commas mirror -c 'topics.exclude=a;b'; mirror -c groups.include=biling
+says 'biling matches no group' ottla mirror status m
+refuses 'copies cleanup.policy' ottla topic config t cleanup.policy=compact --yes
+ottla mirror pause m; refuses paused ottla mirror promote m
+east topic create later; east topic partitions t 3 --yes; seq 5 | east produce t -p 2
+ottla mirror failover m --yes | tee losses
+grep 'topic later, which is not copied' losses; grep -E '^t +2 +- +5 ' losses"#,
+    );
+}
+
+#[test]
+fn a_promotion_copies_group_configs_and_does_not_choose_between_two_offsets() {
+    check(
+        r#"
+both; east group reset g --topic t:0 --to 2 --yes; mirror; says '^t +0 +2 ' ottla group describe g
+east kafka-configs --alter --group queue --add-config share.isolation.level=read_committed
+ottla group reset g --to 8 --yes
+refuses 'offset 8 of t-0 here, and at 2' ottla mirror promote m --timeout 8
+ottla group delete g --yes; ottla mirror promote m; says '^t +0 +2 ' ottla group describe g
+says read_committed ottla kafka-configs --describe --group queue"#,
+    );
+}
+
+#[test]
+fn a_running_registry_forgets_the_schemas_that_a_reversal_quarantines() {
+    check(
+        r#"
+start west 9092; start east 9192 ottla.services=registry
+register() { curl -sS localhost:8081/subjects/$1/versions -d '{"schema": "\"'$1'\""}'; }
+says '"id":1' register int; mirror; ottla mirror promote m; says '"id":2' register long
+east mirror reverse back --source 127.0.0.1:9092 --yes
+says '^\["int"\]' curl -s localhost:8081/subjects"#,
     );
 }

@@ -14,14 +14,26 @@ impl HostRange {
     pub fn parse(text: &str) -> Option<Self> {
         let (address, bits) = text.split_once('/')?;
         let address = match address.contains(':') {
-            true => address.parse::<IpAddr>().ok().filter(|address| address.to_canonical() == *address)?,
+            // Java also accepts brackets and a zone, and a DENY that Kafka has stored must keep its effect.
+            true => {
+                let bare =
+                    address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(address);
+                bare.split('%')
+                    .next()?
+                    .parse::<IpAddr>()
+                    .ok()
+                    .filter(|address| address.to_canonical() == *address)?
+            }
             // Kafka stores octets with leading zeros, and reads them as decimal.
             false => {
                 let octets: Vec<u8> = address.split('.').map(decimal).collect::<Option<_>>()?;
                 <[u8; 4]>::try_from(octets).ok()?.into()
             }
         };
-        let prefix_bits = decimal(bits)?.into();
+        let prefix_bits = match address {
+            IpAddr::V4(_) => decimal(bits).filter(|_| bits.len() <= 2)?.into(),
+            IpAddr::V6(_) => bits.parse::<i32>().ok()?.try_into().ok()?,
+        };
         (prefix_bits <= if address.is_ipv4() { 32 } else { 128 }).then_some(Self { address, prefix_bits })
     }
 
@@ -63,6 +75,8 @@ mod tests {
             ("0.0.0.0/0", "255.255.255.255", true),
             ("0.0.0.0/0", "0:0:0:0:0:0:0:1", false),
             ("::/0", "10.0.0.1", false),
+            ("[::1]/64", "0:0:0:0:0:0:0:1", true),
+            ("::1%1/+8", "0:0:0:0:0:0:0:1", true),
             ("2001:db8::/32", "2001:db8:1:0:0:0:0:1", true),
             ("2001:db8::/32", "2001:db9:0:0:0:0:0:1", false),
         ] {

@@ -56,6 +56,8 @@ apis! {
         => find_coordinator_response::FindCoordinatorResponse),
     IncrementalAlterConfigs(incremental_alter_configs_request::IncrementalAlterConfigsRequest
         => incremental_alter_configs_response::IncrementalAlterConfigsResponse),
+    ListConfigResources(list_config_resources_request::ListConfigResourcesRequest
+        => list_config_resources_response::ListConfigResourcesResponse),
     ListGroups(list_groups_request::ListGroupsRequest => list_groups_response::ListGroupsResponse),
     ListOffsets(list_offsets_request::ListOffsetsRequest => list_offsets_response::ListOffsetsResponse),
     Metadata(metadata_request::MetadataRequest => metadata_response::MetadataResponse),

@@ -5,6 +5,7 @@
 
 mod acls;
 mod configs;
+mod group_configs;
 mod group_offsets;
 mod groups;
 mod topics;
@@ -25,6 +26,7 @@ use crate::mirror::{Mirror, View};
 use crate::source::Metadata;
 pub(crate) use configs::overrides;
 
+const START_AT: &str = "start.at";
 /// The pause after a failed step.
 const RETRY_MS: i64 = 1000;
 /// The most sentences of each kind in a report.
@@ -51,6 +53,8 @@ struct Findings {
     /// Each with its topic, or an empty name. They hold up its promotion.
     problems: Vec<(String, String)>,
     notes: Vec<String>,
+    /// What the source has that is not copied, because mirroring is paused or has stopped.
+    missed: Vec<String>,
     /// Something was created, or failed in a way that may pass.
     is_unsettled: bool,
 }
@@ -133,10 +137,7 @@ impl Coordinator {
             return Err(Error::OwnCluster);
         }
         if !view.definition.settings.contains_key(SOURCE_CLUSTER_ID) {
-            let update = MirrorCommand::Update([(SOURCE_CLUSTER_ID.to_owned(), source.cluster_id)].into());
-            mirror.local.command_mirror(&mirror.name, &[update]).await?;
-            // The new settings replace this task.
-            return std::future::pending().await;
+            return self.update_setting(SOURCE_CLUSTER_ID, source.cluster_id).await;
         }
         // The ACLs come first, so that no record is readable without them.
         if is_following(view.definition.state)
@@ -145,9 +146,30 @@ impl Coordinator {
             findings.fail("", "the ACLs are not copied (acls.exclude=.* leaves them out)", &error);
         }
         topics::sync(mirror, &view, &source, &mut findings).await?;
-        let uncopied = topics::uncopied(mirror, &view, &source).await;
+        if is_following(view.definition.state)
+            && let Err(error) = group_configs::sync(mirror, &view, &source, &mut findings).await
+        {
+            findings.fail("", "group configs are not copied", &error);
+        }
+        // Topics that appear from now on have no history to skip.
+        let has_started = view.definition.started.is_none() || !view.topics.is_empty();
+        if view.definition.settings.contains_key(START_AT)
+            && is_following(view.definition.state)
+            && has_started
+            && !findings.is_unsettled
+        {
+            return self.update_setting(START_AT, String::new()).await;
+        }
+        let uncopied = topics::uncopied(mirror, &view, &source, &mut findings).await;
         self.uncopied.borrow_mut().extend(uncopied);
         Ok((source, findings))
+    }
+
+    /// Returns only on an error, because new settings replace this task.
+    async fn update_setting<T>(&self, name: &str, value: String) -> Result<T> {
+        let update = MirrorCommand::Update([(name.to_owned(), value)].into());
+        self.mirror.local.command_mirror(&self.mirror.name, &[update]).await?;
+        std::future::pending().await
     }
 
     pub(crate) fn report(&self) -> CoordinatorReport {
@@ -159,7 +181,11 @@ impl Coordinator {
         (report.version, report.synced_version) = (view.definition.version, self.synced_version.get());
         report.source_error = self.source_error.borrow().as_ref().map(Error::to_string);
         report.waiting_for = self.waiting_for.borrow().values().flatten().cloned().collect();
-        let Findings { problems, notes, .. } = self.findings.borrow().clone();
+        report.filters = view.definition.settings.clone();
+        report.filters.retain(|name, _| name.ends_with(".include") || name.ends_with(".exclude"));
+        report.started.clone_from(&view.definition.started);
+        let Findings { problems, notes, missed, .. } = self.findings.borrow().clone();
+        report.problems = missed;
         if view.definition.state != State::Stopped {
             report.notes = notes;
             report.problems.extend(problems.into_iter().map(sentence));

@@ -7,7 +7,7 @@ pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("{address}: {error}")]
+    #[error("{}", with_address(address, error))]
     Connection { address: String, error: PeerError },
     #[error("{code}{}", message.as_ref().map(|text| format!(": {text}")).unwrap_or_default())]
     Response { code: ErrorCode, message: Option<String> },
@@ -72,4 +72,9 @@ impl Error {
             _ => false,
         }
     }
+}
+
+fn with_address(address: &str, error: &PeerError) -> String {
+    let text = error.to_string();
+    if text.contains(address) { text } else { format!("{address}: {text}") }
 }

@@ -113,7 +113,20 @@ async fn prepare_stopping(mirror: &Mirror) {
 }
 
 async fn end_producers(partition: &Partition) -> Result<()> {
-    let skipped = partition.topic.stop.clone().unwrap_or_default().skipped_producer_ids;
-    partition.is_ready.set(partition.apply(MirrorOp::EndProducers(skipped)).await?.is_committed);
+    let stop = partition.topic.stop.clone().unwrap_or_default();
+    let is_committed = partition.apply(MirrorOp::EndProducers(stop.skipped_producer_ids)).await?.is_committed;
+    // An earlier leader may have written the markers.
+    let reader = partition.handle.shared.reader();
+    if is_committed && let Some(own_start) = reader.start_of_epoch(base::ids::LeaderEpoch(stop.leader_epoch))
+    {
+        let aborted = reader
+            .aborted_transactions(own_start, reader.ends().log_end)
+            .map_err(|error| crate::error::Error::Unreadable(error.to_string()))?;
+        partition
+            .progress
+            .aborted_from
+            .set(aborted.iter().map(|one| one.first_offset.0).filter(|first| *first < own_start.0).min());
+    }
+    partition.is_ready.set(is_committed);
     Ok(())
 }

@@ -114,7 +114,11 @@ impl Local {
         failed
     }
 
-    async fn alter(&self, kind: ResourceType, resources: Vec<(String, Changes)>) -> Vec<(String, Error)> {
+    pub(crate) async fn alter(
+        &self,
+        kind: ResourceType,
+        resources: Vec<(String, Changes)>,
+    ) -> Vec<(String, Error)> {
         let names: Vec<String> = resources.iter().map(|(name, _)| name.clone()).collect();
         let config = |(name, value): (String, Option<String>)| AlterableConfig {
             name,

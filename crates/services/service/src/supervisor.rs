@@ -139,7 +139,7 @@ pub fn run(
         let result = tokio::select! {
             biased;
             () = stop => Ok(()),
-            () = panicked.notified() => Err(io::Error::other("a background task panicked")),
+            () = panicked.notified() => Err(io::Error::other("a background task panicked or failed")),
             result = run => result,
         };
         if let Some(close) = close

@@ -2,18 +2,19 @@
 
 mod internal_topics;
 mod journal;
+mod mirrored;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::call::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use client::{Consumer, ConsumerOptions, Error, IsolationLevel, Secured, TopicPartition};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
 pub use internal_topics::{InternalTopic, check_not_internal};
 pub use journal::{Entry, Journal, JournalOptions, Replay, Shared};
+pub use mirrored::check_writable;
 
 /// The next offset of each partition.
 pub type Positions = HashMap<TopicPartition, i64>;
@@ -46,7 +47,12 @@ impl Reader {
         consumer.assign(partitions)?;
         consumer.seek_to_beginning(&[])?;
         let ((sender, positions), wake) = (watch::channel(Positions::new()), Arc::new(Notify::new()));
-        let task = tokio::spawn(follow(consumer, replay, sender, wake.clone())).abort_handle();
+        let truncated = mirrored::watch_truncation(consumer.cluster().clone(), topic.to_owned()).await?;
+        let following = follow(consumer, replay, sender, wake.clone());
+        let task = tokio::spawn(async {
+            tokio::select! { () = following => {} () = truncated => crate::panics::restart_service() }
+        })
+        .abort_handle();
         Ok(Self { positions, wake, task })
     }
 
@@ -106,27 +112,4 @@ async fn follow(
             }
         }
     }
-}
-
-/// Checks that a topic is not the read-only copy of another cluster's. Without DescribeConfigs on it, only a write finds out.
-///
-/// # Errors
-/// POLICY_VIOLATION if it is, or the cluster cannot be reached.
-pub async fn check_writable(admin: &client::Admin, topic: &str) -> Result<(), Error> {
-    const MIRROR: &str = "ottla.mirror";
-    let resource = DescribeConfigsResource {
-        resource_type: client::admin::ResourceType::Topic.number(),
-        resource_name: topic.to_owned(),
-        configuration_keys: Some(vec![MIRROR.to_owned()]),
-    };
-    let (cluster, request) =
-        (admin.cluster(), DescribeConfigsRequest { resources: vec![resource], ..Default::default() });
-    let response = cluster.retry("describing a topic", || cluster.call_any(&request)).await?;
-    if response.results.iter().flat_map(|result| &result.configs).any(|config| config.name == MIRROR) {
-        let message = format!(
-            "The topic {topic} is a read-only mirror. Use this service at its source, or promote the topic."
-        );
-        return Err(Error::refused(base::error_code::ErrorCode::POLICY_VIOLATION, Some(message)));
-    }
-    Ok(())
 }

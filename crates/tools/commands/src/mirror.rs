@@ -189,9 +189,10 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                     losses(&status),
                     status.mirror.topics.len()
                 ))?;
-                let problems = status.mirror.problems;
+                let mut problems = std::collections::BTreeSet::from_iter(status.problems());
                 status = scope.act(admin, Action::Failover).await?;
-                status.mirror.problems = problems;
+                problems.extend(status.mirror.problems);
+                status.mirror.problems = problems.into_iter().collect();
             }
             let mut result = status.to_json();
             result["losses"] = status.losses().into();
@@ -204,11 +205,13 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             let reversal = mirror.plan_reversal(source.settings()?, scope.topics.as_deref()).await?;
             let diverged = Json::from(reversal.diverged.clone());
             let text = match reversal.diverged.is_empty() {
-                true => "The source has all records of this cluster.\n".to_owned(),
-                false => format!(
-                    "Records that only this cluster has, to be quarantined:\n{}",
-                    table(&diverged, "topic partition from records")
-                ),
+                true => "The source has received all records of this cluster.\n".to_owned(),
+                false => {
+                    format!(
+                        "Records that only this cluster has, to be quarantined:\n{}",
+                        table(&diverged, "topic partition from records aborted_from")
+                    ) + aborted(&reversal.diverged)
+                }
             };
             if dry_run {
                 return output.print(diverged, |_| text);
@@ -276,9 +279,21 @@ fn losses(status: &Status) -> String {
         return text + "The source has no further records in these topics.\n";
     }
     let is_exact = rows.iter().all(|row| row["is_exact"] == true);
-    text += &table(&rows.into(), "topic partition copy_ends_at not_copied fetch_age_seconds earlier_problem");
+    let aborted = aborted(&rows);
+    text += &table(
+        &rows.into(),
+        "topic partition copy_ends_at not_copied aborted_from fetch_age_seconds earlier_problem",
+    );
     if !is_exact {
         text += "Records that reached the source after the last fetch are not copied either.\n";
     }
-    text + "Open transactions are aborted, so one that spans partitions may be torn. Groups may read records again.\n"
+    text + aborted
+        + "A transaction that spans partitions may be torn. A group may read records again, or be past input whose results are lost.\n"
+}
+
+fn aborted(rows: &[Json]) -> &'static str {
+    if rows.iter().all(|row| row["aborted_from"].is_null()) {
+        return "";
+    }
+    "Transactions from ABORTED-FROM on are aborted if their commit marker was not copied; ottla consume --uncommitted reads them.\n"
 }

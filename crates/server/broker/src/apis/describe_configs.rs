@@ -125,6 +125,11 @@ fn mirror_configs(broker: &Broker, resource: &DescribeConfigsResource) -> Vec<De
             let read_only = topic.filter(|topic| topic.state != mirror_api::State::Stopped);
             (mirror_api::PREFIX, Vec::from_iter(read_only.map(|topic| topic.mirror)))
         }
+        Some(ResourceType::Topic) if is_requested(mirror_api::TRUNCATION) => {
+            let truncation =
+                broker.image().topic_mirror(&resource.resource_name).and_then(|topic| topic.truncation);
+            (mirror_api::TRUNCATION, Vec::from_iter(truncation.map(|version| version.to_string())))
+        }
         _ => return Vec::new(),
     };
     let row = |value| DescribeConfigsResourceResult {

@@ -29,6 +29,7 @@ pub(super) fn create(
     random: &mut dyn Random,
 ) -> (Vec<MetadataRecord>, CreateAclsResponse) {
     let (mut records, mut results, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut copied = super::mirrors::copied_acls(image);
     for creation in request.creations.iter().cloned() {
         let record = AccessControlEntryRecord {
             id: random.uuid(),
@@ -44,7 +45,13 @@ pub(super) fn create(
         let acl = acl_of(&record);
         let (error_code, error_message) =
             told(check_request(has_authorizer, request.creations.len()).and_then(|()| validate(image, &acl)));
-        if error_code.is_none() && !image.acl_index().contains(&acl) && seen.insert(acl) {
+        if error_code.is_none()
+            && let Some(id) = copied.remove(&acl)
+        {
+            // With a new id it is this cluster's own, which no mirror deletes.
+            records
+                .extend([RemoveAccessControlEntryRecord { id, ..Default::default() }.into(), record.into()]);
+        } else if error_code.is_none() && !image.acl_index().contains(&acl) && seen.insert(acl) {
             records.push(MetadataRecord::AccessControlEntry(record));
         }
         results.push(AclCreationResult { error_code, error_message });

@@ -162,7 +162,8 @@ impl AlterConfigs<'_> {
         if changes.is_empty() && !request.configs.is_empty() {
             return Ok(());
         }
-        self.write(&resource, &current, changes, &[], records)
+        let is_from_mirror = request.configs.iter().any(|config| config.name.starts_with(mirror_api::PREFIX));
+        self.write(&resource, &current, changes, &[], is_from_mirror, records)
     }
 
     fn replace_one(
@@ -182,7 +183,7 @@ impl AlterConfigs<'_> {
         }
         let dropped: Vec<&str> =
             current.keys().map(AsRef::as_ref).filter(|name| !changes.contains_key(name)).collect();
-        self.write(&resource, &current, changes, &dropped, records)
+        self.write(&resource, &current, changes, &dropped, false, records)
     }
 
     /// Validates the resource's resulting configs, and adds records for those that change.
@@ -192,6 +193,7 @@ impl AlterConfigs<'_> {
         current: &ConfigOverrides,
         changes: Changes<'_>,
         dropped: &[&str],
+        is_from_mirror: bool,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), Refusal> {
         let is_new = |name: &str, new: &Option<String>| {
@@ -220,6 +222,9 @@ impl AlterConfigs<'_> {
                     all.insert(name.to_owned(), text.to_owned());
                 }
             }
+        }
+        if !is_from_mirror {
+            mirrors::check_not_copied(self.image, resource, changes.keys().chain(dropped).copied())?;
         }
         validation::resource(self.image, &self.settings.layers(self.image, self.local), resource, &all)?;
         let written = changes.into_iter().chain(dropped.iter().map(|name| (*name, None)));

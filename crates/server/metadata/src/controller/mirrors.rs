@@ -38,6 +38,39 @@ pub(super) fn reserved() -> Refusal {
     )
 }
 
+/// Refuses a user's change to a config that a mirror copies. Before the mirror could undo it, the cleaner
+/// might remove records.
+pub(super) fn check_not_copied<'a>(
+    image: &Image,
+    resource: &Resource,
+    mut names: impl Iterator<Item = &'a str>,
+) -> Result<(), Refusal> {
+    let topic = image
+        .topic_mirror(&resource.name)
+        .filter(|topic| resource.kind == crate::image::ResourceType::Topic && topic.state != State::Stopped);
+    let Some(settings) = topic.and_then(|topic| Settings::parse(&image.mirror(&topic.mirror)?.settings).ok())
+    else {
+        return Ok(());
+    };
+    match names.find(|name| settings.copies_config(name)) {
+        Some(name) => Err(Refusal::new(
+            ErrorCode::POLICY_VIOLATION,
+            format!(
+                "The mirror copies {name}. Change it at the source, or add it to topic.properties.exclude."
+            ),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Returns the ids of the ACLs that mirrors created, and may delete.
+pub(super) fn copied_acls(image: &Image) -> std::collections::BTreeMap<security::acl::Acl, Uuid> {
+    let of_mirror = |(_, mirror): (String, Definition)| {
+        image.acls().filter(move |acl| (acl.id.as_u128() >> 64) as u64 == mirror.id)
+    };
+    image.mirrors().into_iter().flat_map(of_mirror).map(|acl| (acl_of(acl), acl.id)).collect()
+}
+
 fn refuse<T>(message: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::invalid_request(message.into()))
 }

@@ -52,6 +52,19 @@ pub(super) async fn sync(
         wanted.retain(|acl| !is_on_cluster(acl));
         findings.notes.push("ACLs on the cluster are not copied: with allow.everyone.if.no.acl.found, the first would lock out the brokers".to_owned());
     }
+    let is_own_grant = |(acl, id): &(&AclEntry, &u128)| {
+        let ((kind, name, _), (.., permission)) = acl;
+        (**id >> 64) as u64 != view.definition.id
+            && !wanted.contains(*acl)
+            && *permission != PermissionType::Deny as i8
+            && *kind == ResourceType::Topic as i8
+            && (name == "*"
+                || view.topics.range(name.clone()..).next().is_some_and(|(topic, _)| topic.starts_with(name)))
+    };
+    let own = existing.iter().filter(is_own_grant).map(|(((_, name, _), (principal, ..)), _)| {
+format!("{principal} has a permission on the topic {name} here that the source does not grant; the mirror did not create it")
+});
+    findings.notes.extend(BTreeSet::from_iter(own));
     let removed = existing
         .iter()
         .filter(|(acl, id)| (**id >> 64) as u64 == view.definition.id && !wanted.contains(*acl));

@@ -26,20 +26,13 @@ const EFFECTIVE: [&str; 8] = [
     "max.message.bytes",
     "message.timestamp.type",
 ];
-/// The prefixes of configs that belong to one cluster.
-const NEVER_COPIED: [&str; 4] = ["remote.", "local.retention.", "mirror.", "ottla."];
 
 pub(crate) fn overrides(image: &Image, topic: &str) -> Properties {
-    image
-        .visible_config(&Resource::topic(topic))
-        .iter()
-        .map(|(name, value)| (name.to_string(), value.to_string()))
-        .collect()
+    own_configs(image, &Resource::topic(topic))
 }
 
-fn is_copied(mirror: &Mirror, name: &str) -> bool {
-    !NEVER_COPIED.iter().any(|prefix| name.starts_with(prefix))
-        && !mirror.settings.excluded_configs.matches(name)
+pub(super) fn own_configs(image: &Image, resource: &Resource) -> Properties {
+    image.visible_config(resource).iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
 }
 
 /// Returns the overrides that the copy of each topic should have. A topic that cannot be described is left out.
@@ -77,9 +70,13 @@ pub(super) async fn wanted(
                 continue;
             }
             let mut configs = Properties::new();
-            for config in result.configs.into_iter().filter(|config| is_copied(mirror, &config.name)) {
+            for config in
+                result.configs.into_iter().filter(|config| mirror.settings.copies_config(&config.name))
+            {
                 let (name, Some(value)) = (config.name, config.value) else { continue };
+                // A later change of this cluster's default must not compact the copy.
                 if config.config_source == TOPIC_OVERRIDE
+                    || name == "cleanup.policy"
                     || (EFFECTIVE.contains(&name.as_str()) && !is_default(&name, &value))
                 {
                     match TOPIC.get(&name).is_some_and(|definition| definition.parse(&value).is_ok()) {
@@ -101,8 +98,13 @@ pub(super) async fn wanted(
 
 /// Returns the changes that give a topic the `wanted` overrides.
 pub(super) fn changes(mirror: &Mirror, image: &Image, topic: &str, wanted: Properties) -> Changes {
-    let current = overrides(image, topic);
-    let removed = current.keys().filter(|name| is_copied(mirror, name) && !wanted.contains_key(*name));
+    let mut current = overrides(image, topic);
+    current.retain(|name, _| mirror.settings.copies_config(name));
+    difference(&current, wanted)
+}
+
+pub(super) fn difference(current: &Properties, wanted: Properties) -> Changes {
+    let removed = current.keys().filter(|name| !wanted.contains_key(*name));
     let mut changes: Changes = removed.map(|name| (name.clone(), None)).collect();
     changes.extend(
         wanted

@@ -23,6 +23,8 @@ use crate::tasks::grouped;
 
 /// Requests that are in flight together.
 pub(super) const CONCURRENCY: usize = 16;
+/// The protocol types of Connect's workers and of schema registries.
+const WITHOUT_OFFSETS: [&str; 2] = ["connect", "sr"];
 const GROUPS_PER_REQUEST: usize = 200;
 /// The last version of OffsetFetch that names topics. Later ones leave out offsets that were stored without a topic id.
 const BY_NAME: i16 = 9;
@@ -39,6 +41,15 @@ pub(super) struct Group {
     pub(super) offsets: Offsets,
 }
 
+impl Group {
+    /// Drops the offsets of other topics. Returns whether the group may read these: one without any commit may read any.
+    pub(super) fn retain_topics(&mut self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        let is_new = self.is_active && self.offsets.is_empty();
+        self.offsets.retain(|(name, _), _| is_wanted(name));
+        is_new || !self.offsets.is_empty()
+    }
+}
+
 /// Returns the selected groups that a broker coordinates. With `is_stable`, offsets in an open transaction are an error.
 pub(super) async fn read_all(
     channel: Channel,
@@ -51,12 +62,15 @@ pub(super) async fn read_all(
             Ok(listed) => listed,
             Err(error) => return vec![Err(error)],
         };
-    let groups = listed.into_iter().filter(|one| selects(&one.group_id)).map(|one| Group {
-        is_share: one.group_type.eq_ignore_ascii_case("share"),
-        is_active: !["", "Empty", "Dead"].contains(&one.group_state.as_str()),
-        id: one.group_id,
-        offsets: Offsets::new(),
-    });
+    let groups = listed
+        .into_iter()
+        .filter(|one| selects(&one.group_id) && !WITHOUT_OFFSETS.contains(&one.protocol_type.as_str()))
+        .map(|one| Group {
+            is_share: one.group_type.eq_ignore_ascii_case("share"),
+            is_active: !["", "Empty", "Dead"].contains(&one.group_state.as_str()),
+            id: one.group_id,
+            offsets: Offsets::new(),
+        });
     let (groups, mut all) = (Vec::from_iter(groups), Vec::new());
     for groups in groups.chunks(GROUPS_PER_REQUEST) {
         let batched = read_batch(&channel, groups.iter().filter(|group| !group.is_share), is_stable).await;

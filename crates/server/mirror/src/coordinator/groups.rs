@@ -23,8 +23,8 @@ use crate::error::{Error, Result};
 use crate::local::PartitionKey;
 use crate::mirror::View;
 
-/// Unchanged offsets are committed again at this interval, so that they do not expire here.
-const RENEWAL_MS: i64 = 60_000;
+/// Unchanged offsets are committed again at this interval, in case they have expired or were deleted here.
+const RENEWAL_MS: i64 = 5000;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 pub(super) type Reports = BTreeMap<PartitionKey, PartitionReport>;
@@ -33,7 +33,11 @@ pub(super) type Reports = BTreeMap<PartitionKey, PartitionReport>;
 pub(super) struct GroupCopies {
     /// The offsets here that are known to be copies.
     written: RefCell<BTreeMap<String, Offsets>>,
-    /// Why groups were left alone.
+    /// Since when each topic in `written` has been a copy.
+    topics: RefCell<BTreeMap<String, i64>>,
+    /// The entries of `groups.include` that match no group.
+    unmatched: RefCell<Vec<String>>,
+    /// How groups differ from the source's.
     notes: RefCell<BTreeMap<String, &'static str>>,
     copied_at: Cell<Option<MonoTime>>,
     pub(super) error: RefCell<Option<Error>>,
@@ -87,11 +91,12 @@ impl Coordinator {
         };
         let mut groups: Vec<_> =
             join_all(metadata.brokers.values().map(read)).await.into_iter().flatten().collect();
-        for group in groups.iter_mut().flatten() {
-            group.offsets.retain(|(name, _), _| {
-                view.topics.get(name).is_some_and(|one| metadata.topic(name, one.source_id()).is_ok())
-            });
-        }
+        let ids = groups.iter().flatten().map(|group| group.id.as_str()).collect();
+        self.groups.unmatched.replace(filter.include.unmatched(&ids).into_iter().cloned().collect());
+        let is_copied = |name: &str| {
+            view.topics.get(name).is_some_and(|one| metadata.topic(name, one.source_id()).is_ok())
+        };
+        groups.retain_mut(|group| group.as_mut().map_or(true, |group| group.retain_topics(is_copied)));
         // No broker lists the groups of an offline coordinator.
         let mut coordinators =
             metadata.topics.get(OFFSETS_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
@@ -110,6 +115,20 @@ impl Coordinator {
         reports: &Reports,
         is_forced: bool,
     ) -> Result<()> {
+        // Deleting a topic here also deleted its offsets.
+        let known = self
+            .groups
+            .topics
+            .replace(view.topics.iter().map(|(name, one)| (name.clone(), one.stored.since_ms)).collect());
+        if known != *self.groups.topics.borrow() {
+            let is_same =
+                |name: &String| known.get(name) == view.topics.get(name).map(|one| &one.stored.since_ms);
+            self.groups
+                .written
+                .borrow_mut()
+                .values_mut()
+                .for_each(|offsets| offsets.retain(|(name, _), _| is_same(name)));
+        }
         let copy = async |group: &mut Result<Group>| {
             let group = group.as_mut().map_err(|error| error.clone())?;
             group.offsets.retain(|key, _| reports.contains_key(key));
@@ -152,9 +171,44 @@ impl Coordinator {
             self.groups.written.borrow_mut().entry(group.id.clone()).or_default().extend(wanted);
             let mut notes = self.groups.notes.borrow_mut();
             notes.remove(&group.id);
+            let skips = group.offsets.iter().any(|(key, (offset, _))| *offset < reports[key].stored.begin);
+            note = note.or(skips.then_some("is behind the start of the copy, and skips to it"));
+            note = note.or(group.is_share.then_some(
+                "continues at the source's start offset; it gets acknowledged records above that again",
+            ));
             notes.extend(note.map(|note| (group.id.clone(), note)));
         }
         Ok(())
+    }
+
+    /// Returns why a promotion must wait: an idle group is further here than in `theirs`. Nothing says whether it has read
+    /// those records here, or was rewound at the source.
+    pub(super) async fn compare_own_groups(
+        &self,
+        theirs: &[Group],
+        is_promoted: impl Fn(&str) -> bool + Copy,
+        reports: &Reports,
+    ) -> Result<Vec<String>> {
+        let (theirs, mut reasons) =
+            (BTreeMap::from_iter(theirs.iter().map(|one| (&one.id, &one.offsets))), Vec::new());
+        for channel in self.mirror.local.channels() {
+            for group in
+                group_offsets::read_all(channel, |id| self.mirror.settings.groups.selects(&[id]), false).await
+            {
+                let group = group?;
+                let own = group.offsets.iter().filter(|((name, _), _)| !group.is_active && is_promoted(name));
+                for (key, (offset, _)) in own {
+                    match theirs.get(&group.id).and_then(|offsets| offsets.get(key)).zip(reports.get(key)) {
+None => _ = self.groups.notes.borrow_mut().insert(group.id.clone(), "has offsets here that the source does not have, and keeps them"),
+Some(((source, _), report)) if *offset > report.offsets.start.max(*source) => reasons.push(format!(
+"group {} is at offset {offset} of {}-{} here, and at {source} at the source; delete it here to get the source's \
+ offsets, or add it to groups.exclude to keep these", group.id, key.0, key.1)),
+Some(_) => {}
+}
+                }
+            }
+        }
+        Ok(reasons)
     }
 
     /// Lowers the offsets of this cluster's groups to the ends of truncated partitions.
@@ -219,6 +273,13 @@ impl Coordinator {
         let (local, copied_at) = (&self.mirror.local, self.groups.copied_at.get());
         report.groups_age_ms = copied_at.map(|at| local.ms_since(at));
         report.notes.extend(self.groups.notes.borrow().iter().map(|(id, note)| format!("group {id} {note}")));
+        report.notes.extend(
+            self.groups
+                .unmatched
+                .borrow()
+                .iter()
+                .map(|entry| format!("groups.include: {entry} matches no group of the source")),
+        );
         let is_stale = local.ms_since(copied_at.unwrap_or(self.started_at))
             > STALE_MS + self.mirror.settings.groups_interval_ms;
         if let Some(error) = &*self.groups.error.borrow()

@@ -26,6 +26,10 @@ pub(super) async fn sync(
     let new = if is_following(view.definition.state) {
         discover(mirror, view, source, findings)
     } else {
+        let missed = discover(mirror, view, source, &mut Findings::default());
+        findings.missed.extend(
+            missed.iter().map(|name| format!("the source has the topic {name}, which is not copied")),
+        );
         Vec::new()
     };
     let following = view
@@ -79,6 +83,15 @@ fn discover<'a>(mirror: &Mirror, view: &View, source: &'a Metadata, findings: &m
             .problems
             .push((name.clone(), "the source does not have it, or the login may not describe it".to_owned()));
     }
+    let names =
+        source.topics.keys().map(String::as_str).chain(filter.include.names().map(String::as_str)).collect();
+    findings.notes.extend(
+        filter
+            .include
+            .unmatched(&names)
+            .iter()
+            .map(|entry| format!("topics.include: {entry} matches no topic of the source")),
+    );
     let mut new = Vec::new();
     for (name, topic) in &source.topics {
         let is_internal = Broker::is_internal(name)
@@ -124,7 +137,13 @@ async fn create(
         StartAt::Latest => LATEST,
         _ => EARLIEST,
     };
-    let starts = mirror.source.offsets(all(), timestamp).await;
+    // A compacted topic or a service's log is wrong without its history.
+    let is_state = |name: &str| {
+        name.starts_with('_')
+            || new[name].get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+    };
+    let starts = mirror.source.offsets(all().filter(|route| !is_state(&route.key.0)), timestamp).await;
+    let earliest = mirror.source.offsets(all().filter(|route| is_state(&route.key.0)), EARLIEST).await;
     let creatable = |name: &String, configs: Properties, routes: Vec<Route>| -> Result<_> {
         let id = Some(routes.first().ok_or(Error::MISSING)?.topic_id)
             .filter(|id| *id != Uuid::ZERO)
@@ -133,7 +152,7 @@ async fn create(
         let mut commands =
             vec![TopicCommand::Create { mirror: mirror.name.clone(), id }, TopicCommand::ExceedEpoch(epoch)];
         for Route { key, .. } in &routes {
-            let begin = match starts.of(key)? {
+            let begin = match if is_state(name) { earliest.of(key)? } else { starts.of(key)? } {
                 ..0 => ends.of(key)?,
                 start => start,
             };
@@ -151,7 +170,7 @@ async fn create(
         })
     };
     let mut topics = Vec::new();
-    for ((name, configs), routes) in new.into_iter().zip(routes.clone()) {
+    for ((name, configs), routes) in new.clone().into_iter().zip(routes.clone()) {
         match routes.and_then(|routes| creatable(&name, configs, routes)) {
             Ok(topic) => topics.push(topic),
             Err(error) => findings.fail(&name, "it is not mirrored yet", &error),
@@ -176,20 +195,36 @@ pub(super) async fn uncopied(
     mirror: &Mirror,
     view: &View,
     source: &Metadata,
+    findings: &mut Findings,
 ) -> BTreeMap<String, BTreeMap<i32, Range<i64>>> {
     let stopped = view.topics.iter().filter(|(_, one)| one.stored.state == State::Stopped);
+    let recreated = stopped
+        .clone()
+        .filter(|(name, one)| matches!(source.topic(name, one.source_id()), Err(Error::Recreated)));
+    findings.missed.extend(recreated.map(|(name, _)| {
+        format!("the source has created the topic {name} again, and its records are not copied")
+    }));
     let stopped: Vec<_> = stopped
         .filter_map(|(name, one)| {
             Some((name, one.stored.stop.as_ref()?.leader_epoch, routes(source, name, one.source_id()).ok()?))
         })
         .collect();
     let ends = mirror.source.offsets(stopped.iter().flat_map(|(.., routes)| routes), LATEST).await;
+    // A source that has lost its tail may have other records below the end of the copy.
+    let stored = |route: &Route| view.image.partition_mirror(&route.key.0, route.key.1);
+    let last_epochs = stopped
+        .iter()
+        .flat_map(|(.., routes)| routes)
+        .filter_map(|route| Some((route, stored(route).last_epoch?)));
+    let epoch_ends = mirror.source.epoch_ends(last_epochs).await;
     let of_topic = |(name, stop_epoch, routes): &(&String, i32, Vec<Route>)| {
         let mut ranges = BTreeMap::new();
         // A source in such an epoch was reversed, and copies this cluster now.
-        for Route { key, .. } in routes.iter().filter(|route| route.leader_epoch < *stop_epoch) {
-            let range =
-                view.image.partition_mirror(name, key.1).stopped_at.unwrap_or(0)..ends.of(key).ok()?;
+        for route @ Route { key, .. } in routes.iter().filter(|route| route.leader_epoch < *stop_epoch) {
+            let stored = stored(route);
+            let epoch_end = if stored.last_epoch.is_some() { epoch_ends.of(key).ok()? } else { None };
+            let range = stored.stopped_at.unwrap_or(0).min(epoch_end.map_or(i64::MAX, |(_, end)| end))
+                ..ends.of(key).ok()?;
             ranges.extend((!range.is_empty()).then_some((key.1, range)));
         }
         Some(((*name).clone(), ranges))

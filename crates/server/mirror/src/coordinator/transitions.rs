@@ -90,7 +90,15 @@ impl Coordinator {
             } else if !topics.is_empty() && self.groups.error.borrow().is_none() {
                 self.mirror.local.within(FAILOVER_GROUPS_MS, copy(false)).await;
             }
-            self.complete(&topics, |key| Some(PartitionChange::StoppedAt(reports[key].offsets.end))).await?;
+            self.complete(&topics, |key| {
+                let PartitionReport { ref offsets, last_epoch, open_transaction, .. } = reports[key];
+                Some(PartitionChange::StoppedAt {
+                    offset: offsets.end,
+                    last_epoch,
+                    aborted_from: open_transaction,
+                })
+            })
+            .await?;
             Waiting::check(waiting)
         })
         .await;
@@ -129,8 +137,7 @@ impl Coordinator {
             waiting.push("new topics or partitions of the source".to_owned());
         }
         let mut groups = self.source_groups(view, true).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-        groups.iter_mut().for_each(|group| group.offsets.retain(|(name, _), _| is_promoted(name)));
-        groups.retain(|group| !group.offsets.is_empty());
+        groups.retain_mut(|group| group.retain_topics(is_promoted));
         groups.sort_by(|one, other| one.id.cmp(&other.id));
         waiting.extend(
             groups
@@ -159,6 +166,7 @@ impl Coordinator {
         // Once the topics are stopping, a group that cannot be copied would hold them up without a way back.
         let mut copies: Vec<_> = groups.iter().cloned().map(Ok).collect();
         self.copy_groups(view, &mut copies, &reports, false).await?;
+        Waiting::check(self.compare_own_groups(&groups, is_promoted, &reports).await?)?;
         Ok(Activity { versions: topics.iter().map(|one| one.stored.version).collect(), ends, groups })
     }
 
@@ -217,7 +225,7 @@ fn check_copied(report: Option<&PartitionReport>, source_end: i64) -> Result<i64
         _ if report.state != PartitionState::Mirroring => {
             Err("it is being compared with the source".to_owned())
         }
-        0 if report.has_open_transaction => Err("a transaction is open at the source".to_owned()),
+        0 if report.open_transaction.is_some() => Err("a transaction is open at the source".to_owned()),
         0 => Ok(source_end),
         lag => Err(format!("{lag} records are not copied yet")),
     }

@@ -52,6 +52,8 @@ pub(super) struct Progress {
     pub(super) source: Cell<Option<(i64, i64)>>,
     pub(super) fetched_at: Cell<MonoTime>,
     pub(super) appended_at: Cell<MonoTime>,
+    /// See [`PartitionMirror::aborted_from`].
+    pub(super) aborted_from: Cell<Option<i64>>,
     /// A wall clock time before which the source had no record that the copy lacks.
     pub(super) complete_ms: Cell<Option<i64>>,
     /// A high watermark of the source and its time, which becomes `complete_ms` once it is copied.
@@ -120,6 +122,9 @@ impl Partitions {
             return;
         }
         let earlier = partition.progress.error.replace(Some(error.clone()));
+        if !error.is_transient() {
+            partition.progress.source.take();
+        }
         if !error.is_transient() && earlier.is_none_or(|earlier| earlier.is_transient()) {
             tracing::error!(topic = partition.key.0, partition = partition.key.1, %error, "cannot mirror");
         }
@@ -268,13 +273,22 @@ impl Partition {
         (report.leader_epoch, report.version) = (self.epoch.0, self.topic.version);
         report.stored = self.stored.clone();
         report.offsets = ends.log_start.0.min(end)..end;
-        report.source_offset = progress.source.get().map(|(_, end)| end);
+        report.source_offset =
+            progress.source.get().filter(|_| self.stored.failure.is_none()).map(|(_, end)| end);
         report.lag_ms = match report.lag() {
             Some(0) => Some(0),
             lag => lag.and(progress.complete_ms.get()).map(|time| (now.wall.0 - time).max(0)),
         };
         report.fetch_age_ms = now.mono.since(progress.fetched_at.get()).as_millis() as i64;
-        report.has_open_transaction = ends.last_stable < ends.high_watermark;
+        report.open_transaction = match self.topic.state {
+            State::Stopped => self.stored.aborted_from,
+            State::Stopping => progress.aborted_from.get(),
+            _ => (ends.last_stable < ends.high_watermark).then_some(ends.last_stable.0),
+        };
+        report.last_epoch = reader
+            .epoch_of(base::ids::Offset(end - 1))
+            .filter(|_| ends.log_start.0 < end)
+            .map(|epoch| epoch.0);
         report.is_ready = self.is_ready.get();
         report.error = self.stored.failure.clone().or(error.map(Error::to_string));
         report

@@ -1,5 +1,6 @@
 //! Makes the former source of a mirror a copy of the cluster that took over from it.
 
+use client::call::messages::offset_for_leader_epoch_request::{OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic};
 use base::config::Properties;
 use client::{OffsetSpec, TopicPartition};
 use mirror_api::{PartitionChange, SOURCE_CLUSTER_ID, Settings, State, TopicCommand};
@@ -17,7 +18,7 @@ pub struct Reversal {
     /// The other cluster's mirror, with the topics that are still to be reversed.
     forward: Status,
     /// The topics that the new mirror discovers.
-    patterns: Option<&'static str>,
+    patterns: Option<String>,
     exists: bool,
 }
 
@@ -70,7 +71,8 @@ impl Mirror<'_> {
                 .retain(|name, _| mirror.topics.get(name).is_none_or(|one| one.stored.stop.is_some()));
         }
         settings.insert(SOURCE_CLUSTER_ID.to_owned(), other_id);
-        let patterns = (patterns.is_none() && forward.mirror.state == State::Stopped).then_some(".*");
+        let patterns = (patterns.is_none() && forward.mirror.state == State::Stopped).then(|| forward.mirror.started.clone().unwrap_or_else(|| ".*".to_owned()));
+let settings = forward.mirror.filters.clone().into_iter().chain(settings).collect();
         Ok(Reversal {
             diverged: self.diverged(&mut forward).await?,
             settings,
@@ -90,7 +92,10 @@ impl Mirror<'_> {
         for (name, described) in names.iter().zip(described) {
             let count = match described.map_err(Error::from) {
                 Err(error) if error.kind == ErrorKind::NotFound => 0,
-                described => described?.partitions.len() as i32,
+                Ok(own) if own.id.to_string() != forward.mirror.topics[name].id => {
+return Err(Error::invalid(format!("{name} has another id here, so it shares no records with the source's topic. Delete it here, or leave it out with --topics.")));
+}
+described => described?.partitions.len() as i32,
             };
             let topic = forward.mirror.topics.get_mut(name).expect("it was listed");
             if count > topic.partitions {
@@ -104,16 +109,40 @@ impl Mirror<'_> {
             );
         }
         forward.mirror.topics.retain(|_, topic| topic.partitions > 0);
-        let mut rows = Vec::new();
-        for (partition, end) in self.admin.list_offsets(&wanted).await? {
-            let (from, to) = (common_end(forward, &partition.topic, partition.partition.0)?, end?.offset.0);
-            rows.extend((from < to).then(|| json!({"topic": &*partition.topic, "partition": partition.partition.0, "from": from, "records": to - from})));
-        }
-        rows.sort_by_key(|row| (row["topic"].to_string(), row["partition"].as_i64()));
+        let earliest: Vec<_> = wanted.iter().map(|(partition, _)| (partition.clone(), OffsetSpec::Earliest)).collect();
+let (starts, mut rows) = (self.admin.list_offsets(&earliest).await?, Vec::new());
+for (partition, end) in self.admin.list_offsets(&wanted).await? {
+let (stored, to) = (stopped(forward, &partition.topic, partition.partition.0)?, end?.offset.0);
+let (start, first_copied) = (starts[&partition].clone()?.offset.0, stored.position(0));
+if start < first_copied.min(to) {
+return Err(Error::invalid(format!(
+"Offsets {start}-{} of {partition} were never copied, and a reversal would delete them. Export them if you need them, \
+                     and remove them with kafka-delete-records.", first_copied.min(to) - 1)));
+}
+let from = stored.stopped_at.unwrap_or(0).min(self.epoch_end(&partition, stored.last_epoch).await?).max(start);
+rows.extend((from < to).then(|| json!({
+                "topic": &*partition.topic, "partition": partition.partition.0, "from": from, "records": to - from,
+                "aborted_from": stored.aborted_from,
+            })));
+}
+rows.sort_by_key(|row| (row["topic"].to_string(), row["partition"].as_i64()));
         Ok(rows)
     }
 
-    /// Makes the topics read-only, quarantines what diverged, and waits until they are mirroring. It can be repeated.
+    /// Returns where a leader epoch ends here. That is below the end of the copy if this cluster has lost its tail.
+async fn epoch_end(&self, partition: &TopicPartition, epoch: Option<i32>) -> Result<i64> {
+let (cluster, Some(leader_epoch)) = (self.admin.cluster(), epoch) else { return Ok(i64::MAX) };
+let partitions = vec![OffsetForLeaderPartition { partition: partition.partition.0, current_leader_epoch: -1, leader_epoch }];
+let topics = vec![OffsetForLeaderTopic { topic: partition.topic.to_string(), partitions }];
+let missing = || Error::new(ErrorKind::Unavailable, format!("The leader of {partition} here does not respond."));
+let leader = cluster.metadata().leader(partition).ok_or_else(missing)?;
+let response = cluster.call(leader, &OffsetForLeaderEpochRequest { replica_id: -1, topics }).await?;
+let mut rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
+let end = rows.find(|row| row.error_code.is_none()).ok_or_else(missing)?.end_offset;
+Ok(if end < 0 { i64::MAX } else { end })
+}
+
+/// Makes the topics read-only, quarantines what diverged, and waits until they are mirroring. It can be repeated.
     ///
     /// # Errors
     /// A topic has been written by a later promotion, or a replica does not truncate in time.
@@ -132,7 +161,8 @@ impl Mirror<'_> {
             for index in 0..topic.partitions {
                 commands.push(TopicCommand::Partition(
                     index,
-                    PartitionChange::TruncateTo(common_end(&forward, name, index)?),
+                    // A partition that was added after the stop has nothing in common.
+PartitionChange::TruncateTo(stopped(&forward, name, index)?.stopped_at.unwrap_or(0)),
                 ));
             }
             topics.push((name.clone(), topic.partitions, commands));
@@ -142,11 +172,12 @@ impl Mirror<'_> {
         }
         if let Err(error) = self.command_topics(topics).await {
             // This succeeds only if no topic was reversed.
-            let _ = !exists && self.delete().await.is_ok();
-            return Err(error);
+            let is_undone = !exists && self.delete().await.is_ok();
+let others = if is_undone { "" } else { " Other topics were reversed; see ottla mirror status." };
+return Err(Error::new(error.kind, error.message + others));
         }
         if let Some(patterns) = patterns {
-            self.start(patterns).await?;
+            self.start(&patterns).await?;
         }
         let is_done = |status: &Status| {
             status.has_reached(&forward, State::Mirroring)
@@ -158,8 +189,7 @@ impl Mirror<'_> {
     }
 }
 
-/// A partition that was added after the stop has nothing in common.
-fn common_end(forward: &Status, topic: &str, index: i32) -> Result<i64> {
+fn stopped<'a>(forward: &'a Status, topic: &str, index: i32) -> Result<&'a mirror_api::PartitionMirror> {
     let report = forward
         .partitions
         .get(&(topic.to_owned(), index))
@@ -170,5 +200,5 @@ fn common_end(forward: &Status, topic: &str, index: i32) -> Result<i64> {
             format!("The leader of {topic}-{index} at the source does not respond."),
         )
     })?;
-    Ok(report.stored.stopped_at.unwrap_or(0))
+    Ok(&report.stored)
 }

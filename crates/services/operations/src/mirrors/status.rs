@@ -174,21 +174,25 @@ impl Status {
     /// source may have more than the last fetch saw.
     pub fn losses(&self) -> Vec<Json> {
         let row = |(topic, index, report): (&String, i32, Option<&PartitionReport>)| {
-            let problem = report.and_then(|one| one.stored.failure.clone().or_else(|| one.stored.loss()));
+            let problem = report.and_then(|one| one.error.clone().or_else(|| one.stored.loss()));
+let aborted_from = report.and_then(|one| one.open_transaction);
             let uncopied = self.mirror.topics[topic]
                 .uncopied
                 .as_ref()
-                .filter(|_| report.is_some_and(|one| one.stored.failure.is_none()));
+                .filter(|_| report.is_none_or(|one| one.stored.failure.is_none()));
             let records = match uncopied {
                 Some(ranges) => Some(ranges.get(&index).map_or(0, |range| range.end - range.start)),
                 None => report.and_then(PartitionReport::lag),
             };
-            (uncopied.is_none() || records != Some(0) || problem.is_some()).then(|| json!({
+            (uncopied.is_none() || records != Some(0) || problem.is_some() || aborted_from.is_some() || report.is_none()).then(|| json!({
                 "topic": topic, "partition": index, "copy_ends_at": report.map(|one| one.offsets.end), "not_copied": records,
-                "is_exact": uncopied.is_some(), "earlier_problem": problem.as_ref().and_then(|text| text.split(';').next()),
+                "aborted_from": aborted_from, "is_exact": uncopied.is_some(), "earlier_problem": problem.as_ref().and_then(|text| text.split(';').next()),
                 "fetch_age_seconds": seconds(report.and_then(|one| one.source_offset.and(Some(one.fetch_age_ms)))),
             }))
         };
-        self.all_rows().filter_map(row).collect()
+        let only_at_source = self.mirror.topics.iter().flat_map(|(name, topic)| {
+topic.uncopied.iter().flat_map(|ranges| ranges.range(topic.partitions..)).map(move |(index, _)| (name, *index, None))
+});
+self.all_rows().chain(only_at_source).filter_map(row).collect()
     }
 }

@@ -277,6 +277,21 @@ impl World {
                     format!("partition {index} stopped at {end}: {}", self.describe()),
                 );
             }
+            let is_open = |(place, batch): &(usize, &bytes::Bytes)| {
+                let (batch, mut later) = (header(batch), copied[*place..].iter().map(header));
+                batch.attributes().is_transactional()
+                    && !later
+                        .any(|one| one.producer_id() == batch.producer_id() && one.attributes().is_control())
+            };
+            let open =
+                copied.iter().enumerate().find(is_open).map(|(_, batch)| header(batch).base_offset().0);
+            let reported = self.image(self.copy()).partition_mirror(TOPIC, index).aborted_from;
+            if open.is_some_and(|open| reported.is_none_or(|reported| reported > open)) {
+                return broken(
+                    "aborted transactions are reported",
+                    format!("partition {index}: {reported:?}, not {open:?}"),
+                );
+            }
             if copy.ends.last_stable < copy.ends.log_end {
                 return broken("no transaction stays open", self.describe());
             }

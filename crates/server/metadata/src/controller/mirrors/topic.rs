@@ -158,6 +158,7 @@ impl<'a> TopicDraft<'a> {
         // The version differs from those of an earlier topic of this name.
         (mirror.mirror, mirror.state, mirror.version) = (name, state, self.now.0);
         (mirror.since_ms, mirror.has_source_id) = (self.now.0, self.id.is_some());
+        mirror.truncation = (state == State::Truncating).then_some(mirror.version);
         self.mirror = Some(mirror);
         Ok(())
     }
@@ -198,11 +199,15 @@ impl<'a> TopicDraft<'a> {
                 return refuse("It is being truncated. Try again when all of its replicas have done so.");
             }
             (_, Action::Pause) => Paused,
+            (Paused, Action::Promote) => return refuse("It is paused. Resume it first."),
             (_, Action::Promote) => Promoting,
             _ => return Err(reserved()),
         };
         let mirror = self.mirror.as_mut().expect("it has a state");
         (mirror.state, mirror.version, mirror.stop) = (next, mirror.version + 1, stop);
+        if state == Truncating || next == Truncating {
+            mirror.truncation = Some(mirror.version);
+        }
         self.partitions.values_mut().for_each(|partition| partition.leader_epoch.0 += 1);
         Ok(())
     }
@@ -255,7 +260,10 @@ fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Re
         PartitionChange::MissedTombstones => stored.missed_tombstones = true,
         PartitionChange::Failure(text) => stored.failure = Some(format!("{text:.1000}")),
         PartitionChange::TruncateTo(offset @ 0..) => stored.truncate_to = Some(offset),
-        PartitionChange::StoppedAt(offset) => stored.stopped_at = Some(offset),
+        PartitionChange::StoppedAt { offset, last_epoch, aborted_from } => {
+            (stored.stopped_at, stored.last_epoch, stored.aborted_from) =
+                (Some(offset), last_epoch, aborted_from);
+        }
         _ => return Err(reserved()),
     }
     Ok(())

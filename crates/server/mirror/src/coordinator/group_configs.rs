@@ -1,0 +1,84 @@
+//! Copies the configs of groups. They decide where a share group starts, and whether it gets aborted records.
+
+use base::config::Properties;
+use base::error_code::ErrorCode;
+use metadata::image::{Resource, ResourceType};
+use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
+use protocol::messages::list_groups_request::ListGroupsRequest;
+
+use super::Findings;
+use crate::error::{Error, Result};
+use crate::local::Changes;
+use crate::mirror::{Mirror, View};
+use crate::source::Metadata;
+
+/// The source of a config that is set on the group.
+const GROUP_OVERRIDE: i8 = 8;
+const GROUPS_PER_REQUEST: usize = 500;
+
+pub(super) async fn sync(
+    mirror: &Mirror,
+    view: &View,
+    source: &Metadata,
+    findings: &mut Findings,
+) -> Result<()> {
+    let kind = ResourceType::Group;
+    let listed =
+        match source.channel.call(ListConfigResourcesRequest { resource_types: vec![kind.number()] }).await {
+            // Kafka before 4.1 has no share groups.
+            Err(error) if error.is_unsupported() => return Ok(()),
+            listed => listed?,
+        };
+    if listed.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+        findings.notes.push("group configs are copied only for existing share groups: the login lacks DescribeConfigs on the cluster".to_owned());
+    } else {
+        Error::check(listed.error_code, None)?;
+    }
+    let mut names = std::collections::BTreeSet::from_iter(
+        listed.config_resources.into_iter().map(|one| one.resource_name),
+    );
+    for address in source.brokers.values() {
+        let request = ListGroupsRequest { types_filter: vec!["share".to_owned()], ..Default::default() };
+        let response = mirror.source.connections.to(address).call(request).await?;
+        Error::check(response.error_code, None)?;
+        names.extend(response.groups.into_iter().map(|one| one.group_id));
+    }
+    let resource = |resource_name| DescribeConfigsResource {
+        resource_type: kind.number(),
+        resource_name,
+        configuration_keys: None,
+    };
+    let resources: Vec<_> =
+        names.into_iter().filter(|name| mirror.settings.groups.selects(&[name])).map(resource).collect();
+    for resources in resources.chunks(GROUPS_PER_REQUEST) {
+        let (request, mut altered, mut failed) = (
+            DescribeConfigsRequest { resources: resources.to_vec(), ..Default::default() },
+            Vec::new(),
+            Vec::new(),
+        );
+        for result in source.channel.call(request).await?.results {
+            if let Err(error) = Error::check(result.error_code, result.error_message) {
+                failed.push((result.resource_name, error));
+                continue;
+            }
+            let overrides =
+                result.configs.into_iter().filter(|config| config.config_source == GROUP_OVERRIDE);
+            let wanted: Properties =
+                overrides.filter_map(|config| Some((config.name, config.value?))).collect();
+            let current = super::configs::own_configs(
+                &view.image,
+                &Resource { kind, name: result.resource_name.as_str().into() },
+            );
+            let changes: Changes = super::configs::difference(&current, wanted);
+            altered.extend((!changes.is_empty()).then_some((result.resource_name, changes)));
+        }
+        if !altered.is_empty() {
+            failed.extend(mirror.local.alter(kind, altered).await);
+        }
+        for (name, error) in failed {
+            findings.fail("", &format!("the configs of group {name} are not copied"), &error);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! State topics that a cluster mirror copies or truncates. Brokers tell both in hidden topic configs, so a login without
+//! DescribeConfigs learns neither.
+
+use std::time::Duration;
+
+use base::error_code::ErrorCode;
+use client::call::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use client::{Admin, Cluster, Error, TopicPartition};
+
+const MIRROR: &str = "ottla.mirror";
+const TRUNCATION: &str = "ottla.mirror-truncation";
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+
+async fn describe(cluster: &Cluster, topic: &str, name: &str) -> Result<Option<String>, Error> {
+    let resource = DescribeConfigsResource {
+        resource_type: client::admin::ResourceType::Topic.number(),
+        resource_name: topic.to_owned(),
+        configuration_keys: Some(vec![name.to_owned()]),
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let response = cluster.retry("describing a topic", || cluster.call_any(&request)).await?;
+    Ok(response
+        .results
+        .into_iter()
+        .flat_map(|result| result.configs)
+        .find(|config| config.name == name)
+        .and_then(|config| config.value))
+}
+
+/// Checks that a topic is not the read-only copy of another cluster's.
+///
+/// # Errors
+/// POLICY_VIOLATION if it is, or the cluster cannot be reached.
+pub async fn check_writable(admin: &Admin, topic: &str) -> Result<(), Error> {
+    if describe(admin.cluster(), topic, MIRROR).await?.is_some() {
+        let message = format!(
+            "The topic {topic} is a read-only mirror. Use this service at its source, or promote the topic."
+        );
+        return Err(Error::refused(ErrorCode::POLICY_VIOLATION, Some(message)));
+    }
+    Ok(())
+}
+
+/// Returns a future that completes when a mirror truncates the topic. That raises its leader epochs, so it sends requests
+/// only after the consumer has seen a new one.
+pub(super) async fn watch_truncation(
+    cluster: Cluster,
+    topic: String,
+) -> Result<impl Future<Output = ()>, Error> {
+    /// The broker that responds may have older metadata than the consumer.
+    const CHECKS: u32 = 8;
+    let first = TopicPartition::new(topic.as_str(), 0);
+    let epoch = move |cluster: &Cluster| cluster.metadata().partition(&first).map(|one| one.leader_epoch);
+    let (mut known, mut checks, before) = (epoch(&cluster), 0, describe(&cluster, &topic, TRUNCATION).await?);
+    Ok(async move {
+        loop {
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            if std::mem::replace(&mut known, epoch(&cluster)) != known {
+                checks = CHECKS;
+            }
+            if checks > 0
+                && let Ok(now) = describe(&cluster, &topic, TRUNCATION).await
+            {
+                if now.is_some() && now != before {
+                    return tracing::error!(
+                        topic,
+                        "a mirror has reversed or truncated the topic, so this service must restart"
+                    );
+                }
+                checks -= 1;
+            }
+        }
+    })
+}
