@@ -1,11 +1,11 @@
-"""Uses the port for standard SQL with psql, dataframe libraries, JDBC and Grafana. Needs psql, Java, Maven and micromamba."""
+"""Uses the port for standard SQL with psql, dataframe libraries, JDBC and Apache Superset. Needs psql, Java and Maven."""
 import asyncio
 import datetime
 import io
 import json
+import os
 import subprocess
 import sys
-import time
 import urllib.request
 from decimal import Decimal
 from pathlib import Path
@@ -101,34 +101,38 @@ def with_jdbc(server):
     check("JDBC", (len(calls), [(name, found) for name, found in calls if found != expected.get(name, "")]), (24, []))
 
 
-def with_grafana(server):
-    prefix, port = Path(sys.prefix) / "grafana", local.free_port()
-    if not prefix.exists():
-        subprocess.run(["micromamba", "create", "-q", "-y", "-p", prefix, "-c", "conda-forge", "grafana"], check=True)
-    settings = ["server.http_addr=127.0.0.1", f"server.http_port={port}", f"paths.data={server.home}/grafana", "log.mode=console",
-                "auth.anonymous.enabled=true", "auth.anonymous.org_role=Admin", "analytics.reporting_enabled=false",
-                "analytics.check_for_updates=false", "analytics.check_for_plugin_updates=false", "news.news_feed_enabled=false",
-                "plugins.preinstall_disabled=true", "plugins.public_key_retrieval_disabled=true"]
-    home = next(prefix.glob("**/conf/defaults.ini")).parent.parent
-    local.start([prefix / "bin/grafana", "server", "--homepath", home, *[f"cfg:{one}" for one in settings]], server.home / "grafana.log")
-    harness.until("Grafana", lambda: local.listens(port), 180, 0.5)
+def with_superset(server):
+    venv, port, home = Path(sys.prefix) / "superset", local.free_port(), server.home
+    superset, password, headers = venv / "bin/superset", os.urandom(16).hex(), {"Content-Type": "application/json"}
+    if not superset.exists():
+        subprocess.run([sys.executable, "-m", "venv", venv], check=True)
+        subprocess.run([venv / "bin/pip", "install", "--quiet", "apache-superset", "psycopg2-binary"], check=True)
+    (home / "config.py").write_text(f"SECRET_KEY = '{password}'\nWTF_CSRF_ENABLED = False\n")
+    os.environ.update(SUPERSET_HOME=str(home), SUPERSET_CONFIG_PATH=str(home / "config.py"), FLASK_APP="superset")
+    for command in ["db upgrade", f"fab create-admin --username a --firstname a --lastname a --email a@localhost --password {password}", "init"]:
+        done = subprocess.run([superset, *command.split()], capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr[-2000:]
+    local.start([superset, "run", "-h", "127.0.0.1", "-p", str(port)], home / "superset.log")
+    harness.until("Superset", lambda: local.listens(port), 180, 0.5)
 
-    def post(path, body):
-        request = urllib.request.Request(f"http://127.0.0.1:{port}/api/{path}", json.dumps(body).encode(), {"Content-Type": "application/json"})
+    def call(path, **body):
+        request = urllib.request.Request(f"http://127.0.0.1:{port}/api/v1/{path}", json.dumps(body).encode() if body else None, headers)
         return json.load(urllib.request.urlopen(request))
 
-    def clicks():
-        sql = "SELECT $__timeGroupAlias(rowtime, '5m'), count(*) FROM clicks WHERE $__timeFilter(rowtime) GROUP BY 1 ORDER BY 1"
-        query = {"refId": "A", "datasource": {"uid": "ottla"}, "format": "time_series", "rawSql": sql}
-        times, counts = post("ds/query", {"from": "now-1h", "to": "now+1m", "queries": [query]})["results"]["A"]["frames"][0]["data"]["values"]
-        assert all(abs(millis / 1000 - time.time()) < 3600 for millis in times)
-        return sum(counts)
+    def chart(dataset, axis):
+        query = {"columns": [axis], "metrics": ["count"], "orderby": [["count", False]]}
+        rows = call("chart/data", datasource={"id": dataset, "type": "table"}, queries=[query], force=True)["result"][0]["data"]
+        return [tuple(row.values()) for row in rows]
 
-    post("datasources", {"name": "ottla", "uid": "ottla", "type": "postgres", "access": "proxy", "url": f"127.0.0.1:{server.standard}",
-                         "user": "test", "jsonData": {"database": "ottla", "sslmode": "disable"}})
-    check("Grafana, a time series", clicks(), 3)
+    headers["Authorization"] = "Bearer " + call("security/login", username="a", password=password, provider="db")["access_token"]
+    database = call("database/", database_name="ottla", sqlalchemy_uri=uri(server))["id"]
+    check("Superset, tables", [table["value"] for table in call(f"database/{database}/tables/?q=(schema_name:public)")["result"]], TABLES)
+    clicks, sales = (call("dataset/", database=database, schema="public", table_name=name)["id"] for name in ("clicks", "sales"))
+    days = {"columnType": "BASE_AXIS", "expressionType": "SQL", "label": "sold", "sqlExpression": "sold", "timeGrain": "P1D"}
+    check("Superset, a time series", set(chart(sales, days)), {(None, 1), (1777852800000, 1)})
+    check("Superset, a chart of a topic", chart(clicks, "page"), [("a", 3)])
     harness.produce(server.broker, "clicks", [(None, '{"page": "b"}')] * 2)
-    check("Grafana, new records", clicks(), 5)
+    check("Superset, new records", chart(clicks, "page"), [("a", 3), ("b", 2)])
 
 
 def start(home, broker):
@@ -146,7 +150,7 @@ def start(home, broker):
 def main(*names):
     with harness.node() as (home, broker, _):
         server = start(home, broker)
-        for name in names or ["psql", "psycopg", "asyncpg", "sqlalchemy", "polars", "jdbc", "grafana"]:
+        for name in names or ["psql", "psycopg", "asyncpg", "sqlalchemy", "polars", "jdbc", "superset"]:
             globals()[f"with_{name}"](server)
 
 

@@ -7,8 +7,9 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Projection, cast};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Projection, Union, cast};
 use datafusion::optimizer::AnalyzerRule;
+use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 
 use crate::arithmetic::rewrite_expressions;
 use crate::times::{in_zone, interval_length, is_interval, with_seconds};
@@ -90,8 +91,7 @@ fn unify_union(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         });
         *input = Arc::new(LogicalPlan::Projection(Projection::try_new(columns.collect(), input.clone())?));
     }
-    datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter::coerce_union(union)
-        .map(Transformed::yes)
+    TypeCoercionRewriter::coerce_union(Union::try_new_with_loose_types(union.inputs)?).map(Transformed::yes)
 }
 
 impl AnalyzerRule for CommonTypes {

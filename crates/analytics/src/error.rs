@@ -80,6 +80,10 @@ impl From<ParserError> for Error {
 impl From<DataFusionError> for Error {
     fn from(error: DataFusionError) -> Self {
         let root = error.find_root();
+        // This limit has no error type of its own.
+        if root.message().contains("max_temp_directory_size") {
+            return Self::new(Self::INSUFFICIENT_RESOURCES, "its spill files are too large");
+        }
         let code = match root {
             DataFusionError::External(inner) if let Some(own) = inner.downcast_ref::<Self>() => {
                 return own.clone();

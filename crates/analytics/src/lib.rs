@@ -12,6 +12,7 @@
 mod arithmetic;
 mod batch;
 mod bounds;
+mod cancellation;
 mod catalog;
 mod coercion;
 mod corrections;

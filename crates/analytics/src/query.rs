@@ -12,6 +12,7 @@ use futures_util::{FutureExt, TryStreamExt};
 use tokio::runtime::Runtime;
 
 use crate::batch::Batch;
+use crate::cancellation;
 use crate::error::{Error, Result};
 use crate::memory::RowWidth;
 use crate::session::{self, Environment, Goal};
@@ -50,10 +51,16 @@ impl Query {
     ///
     /// # Errors
     /// An invalid or unsupported statement.
-    pub fn plan(mut statement: Statement, environment: Environment) -> Result<Self> {
+    pub fn plan(
+        mut statement: Statement,
+        environment: Environment,
+        is_canceled: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Result<Self> {
         let mut state = session::state(&statement, &environment, Goal::Speed, RowWidth::DEFAULT)?;
         state.mark_start_execution();
-        let logical = state.optimize(&logical_plan(&mut statement, &environment, &state)?)?;
+        let logical = logical_plan(&mut statement, &environment, &state)?;
+        crate::size_limits::inlined_sizes(&logical)?;
+        let logical = cancellation::check_in_conditions(state.optimize(&logical)?, is_canceled)?;
         let execution =
             Execution { statement, environment, state, logical, running: None, has_returned_rows: false };
         Ok(Self { execution, runtime: None })
@@ -117,7 +124,7 @@ impl Query {
         runtime.block_on(async {
             tokio::select! {
                 biased;
-                () = canceled => Err(Error::new("57014", "The query was canceled.")),
+                () = canceled => Err(cancellation::canceled()),
                 batch = self.execution.next_or_retry() => Ok(batch?.map(Batch)),
             }
         })

@@ -147,6 +147,7 @@ pub(crate) fn state(
         0,
         Arc::new(SpillingJoins { build_bytes: if goal == Goal::Speed { limits.memory / 2 } else { 0 } }),
     );
+    physical.push(Arc::new(crate::cancellation::YieldAfterJoins));
     let mut state = SessionStateBuilder::new()
         .with_config(config(limits, goal, row_bytes))
         .with_runtime_env(runtime)

@@ -1,5 +1,6 @@
 //! Limits the functions whose result can be far larger than their arguments. DataFusion's memory pool does not count values.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, AsArray};
@@ -7,7 +8,7 @@ use datafusion::arrow::compute::kernels::length::length;
 use datafusion::arrow::datatypes::{DataType, FieldRef, Int64Type};
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature,
@@ -145,4 +146,31 @@ impl AnalyzerRule for BoundedConcatenation {
     fn name(&self) -> &str {
         "bounded_concatenation"
     }
+}
+
+/// Returns the size of each computed column with the definitions of its operands in their places, as the optimizer may write it.
+/// Fails for one that has doubled too often.
+pub(crate) fn inlined_sizes(plan: &LogicalPlan) -> Result<BTreeMap<String, usize>> {
+    const SIZE_MAX: usize = 100_000;
+    plan.apply_subqueries(|inner| inlined_sizes(inner).map(|_| TreeNodeRecursion::Continue))?;
+    let (mut below, mut sizes) = (BTreeMap::new(), BTreeMap::new());
+    let inputs = if let LogicalPlan::Subquery(own) = plan { vec![&*own.subquery] } else { plan.inputs() };
+    for input in inputs {
+        for (name, size) in inlined_sizes(input)? {
+            below.entry(name).and_modify(|known| *known = size.max(*known)).or_insert(size);
+        }
+    }
+    let LogicalPlan::Projection(projection) = plan else { return Ok(below) };
+    for (expression, field) in projection.expr.iter().zip(plan.schema().fields()) {
+        let mut size = 0;
+        expression.apply(|part| {
+            size += part.try_as_col().and_then(|column| below.get(&column.name)).unwrap_or(&1);
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+        if size > SIZE_MAX {
+            return Err(Error::too_complex(SIZE_MAX, "operators in the definition of a column").into());
+        }
+        sizes.insert(field.name().clone(), size);
+    }
+    Ok(sizes)
 }

@@ -3,12 +3,13 @@
 mod clauses;
 mod column_names;
 mod complexity;
-mod conditions;
 mod date_patterns;
+mod dialect;
 mod empty_catalogs;
 mod expressions;
 mod parameters;
 mod relations;
+mod row_comparisons;
 mod scopes;
 
 use std::collections::BTreeSet;
@@ -58,7 +59,9 @@ impl Statement {
         let has_word = |name: &&str| tokens.iter().any(|one| is_word(&one.token, name));
         let system_columns: Vec<_> = Self::SYSTEM_COLUMNS.into_iter().filter(has_word).collect();
         let names_tables = ["regclass", "to_regclass", "has_table_privilege"].iter().any(has_word);
-        let mut parser = parser().with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
+        let dialect = dialect::Postgres::default();
+        let mut parser =
+            Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
         let is_explain = parser.parse_keyword(Keyword::EXPLAIN);
         let mut query = parser.parse_query()?;
         while parser.consume_token(&Token::SemiColon) {}

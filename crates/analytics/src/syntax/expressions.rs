@@ -1,8 +1,9 @@
 //! Rewrites the expressions that DataFusion lacks, or gives another value or type than PostgreSQL.
 
 use datafusion::sql::sqlparser::ast::{
-    ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, ExactNumberInfo, Expr, Function,
-    FunctionArguments, Ident, Query, Select, SetExpr, TableFactor, UnaryOperator, Value, VisitorMut,
+    AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, ExactNumberInfo, Expr,
+    Function, FunctionArguments, Ident, Query, Select, SetExpr, TableFactor, UnaryOperator, Value,
+    VisitorMut,
 };
 
 use super::parameters::{array_items, literal};
@@ -140,7 +141,7 @@ fn percentile_disc(call: &mut Function) -> Result<Expr> {
     let text = format!(
         "array_element(array_agg(_ ORDER BY _ {direction} NULLS LAST), greatest(1, ceil({fraction} * count(_))::BIGINT))"
     );
-    super::conditions::check_copy(&key.expr)?;
+    super::row_comparisons::check_copy(&key.expr)?;
     Ok(template(&text, [(); 3].map(|()| key.expr.clone())))
 }
 
@@ -243,7 +244,7 @@ impl Rewriter<'_> {
     fn rewrite(&self, expression: &mut Expr) -> Result<()> {
         let new = match expression {
             _ if is_session_value(expression) => Some(template(&format!("{expression}()"), [])),
-            _ if let Some(fields) = super::conditions::compare_rows(expression)? => Some(fields),
+            _ if let Some(fields) = super::row_comparisons::compare_rows(expression)? => Some(fields),
             Expr::Function(call) => {
                 let name = last_name(&call.name);
                 // The type of a rounded decimal depends on a literal.
@@ -297,6 +298,18 @@ impl Rewriter<'_> {
                     .map(|when| &mut when.result)
                     .chain(else_result.as_deref_mut())
                     .for_each(narrow);
+                None
+            }
+            Expr::CompoundFieldAccess { root, access_chain } => {
+                // The names before the first subscript of `t.a[1].b` are those of a column.
+                let is_column = matches!(**root, Expr::Identifier(_));
+                for step in
+                    access_chain.iter_mut().skip_while(|step| is_column && matches!(step, AccessExpr::Dot(_)))
+                {
+                    if let AccessExpr::Dot(Expr::Identifier(field)) = step {
+                        *step = AccessExpr::Dot(string(normalized(field)));
+                    }
+                }
                 None
             }
             Expr::Array(array) => {

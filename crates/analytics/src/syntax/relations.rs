@@ -114,7 +114,6 @@ impl VisitorMut for Resolver {
             self.has_random |= is_in_with && ["random", "rand", "uuid"].contains(&&*name);
             self.functions.insert(name);
         }
-        super::conditions::reassociate(part);
         Flow::Continue(())
     }
 }

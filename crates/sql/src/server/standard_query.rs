@@ -140,11 +140,13 @@ impl Server {
             self.admit_standard(request, session).await?;
         let ((sender, rows), (planned, columns)) = (mpsc::channel(WAITING), oneshot::channel());
         let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
+        let weak = sender.downgrade();
+        let is_canceled = move || weak.upgrade().is_none_or(|sender| sender.is_closed());
         let (client, sqlstate) = (Cluster::new(self, sender, Arc::default()), Arc::<OnceLock<_>>::default());
         let (server, code) = (self.clone(), sqlstate.clone());
         spawn_query_thread(move || {
             let _admission = admission;
-            let query = Query::plan(statement, environment);
+            let query = Query::plan(statement, environment, is_canceled);
             let _ = planned.send(query.as_ref().map(Query::columns).map_err(Clone::clone));
             let (Ok(mut query), true) = (query, is_run) else { return };
             let outcome = catch_unwind(AssertUnwindSafe(|| send_rows(&mut query, &client, convert)));

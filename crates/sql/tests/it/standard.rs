@@ -30,10 +30,11 @@ impl Connection {
 
     /// The names and the rows of the last result, or the code and the message of an error.
     async fn run(&self, sql: &str) -> Result<(String, String), (String, String)> {
-        let messages = self.0.simple_query(sql).await.map_err(|error| {
-            let error = error.as_db_error().unwrap_or_else(|| panic!("{sql}: {error}"));
-            (error.code().code().to_owned(), error.message().to_owned())
-        })?;
+        let messages =
+            tokio::time::timeout(PATIENCE, self.0.simple_query(sql)).await.expect(sql).map_err(|error| {
+                let error = error.as_db_error().unwrap_or_else(|| panic!("{sql}: {error}"));
+                (error.code().code().to_owned(), error.message().to_owned())
+            })?;
         let (mut names, mut rows) = (Vec::new(), Vec::new());
         for message in &messages {
             match message {
@@ -134,13 +135,15 @@ async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
         ("SELECT to_char(now(), 'RM')".into(), "0A000"),
         ("WITH r AS (SELECT random()) SELECT * FROM r a, r b".into(), "0A000"),
         ("SELECT repeat('x', 2000000000)".into(), "53000"),
-        (doubling("s || s AS s", "q"), "53000"),
+        (doubling("s || s AS s", "q"), "54001"),
+        ("SELECT s || s || s FROM repeat('x', 30000000) s".into(), "53000"),
         (doubling("a.s", "q a, q b"), "54001"),
         (format!("SELECT 1{}", "+1".repeat(900)), "54001"),
         (format!("SELECT {}oid{} FROM pg_type", "coalesce(".repeat(30), ", 1)".repeat(30)), "54001"),
     ] {
         client.expect_error(&sql, code, "").await;
     }
+    client.expect(&format!("SELECT {}1{}", "abs(".repeat(40), ")".repeat(40)), "1").await;
     assert_eq!(std::fs::read_to_string(file).unwrap(), "a\n1\n");
 }
 
@@ -266,9 +269,9 @@ async fn large_queries_spill_and_end_with_their_client() {
 
     client.rows("DISCARD ALL; SET statement_timeout = 1500").await;
     for endless in [
-        "SELECT count(*) FROM orders a, orders b WHERE a.id + b.id < 0",
+        "SELECT max(a.id + b.id + c.id) FROM orders a, orders b, orders c",
         "SELECT count(*) FROM orders a, orders b, orders c WHERE a.id + b.id + c.id < 0",
-        "SELECT count(*) FROM generate_series(1, 10000000) a, generate_series(1, 1000000) b WHERE a + b < 0",
+        "SELECT count(*) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b WHERE a + b < 0",
         "WITH RECURSIVE r (i) AS (SELECT 1 UNION ALL SELECT i FROM r) SELECT count(*) FROM r",
     ] {
         client.expect_error(endless, "57014", "timeout").await;

@@ -1,8 +1,7 @@
-//! Corrects the precedence of IS DISTINCT FROM, and compares rows field by field, with three truth values.
+//! Compares rows field by field, with three truth values.
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
 
-use super::take;
 use crate::error::{Error, Result};
 
 /// Limits an expression that a rewrite copies, because nested copies multiply.
@@ -16,26 +15,6 @@ pub(super) fn check_copy(operand: &Expr) -> Result<()> {
 
 fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
     Expr::Nested(Box::new(Expr::BinaryOp { left: left.into(), op, right: right.into() }))
-}
-
-/// The parser reads `a IS DISTINCT FROM b AND c` as `a IS DISTINCT FROM (b AND c)`. Nothing else gives an operator a weaker one
-/// as its operand without parentheses.
-pub(super) fn reassociate(expression: &mut Expr) {
-    let (operand, is_and) = match expression {
-        Expr::IsDistinctFrom(_, right)
-        | Expr::IsNotDistinctFrom(_, right)
-        | Expr::UnaryOp { op: UnaryOperator::Not, expr: right } => (right, false),
-        Expr::BinaryOp { op: BinaryOperator::And, right, .. } => (right, true),
-        _ => return,
-    };
-    if let Expr::BinaryOp { left, op, right } = &mut **operand
-        && (*op == BinaryOperator::Or || *op == BinaryOperator::And && !is_and)
-    {
-        let (op, right) = (op.clone(), take(right).into());
-        **operand = take(left);
-        reassociate(expression);
-        *expression = Expr::BinaryOp { left: take(expression).into(), op, right };
-    }
 }
 
 fn compare(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Result<Expr> {

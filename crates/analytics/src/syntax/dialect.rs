@@ -1,0 +1,77 @@
+//! The parser's dialect for PostgreSQL, without its exponential backtracking, and with the right precedence of IS DISTINCT FROM.
+
+use std::any::TypeId;
+use std::cell::Cell;
+
+use datafusion::sql::sqlparser::ast::Expr;
+use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+
+const STEPS_MAX: usize = 500_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Postgres {
+    steps: Cell<usize>,
+}
+
+impl Postgres {
+    fn step(&self) -> Result<(), ParserError> {
+        self.steps.update(|steps| steps + 1);
+        if self.steps.get() > STEPS_MAX { Err(ParserError::RecursionLimitExceeded) } else { Ok(()) }
+    }
+}
+
+macro_rules! delegate {
+    ($($method:ident($($argument:ident: $kind:ty)?) -> $result:ty;)*) => {
+        $(fn $method(&self $(, $argument: $kind)?) -> $result { PostgreSqlDialect {}.$method($($argument)?) })*
+    };
+}
+
+// Arguments that an expression names are left out: with them, each call parses its arguments twice.
+impl Dialect for Postgres {
+    delegate! {
+        dialect() -> TypeId;
+        is_identifier_start(letter: char) -> bool;
+        is_identifier_part(letter: char) -> bool;
+        is_reserved_for_identifier(keyword: Keyword) -> bool;
+        get_next_precedence(parser: &Parser<'_>) -> Option<Result<u8, ParserError>>;
+        prec_value(precedence: Precedence) -> u8;
+        allow_extract_custom() -> bool;
+        allow_extract_single_quotes() -> bool;
+        supports_array_typedef_with_brackets() -> bool;
+        supports_bitwise_shift_operators() -> bool;
+        supports_comma_separated_trim() -> bool;
+        supports_empty_projections() -> bool;
+        supports_filter_during_aggregation() -> bool;
+        supports_group_by_expr() -> bool;
+        supports_interval_options() -> bool;
+        supports_notnull_operator() -> bool;
+        supports_string_escape_constant() -> bool;
+    }
+
+    fn parse_prefix(&self, _: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
+        self.step().err().map(Err)
+    }
+
+    fn parse_infix(
+        &self,
+        parser: &mut Parser<'_>,
+        left: &Expr,
+        precedence: u8,
+    ) -> Option<Result<Expr, ParserError>> {
+        use Keyword::{DISTINCT, FROM, IS, NOT};
+        let build = match parser.parse_keywords(&[IS, DISTINCT, FROM]) {
+            true => Expr::IsDistinctFrom,
+            false if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) => Expr::IsNotDistinctFrom,
+            false => return None,
+        };
+        // The copy of the left operand counts too.
+        self.steps.update(|steps| steps + left.to_string().len());
+        Some(
+            self.step()
+                .and_then(|()| parser.parse_subexpr(precedence))
+                .map(|right| build(left.clone().into(), right.into())),
+        )
+    }
+}
