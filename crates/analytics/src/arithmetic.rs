@@ -39,8 +39,12 @@ pub(crate) fn conversions() -> [ScalarUDF; 4] {
     };
     [
         conversion(WIDEN, |kind| match *kind {
-            DataType::Int64 | DataType::UInt64 => DataType::Decimal128(20, 0),
-            DataType::Decimal128(precision @ 29.., scale) => DataType::Decimal256(precision, scale),
+            // A sum has ten more digits. With all that its type can have, a sum of partial sums has the same type.
+            DataType::Int64 | DataType::UInt64 => DataType::Decimal128(28, 0),
+            DataType::Decimal128(..=28, scale) => DataType::Decimal128(28, scale),
+            DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => {
+                DataType::Decimal256(76, scale)
+            }
             _ => kind.clone(),
         }),
         conversion(SERIES_BOUND, |kind| match kind {

@@ -7,9 +7,11 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::binary::binary_numeric_coercion;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Projection, Union, cast};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
+use formats::data::decimal::Decimal;
 
 use crate::arithmetic::rewrite_expressions;
 use crate::times::{in_zone, interval_length, is_interval, with_seconds};
@@ -24,7 +26,7 @@ fn common_type(kinds: &[DataType]) -> Option<DataType> {
         kinds.iter().all(|kind| fits(kind) || kind.is_null() || kind.is_string())
     };
     if kinds.iter().any(DataType::is_floating)
-        && kinds.iter().any(DataType::is_decimal)
+        && kinds.iter().any(|kind| kind.is_decimal() || kind.is_integer())
         && all(&DataType::is_numeric)
     {
         return Some(DataType::Float64);
@@ -34,7 +36,17 @@ fn common_type(kinds: &[DataType]) -> Option<DataType> {
         .then(|| if has_zone { in_zone(UTC) } else { TIMESTAMP })
 }
 
-fn unify(operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
+/// Makes a quoted number a decimal with all its digits.
+fn read_decimal(operand: &mut Expr) {
+    if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = operand
+        && let Ok(number) = text.trim().parse::<Decimal>()
+        && let Ok(scale @ ..=38) = i8::try_from(number.scale)
+    {
+        *operand = cast(std::mem::take(operand), DataType::Decimal128(38, scale));
+    }
+}
+
+fn unify(mut operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
     let Ok(kinds) = operands.iter().map(|operand| operand.get_type(schema)).collect::<Result<Vec<_>>>()
     else {
         return;
@@ -43,6 +55,9 @@ fn unify(operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
         return operands
             .into_iter()
             .for_each(|operand| *operand = interval_length().call(vec![std::mem::take(operand)]));
+    }
+    if kinds.iter().any(DataType::is_decimal) {
+        operands.iter_mut().for_each(|operand| read_decimal(operand));
     }
     let Some(common) = common_type(&kinds) else { return };
     for (operand, _) in operands.into_iter().zip(kinds).filter(|(_, kind)| *kind != common) {
@@ -68,6 +83,17 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
             if ["coalesce", "nullif", "greatest", "least", "make_array"].contains(&own.name()) =>
         {
             unify(own.args.iter_mut().collect(), false, schema)
+        }
+        // The default of LAG and LEAD would be cast to the type of the value.
+        Expr::WindowFunction(own) if ["lag", "lead"].contains(&own.fun.name()) => {
+            if let [value, _, default] = &mut own.params.args[..]
+                && let (kind, other) = (value.get_type(schema)?, default.get_type(schema)?)
+                && !kind.is_floating()
+                && !other.is_integer()
+                && let Some(common) = binary_numeric_coercion(&kind, &other)
+            {
+                *value = cast(std::mem::take(value), common);
+            }
         }
         _ => return Ok(Transformed::no(expression)),
     }

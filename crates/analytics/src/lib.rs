@@ -16,6 +16,7 @@ mod cancellation;
 mod catalog;
 mod coercion;
 mod corrections;
+mod dependencies;
 mod error;
 mod functions;
 mod joins;

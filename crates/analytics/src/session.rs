@@ -19,6 +19,7 @@ use crate::arithmetic::CheckedArithmetic;
 use crate::catalog::{self, Catalog, DATABASE, Listing, PUBLIC};
 use crate::coercion::CommonTypes;
 use crate::corrections::Corrections;
+use crate::dependencies::{ForgetDependencies, optimizer_rules};
 use crate::error::{Error, Result};
 use crate::functions::Function;
 use crate::joins::SpillingJoins;
@@ -162,7 +163,9 @@ pub(crate) fn state(
         .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())
         .with_window_functions(SessionStateDefaults::default_window_functions())
         .with_table_function_list(SessionStateDefaults::default_table_functions())
+        .with_relation_planners(vec![Arc::new(ForgetDependencies::default())])
         .with_analyzer_rules(analyzer)
+        .with_optimizer_rules(optimizer_rules())
         .with_physical_optimizer_rules(physical)
         .build();
     let catalog = Arc::new(Catalog::new(environment));

@@ -109,6 +109,11 @@ impl Rewriter {
         if outer_columns(&plan).is_empty() {
             return LogicalPlanBuilder::from(plan).cross_join(domain.plan.clone())?.build();
         }
+        // Such an aggregate belongs to the outer query.
+        if matches!(&plan, LogicalPlan::Aggregate(own) if own.aggr_expr.iter().any(|call| call.contains_outer() && !call.any_column_refs()))
+        {
+            return Err(Error::unsupported("an aggregate of only outer columns in a subquery").into());
+        }
         let output = domain.after(columns(plan.schema()));
         let mut below = |input| self.push_down(domain, Arc::unwrap_or_clone(input));
         let pushed = match domain.substitute(plan)? {

@@ -195,10 +195,13 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             None
         }
         ("mod", [a, b]) => return Ok(Some(template("(_ % _)", [take(a), take(b)]))),
+        ("array_length", _) => {
+            return Ok(Some(template("nullif(_::INT, 0::INT)", [Expr::Function(call.clone())])));
+        }
         ("date", [value]) => return Ok(Some(cast(take(value), DataType::Date))),
         ("localtimestamp", []) => return Ok(Some(template("CAST(now() AS TIMESTAMP)", []))),
         ("row_number" | "rank" | "dense_rank" | "approx_distinct", _) => Some(DataType::BigInt(None)),
-        ("ntile" | "cardinality" | "array_length" | "array_position", _) => Some(DataType::Integer(None)),
+        ("ntile" | "cardinality" | "array_position", _) => Some(DataType::Integer(None)),
         _ => None,
     };
     if name == "percentile_cont" {
