@@ -12,9 +12,11 @@
 mod arithmetic;
 mod batch;
 mod bounds;
+mod cancellation;
 mod catalog;
 mod coercion;
 mod corrections;
+mod dependencies;
 mod error;
 mod functions;
 mod joins;

@@ -19,6 +19,7 @@ use crate::arithmetic::CheckedArithmetic;
 use crate::catalog::{self, Catalog, DATABASE, Listing, PUBLIC};
 use crate::coercion::CommonTypes;
 use crate::corrections::Corrections;
+use crate::dependencies::{ForgetDependencies, optimizer_rules};
 use crate::error::{Error, Result};
 use crate::functions::Function;
 use crate::joins::SpillingJoins;
@@ -147,6 +148,7 @@ pub(crate) fn state(
         0,
         Arc::new(SpillingJoins { build_bytes: if goal == Goal::Speed { limits.memory / 2 } else { 0 } }),
     );
+    physical.push(Arc::new(crate::cancellation::YieldAfterJoins));
     let mut state = SessionStateBuilder::new()
         .with_config(config(limits, goal, row_bytes))
         .with_runtime_env(runtime)
@@ -161,7 +163,9 @@ pub(crate) fn state(
         .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())
         .with_window_functions(SessionStateDefaults::default_window_functions())
         .with_table_function_list(SessionStateDefaults::default_table_functions())
+        .with_relation_planners(vec![Arc::new(ForgetDependencies::default())])
         .with_analyzer_rules(analyzer)
+        .with_optimizer_rules(optimizer_rules())
         .with_physical_optimizer_rules(physical)
         .build();
     let catalog = Arc::new(Catalog::new(environment));
