@@ -57,6 +57,8 @@ pub use key_owner::Owner;
 pub use metrics::Metric;
 use metrics::Metrics;
 use process_id::Process;
+#[doc(hidden)]
+pub use state_file::history;
 use stream_thread::Worker;
 
 /// The lifecycle state of an application instance.

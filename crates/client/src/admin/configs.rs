@@ -231,7 +231,6 @@ impl Admin {
 
 impl ResourceType {
     /// Returns the resource type's wire code.
-
     pub fn number(self) -> i8 {
         match self {
             Self::Topic => 2,

@@ -121,6 +121,11 @@ impl mirror::Host for NodeHost {
         Rc::new(PeerConnection { peer, clock, task: task.abort_handle() })
     }
 
+    fn on_stopped(&self) {
+        // The topics may hold connectors and queries.
+        service::supervisor::look_for_work();
+    }
+
     fn write_checkpoints(&self) {
         self.dirs.write_checkpoints(&self.broker);
     }

@@ -97,12 +97,12 @@ both log.cleaner.backoff.ms=100
 east topic create c --partitions 1 -c cleanup.policy=compact -c delete.retention.ms=100 -c segment.ms=100 -c min.cleanable.dirty.ratio=0
 east produce c value -k deleted; mirror; says '^0 1$' offsets c; ottla mirror pause m
 east produce c --tombstone -k deleted
-churn() { east produce c value -k other; east consume c | grep -c deleted; }
+churn() { east produce c value -k other; east consume c -k deleted | wc -l; }
 says '^0$' churn
 ottla mirror resume m || true
 says 'problem: c-0.*--truncate' ottla mirror status m
 ottla mirror resume m --truncate --yes; ottla mirror promote m
-ottla consume c >records; grep other records; refuses '^0$' grep -c deleted records"#,
+ottla consume c -k other | grep value; test -z "$(ottla consume c -k deleted)""#,
     );
 }
 
@@ -132,7 +132,7 @@ east produce t stranded -p 0; ottla mirror failover m --yes; ottla produce t fre
 says '^t +0 +10 +1' east mirror reverse back --source 127.0.0.1:9092 --yes
 says fresh east consume t
 cmp <(cat east/t-0/*.log) <(cat west/t-0/*.log)
-grep -rl stranded east | grep quarantine"#,
+grep -rl stranded east | grep stray"#,
     );
 }
 
@@ -159,11 +159,12 @@ ottla server keys/node-1.properties 2>source.log & source=$!
 password=$(cat keys/admin.password)
 register() { curl -sS -u "admin:$password" localhost:8081/subjects/$1/versions -d '{"schema": "\"'$1'\""}'; }
 says '"id":1' register int; says '"id":2' register string
+echo secret | ottla user set alice --command-config keys/admin.properties
 start east 9192
 sed "s/$password/wrong/" keys/admin.properties >wrong.properties
 refuses 'not created' east mirror create m --source localhost:9092 --mirror-config wrong.properties
 east mirror create m --source localhost:9092 --mirror-config keys/admin.properties
-says '_schemas +1 +MIRRORING +0 ' east mirror status m; says 'note:.*admin' east mirror status m
+says '_schemas +1 +MIRRORING +0 ' east mirror status m; says 'note:.*alice' east mirror status m
 { east mirror status -o json; east kafka-configs --describe --all --broker-defaults; east kafka-configs --describe --all --broker 1
   curl -s 127.0.0.1:9744/metrics; cat east.log; } >shown
 refuses '^0$' grep -cF -- "$password" shown
@@ -235,5 +236,41 @@ register() { curl -sS localhost:8081/subjects/$1/versions -d '{"schema": "\"'$1'
 says '"id":1' register int; mirror; ottla mirror promote m; says '"id":2' register long
 east mirror reverse back --source 127.0.0.1:9092 --yes
 says '^\["int"\]' curl -s localhost:8081/subjects"#,
+    );
+}
+
+#[test]
+fn a_reversal_restores_the_keys_that_diverged_records_replaced() {
+    check(
+        r#"
+both log.cleaner.backoff.ms=100
+east topic create c --partitions 1 -c cleanup.policy=compact -c segment.ms=100 -c min.cleanable.dirty.ratio=0
+east produce c original -k key; mirror; says '^0 1$' offsets c; says '^0 10$' offsets; ottla mirror failover m --yes
+churn() { east produce c diverged -k key; east consume c | grep -c original; }
+says '^0$' churn; trim 8
+east mirror reverse back --source 127.0.0.1:9092 --yes || true
+says original east consume c; says 'only the source still has offsets 0-7' east mirror status back"#,
+    );
+}
+
+#[test]
+fn queries_start_at_a_failover_and_forget_quarantined_state() {
+    check(
+        r#"
+sql() { ottla sql http://127.0.0.1:8088 --execute "$1"; }
+add() { for _ in $(seq $3); do echo '{"V":1}'; done | $1 produce s -k $2; }
+start east 9192 ottla.services=sql; source=$!
+says . curl -sf 127.0.0.1:8088/info
+sql "CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='JSON', PARTITIONS=1);
+  CREATE TABLE c AS SELECT k, COUNT(*) n FROM s GROUP BY k;"
+start west 9092 ottla.services=sql ottla.sql.listeners=http://127.0.0.1:8188; copy=$!
+mirror; says '^0 [1-9]' offsets _ottla_sql_default_statements; says 'statements +1 +MIRRORING +0 ' ottla mirror status m
+ottla mirror failover m --yes
+add east ghost 5; says '"N":5' east consume C -k ghost
+add ottla other 30; says '"N":30' ottla consume C -k other
+kill $source; wait $source; start east 9192 ottla.services=sql
+east mirror reverse back --source 127.0.0.1:9092 --yes || true; says '"N":30' east consume C -k other
+kill $copy; wait $copy; east mirror failover back --yes
+add east ghost 1; says '"N"' east consume C -k ghost; grep -F '{"N":1}' said"#,
     );
 }

@@ -139,16 +139,22 @@ impl Coordinator {
         if !view.definition.settings.contains_key(SOURCE_CLUSTER_ID) {
             return self.update_setting(SOURCE_CLUSTER_ID, source.cluster_id).await;
         }
+        let has_stopped =
+            !view.topics.is_empty() && view.topics.values().all(|one| one.stored.state == State::Stopped);
+        if has_stopped && view.definition.state == State::Promoting {
+            // The command that began the promotion may have been interrupted.
+            mirror.local.command_mirror(&mirror.name, &[MirrorCommand::SetState(State::Stopped)]).await?;
+            return Ok((source, findings));
+        }
+        let follows =
+            is_following(view.definition.state) && (!has_stopped || topics::has_new(mirror, &view, &source));
         // The ACLs come first, so that no record is readable without them.
-        if is_following(view.definition.state)
-            && let Err(error) = acls::sync(mirror, &view, &source, &mut findings).await
-        {
+        if follows && let Err(error) = acls::sync(mirror, &view, &source, &mut findings).await {
             findings.fail("", "the ACLs are not copied (acls.exclude=.* leaves them out)", &error);
         }
         topics::sync(mirror, &view, &source, &mut findings).await?;
-        if is_following(view.definition.state)
-            && let Err(error) = group_configs::sync(mirror, &view, &source, &mut findings).await
-        {
+        topics::compare_starts(mirror, &view, &source, &mut findings).await;
+        if follows && let Err(error) = group_configs::sync(mirror, &view, &source, &mut findings).await {
             findings.fail("", "group configs are not copied", &error);
         }
         // Topics that appear from now on have no history to skip.
@@ -186,8 +192,8 @@ impl Coordinator {
         report.started.clone_from(&view.definition.started);
         let Findings { problems, notes, missed, .. } = self.findings.borrow().clone();
         report.problems = missed;
+        report.notes = notes;
         if view.definition.state != State::Stopped {
-            report.notes = notes;
             report.problems.extend(problems.into_iter().map(sentence));
         }
         if is_following(view.definition.state) && mirror.local.ms_since(self.synced_at.get()) > STALE_MS {

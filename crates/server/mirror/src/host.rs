@@ -21,6 +21,9 @@ pub trait Host {
 
     /// Writes the checkpoint files of all log directories.
     fn write_checkpoints(&self);
+
+    /// Called when topics have become writable.
+    fn on_stopped(&self) {}
 }
 
 /// A connection that opens on demand and after failures, and closes when it is dropped.

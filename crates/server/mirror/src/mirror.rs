@@ -85,7 +85,12 @@ impl Mirror {
         });
         let view = Rc::new(View { image: image.clone(), definition, topics: topics.collect() });
         self.partitions.on_metadata_update(&self.local, &view);
-        self.view.replace(view);
+        let stopped = |view: &View| {
+            view.topics.values().filter(|one| one.stored.state == mirror_api::State::Stopped).count()
+        };
+        if stopped(&view) > stopped(&self.view.replace(view)) {
+            self.local.host.on_stopped();
+        }
         self.listeners.take().into_iter().for_each(|listener| _ = listener.send(()));
     }
 

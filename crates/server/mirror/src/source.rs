@@ -21,6 +21,8 @@ use crate::tasks::grouped;
 /// ListOffsets' timestamps for the high watermark and the log start offset.
 pub(crate) const LATEST: i64 = -1;
 pub(crate) const EARLIEST: i64 = -2;
+/// The last stable offset. It is sent as [`LATEST`] with `read_committed`.
+pub(crate) const STABLE: i64 = i64::MIN;
 const CONSUMER: i32 = -1;
 
 pub(crate) struct Source {
@@ -146,7 +148,7 @@ impl Source {
                 ListOffsetsPartition {
                     partition_index: route.key.1,
                     current_leader_epoch: route.leader_epoch,
-                    timestamp,
+                    timestamp: if timestamp == STABLE { LATEST } else { timestamp },
                 },
             )
         };
@@ -155,7 +157,7 @@ impl Source {
                 topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name, partitions }).collect();
             let request = ListOffsetsRequest {
                 replica_id: CONSUMER,
-                isolation_level: 0,
+                isolation_level: (timestamp == STABLE).into(),
                 topics,
                 timeout_ms: TIMEOUT_MS,
             };
@@ -207,7 +209,7 @@ impl Source {
         rows: impl Iterator<Item = (&'a Route, R)>,
         ask: impl AsyncFn(Channel, BTreeMap<String, Vec<R>>) -> Result<Vec<(PartitionKey, ErrorCode, T)>>,
     ) -> Results<T> {
-        let of_leader = async |(address, rows): (&String, Vec<(&PartitionKey, R)>)| -> Vec<_> {
+        let of_leader = &async |(address, rows): (&String, Vec<(&PartitionKey, R)>)| -> Vec<_> {
             let keys: Vec<PartitionKey> = rows.iter().map(|(key, _)| (*key).clone()).collect();
             match ask(
                 self.connections.to(address),
@@ -223,12 +225,6 @@ impl Source {
             }
         };
         let leaders = grouped(rows.map(|(route, row)| (&route.address, (&route.key, row))));
-        Results(
-            join_all(leaders.into_iter().map(|leader| of_leader(leader)))
-                .await
-                .into_iter()
-                .flatten()
-                .collect(),
-        )
+        Results(join_all(leaders.into_iter().map(of_leader)).await.into_iter().flatten().collect())
     }
 }

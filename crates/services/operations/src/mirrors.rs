@@ -119,6 +119,7 @@ impl<'a> Mirror<'a> {
         patterns: Option<&str>,
         mut progress: impl FnMut(&str),
     ) -> Result<Status> {
+        let patterns = patterns.filter(|list| list.trim() != ".*");
         let mut before = self.status().await?.select(patterns)?;
         let (state, goal) = match action {
             Action::Pause => (State::Paused, State::Paused),
@@ -126,10 +127,13 @@ impl<'a> Mirror<'a> {
             Action::Failover => (State::Stopped, State::Stopped),
             _ => (State::Mirroring, State::Mirroring),
         };
-        if action == Action::Promote && let Some((name, _)) = before.mirror.topics.iter().find(|(_, one)| one.stored.state == State::Paused) {
-return Err(Error::invalid(format!("The topic {name} is paused. Resume it first.")));
-}
-let is_whole =
+        if action == Action::Promote
+            && let Some((name, _)) =
+                before.mirror.topics.iter().find(|(_, one)| one.stored.state == State::Paused)
+        {
+            return Err(Error::invalid(format!("The topic {name} is paused. Resume it first.")));
+        }
+        let is_whole =
             patterns.is_none() && (before.mirror.state != State::Stopped || goal != State::Stopped);
         if is_whole {
             if action == Action::Promote && before.mirror.topics.is_empty() {

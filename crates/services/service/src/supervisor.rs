@@ -157,6 +157,13 @@ fn register(listener: &TcpListener) -> io::Result<tokio::net::TcpListener> {
     tokio::net::TcpListener::from_std(listener.try_clone()?)
 }
 
+static NEW_WORK: Notify = Notify::const_new();
+
+/// Makes the services that wait for their first use check [`Service::has_work`] again.
+pub fn look_for_work() {
+    NEW_WORK.notify_waiters();
+}
+
 struct Supervised {
     name: &'static str,
     listener: TcpListener,
@@ -207,8 +214,15 @@ impl Supervised {
             let is_ready = sockets.iter().any(|socket| socket.poll_read_ready(context).is_ready());
             if is_ready { Poll::Ready(()) } else { Poll::Pending }
         });
+        let has_work = async {
+            while let changed = NEW_WORK.notified()
+                && !self.service.has_work().await
+            {
+                changed.await;
+            }
+        };
         tokio::select! {
-            true = self.service.has_work() => Ok(()),
+            () = has_work => Ok(()),
             () = connected => Ok(()),
         }
     }

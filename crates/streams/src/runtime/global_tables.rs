@@ -28,8 +28,12 @@ pub(crate) async fn stores(topology: &Topology, options: &StreamsOptions) -> Res
             Log { store: spec.name.as_str().into(), topic, partition: 0, enabled: false, is_restored: true };
         let store = if spec.kind == Kind::Disk {
             // The file is never checkpointed, so it opens empty.
-            let origin =
-                Origin { cluster: None, topics: BTreeMap::new(), key_format: spec.layout.key_format() };
+            let origin = Origin {
+                cluster: None,
+                history: 0,
+                topics: BTreeMap::new(),
+                key_format: spec.layout.key_format(),
+            };
             let folder = options.application_dir().join(state_file::GLOBAL);
             StateStore::new(&spec, log, Box::new(state_file::open(&folder, &spec, &origin, true).await?.0))?
         } else {

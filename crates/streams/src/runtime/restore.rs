@@ -101,7 +101,7 @@ impl Restorer {
             // Outside the changelog's range, a checkpoint may have missed tombstones.
             let is_valid =
                 |offset| !spec.logged || (first[&partition]..=end[&partition]).contains(&Offset(offset));
-            let mut store = open(&shared, layout, id, spec, is_valid).await?;
+            let mut store = open(&shared, self.consumer.cluster(), layout, id, spec, is_valid).await?;
             if spec.logged {
                 let next = store.committed().map_or(first[&partition], Offset);
                 let has_checkpoint = store.committed().is_some();
@@ -225,7 +225,10 @@ impl Restorer {
             } else if log.next > end && checkpoint.is_some() {
                 // The offsets were reset, so the table has rows that the task has yet to read.
                 stores.remove(&spec.name);
-                stores.insert(spec.name.clone(), open(&shared, layout, id, spec, |_| false).await?);
+                stores.insert(
+                    spec.name.clone(),
+                    open(&shared, self.consumer.cluster(), layout, id, spec, |_| false).await?,
+                );
                 log.next = first;
             }
         }
@@ -373,6 +376,7 @@ impl Restorer {
 /// Opens a store. A file is emptied unless its checkpoint `is_valid`.
 async fn open(
     shared: &Shared,
+    cluster: &client::Cluster,
     layout: &Layout,
     id: TaskId,
     spec: &StoreSpec,
@@ -397,6 +401,7 @@ async fn open(
     let names = layout.tasks[&id].inputs.iter().chain([&changelog]).map(|partition| &*partition.topic);
     let origin = Origin {
         cluster: shared.cluster_id.clone(),
+        history: if spec.logged { state_file::history(cluster, &changelog) } else { 0 },
         topics: names
             .filter_map(|name| Some((name.to_owned(), layout.topic_ids.get(name)?.to_string())))
             .collect(),

@@ -27,6 +27,16 @@ pub(super) struct Origin {
     /// The ids of the changelog and of the task's inputs, by topic name.
     pub(super) topics: BTreeMap<String, String>,
     pub(super) key_format: String,
+    /// The [`history`] of the changelog.
+    #[serde(default)]
+    pub(super) history: i32,
+}
+
+/// Returns a number that changes when a cluster mirror promotes or reverses a partition. Its topic keeps its id, but an
+/// offset may then name another record. Each such step raises the leader epoch by at least 100,000.
+#[doc(hidden)]
+pub fn history(cluster: &client::Cluster, partition: &client::TopicPartition) -> i32 {
+    cluster.metadata().partition(partition).map_or(0, |one| one.leader_epoch.0 / 100_000)
 }
 
 impl Origin {
@@ -40,6 +50,9 @@ impl Origin {
         }
         if self.key_format != stored.key_format {
             return Some("the store's type, windows or retention has changed".to_owned());
+        }
+        if self.history != stored.history {
+            return Some("a mirror has reversed its changelog".to_owned());
         }
         let is_replaced =
             |(name, id): &(&String, &String)| stored.topics.get(*name).is_some_and(|old| old != *id);

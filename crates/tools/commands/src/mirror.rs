@@ -211,6 +211,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                         "Records that only this cluster has, to be quarantined:\n{}",
                         table(&diverged, "topic partition from records aborted_from")
                     ) + aborted(&reversal.diverged)
+                        + "Delete the local state of Kafka Streams applications that read or wrote these records.\n"
                 }
             };
             if dry_run {

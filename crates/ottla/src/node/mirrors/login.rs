@@ -63,10 +63,24 @@ impl Login {
 
     pub(super) fn connector(&self, aws_keys: Option<&Keys>) -> Result<Connector> {
         let node = &self.node.static_broker;
-        let mut properties = match node.contains_key(SETTING) {
+        let properties = match node.contains_key(SETTING) {
             true => Providers::parse(node)?.resolve(&self.settings, SYSTEM)?,
             false => self.settings.clone(),
         };
+        let provided = properties
+            .iter()
+            .filter(|(name, value)| !value.trim().is_empty() && self.settings.get(*name) != Some(value));
+        let names = Vec::from_iter(provided.map(|(name, _)| name.as_str())).join(", ");
+        // Any message could quote a part of a secret.
+        self.build(properties, aws_keys).map_err(|error| match names.is_empty() {
+            true => error,
+            false => Error::Config(format!(
+                "the login is invalid; the reason is hidden because a config provider supplies {names}"
+            )),
+        })
+    }
+
+    fn build(&self, mut properties: Properties, aws_keys: Option<&Keys>) -> Result<Connector> {
         if let Some(keys) = aws_keys {
             self.sign(&mut properties, keys)?;
         }

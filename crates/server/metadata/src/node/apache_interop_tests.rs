@@ -39,6 +39,7 @@ impl Oracle {
         let Output { status, stdout, stderr } = Command::new(&self.script)
             .args(arguments)
             .env("FORMAT_ARGS", "--standalone")
+            .env("KAFKA_VERSION", "4.4.0")
             .output()
             .expect("the script runs");
         let text = String::from_utf8_lossy(&stdout).into_owned() + &String::from_utf8_lossy(&stderr);

@@ -24,6 +24,7 @@ pub(super) async fn sync(
     findings: &mut Findings,
 ) -> Result<()> {
     let kind = ResourceType::Group;
+    let own = |name: &str| super::configs::own_configs(&view.image, &Resource { kind, name: name.into() });
     let listed =
         match source.channel.call(ListConfigResourcesRequest { resource_types: vec![kind.number()] }).await {
             // Kafka before 4.1 has no share groups.
@@ -38,11 +39,25 @@ pub(super) async fn sync(
     let mut names = std::collections::BTreeSet::from_iter(
         listed.config_resources.into_iter().map(|one| one.resource_name),
     );
+    let only_here = view
+        .image
+        .configs_of(kind)
+        .filter(|(group, configs)| !configs.is_empty() && !names.contains(&*group.name));
+    let only_here = only_here
+        .filter(|(group, _)| listed.error_code.is_none() && mirror.settings.groups.selects(&[&group.name]));
+    findings.notes.extend(
+        only_here.map(|(group, _)| format!("group {} has configs here, and none at the source", group.name)),
+    );
     for address in source.brokers.values() {
-        let request = ListGroupsRequest { types_filter: vec!["share".to_owned()], ..Default::default() };
-        let response = mirror.source.connections.to(address).call(request).await?;
+        let response = mirror.source.connections.to(address).call(ListGroupsRequest::default()).await?;
         Error::check(response.error_code, None)?;
-        names.extend(response.groups.into_iter().map(|one| one.group_id));
+        names.extend(
+            response
+                .groups
+                .into_iter()
+                .filter(|one| one.group_type.eq_ignore_ascii_case("share") || !own(&one.group_id).is_empty())
+                .map(|one| one.group_id),
+        );
     }
     let resource = |resource_name| DescribeConfigsResource {
         resource_type: kind.number(),
@@ -66,11 +81,8 @@ pub(super) async fn sync(
                 result.configs.into_iter().filter(|config| config.config_source == GROUP_OVERRIDE);
             let wanted: Properties =
                 overrides.filter_map(|config| Some((config.name, config.value?))).collect();
-            let current = super::configs::own_configs(
-                &view.image,
-                &Resource { kind, name: result.resource_name.as_str().into() },
-            );
-            let changes: Changes = super::configs::difference(&current, wanted);
+
+            let changes: Changes = super::configs::difference(&own(&result.resource_name), wanted);
             altered.extend((!changes.is_empty()).then_some((result.resource_name, changes)));
         }
         if !altered.is_empty() {

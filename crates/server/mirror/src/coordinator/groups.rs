@@ -196,6 +196,15 @@ impl Coordinator {
                 group_offsets::read_all(channel, |id| self.mirror.settings.groups.selects(&[id]), false).await
             {
                 let group = group?;
+                let mut wanted = theirs.get(&group.id).into_iter().flat_map(|offsets| offsets.iter());
+                let is_behind = |(key, (source, _)): &(&PartitionKey, &(i64, _))| {
+                    group.offsets.get(*key).is_none_or(|(own, _)| own < source)
+                };
+                if group.is_active
+                    && let Some(((topic, index), _)) = wanted.find(is_behind)
+                {
+                    reasons.push(format!("group {} has members here, so its offset of {topic}-{index} cannot be copied; stop them", group.id));
+                }
                 let own = group.offsets.iter().filter(|((name, _), _)| !group.is_active && is_promoted(name));
                 for (key, (offset, _)) in own {
                     match theirs.get(&group.id).and_then(|offsets| offsets.get(key)).zip(reports.get(key)) {

@@ -15,7 +15,7 @@ use crate::connections::TIMEOUT_MS;
 use crate::error::{Error, Result};
 use crate::local::{changes_of, requests};
 use crate::mirror::{Mirror, View};
-use crate::source::{EARLIEST, LATEST, Metadata, Route};
+use crate::source::{EARLIEST, LATEST, Metadata, Route, STABLE};
 
 pub(super) async fn sync(
     mirror: &Mirror,
@@ -69,6 +69,10 @@ pub(super) async fn sync(
     create(mirror, source, wanted, findings).await
 }
 
+pub(super) fn has_new(mirror: &Mirror, view: &View, source: &Metadata) -> bool {
+    !discover(mirror, view, source, &mut Findings::default()).is_empty()
+}
+
 /// Returns the selected topics of the source that do not exist here.
 fn discover<'a>(mirror: &Mirror, view: &View, source: &'a Metadata, findings: &mut Findings) -> Vec<&'a str> {
     let started = view
@@ -97,15 +101,14 @@ fn discover<'a>(mirror: &Mirror, view: &View, source: &'a Metadata, findings: &m
         let is_internal = Broker::is_internal(name)
             || name == base::config::remote::METADATA_TOPIC
             || name.starts_with("__ottla");
-        if is_internal
-            || topic.is_internal
-            || view.topics.contains_key(name)
-            || !filter.selects(&[name])
-            || started.as_ref().is_some_and(|started| !started.matches(name))
-        {
+        if is_internal || topic.is_internal || view.topics.contains_key(name) || !filter.selects(&[name]) {
             continue;
         }
-        if view.image.topic_by_name(name).is_some() {
+        if started.as_ref().is_some_and(|started| !started.matches(name)) {
+            findings.notes.push(format!(
+                "the topic {name} is not mirrored until kafka-cluster-mirrors --start names it"
+            ));
+        } else if view.image.topic_by_name(name).is_some() {
             let text = "it is not mirrored, because this cluster has a topic of that name; delete that, or add it to topics.exclude";
             findings.problems.push((name.clone(), text.to_owned()));
         } else {
@@ -131,10 +134,10 @@ async fn create(
     let routes: Vec<_> = new.keys().map(|name| routes(source, name, None)).collect();
     let all = || routes.iter().flatten().flatten();
     // The ends are read first: a record that arrives between the two requests is then copied.
-    let ends = mirror.source.offsets(all(), LATEST).await;
+    let ends = mirror.source.offsets(all(), STABLE).await;
     let timestamp = match mirror.settings.start_at {
         StartAt::Timestamp(timestamp) => timestamp,
-        StartAt::Latest => LATEST,
+        StartAt::Latest => STABLE,
         _ => EARLIEST,
     };
     // A compacted topic or a service's log is wrong without its history.
@@ -188,6 +191,42 @@ async fn create(
         }
     }
     Ok(())
+}
+
+/// Reports the copies that begin later than the source's history.
+pub(super) async fn compare_starts(mirror: &Mirror, view: &View, source: &Metadata, findings: &mut Findings) {
+    let first_ms = view.topics.values().map(|one| one.stored.since_ms).min().unwrap_or(0);
+    let later =
+        view.topics.values().filter(|one| one.stored.since_ms > first_ms + mirror.refresh_interval_ms() / 2);
+    for (name, index) in later.flat_map(|one| one.keys()) {
+        if let begin @ 1.. = view.image.partition_mirror(&name, index).begin {
+            findings.notes.push(format!(
+                "{name}-{index} was discovered later, and its offsets below {begin} were never copied"
+            ));
+        }
+    }
+    let reversed = view
+        .topics
+        .iter()
+        .filter(|(_, one)| one.stored.truncation.is_some() && is_following(one.stored.state));
+    let routes: Vec<_> =
+        reversed.flat_map(|(name, one)| routes(source, name, one.source_id())).flatten().collect();
+    if routes.is_empty() {
+        return;
+    }
+    let reports = mirror.local.partition_reports(&mirror.name).await;
+    let starts = mirror.source.offsets(&routes, EARLIEST).await;
+    for Route { key, .. } in &routes {
+        let (Some(own), Ok(start)) = (reports.get(key), starts.of(key)) else {
+            findings.is_unsettled = true;
+            continue;
+        };
+        if start.max(own.stored.begin) < own.offsets.start {
+            findings.problems.push((key.0.clone(), format!(
+"only the source still has offsets {start}-{} of partition {}; wait for its retention, delete them there, or delete \
+                 the topic here to copy it again", own.offsets.start - 1, key.1)));
+        }
+    }
 }
 
 /// Returns the offsets that only the source has, for each stopped topic whose source leaders all respond.

@@ -42,7 +42,7 @@ pub(super) async fn align(mirror: &Mirror, channel: &Channel, partitions: &[Rc<P
         metadata.topic(&one.key.0, one.source_id)?;
         one.apply(match one.topic.state {
             State::Truncating if one.log_end() >= one.stored.begin => {
-                MirrorOp::Truncate(Offset(one.stored.truncate_to.unwrap_or(i64::MAX)))
+                truncation(one, one.stored.truncate_to.unwrap_or(i64::MAX))
             }
             _ => MirrorOp::Begin(Offset(one.stored.begin)),
         })
@@ -93,6 +93,12 @@ pub(super) async fn align(mirror: &Mirror, channel: &Channel, partitions: &[Rc<P
     Ok(())
 }
 
+/// A compacted log is copied again as a whole: on any replica, the diverged records may have replaced older ones.
+fn truncation(partition: &Partition, offset: i64) -> MirrorOp {
+    let is_whole = offset < partition.log_end() && partition.handle.shared.reader().is_compacted();
+    MirrorOp::Truncate(Offset(if is_whole { 0 } else { offset }))
+}
+
 /// Returns the header of the copy's last batch. A new leader also learns from it how old the copy may be.
 fn last_batch(partition: &Partition, now_ms: i64) -> Result<Option<BatchHeader>> {
     let (reader, complete_ms) = (partition.handle.shared.reader(), &partition.progress.complete_ms);
@@ -109,7 +115,9 @@ fn last_batch(partition: &Partition, now_ms: i64) -> Result<Option<BatchHeader>>
     };
     let last = read().map_err(|error| Error::Unreadable(error.to_string()))?;
     let written_ms = last.as_ref().map(|last| last.view().max_timestamp()).filter(|time| *time <= now_ms);
-    complete_ms.set(complete_ms.get().or(written_ms.max(Some(partition.topic.since_ms))));
+    // A reversed topic has records from before it became a copy.
+    let since_ms = if partition.topic.truncation.is_some() { 0 } else { partition.topic.since_ms };
+    complete_ms.set(complete_ms.get().or(written_ms.max(Some(since_ms))));
     Ok(last)
 }
 
@@ -168,7 +176,7 @@ async fn act(mirror: &Mirror, partition: &Partition, alignment: Alignment) -> Re
         Alignment::Differs => (None, partition.log_end() - 1),
     };
     if partition.topic.state == State::Truncating {
-        let truncated = partition.apply(MirrorOp::Truncate(Offset(from.unwrap_or(0)))).await;
+        let truncated = partition.apply(truncation(partition, from.unwrap_or(0))).await;
         partition::checkpoint_cuts(&mirror.local, [&truncated]);
         return truncated.map(|_| Vec::new());
     }

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use base::ids::LeaderEpoch;
+use base::ids::Offset;
 use base::time::MonoTime;
 use base::uuid::Uuid;
 use broker::partition::PartitionHandle;
@@ -279,16 +280,20 @@ impl Partition {
             Some(0) => Some(0),
             lag => lag.and(progress.complete_ms.get()).map(|time| (now.wall.0 - time).max(0)),
         };
-        report.fetch_age_ms = now.mono.since(progress.fetched_at.get()).as_millis() as i64;
+        report.fetch_age_ms = match error {
+            // This leader has never reached the source, and knows only an upper bound.
+            Some(Error::Connection { .. }) if progress.source.get().is_none() => {
+                (now.wall.0 - self.topic.since_ms).max(0)
+            }
+            _ => now.mono.since(progress.fetched_at.get()).as_millis() as i64,
+        };
         report.open_transaction = match self.topic.state {
             State::Stopped => self.stored.aborted_from,
             State::Stopping => progress.aborted_from.get(),
             _ => (ends.last_stable < ends.high_watermark).then_some(ends.last_stable.0),
         };
-        report.last_epoch = reader
-            .epoch_of(base::ids::Offset(end - 1))
-            .filter(|_| ends.log_start.0 < end)
-            .map(|epoch| epoch.0);
+        report.last_epoch =
+            reader.epoch_of(Offset(end - 1)).filter(|_| ends.log_start.0 < end).map(|epoch| epoch.0);
         report.is_ready = self.is_ready.get();
         report.error = self.stored.failure.clone().or(error.map(Error::to_string));
         report

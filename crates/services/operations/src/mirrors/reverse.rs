@@ -1,7 +1,9 @@
 //! Makes the former source of a mirror a copy of the cluster that took over from it.
 
-use client::call::messages::offset_for_leader_epoch_request::{OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic};
 use base::config::Properties;
+use client::call::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use client::{OffsetSpec, TopicPartition};
 use mirror_api::{PartitionChange, SOURCE_CLUSTER_ID, Settings, State, TopicCommand};
 use serde_json::{Value as Json, json};
@@ -71,8 +73,9 @@ impl Mirror<'_> {
                 .retain(|name, _| mirror.topics.get(name).is_none_or(|one| one.stored.stop.is_some()));
         }
         settings.insert(SOURCE_CLUSTER_ID.to_owned(), other_id);
-        let patterns = (patterns.is_none() && forward.mirror.state == State::Stopped).then(|| forward.mirror.started.clone().unwrap_or_else(|| ".*".to_owned()));
-let settings = forward.mirror.filters.clone().into_iter().chain(settings).collect();
+        let patterns = (patterns.is_none() && forward.mirror.state == State::Stopped)
+            .then(|| forward.mirror.started.clone().unwrap_or_else(|| ".*".to_owned()));
+        let settings = forward.mirror.filters.clone().into_iter().chain(settings).collect();
         Ok(Reversal {
             diverged: self.diverged(&mut forward).await?,
             settings,
@@ -93,9 +96,11 @@ let settings = forward.mirror.filters.clone().into_iter().chain(settings).collec
             let count = match described.map_err(Error::from) {
                 Err(error) if error.kind == ErrorKind::NotFound => 0,
                 Ok(own) if own.id.to_string() != forward.mirror.topics[name].id => {
-return Err(Error::invalid(format!("{name} has another id here, so it shares no records with the source's topic. Delete it here, or leave it out with --topics.")));
-}
-described => described?.partitions.len() as i32,
+                    return Err(Error::invalid(format!(
+                        "{name} has another id here, so it shares no records with the source's topic. Delete it here, or leave it out with --topics."
+                    )));
+                }
+                described => described?.partitions.len() as i32,
             };
             let topic = forward.mirror.topics.get_mut(name).expect("it was listed");
             if count > topic.partitions {
@@ -109,40 +114,66 @@ described => described?.partitions.len() as i32,
             );
         }
         forward.mirror.topics.retain(|_, topic| topic.partitions > 0);
-        let earliest: Vec<_> = wanted.iter().map(|(partition, _)| (partition.clone(), OffsetSpec::Earliest)).collect();
-let (starts, mut rows) = (self.admin.list_offsets(&earliest).await?, Vec::new());
-for (partition, end) in self.admin.list_offsets(&wanted).await? {
-let (stored, to) = (stopped(forward, &partition.topic, partition.partition.0)?, end?.offset.0);
-let (start, first_copied) = (starts[&partition].clone()?.offset.0, stored.position(0));
-if start < first_copied.min(to) {
-return Err(Error::invalid(format!(
-"Offsets {start}-{} of {partition} were never copied, and a reversal would delete them. Export them if you need them, \
-                     and remove them with kafka-delete-records.", first_copied.min(to) - 1)));
-}
-let from = stored.stopped_at.unwrap_or(0).min(self.epoch_end(&partition, stored.last_epoch).await?).max(start);
-rows.extend((from < to).then(|| json!({
+        let earliest: Vec<_> =
+            wanted.iter().map(|(partition, _)| (partition.clone(), OffsetSpec::Earliest)).collect();
+        let (starts, mut rows) = (self.admin.list_offsets(&earliest).await?, Vec::new());
+        for (partition, end) in self.admin.list_offsets(&wanted).await? {
+            let (stored, to) = (stopped(forward, &partition.topic, partition.partition.0)?, end?.offset.0);
+            let (start, first_copied) = (starts[&partition].clone()?.offset.0, stored.position(0));
+            if start < first_copied.min(to) {
+                return Err(Error::invalid(format!(
+                    "Offsets {start}-{} of {partition} were never copied, and a reversal would delete them. Export them if you need them, \
+                     and remove them with kafka-delete-records.",
+                    first_copied.min(to) - 1
+                )));
+            }
+            let from = stored
+                .stopped_at
+                .unwrap_or(0)
+                .min(self.epoch_end(&partition, stored.last_epoch).await?)
+                .max(start);
+            rows.extend((from < to).then(|| json!({
                 "topic": &*partition.topic, "partition": partition.partition.0, "from": from, "records": to - from,
                 "aborted_from": stored.aborted_from,
             })));
-}
-rows.sort_by_key(|row| (row["topic"].to_string(), row["partition"].as_i64()));
+        }
+        rows.sort_by_key(|row| (row["topic"].to_string(), row["partition"].as_i64()));
         Ok(rows)
     }
 
     /// Returns where a leader epoch ends here. That is below the end of the copy if this cluster has lost its tail.
-async fn epoch_end(&self, partition: &TopicPartition, epoch: Option<i32>) -> Result<i64> {
-let (cluster, Some(leader_epoch)) = (self.admin.cluster(), epoch) else { return Ok(i64::MAX) };
-let partitions = vec![OffsetForLeaderPartition { partition: partition.partition.0, current_leader_epoch: -1, leader_epoch }];
-let topics = vec![OffsetForLeaderTopic { topic: partition.topic.to_string(), partitions }];
-let missing = || Error::new(ErrorKind::Unavailable, format!("The leader of {partition} here does not respond."));
-let leader = cluster.metadata().leader(partition).ok_or_else(missing)?;
-let response = cluster.call(leader, &OffsetForLeaderEpochRequest { replica_id: -1, topics }).await?;
-let mut rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
-let end = rows.find(|row| row.error_code.is_none()).ok_or_else(missing)?.end_offset;
-Ok(if end < 0 { i64::MAX } else { end })
-}
+    async fn epoch_end(&self, partition: &TopicPartition, epoch: Option<i32>) -> Result<i64> {
+        let (cluster, Some(leader_epoch)) = (self.admin.cluster(), epoch) else { return Ok(i64::MAX) };
+        let partitions = vec![OffsetForLeaderPartition {
+            partition: partition.partition.0,
+            current_leader_epoch: -1,
+            leader_epoch,
+        }];
+        let topics = vec![OffsetForLeaderTopic { topic: partition.topic.to_string(), partitions }];
+        let missing = || {
+            Error::new(ErrorKind::Unavailable, format!("The leader of {partition} here does not respond."))
+        };
+        let leader = cluster.metadata().leader(partition).ok_or_else(missing)?;
+        let response = cluster.call(leader, &OffsetForLeaderEpochRequest { replica_id: -1, topics }).await?;
+        let mut rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
+        let end = rows.find(|row| row.error_code.is_none()).ok_or_else(missing)?.end_offset;
+        Ok(if end < 0 { i64::MAX } else { end })
+    }
 
-/// Makes the topics read-only, quarantines what diverged, and waits until they are mirroring. It can be repeated.
+    /// Fences the producers that have a transaction open on the topics. Its commit would succeed without its records.
+    async fn abort_transactions(&self, forward: &Status) -> Result<()> {
+        for open in
+            self.admin.list_transactions(None, None).await?.iter().filter(|one| one.state == "Ongoing")
+        {
+            let partitions = self.admin.describe_transaction(&open.transactional_id).await?.partitions;
+            if partitions.iter().any(|one| forward.mirror.topics.contains_key(&*one.topic)) {
+                self.admin.terminate_transaction(&open.transactional_id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the topics read-only, quarantines what diverged, and waits until they are mirroring. It can be repeated.
     ///
     /// # Errors
     /// A topic has been written by a later promotion, or a replica does not truncate in time.
@@ -162,7 +193,7 @@ Ok(if end < 0 { i64::MAX } else { end })
                 commands.push(TopicCommand::Partition(
                     index,
                     // A partition that was added after the stop has nothing in common.
-PartitionChange::TruncateTo(stopped(&forward, name, index)?.stopped_at.unwrap_or(0)),
+                    PartitionChange::TruncateTo(stopped(&forward, name, index)?.stopped_at.unwrap_or(0)),
                 ));
             }
             topics.push((name.clone(), topic.partitions, commands));
@@ -170,12 +201,14 @@ PartitionChange::TruncateTo(stopped(&forward, name, index)?.stopped_at.unwrap_or
         if !exists {
             self.create(settings, false).await?;
         }
+        self.abort_transactions(&forward).await?;
         if let Err(error) = self.command_topics(topics).await {
             // This succeeds only if no topic was reversed.
             let is_undone = !exists && self.delete().await.is_ok();
-let others = if is_undone { "" } else { " Other topics were reversed; see ottla mirror status." };
-return Err(Error::new(error.kind, error.message + others));
+            let others = if is_undone { "" } else { " Other topics were reversed; see ottla mirror status." };
+            return Err(Error::new(error.kind, error.message + others));
         }
+        self.abort_transactions(&forward).await?;
         if let Some(patterns) = patterns {
             self.start(&patterns).await?;
         }

@@ -175,7 +175,7 @@ impl Status {
     pub fn losses(&self) -> Vec<Json> {
         let row = |(topic, index, report): (&String, i32, Option<&PartitionReport>)| {
             let problem = report.and_then(|one| one.error.clone().or_else(|| one.stored.loss()));
-let aborted_from = report.and_then(|one| one.open_transaction);
+            let aborted_from = report.and_then(|one| one.open_transaction);
             let uncopied = self.mirror.topics[topic]
                 .uncopied
                 .as_ref()
@@ -191,8 +191,12 @@ let aborted_from = report.and_then(|one| one.open_transaction);
             }))
         };
         let only_at_source = self.mirror.topics.iter().flat_map(|(name, topic)| {
-topic.uncopied.iter().flat_map(|ranges| ranges.range(topic.partitions..)).map(move |(index, _)| (name, *index, None))
-});
-self.all_rows().chain(only_at_source).filter_map(row).collect()
+            topic
+                .uncopied
+                .iter()
+                .flat_map(|ranges| ranges.range(topic.partitions..))
+                .map(move |(index, _)| (name, *index, None))
+        });
+        self.all_rows().chain(only_at_source).filter_map(row).collect()
     }
 }

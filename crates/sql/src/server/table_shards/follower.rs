@@ -505,12 +505,16 @@ impl Table {
             tombstone_retention =
                 configured.ok().and_then(|ms| ms.parse().ok()).unwrap_or(tombstone_retention);
         }
+        let topic_id = match partitions.first().map_or(0, |first| streams::history(consumer.cluster(), first))
+        {
+            0 => topic.id.to_string(),
+            history => format!("{}/{history}", topic.id),
+        };
         for held in self.shards.values_mut() {
-            if let Some(reason) = held.invalidity(&topic.id.to_string(), &starts, &ends, tombstone_retention)
-            {
+            if let Some(reason) = held.invalidity(&topic_id, &starts, &ends, tombstone_retention) {
                 held.replica.discard(reason);
             }
-            held.checkpoint.topic_id = topic.id.to_string();
+            held.checkpoint.topic_id.clone_from(&topic_id);
             held.checkpoint.offsets.resize(partitions.len().max(held.checkpoint.offsets.len()), 0);
             if held.ends.is_none() {
                 held.checkpoint

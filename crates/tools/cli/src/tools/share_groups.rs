@@ -94,6 +94,8 @@ fn check(arguments: &Arguments) -> Result<()> {
         }
         if !has("from-file") {
             flags::needs_one_of(arguments, "reset-offsets", &["all-topics", "topic"])?;
+        } else if has("all-topics") || has("topic") {
+            return usage("--from-file names the topics; omit --topic and --all-topics.");
         }
         flags::needs_one_of(
             arguments,

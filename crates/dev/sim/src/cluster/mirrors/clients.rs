@@ -157,12 +157,7 @@ impl World {
         let mut builder = builder.producer(ProducerId(id), ProducerEpoch(epoch), Sequence(sequence));
         self.next_value += 1;
         (0..count).for_each(|_| {
-            _ = builder.append(
-                self.scheduler.clock.now().wall.0,
-                None,
-                Some(self.last_value().as_bytes()),
-                &[],
-            )
+            builder.append(self.scheduler.clock.now().wall.0, None, Some(self.last_value().as_bytes()), &[])
         });
         let partition_data =
             vec![produce_request::PartitionProduceData { index, records: Some(builder.finish().into()) }];
