@@ -89,9 +89,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_from_minus_one_to_133_is_known_once() {
+    fn every_code_from_minus_one_to_136_is_known_once() {
         let codes: Vec<i16> = ErrorCode::all().map(i16::from).collect();
-        assert_eq!(codes, (-1..=133).collect::<Vec<_>>());
+        assert_eq!(codes, (-1..=136).collect::<Vec<_>>());
         for code in ErrorCode::all() {
             let name = code.name().unwrap();
             assert_eq!(ErrorCode::by_name(name), Some(code));

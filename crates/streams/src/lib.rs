@@ -43,6 +43,9 @@ mod topic_limits;
 mod topology;
 mod window_definitions;
 
+#[doc(hidden)]
+pub use runtime::history;
+
 pub use bytes::Bytes;
 pub use client;
 pub use client::RecordHeader;

@@ -18,13 +18,13 @@ const NOW: WallTime = WallTime(1_700_000_000_000);
 
 /// What the tool prints first when everything has its default.
 const BOOTSTRAP: &str = "Bootstrap metadata: BootstrapMetadata(records=[ApiMessageAndVersion(FeatureLevelRecord(\
-                         name='metadata.version', featureLevel=30) at version 0), ApiMessageAndVersion(\
+                         name='metadata.version', featureLevel=33) at version 0), ApiMessageAndVersion(\
                          FeatureLevelRecord(name='eligible.leader.replicas.version', featureLevel=1) at version 0), \
                          ApiMessageAndVersion(FeatureLevelRecord(name='group.version', featureLevel=1) at version 0), \
-                         ApiMessageAndVersion(FeatureLevelRecord(name='share.version', featureLevel=1) at version 0), \
+                         ApiMessageAndVersion(FeatureLevelRecord(name='share.version', featureLevel=2) at version 0), \
                          ApiMessageAndVersion(FeatureLevelRecord(name='streams.version', featureLevel=1) at version 0), \
                          ApiMessageAndVersion(FeatureLevelRecord(name='transaction.version', featureLevel=2) at version 0)], \
-                         metadataVersionLevel=30, source=format command)";
+                         metadataVersionLevel=33, source=format command)";
 
 fn format(directories: &[&str], voters: InitialVoters) -> Format {
     Format {
@@ -69,8 +69,8 @@ fn formatting_prints_kafkas_messages() {
         let lines = run(&disk, &format(&["/a", "/b"], voters)).expect("empty directories");
         let expect = [
             BOOTSTRAP.to_owned(),
-            format!("Formatting {kind} /a with metadata.version 4.3-IV0."),
-            "Formatting data directory /b with metadata.version 4.3-IV0.".to_owned(),
+            format!("Formatting {kind} /a with metadata.version 4.4-IV2."),
+            "Formatting data directory /b with metadata.version 4.4-IV2.".to_owned(),
         ];
         assert_eq!(lines, expect);
         disk.crash(Crash::LoseUnsynced);
@@ -114,7 +114,7 @@ fn formatted_directories_are_left_alone() {
     assert_eq!(run(&disk, &again), Err(already.to_owned()));
     again.ignore_formatted = true;
     let lines = run(&disk, &again).expect("/b is empty");
-    assert_eq!(lines[1..], ["Formatting data directory /b with metadata.version 4.3-IV0."]);
+    assert_eq!(lines[1..], ["Formatting data directory /b with metadata.version 4.4-IV2."]);
     assert_eq!(run(&disk, &again), Ok(vec!["All of the log directories are already formatted.".to_owned()]));
 
     let other = Format { cluster_id: "AAAAAAAAAAAAAAAAAAAAAQ".to_owned(), ..again.clone() };
@@ -192,11 +192,11 @@ fn invalid_levels_get_kafkas_error_messages() {
         }
     };
     let standalone = || voters(&[1], DirectoryId::MIGRATING);
-    check(&[], None, standalone(), Ok(30));
+    check(&[], None, standalone(), Ok(33));
     check(&[], Some("4.1"), standalone(), Ok(27));
     check(&[("metadata.version", 25)], None, standalone(), Ok(25));
-    check(&[("share.version", 0), ("kraft.version", 1)], None, standalone(), Ok(30));
-    check(&[("kraft.version", 0)], None, InitialVoters::Configured, Ok(30));
+    check(&[("share.version", 0), ("kraft.version", 1)], None, standalone(), Ok(33));
+    check(&[("kraft.version", 0)], None, InitialVoters::Configured, Ok(33));
     check(
         &[("metadata.version", 31)],
         None,
@@ -224,7 +224,7 @@ fn invalid_levels_get_kafkas_error_messages() {
         Err("Unsupported feature: foo. Supported features are: eligible.leader"),
     );
     check(&[("share.version", 7)], None, standalone(), Err("No feature:share.version with feature level 7"));
-    check(&[("share.version", 1)], None, standalone(), Ok(30));
+    check(&[("share.version", 1)], None, standalone(), Ok(33));
     check(&[("eligible.leader.replicas.version", 1), ("metadata.version", 23)], None, standalone(), Ok(23));
     check(
         &[("eligible.leader.replicas.version", 1), ("metadata.version", 22)],

@@ -62,8 +62,8 @@ fn a_new_cluster_finalizes_its_features_and_then_serves() {
         (features::ELIGIBLE_LEADER_REPLICAS, 1),
         (features::GROUP_VERSION, 1),
         (KRAFT_VERSION, 1),
-        (METADATA_VERSION, 30),
-        (features::SHARE_VERSION, 1),
+        (METADATA_VERSION, 33),
+        (features::SHARE_VERSION, 2),
         (features::STREAMS_VERSION, 1),
         (features::TRANSACTION_VERSION, 2),
     ];

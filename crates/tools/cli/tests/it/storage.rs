@@ -44,7 +44,7 @@ fn directories_are_formatted_once() {
     let formatted = run(&format!("kafka-storage format -t {id} -c {file}"));
     assert_eq!(formatted.code, 0, "{}", formatted.errors);
     let last = formatted.output.lines().last().unwrap();
-    assert_eq!(last, format!("Formatting metadata directory {data} with metadata.version 4.3-IV0."));
+    assert_eq!(last, format!("Formatting metadata directory {data} with metadata.version 4.4-IV2."));
     let again = "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and format the \
                  others.\n";
     check(&format!("format -t {id}"), 1, "", &again.replace("{}", &data));
