@@ -106,7 +106,7 @@ def with_superset(server):
     superset, password, headers = venv / "bin/superset", os.urandom(16).hex(), {"Content-Type": "application/json"}
     if not superset.exists():
         subprocess.run([sys.executable, "-m", "venv", venv], check=True)
-        subprocess.run([venv / "bin/pip", "install", "--quiet", "apache-superset", "psycopg2-binary", "rich", "cachetools"], check=True)
+        subprocess.run([venv / "bin/pip", "install", "--quiet", "apache-superset", "psycopg2-binary", "rich", "cachetools", "flask-caching<2.4"], check=True)
     (home / "config.py").write_text(f"SECRET_KEY = '{password}'\nWTF_CSRF_ENABLED = False\n")
     os.environ.update(SUPERSET_HOME=str(home), SUPERSET_CONFIG_PATH=str(home / "config.py"), FLASK_APP="superset")
     for command in ["db upgrade", f"fab create-admin --username a --firstname a --lastname a --email a@localhost --password {password}", "init"]:

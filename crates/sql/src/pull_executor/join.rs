@@ -1,6 +1,8 @@
-//! Joins. The right side goes into a hash table. If it does not fit, both sides are sorted by key and merged.
+//! Joins. The right side goes into a hash table. If it does not fit, the left side does. If neither fits, both sides
+//! are sorted by key and merged.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use foldhash::fast::RandomState;
 
@@ -13,7 +15,7 @@ use crate::expression::{Compiled, compile};
 use crate::pull_plan::Join;
 use crate::sorted_runs::{Cursor, Sorter};
 
-/// The rows of the right side with one key, each with whether it has matched.
+/// The rows of one side with one key, each with whether it has matched.
 type Bucket = Vec<(Vec<Value>, bool)>;
 
 /// The last byte of a sorted key, so that the right rows of a key come before its left rows.
@@ -25,42 +27,74 @@ struct Matcher<'a, 's> {
     join: &'a Join,
     conditions: Vec<Compiled>,
     row: Vec<Value>,
+    /// Whether the buckets have the rows of the left side.
+    is_swapped: bool,
     ticker: Ticker<'a>,
     sink: Sink<'s>,
 }
 
 impl Matcher<'_, '_> {
-    fn probe(&mut self, left: &[Value], bucket: &mut [(Vec<Value>, bool)]) -> Outcome {
-        self.row.clear();
-        self.row.extend_from_slice(left);
+    /// The slots of a side in the joined row, and whether its unmatched rows are returned.
+    fn side(&self, is_in_buckets: bool) -> (Range<usize>, bool) {
+        let (width, (left, right)) = (self.join.left.scope.0.len(), self.join.preserves());
+        if is_in_buckets == self.is_swapped { (0..width, left) } else { (width..self.row.len(), right) }
+    }
+
+    fn probe(&mut self, row: &[Value], bucket: &mut [(Vec<Value>, bool)]) -> Outcome {
+        let ((own, is_preserved), (others, _)) = (self.side(false), self.side(true));
+        self.row[own].clone_from_slice(row);
         let mut has_matched = false;
-        for (right, is_matched) in bucket {
+        for (other, is_matched) in bucket {
             self.ticker.tick()?;
-            self.row.extend_from_slice(right);
+            self.row[others.clone()].clone_from_slice(other);
             let holds = || self.conditions.iter().all(|condition| condition.holds(&self.row));
             if self.conditions.is_empty() || self.ticker.0.resources.budget.run(holds)? {
                 (has_matched, *is_matched) = (true, true);
                 (self.sink)(&self.row)?;
             }
-            self.row.truncate(left.len());
         }
-        if has_matched || !self.join.preserves().0 {
+        if has_matched || !is_preserved {
             return Ok(());
         }
-        self.row.resize(left.len() + self.join.right.scope.0.len(), Value::Null);
+        self.row[others].fill(Value::Null);
         (self.sink)(&self.row)
     }
 
     /// Returns the rows of a bucket that never matched, if the join preserves them.
     fn finish(&mut self, bucket: Bucket) -> Outcome {
-        for (right, _) in bucket.into_iter().filter(|(_, is_matched)| !is_matched && self.join.preserves().1)
-        {
-            self.row.clear();
-            self.row.resize(self.join.left.scope.0.len(), Value::Null);
-            self.row.extend(right);
+        let (own, is_preserved) = self.side(true);
+        for (row, _) in bucket.into_iter().filter(|(_, is_matched)| !is_matched && is_preserved) {
+            self.row.fill(Value::Null);
+            self.row[own.clone()].clone_from_slice(&row);
             (self.sink)(&self.row)?;
         }
         Ok(())
+    }
+}
+
+/// The rows of one side: in a hash table while they fit, and then in the sorter.
+struct Side {
+    tag: u8,
+    table: HashMap<Vec<u8>, Bucket, RandomState>,
+    /// `None` once they do not fit.
+    room: Option<usize>,
+}
+
+impl Side {
+    fn add(&mut self, key: &mut Vec<u8>, row: &[Value], sorter: &mut Sorter<'_>) -> Outcome {
+        let Some(room) = self.room else { return push(sorter, key, self.tag, row) };
+        self.room = room.checked_sub(key.len() + memory_size(row) + ENTRY_OVERHEAD);
+        self.table.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1)).push((row.to_vec(), false));
+        if self.room.is_none() {
+            for (mut key, bucket) in std::mem::take(&mut self.table) {
+                bucket.iter().try_for_each(|(row, _)| push(sorter, &mut key, self.tag, row))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn bucket(&mut self, key: &[u8]) -> &mut [(Vec<Value>, bool)] {
+        self.table.get_mut(key).map_or(&mut [], |bucket| bucket)
     }
 }
 
@@ -86,35 +120,41 @@ pub(super) fn run<'a>(context: &'a Context<'a>, join: &'a Join, sink: Sink<'_>) 
     let kinds = [join.left.scope.kinds(), join.right.scope.kinds()].concat();
     let conditions =
         join.conditions.iter().map(|condition| compile(condition, &kinds)).collect::<Result<_, _>>()?;
-    let mut matcher = Matcher { join, conditions, row: Vec::new(), ticker: context.ticker(), sink };
+    let mut matcher = Matcher {
+        join,
+        conditions,
+        row: vec![Value::Null; kinds.len()],
+        is_swapped: false,
+        ticker: context.ticker(),
+        sink,
+    };
     let left_keys = compile_all(join.keys.iter().map(|(left, _)| left), &join.left)?;
     let right_keys = compile_all(join.keys.iter().map(|(_, right)| right), &join.right)?;
     let memory = context.memory / 3 * 2;
-    let (mut table, mut size, mut key) = (HashMap::<Vec<u8>, Bucket, RandomState>::default(), 0, Vec::new());
-    let mut sorter = Sorter::new(context.resources.spill, context.memory / 3);
-    context.run(&join.right, &mut |row| {
-        if !encode_key(&right_keys, row, &mut key) {
-            return matcher.finish(vec![(row.to_vec(), false)]);
-        }
-        if size > memory {
-            return push(&mut sorter, &mut key, RIGHT, row);
-        }
-        size += key.len() + memory_size(row) + ENTRY_OVERHEAD;
-        table.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1)).push((row.to_vec(), false));
-        if size > memory {
-            for (mut key, bucket) in std::mem::take(&mut table) {
-                bucket.iter().try_for_each(|(row, _)| push(&mut sorter, &mut key, RIGHT, row))?;
-            }
-        }
-        Ok(())
+    let [mut left, mut right] =
+        [LEFT, RIGHT].map(|tag| Side { tag, table: HashMap::default(), room: Some(memory) });
+    let (mut sorter, mut key) = (Sorter::new(context.resources.spill, context.memory / 3), Vec::new());
+    context.run(&join.right, &mut |row| match encode_key(&right_keys, row, &mut key) {
+        false => matcher.finish(vec![(row.to_vec(), false)]),
+        true => right.add(&mut key, row, &mut sorter),
     })?;
     context.run(&join.left, &mut |row| match encode_key(&left_keys, row, &mut key) {
         false => matcher.probe(row, &mut []),
-        true if size > memory => push(&mut sorter, &mut key, LEFT, row),
-        true => matcher.probe(row, table.get_mut(&key).map_or(&mut [], |bucket| bucket)),
+        true if right.room.is_none() => left.add(&mut key, row, &mut sorter),
+        true => matcher.probe(row, right.bucket(&key)),
     })?;
-    table.into_values().try_for_each(|bucket| matcher.finish(bucket))?;
-    merge(context, Sorter::finish([sorter])?, &mut matcher, memory)
+    right.table.into_values().try_for_each(|bucket| matcher.finish(bucket))?;
+    let mut sorted = Sorter::finish([sorter])?;
+    if left.room.is_none() {
+        return merge(context, sorted, &mut matcher, memory);
+    }
+    matcher.is_swapped = true;
+    while let Some(([key @ .., RIGHT], row)) = sorted.entry() {
+        matcher.probe(&take_row(row)?, left.bucket(key))?;
+        matcher.ticker.tick()?;
+        sorted.advance()?;
+    }
+    left.table.into_values().try_for_each(|bucket| matcher.finish(bucket))
 }
 
 fn merge(

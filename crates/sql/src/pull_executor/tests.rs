@@ -91,6 +91,7 @@ fn queries_return_the_expected_rows() {
             "SELECT RANK() OVER (ORDER BY k), SUM(v) OVER (ORDER BY k) FROM s ORDER BY k LIMIT 3",
             "1,10 1,10 3,22",
         ),
+        ("SELECT SUM(v) OVER (PARTITION BY k ORDER BY rowoffset) FROM s WHERE k < 2", "0 10 7 7 12"),
         ("SELECT LAG(v, 1, -1) OVER (PARTITION BY k ORDER BY rowoffset) FROM s WHERE k = 2", "-1 3 2"),
         (
             "SELECT MAX(v) OVER (ORDER BY rowtime ROWS BETWEEN 1 PRECEDING AND 1 FOLLOWING) FROM s LIMIT 3",
@@ -118,6 +119,10 @@ fn results_do_not_depend_on_memory_threads_or_the_optimizer() {
         format!("SELECT s.k, v, name FROM s {join} u ON s.k = u.k AND v > 2 AND name <> 'n3' WHERE NOT (t = 't1') AND NOT (name = 'n6')")
     });
     let others = [
+        "SELECT a.k, b.v FROM (SELECT k FROM s WHERE rowoffset < 8) a FULL JOIN s b ON a.k = b.k % 2 AND b.v > a.k",
+        "SELECT s.k, v, name FROM s LEFT JOIN u ON s.k = u.k AND v = 2 OR v > 5 AND s.k = u.k",
+        "SELECT SUM(v) OVER (PARTITION BY t ORDER BY rowoffset / 4) FROM s",
+        "SELECT SUM(v) OVER (ORDER BY rowoffset ROWS BETWEEN UNBOUNDED PRECEDING AND CURRENT ROW) FROM s",
         "SELECT k, COUNT(*), AVG(v), COUNT(DISTINCT v), COUNT(DISTINCT t), LATEST_BY_OFFSET(v), COLLECT_LIST(t) FROM s WHERE k IS NOT NULL OR rowoffset < 50 GROUP BY k",
         "SELECT t, COUNT(DISTINCT k) FROM s GROUP BY t HAVING t > 't0'",
         "SELECT v, windowstart, windowend, COUNT(DISTINCT k % 5) FROM s WINDOW SESSION (11 SECONDS) GROUP BY v",

@@ -1,5 +1,5 @@
-//! Window functions. Rows are sorted by partition and order. Ranks are computed as the rows pass; other functions keep one
-//! partition in memory.
+//! Window functions. Rows are sorted by partition and order. Ranks and running aggregates are computed as the rows pass; other
+//! functions keep one partition in memory.
 
 use super::row_operators::compile_all;
 use super::{Context, Outcome, Sink, put_row, take_row};
@@ -25,11 +25,19 @@ pub(super) fn run<'a>(
     let (mut partition_key, mut last_key) = (None::<Vec<u8>>, Vec::new());
     let (mut members, mut size) = (Vec::<Member>::new(), 0);
     let (mut position, mut first_peer, mut dense_rank) = (0, 0, 0);
+    let is_running =
+        matches!(function, WindowFunction::Aggregate(_)) && matches!(over.rows, None | Some((i64::MIN, 0)));
+    let mut carried = None;
     while let Some((key, mut entry)) = sorted.entry() {
         let (partition, row) = take_entry(&mut entry).expect("the entry was written here");
         if partition_key.as_deref() != Some(partition) {
-            emit(context, &std::mem::take(&mut members), over, function, &arguments, sink)?;
+            emit(context, &std::mem::take(&mut members), carried.take(), over, function, &arguments, sink)?;
             (partition_key, position, dense_rank, size) = (Some(partition.to_vec()), 0, 0, 0);
+        }
+        if is_running && !members.is_empty() && (over.rows.is_some() || key != last_key) {
+            carried = Some(emit(context, &members, carried, over, function, &arguments, sink)?);
+            members.clear();
+            size = 0;
         }
         if position == 0 || key != last_key {
             key.clone_into(&mut last_key);
@@ -57,7 +65,7 @@ pub(super) fn run<'a>(
         }
         sorted.advance()?;
     }
-    emit(context, &members, over, function, &arguments, sink)
+    emit(context, &members, carried, over, function, &arguments, sink).map(drop)
 }
 
 /// Each value holds the partition's key and the row.
@@ -93,15 +101,17 @@ fn arguments(input: &Plan, over: &Over, function: &WindowFunction) -> Outcome<Ve
     Ok(all)
 }
 
-/// Returns the rows of one partition with the function's value.
+/// Passes on rows of one partition with the function's value. A running aggregate continues from the `carried` state of the rows
+/// before them, and its new state is returned.
 fn emit<'a>(
     context: &'a Context<'a>,
     members: &[Member],
+    mut carried: Option<Value>,
     over: &Over,
     function: &WindowFunction,
     arguments: &[Compiled],
     sink: Sink<'_>,
-) -> Outcome {
+) -> Outcome<Value> {
     // The state of an aggregate over the rows in `covered`.
     let (mut state, mut covered, mut scratch) = (Value::Null, 0..0, Vec::new());
     let (mut output, mut ticker) = (Vec::new(), context.ticker());
@@ -134,7 +144,10 @@ fn emit<'a>(
                 }
                 WindowFunction::Aggregate(used) => {
                     if position == 0 || frame.start != covered.start {
-                        (state, covered) = (used.aggregate.initial(), frame.start..frame.start);
+                        (state, covered) = (
+                            carried.take().unwrap_or_else(|| used.aggregate.initial()),
+                            frame.start..frame.start,
+                        );
                     }
                     for (other, _) in &members[covered.end..frame.end] {
                         ticker.tick()?;
@@ -156,5 +169,5 @@ fn emit<'a>(
         output.push(value);
         sink(&output)?;
     }
-    Ok(())
+    Ok(state)
 }

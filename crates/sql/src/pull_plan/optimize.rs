@@ -104,7 +104,12 @@ fn push_into_join(mut join: Join, above: &mut Vec<Expression>, properties: &Prop
     for condition in std::mem::take(&mut join.conditions) {
         match join_key(&condition, &join) {
             Some(key) => join.keys.push(key),
-            None => join.conditions.push(condition),
+            None => {
+                let keys: Vec<_> =
+                    implied(&condition).into_iter().filter_map(|part| join_key(part, &join)).collect();
+                join.keys.extend(keys);
+                join.conditions.push(condition);
+            }
         }
     }
     Ok(Join {
@@ -112,6 +117,20 @@ fn push_into_join(mut join: Join, above: &mut Vec<Expression>, properties: &Prop
         right: push_down(join.right, right, properties)?,
         ..join
     })
+}
+
+/// Some of the equalities that hold whenever the condition does, such as one that each branch of an OR repeats.
+fn implied(condition: &Expression) -> Vec<&Expression> {
+    const EQUALITIES_MAX: usize = 32;
+    match condition {
+        Expression::And(a, b) => implied(a).into_iter().chain(implied(b)).take(EQUALITIES_MAX).collect(),
+        Expression::Or(a, b) => {
+            let others = implied(b);
+            implied(a).into_iter().filter(|part| others.contains(part)).collect()
+        }
+        Expression::Compare(Comparison::Equal, ..) => vec![condition],
+        _ => Vec::new(),
+    }
 }
 
 /// Splits an equality between the sides into two expressions whose equal values have equal sort keys.
