@@ -68,7 +68,7 @@ fn run(command: Command) -> ExitCode {
             ExitCode::SUCCESS
         }
         Command::Version => {
-            println!("ottla {} (Apache Kafka 4.3.0)", env!("CARGO_PKG_VERSION"));
+            println!("ottla {} (Apache Kafka 4.4.0)", env!("CARGO_PKG_VERSION"));
             ExitCode::SUCCESS
         }
         Command::Server(server) => node::run(&server),

@@ -2,7 +2,7 @@
 # Answers the questions of storage-features.txt anew: its lines that begin with `$ ` are arguments of Apache Kafka's
 # kafka-storage, and what stands below each is its exit code, its output (`| `) and its errors (`! `).
 #
-#   record-features.sh ORACLE       ORACLE: a script that runs Apache Kafka 4.3.0 (tool NAME args…)
+#   record-features.sh ORACLE       ORACLE: a script that runs Apache Kafka 4.4.0 (tool NAME args…)
 set -eu
 oracle=$1
 file=$(cd "$(dirname "$0")" && pwd)/storage-features.txt

@@ -5,7 +5,7 @@ use crate::failure::{Failure, Result};
 use crate::flags::{Arguments, Flags};
 
 /// The version that `--version` prints: scripts look for Kafka's.
-pub const VERSION: &str = concat!("4.3.0 (Ottla ", env!("CARGO_PKG_VERSION"), ")");
+pub const VERSION: &str = concat!("4.4.0 (Ottla ", env!("CARGO_PKG_VERSION"), ")");
 
 /// A tool.
 pub struct Tool {

@@ -51,7 +51,7 @@ fn every_tool_answers_help_and_version() {
             assert!(help.errors.contains("Option") && help.errors.contains("--help"), "{tool}");
         }
         let version = run_with(tool, &["--version"], "");
-        assert!(version.code == 0 && version.output.starts_with("4.3.0"), "{tool}");
+        assert!(version.code == 0 && version.output.starts_with("4.4.0"), "{tool}");
         let unknown = run_with(tool, &["--no-such-flag"], "");
         let expect = match has_commands {
             true => "unrecognized arguments: '--no-such-flag'\n",

@@ -1,4 +1,4 @@
-//! `ottla storage version-mapping` and `feature-dependencies`: Kafka 4.3's table of features.
+//! `ottla storage version-mapping` and `feature-dependencies`: Kafka 4.4's table of features.
 //!
 //! They describe Apache Kafka's features, including any that Ottla does not implement.
 
