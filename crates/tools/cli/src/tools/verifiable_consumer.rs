@@ -44,13 +44,13 @@ pub(crate) const TOOL: Tool = Tool {
                 "Number of records to consume; -1 for no limit. (default: -1)",
             ),
             value("session-timeout", "TIMEOUT-MS", "The session timeout, for the classic protocol."),
-            value(
-                "close-timeout",
-                "TIMEOUT-MS",
-                "How long to wait for the consumer to close. (default: 30000)",
-            ),
             switch("verbose", "Print an event for each record."),
             switch("enable-autocommit", "Commit periodically instead of after each poll."),
+            value(
+                "close-timeout",
+                "CLOSE-TIMEOUT-MS",
+                "How long to wait for the consumer to close. (default: 30000)",
+            ),
             value(
                 "reset-policy",
                 "RESET-POLICY",
