@@ -127,7 +127,7 @@ impl Tables {
             Error::server(format!("cannot use {}: {error}; set state.dir", parent.display()))
         })?;
         // A server that was killed has left the files of its queries.
-        let _ = std::fs::remove_dir_all(directory.join(SPILL_DIRECTORY));
+        crate::state_dir::remove_own(&directory.join(SPILL_DIRECTORY));
         let (wake, halts) = (Arc::new(Notify::new()), Arc::<Halts>::default());
         Ok(Arc::new(Self {
             directory,
