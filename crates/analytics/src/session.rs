@@ -144,6 +144,8 @@ pub(crate) fn state(
         Arc::new(BoundedConcatenation(limits.value_bytes)) as _,
     ]);
     let mut physical = PhysicalOptimizer::new().rules;
+    // These serve scans of files, and confuse the columns of a join that have the same name.
+    physical.retain(|rule| !rule.name().starts_with("FilterPushdown"));
     physical.insert(
         0,
         Arc::new(SpillingJoins { build_bytes: if goal == Goal::Speed { limits.memory / 2 } else { 0 } }),
