@@ -319,7 +319,7 @@ fn deleted_records_are_skipped_with_a_warning() {
 #[test]
 fn an_existing_cluster_enables_the_features_with_an_upgrade() {
     let mut rig = Rig::new(1, 1, &format!("{SMALL_TOPICS} {ONE_REPLICA}"));
-    rig.format_flags = "--feature share.version=0 --feature streams.version=0";
+    rig.format_flags = "--release-version 4.3 --feature share.version=0 --feature streams.version=0";
     let rig = rig.started();
     rig.create("t", "1");
     assert_eq!(heartbeat(&rig, "a", 0).error_code, ErrorCode::UNSUPPORTED_VERSION);

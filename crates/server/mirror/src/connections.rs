@@ -51,6 +51,10 @@ apis! {
         => describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse),
     DescribeUserScramCredentials(describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest
         => describe_user_scram_credentials_response::DescribeUserScramCredentialsResponse),
+    DescribeProducers(describe_producers_request::DescribeProducersRequest
+        => describe_producers_response::DescribeProducersResponse),
+    WriteTxnMarkers(write_txn_markers_request::WriteTxnMarkersRequest
+        => write_txn_markers_response::WriteTxnMarkersResponse),
     Fetch(fetch_request::FetchRequest => fetch_response::FetchResponse),
     FindCoordinator(find_coordinator_request::FindCoordinatorRequest
         => find_coordinator_response::FindCoordinatorResponse),

@@ -5,6 +5,7 @@ mod align;
 mod batches;
 mod fetch_session;
 mod fetcher;
+mod hanging_transactions;
 mod partition;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::rc::Rc;
 use base::ids::Offset;
 use broker::shard::MirrorOp;
 use futures_util::FutureExt;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use mirror_api::State;
 
 use crate::error::Result;
@@ -27,7 +28,7 @@ pub(crate) use partition::Partitions;
 const ROUTE_INTERVAL_MS: i64 = 200;
 
 pub(crate) async fn run(mirror: Rc<Mirror>) {
-    join(run_fetchers(&mirror), prepare_stopping(&mirror)).await;
+    join3(run_fetchers(&mirror), prepare_stopping(&mirror), hanging_transactions::run(&mirror)).await;
 }
 
 async fn run_fetchers(mirror: &Rc<Mirror>) {

@@ -86,6 +86,19 @@ impl Coordinator {
             Ok(metadata) => metadata,
             Err(error) => return vec![Err(error)],
         };
+        // A coordinator that has just restarted lists no groups and no error, but it does not lead its partitions either.
+        let indexes = metadata
+            .topics
+            .get(OFFSETS_TOPIC)
+            .filter(|_| is_stable)
+            .map_or(0, |topic| topic.partitions.len() as i32);
+        let routes: Vec<_> =
+            (0..indexes).flat_map(|index| metadata.route(&(OFFSETS_TOPIC.to_owned(), index), None)).collect();
+        let leader_error = async || {
+            let ends = source.offsets(&routes, crate::source::LATEST).await;
+            routes.iter().find_map(|route| ends.of(&route.key).err())
+        };
+        let earlier_error = leader_error().await;
         let read = |address: &String| {
             group_offsets::read_all(source.connections.to(address), |id| filter.selects(&[id]), is_stable)
         };
@@ -97,6 +110,7 @@ impl Coordinator {
             view.topics.get(name).is_some_and(|one| metadata.topic(name, one.source_id()).is_ok())
         };
         groups.retain_mut(|group| group.as_mut().map_or(true, |group| group.retain_topics(is_copied)));
+        groups.extend(earlier_error.or(leader_error().await).map(Err));
         // No broker lists the groups of an offline coordinator.
         let mut coordinators =
             metadata.topics.get(OFFSETS_TOPIC).into_iter().flat_map(|topic| &topic.partitions);

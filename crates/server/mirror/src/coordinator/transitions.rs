@@ -10,7 +10,7 @@ use super::{Coordinator, sentence};
 use crate::error::Error;
 use crate::local::{PartitionKey, changes_of};
 use crate::mirror::{MirrorTopic, View};
-use crate::source::LATEST;
+use crate::source::{LATEST, STABLE};
 
 const BACKOFF_MS_MAX: i64 = 500;
 /// How long a failover waits for the source's group offsets.
@@ -151,12 +151,13 @@ impl Coordinator {
             .flat_map(|one| one.keys().map(|key| (source.route(&key, one.source_id()), key)))
             .collect();
         let listed = self.mirror.source.offsets(routes.iter().flat_map(|(route, _)| route), LATEST).await;
+        let stable = self.mirror.source.offsets(routes.iter().flat_map(|(route, _)| route), STABLE).await;
         let mut ends = BTreeMap::new();
         for (route, key) in routes {
             match route
-                .and_then(|_| listed.of(&key))
+                .and_then(|_| Ok((stable.of(&key)?, listed.of(&key)?)))
                 .map_err(|error| error.to_string())
-                .and_then(|end| check_copied(reports.get(&key), end))
+                .and_then(|(stable, end)| check_copied(reports.get(&key), stable, end))
             {
                 Ok(end) => _ = ends.insert(key, end),
                 Err(reason) => waiting.push(format!("{}-{}: {reason}", key.0, key.1)),
@@ -216,7 +217,11 @@ impl Coordinator {
 }
 
 /// Returns `source_end` if the partition has exactly the source's records, and otherwise what it lacks.
-fn check_copied(report: Option<&PartitionReport>, source_end: i64) -> Result<i64, String> {
+fn check_copied(
+    report: Option<&PartitionReport>,
+    source_stable: i64,
+    source_end: i64,
+) -> Result<i64, String> {
     let report = report.ok_or("its leader here does not respond")?;
     if let Some(problem) = report.error.clone().or_else(|| report.stored.loss()) {
         return Err(problem);
@@ -225,7 +230,10 @@ fn check_copied(report: Option<&PartitionReport>, source_end: i64) -> Result<i64
         _ if report.state != PartitionState::Mirroring => {
             Err("it is being compared with the source".to_owned())
         }
-        0 if report.open_transaction.is_some() => Err("a transaction is open at the source".to_owned()),
+        // One that began below the log start may be unknown to the source. The stop aborts it.
+        0 if source_stable < source_end || report.open_transaction > Some(report.offsets.start) => {
+            Err("a transaction is open at the source".to_owned())
+        }
         0 => Ok(source_end),
         lag => Err(format!("{lag} records are not copied yet")),
     }

@@ -127,6 +127,11 @@ impl Fetcher<'_> {
         let (sent, rate) = (local.now(), self.rate());
         let max_bytes = rate.unwrap_or(i64::MAX).min(settings.response_max_bytes.into()) as i32;
         let response = self.session.fetch(&self.channel, wanted.collect(), wait_ms, max_bytes).await?;
+        // Fetched by name, the records may be of a topic that was created while the request was on its way.
+        let has_news = self.session.is_by_name && response.iter().any(Option::is_some);
+        let names = || Vec::from_iter(partitions.iter().map(|one| one.key.0.as_str()));
+        let metadata =
+            if has_news { Some(source.metadata_from(&self.channel, Some(&names())).await?) } else { None };
         let (now, mut copies, mut outside) = (local.host.now(), Vec::new(), Vec::new());
         if let Some(rate) = rate {
             let bytes = response
@@ -138,6 +143,12 @@ impl Fetcher<'_> {
             local.throttle.borrow_mut().take(bytes, rate, now);
         }
         for (&one, data) in partitions.iter().zip(response) {
+            if let Some(Err(error)) =
+                metadata.as_ref().map(|metadata| metadata.topic(&one.key.0, one.source_id))
+            {
+                self.mirror.partitions.retry(local, one, error);
+                continue;
+            }
             one.aligned_at.set(Some(sent));
             match data {
                 Some(data) if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE => outside.push(one),

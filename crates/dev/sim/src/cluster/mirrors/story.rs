@@ -206,7 +206,9 @@ impl World {
     }
 
     fn lose_records_at_the_source(&mut self) -> Checked {
-        self.settle()?;
+        // A restarted controller may still fence the broker that is to take over.
+self.pass(2500)?;
+self.settle()?;
         self.crash(0, 2);
         self.write_each()?;
         self.until("the last records are copied", |world| Ok(world.equals(1, 0).then_some(())))?;

@@ -1,0 +1,59 @@
+//! Aborts the transactions that a stop has missed.
+//!
+//! A reversal can truncate the marker of a transaction whose records lie below the log start offset. Only a replica that
+//! replays those records knows of it, so each new leader checks.
+
+use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
+use protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+};
+
+use super::partition::Partition;
+use crate::error::{Error, Result};
+use crate::mirror::Mirror;
+
+const RETRY_MS: i64 = 20;
+
+pub(super) async fn run(mirror: &Mirror) {
+    loop {
+        let (view, mut partitions) = (mirror.view(), mirror.partitions.all());
+        partitions.retain(|one| {
+            one.stored.stopped_at.is_some() && one.topic.truncation.is_some() && !one.is_ready.get()
+        });
+        for one in &partitions {
+            one.is_ready.set(abort(mirror, one).await.is_ok());
+        }
+        let wait_ms = if partitions.is_empty() { 60_000 } else { RETRY_MS * partitions.len() as i64 };
+        mirror.wait_for_change(&view, wait_ms).await;
+    }
+}
+
+async fn abort(mirror: &Mirror, partition: &Partition) -> Result<()> {
+    let (channel, (name, index)) = (mirror.local.own_channel()?, &partition.key);
+    let topics = vec![TopicRequest { name: name.clone(), partition_indexes: vec![*index] }];
+    let mut response = channel.call(DescribeProducersRequest { topics }).await?;
+    let described =
+        response.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or(Error::MISSING)?;
+    Error::check(described.error_code, None)?;
+    let before_stop = 0..partition.stored.stopped_at.unwrap_or(0);
+    for producer in
+        described.active_producers.iter().filter(|one| before_stop.contains(&one.current_txn_start_offset))
+    {
+        let markers = vec![WritableTxnMarker {
+            producer_id: producer.producer_id,
+            producer_epoch: producer.producer_epoch as i16,
+            transaction_result: false,
+            topics: vec![WritableTxnMarkerTopic { name: name.clone(), partition_indexes: vec![*index] }],
+            coordinator_epoch: producer.coordinator_epoch.max(0),
+            ..Default::default()
+        }];
+        let topics = channel
+            .call(WriteTxnMarkersRequest { markers })
+            .await?
+            .markers
+            .into_iter()
+            .flat_map(|one| one.topics);
+        topics.flat_map(|topic| topic.partitions).try_for_each(|one| Error::check(one.error_code, None))?;
+    }
+    Ok(())
+}
