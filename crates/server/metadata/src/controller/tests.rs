@@ -1,4 +1,4 @@
-//! Controller tests. Topic responses are compared with those of Apache Kafka 4.3.0, recorded by
+//! Controller tests. Topic responses are compared with those of Apache Kafka 4.4.0, recorded by
 //! `testdata/topics/Record.java`.
 
 use std::collections::BTreeMap;

@@ -198,12 +198,12 @@ fn invalid_levels_get_kafkas_error_messages() {
     check(&[("share.version", 0), ("kraft.version", 1)], None, standalone(), Ok(33));
     check(&[("kraft.version", 0)], None, InitialVoters::Configured, Ok(33));
     check(
-        &[("metadata.version", 31)],
+        &[("metadata.version", 34)],
         None,
         standalone(),
-        Err("metadata.version 4.4-IV0 is not yet stable."),
+        Err("metadata.version 4.5-IV0 is not yet stable."),
     );
-    check(&[("metadata.version", 32)], None, standalone(), Err("Valid feature levels are from 7 to 31."));
+    check(&[("metadata.version", 35)], None, standalone(), Err("Valid feature levels are from 7 to 34."));
     check(&[("kraft.version", 2)], None, standalone(), Err("No feature:kraft.version with feature level 2"));
     check(
         &[],
