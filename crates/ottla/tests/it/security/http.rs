@@ -123,9 +123,13 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
             );
             let is_invalid = guest.0 == 400
                 && ["/query", "/ws/query", "/close-query", "/is_valid_property/{name}"].contains(route);
+            // Standard SQL does not reveal that a table exists.
+            let is_hidden =
+                *route == "/standard-query" && guest.0 == 400 && guest.1.contains("does not exist");
             assert!(
                 matches!(guest.0, 403 | 405)
                     || is_invalid
+                    || is_hidden
                     || (method == "GET" && harmless.split(' ').any(|one| one == *route)),
                 "{context}"
             );
