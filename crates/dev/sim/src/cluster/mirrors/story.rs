@@ -207,8 +207,8 @@ impl World {
 
     fn lose_records_at_the_source(&mut self) -> Checked {
         // A restarted controller may still fence the broker that is to take over.
-self.pass(2500)?;
-self.settle()?;
+        self.pass(2500)?;
+        self.settle()?;
         self.crash(0, 2);
         self.write_each()?;
         self.until("the last records are copied", |world| Ok(world.equals(1, 0).then_some(())))?;
