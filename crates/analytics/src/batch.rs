@@ -71,6 +71,15 @@ impl ColumnBuilder {
         }
     }
 
+    /// Appends a double.
+    #[inline]
+    pub fn push_double(&mut self, number: f64) {
+        match &mut self.buffer {
+            Buffer::Double(own) => own.append_value(number),
+            _ => self.has_failed = true,
+        }
+    }
+
     /// Appends a string.
     #[inline]
     pub fn push_text(&mut self, text: &str) {

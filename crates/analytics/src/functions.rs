@@ -4,7 +4,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::array::{AsArray, Float64Array};
+use datafusion::arrow::datatypes::{DataType, Float64Type};
 use datafusion::common::Result;
 use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
@@ -17,7 +18,10 @@ use formats::data::value::Value;
 use crate::batch::array;
 use crate::error::Error;
 use crate::types::{arrow_type, source_type};
-use crate::values::{Times, rows};
+use crate::values::{Times, cast, rows};
+
+/// Takes an array of numbers and a fraction, and interpolates between the two nearest.
+pub(crate) const PERCENTILE: &str = "array_percentile";
 
 /// The type of a call's result, and what computes it for each row of one batch.
 pub type BoundFunction = (SqlType, Box<dyn FnMut(&[Value]) -> crate::Result<Value>>);
@@ -162,9 +166,35 @@ fn format(arguments: &[Value], bytes_max: usize) -> crate::Result<Value> {
     Ok(Value::text(text))
 }
 
+fn percentile(numbers: &Float64Array, fraction: f64) -> crate::Result<Option<f64>> {
+    if !(0.0..=1.0).contains(&fraction) {
+        return Err(Error::out_of_range("percentile"));
+    }
+    let mut numbers: Vec<f64> = numbers.iter().flatten().collect();
+    let Some(position) = numbers.len().checked_sub(1).map(|last| last as f64 * fraction) else {
+        return Ok(None);
+    };
+    let (_, &mut low, above) = numbers.select_nth_unstable_by(position as usize, f64::total_cmp);
+    let high = above.iter().copied().min_by(f64::total_cmp).filter(|_| position.fract() > 0.0);
+    Ok(Some(high.map_or(low, |high| low + position.fract() * (high - low))))
+}
+
+fn percentiles(call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+    let lists =
+        cast(&call.args[0].to_array(call.number_rows)?, &DataType::new_list(DataType::Float64, true))?;
+    let fractions = cast(&call.args[1].to_array(call.number_rows)?, &DataType::Float64)?;
+    let results =
+        lists.as_list::<i32>().iter().zip(fractions.as_primitive::<Float64Type>()).map(|pair| match pair {
+            (Some(list), Some(fraction)) => percentile(list.as_primitive(), fraction),
+            _ => Ok(None),
+        });
+    Ok(ColumnarValue::Array(Arc::new(results.collect::<crate::Result<Float64Array>>()?)))
+}
+
 pub(crate) fn all(bytes_max: usize) -> Vec<ScalarUDF> {
     let mut all = vec![
         crate::times::timezone(),
+        columnar(PERCENTILE, 2, |_| DataType::Float64, percentiles),
         array_bounds_udf::create_array_lower_udf(),
         array_bounds_udf::create_array_upper_udf(),
         quote_ident_udf::create_parse_ident_udf(),

@@ -1,4 +1,6 @@
 //! Replaces a hash join, which cannot spill, by a sort-merge join when its build side may not fit into memory.
+//!
+//! [Passes](crate::passes) are faster, but fail if too many rows share a key. They are chosen where the query can then start again.
 
 use std::sync::Arc;
 
@@ -8,7 +10,9 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::joins::{HashJoinExec, SortMergeJoinExec};
+use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
 
 /// What a row costs in the hash table, and the assumed size of a string or nested value.
@@ -20,7 +24,7 @@ pub(crate) struct SpillingJoins {
     pub(crate) build_bytes: usize,
 }
 
-fn estimated_bytes(plan: &dyn ExecutionPlan) -> Result<Option<usize>> {
+pub(crate) fn estimated_bytes(plan: &dyn ExecutionPlan) -> Result<Option<usize>> {
     let schema = plan.schema();
     let width: usize =
         schema.fields().iter().map(|field| field.data_type().primitive_width().unwrap_or(ENTRY_BYTES)).sum();
@@ -28,8 +32,17 @@ fn estimated_bytes(plan: &dyn ExecutionPlan) -> Result<Option<usize>> {
     Ok(statistics.num_rows.get_value().map(|rows| rows.saturating_mul(width + ENTRY_BYTES)))
 }
 
+/// Whether all its joins end before it returns a row.
+fn is_blocking(plan: &Arc<dyn ExecutionPlan>) -> bool {
+    let inputs = plan.children();
+    plan.downcast_ref::<AggregateExec>().is_some()
+        || plan.downcast_ref::<SortExec>().is_some()
+        || (inputs.len() == 1 || plan.name() == "ScalarSubqueryExec") && is_blocking(inputs[0])
+}
+
 impl PhysicalOptimizerRule for SpillingJoins {
     fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
+        let passes = if is_blocking(&plan) { crate::passes::PASSES_MAX / 2 } else { 1 };
         plan.transform_up(|plan| {
             let Some(join) = plan
                 .downcast_ref::<HashJoinExec>()
@@ -39,7 +52,7 @@ impl PhysicalOptimizerRule for SpillingJoins {
             };
             // DataFusion's next rule builds from the smaller side.
             let smaller = estimated_bytes(&*join.left)?.min(estimated_bytes(&*join.right)?);
-            if smaller.unwrap_or(0) < self.build_bytes {
+            if smaller.unwrap_or(0) / passes < self.build_bytes {
                 return Ok(Transformed::no(plan));
             }
             let merge = SortMergeJoinExec::try_new(

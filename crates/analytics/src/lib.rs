@@ -7,7 +7,7 @@
 //! Invariants: a statement reads only the tables that the caller supplies; no file format or object store is registered. Where
 //! DataFusion's result would differ from the standard's, the statement is rewritten or refused.
 //!
-//! No type of DataFusion or Arrow is part of the interface.
+//! Queries in ksqlDB's dialect have their own planner, and use [`operators`]. No type of DataFusion or Arrow is part of the interface.
 
 mod arithmetic;
 mod batch;
@@ -21,16 +21,20 @@ mod error;
 mod functions;
 mod joins;
 mod memory;
+pub mod operators;
 mod parquet_writer;
+mod passes;
 mod query;
 mod scan;
 mod session;
 mod size_limits;
+mod stream_operator;
 mod subqueries;
 mod syntax;
 mod times;
 mod types;
 mod values;
+mod windows;
 
 pub use batch::{Batch, BatchBuilder, ColumnBuilder};
 pub use bounds::Bounds;

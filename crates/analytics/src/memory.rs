@@ -13,13 +13,19 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool
 #[derive(Debug)]
 pub(crate) struct Pool {
     size: usize,
+    is_shared: bool,
     used: AtomicUsize,
     spillers: AtomicUsize,
 }
 
 impl Pool {
     pub(crate) fn new(size: usize) -> Self {
-        Self { size, used: 0.into(), spillers: 0.into() }
+        Self { size, is_shared: true, used: 0.into(), spillers: 0.into() }
+    }
+
+    /// For a caller that has divided the memory already: each operator may use `size`.
+    pub(crate) fn per_operator(size: usize) -> Self {
+        Self { is_shared: false, ..Self::new(size) }
     }
 }
 
@@ -54,7 +60,13 @@ impl MemoryPool for Pool {
         let (consumer, held) = (reservation.consumer(), reservation.size());
         let share = self.size / 4 / self.spillers.load(Relaxed).max(1);
         let should_spill = consumer.can_spill() && held > 0 && held + bytes > share;
-        let limit = if should_spill { self.size / 2 } else { self.size };
+        let limit = match self.is_shared {
+            // Rows that wait for a later pass leave the memory to the current one.
+            true if should_spill && consumer.name().starts_with("RepartitionExec") => self.size / 8,
+            true if should_spill => self.size / 2,
+            false if held == 0 || held + bytes <= self.size => usize::MAX,
+            _ => self.size,
+        };
         let grown = self
             .used
             .fetch_update(Relaxed, Relaxed, |used| used.checked_add(bytes).filter(|total| *total <= limit));

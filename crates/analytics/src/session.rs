@@ -1,7 +1,7 @@
 //! Configures DataFusion for one statement.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use datafusion::catalog::{
@@ -120,6 +120,13 @@ fn config(limits: &Limits, goal: Goal, row_bytes: usize) -> SessionConfig {
     config.set_bool("datafusion.optimizer.enable_dynamic_filter_pushdown", false)
 }
 
+pub(crate) fn spilling_to(directory: &Path, bytes_max: u64) -> RuntimeEnvBuilder {
+    RuntimeEnvBuilder::new()
+        .with_max_spill_merge_fan_in(MERGED_FILES_MAX)
+        .with_temp_file_path(directory)
+        .with_max_temp_directory_size(bytes_max)
+}
+
 pub(crate) fn state(
     statement: &Statement,
     environment: &Environment,
@@ -127,11 +134,8 @@ pub(crate) fn state(
     row_bytes: usize,
 ) -> Result<SessionState> {
     let limits = &environment.limits;
-    let runtime = RuntimeEnvBuilder::new()
+    let runtime = spilling_to(&limits.spill_directory, limits.spill_bytes)
         .with_memory_pool(Arc::new(Pool::new(limits.memory)))
-        .with_max_spill_merge_fan_in(MERGED_FILES_MAX)
-        .with_temp_file_path(&limits.spill_directory)
-        .with_max_temp_directory_size(limits.spill_bytes)
         .build_arc()?;
     runtime.deregister_object_store(ObjectStoreUrl::local_filesystem().as_ref())?;
     let mut analyzer = Analyzer::new().rules;
@@ -150,6 +154,10 @@ pub(crate) fn state(
         0,
         Arc::new(SpillingJoins { build_bytes: if goal == Goal::Speed { limits.memory / 2 } else { 0 } }),
     );
+    if goal == Goal::Speed {
+        physical.push(Arc::new(crate::passes::SplitIntoPasses { memory: limits.memory }));
+    }
+    physical.push(Arc::new(crate::windows::WindowsByPartition));
     physical.push(Arc::new(crate::cancellation::YieldAfterJoins));
     let mut state = SessionStateBuilder::new()
         .with_config(config(limits, goal, row_bytes))

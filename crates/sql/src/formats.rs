@@ -2,6 +2,8 @@
 //!
 //! Invariant: a codec reads back what it wrote. Unreadable data gives an error, never a wrong value.
 
+#[cfg(feature = "analytics")]
+pub(crate) mod column_scan;
 pub(crate) mod delimited;
 pub(crate) mod json;
 pub(crate) mod json_scan;
@@ -170,6 +172,12 @@ pub(crate) trait Codec: Send + Sync {
     /// may stay as it was, or null if there was none.
     fn read_used(&self, bytes: &Bytes, _used: &[bool], values: &mut Vec<Value>) -> Result<(), String> {
         self.read(bytes).map(|read| *values = read)
+    }
+
+    /// Plans how to read the `used` columns of the records that have the writer schema of this one.
+    #[cfg(feature = "analytics")]
+    fn layout(&self, _record: &Bytes, _used: &[bool]) -> Option<column_scan::Layout> {
+        None
     }
 
     /// Whether these values are written as a null.

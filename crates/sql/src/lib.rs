@@ -2,12 +2,19 @@
 //!
 //! ```text
 //! text ──► syntax trees ──► engine (catalog, running queries) ──► streaming_query ──► a topology of `streams`
-//!               └──► pull_plan ──► pull_executor ──► sorted_runs     └──► expression, functions, aggregates ──► data
+//!               └──► pull_plan ──► pull_executor ──► `analytics`     └──► expression, functions, aggregates ──► data
 //! ```
 //! Invariant: the engine has no clock, no thread and no broker. The same statements over the same records give the same results,
 //! on the test driver of `streams` as in a cluster.
 
+#![cfg_attr(
+    not(feature = "analytics"),
+    expect(dead_code, reason = "joins, groups and sorts are planned, but not run")
+)]
+
 mod aggregates;
+#[cfg(feature = "analytics")]
+mod analytics_errors;
 mod budget;
 mod catalog;
 mod clock_and_random;

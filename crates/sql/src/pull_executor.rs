@@ -2,26 +2,25 @@
 //!
 //! ```text
 //! reader ──► decode ──► filter, project, limit ──► aggregate | sort | join | over ──► … ──► sink
-//! └──────────────── a pipeline ────────────────┘
+//! └──────────────── a pipeline ────────────────┘     └───── on DataFusion ────────┘
 //! ```
 //! Rows are pushed through reused buffers, so a slow sink slows the readers. The pipelines of a stream's partitions run in parallel.
 //!
 //! Invariant: results do not depend on the memory limit or on the number of threads, except for orders that SQL leaves open.
 
-mod aggregate;
 mod decode;
 #[cfg(feature = "analytics")]
 mod decode_columns;
-mod join;
+#[cfg(feature = "analytics")]
+mod lowering;
 mod row_operators;
-mod session_windows;
-mod sort;
 #[cfg(test)]
 pub(crate) mod testing;
-#[cfg(test)]
+#[cfg(all(test, feature = "analytics"))]
 mod tests;
-mod window_functions;
 
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
@@ -32,14 +31,11 @@ pub(crate) use row_operators::RowByRow;
 use row_operators::{Stage, feed};
 
 use crate::budget::{Budget, Exceeded};
-use crate::data::codec;
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::processing_errors::Problems;
 use crate::pull_plan::{Node, Plan, Scan};
-use crate::sorted_runs::Spill;
 use crate::streaming_query::Place;
-use crate::syntax::statement::WindowKind;
 
 /// Why no more rows are wanted.
 #[derive(Debug)]
@@ -65,7 +61,7 @@ impl From<std::io::Error> for Stop {
     fn from(error: std::io::Error) -> Self {
         error
             .downcast::<Error>()
-            .unwrap_or_else(|error| Error::server(format!("The query cannot spill to disk: {error}")))
+            .unwrap_or_else(|error| Error::server(format!("The query cannot read a table: {error}")))
             .into()
     }
 }
@@ -90,11 +86,40 @@ pub(crate) trait Storage: Sync {
     fn open<'a>(&'a self, scan: &'a Scan, count: usize) -> Result<Vec<Reader<'a>>>;
 }
 
+/// Where a query spills, and how many bytes at most.
+#[derive(Default)]
+pub(crate) struct Spill {
+    directory: PathBuf,
+    limit: u64,
+    /// Created by the first operator that keeps rows.
+    #[cfg(feature = "analytics")]
+    operators: std::sync::OnceLock<analytics::Result<analytics::operators::Operators>>,
+}
+
+impl Spill {
+    pub(crate) fn new(directory: PathBuf, limit: u64) -> Self {
+        Self {
+            directory,
+            limit,
+            #[cfg(feature = "analytics")]
+            operators: Default::default(),
+        }
+    }
+
+    pub(crate) fn used(&self) -> u64 {
+        #[cfg(feature = "analytics")]
+        if let Some(Ok(operators)) = self.operators.get() {
+            return operators.spilled_bytes() as u64;
+        }
+        0
+    }
+}
+
 /// What a query may use.
 pub(crate) struct Resources<'a> {
     pub(crate) storage: &'a dyn Storage,
-    pub(crate) problems: &'a Problems,
-    pub(crate) is_canceled: &'a (dyn Fn() -> bool + Sync),
+    pub(crate) problems: &'a Arc<Problems>,
+    pub(crate) is_canceled: Arc<dyn Fn() -> bool + Send + Sync>,
     pub(crate) spill: &'a Spill,
     /// In bytes, for all operators together.
     pub(crate) memory: usize,
@@ -114,19 +139,26 @@ pub(crate) fn canceled() -> Error {
     Error::statement("The query was canceled.")
 }
 
+/// Refuses a plan that this build cannot run.
+pub(crate) fn check_supported(plan: &Plan) -> Result<()> {
+    if !cfg!(feature = "analytics")
+        && let Some(clause) = plan.nodes().into_iter().find_map(Node::analytical_clause)
+    {
+        return Err(Error::statement(format!(
+            "A pull query with {clause} needs a build with the feature `analytics`."
+        )));
+    }
+    Ok(())
+}
+
 /// Runs a plan, and passes each row of its result to `sink`, possibly from several threads.
 pub(crate) fn execute(
     plan: &Plan,
     resources: &Resources<'_>,
     sink: &(dyn Fn(&[Value]) -> Outcome + Sync),
 ) -> Result<()> {
-    let keeps_rows = |node: &&Node| {
-        matches!(
-            node,
-            Node::Aggregate(..) | Node::Over(..) | Node::Join(_) | Node::Distinct(_) | Node::Sort { .. }
-        )
-    };
-    let memory = resources.memory / plan.nodes().into_iter().filter(keeps_rows).count().max(1);
+    let memory =
+        resources.memory / plan.nodes().into_iter().filter_map(Node::analytical_clause).count().max(1);
     let context = Context { resources, memory, has_failed: false.into() };
     let outcome = context.in_parallel(plan, |pipeline, _| pipeline.run(&mut |row| sink(row)));
     resources.problems.collect();
@@ -213,25 +245,12 @@ impl<'a> Context<'a> {
                 return Ok(pipelines);
             }
             Node::Values(rows) => Box::new(|sink| rows.iter().try_for_each(|row| sink(row))),
-            Node::Aggregate(input, aggregation) => Box::new(|sink| match aggregation.window {
-                Some((WindowKind::Session { gap }, slot)) => {
-                    session_windows::run(self, input, aggregation, (gap, slot), sink)
-                }
-                _ => aggregate::run(self, input, aggregation, sink),
-            }),
-            Node::Over(input, over, function) => {
-                Box::new(|sink| window_functions::run(self, input, over, function, sink))
-            }
-            Node::Join(join) => Box::new(|sink| join::run(self, join, sink)),
-            Node::Distinct(input) => Box::new(|sink| sort::distinct(self, input, sink)),
-            Node::Sort { input, keys, top } => Box::new(|sink| sort::order_by(self, input, keys, *top, sink)),
+            #[cfg(feature = "analytics")]
+            _ => Box::new(|sink| lowering::run(self, plan, sink)),
+            #[cfg(not(feature = "analytics"))]
+            _ => return check_supported(plan).map(|()| Vec::new()),
         };
         Ok(vec![pipeline(source)])
-    }
-
-    /// Passes the rows of a plan to `sink` on this thread.
-    fn run(&'a self, plan: &'a Plan, sink: Sink<'_>) -> Outcome {
-        self.open(plan, 1)?.into_iter().try_for_each(|pipeline| pipeline.run(sink))
     }
 
     /// Calls `work` for each pipeline of a plan, with its share of the operator's memory.
@@ -267,25 +286,4 @@ impl<'a> Context<'a> {
         outcomes.sort_by_key(|outcome| matches!(outcome, Err(Stop::Failed(error)) if **error == canceled()));
         outcomes.into_iter().collect()
     }
-
-    fn out_of_memory(&self, what: &str) -> Stop {
-        let limit = self.resources.memory;
-        Error::statement(format!(
-            "{what} do not fit into the query's {limit} bytes of memory: raise ksql.query.pull.memory.bytes."
-        ))
-        .into()
-    }
-}
-
-/// Appends values in the format of spilled rows.
-fn put_row(out: &mut Vec<u8>, row: &[Value]) {
-    row.iter().for_each(|value| codec::put(out, value));
-}
-
-fn take_row(bytes: &[u8]) -> Outcome<Vec<Value>> {
-    let (mut bytes, mut row) = (Bytes::copy_from_slice(bytes), Vec::new());
-    while !bytes.is_empty() {
-        row.push(codec::take(&mut bytes).map_err(|error| crate::sorted_runs::corrupt(&error.to_string()))?);
-    }
-    Ok(row)
 }

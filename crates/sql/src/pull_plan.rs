@@ -119,6 +119,20 @@ impl Join {
     }
 }
 
+impl Node {
+    /// The name of an operator that keeps rows, and therefore runs on DataFusion.
+    pub(crate) fn analytical_clause(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Aggregate(..) => "GROUP BY or an aggregate function",
+            Self::Over(..) => "OVER",
+            Self::Join(_) => "JOIN",
+            Self::Distinct(_) => "DISTINCT",
+            Self::Sort { .. } => "ORDER BY",
+            _ => return None,
+        })
+    }
+}
+
 impl Plan {
     fn new(node: Node, scope: Scope) -> Self {
         Self { node: Box::new(node), scope }

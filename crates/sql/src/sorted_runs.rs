@@ -1,18 +1,16 @@
-//! Sequences of keys and values in key order: blocks in memory, runs in files, and merges of them. Stored tables and the
-//! spill files of queries both consist of these.
+//! Sequences of keys and values in key order: blocks in memory, runs in files, and merges of them. Stored tables
+//! consist of these.
 //!
 //! ```text
 //! block   (key length | value length | key | value)…        lengths are varints
 //! ```
 
 mod run;
-mod spilling_sort;
 
 use std::io;
 
 use bytes::Bytes;
 pub(crate) use run::{Run, RunWriter};
-pub(crate) use spilling_sort::{Sorter, Spill};
 
 /// A position in a sorted sequence.
 pub(crate) trait Cursor: Send {
@@ -151,10 +149,4 @@ impl<C: Cursor> Cursor for Merge<C> {
         }
         Ok(())
     }
-}
-
-/// Whether the last `fan_in` runs of a list have the same level, and so should be merged into one.
-pub(crate) fn is_merge_due(levels: impl DoubleEndedIterator<Item = u8>, fan_in: usize) -> bool {
-    let newest: Vec<u8> = levels.rev().take(fan_in).collect();
-    newest.len() == fan_in && newest.iter().all(|level| *level == newest[0])
 }

@@ -1,12 +1,14 @@
-//! The parser's dialect for PostgreSQL, without its exponential backtracking, and with the right precedence of IS DISTINCT FROM.
+//! The parser's dialect for PostgreSQL, without its exponential backtracking, and with the right precedence of IS DISTINCT FROM
+//! and of a minus sign.
 
 use std::any::TypeId;
 use std::cell::Cell;
 
-use datafusion::sql::sqlparser::ast::Expr;
+use datafusion::sql::sqlparser::ast::{Expr, UnaryOperator};
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use datafusion::sql::sqlparser::tokenizer::Token;
 
 const STEPS_MAX: usize = 500_000;
 
@@ -50,8 +52,13 @@ impl Dialect for Postgres {
         supports_string_escape_constant() -> bool;
     }
 
-    fn parse_prefix(&self, _: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
-        self.step().err().map(Err)
+    fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
+        self.step().err().map(Err).or_else(|| {
+            let operand = parser
+                .consume_token(&Token::Minus)
+                .then(|| parser.parse_subexpr(self.prec_value(Precedence::Caret)))?;
+            Some(operand.map(|operand| Expr::UnaryOp { op: UnaryOperator::Minus, expr: operand.into() }))
+        })
     }
 
     fn parse_infix(

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::arithmetic::{APPROXIMATE, NUMERIC, WIDEN};
 use crate::error::{Error, Result};
+use crate::functions::PERCENTILE;
 use crate::session::Environment;
 
 pub(super) struct Rewriter<'a> {
@@ -145,6 +146,21 @@ fn percentile_disc(call: &mut Function) -> Result<Expr> {
     Ok(template(&text, [(); 3].map(|()| key.expr.clone())))
 }
 
+/// DataFusion's interpolates in steps of a millionth.
+fn percentile_cont(call: &mut Function) -> Result<Expr> {
+    let keys = <[_; 1]>::try_from(std::mem::take(&mut call.within_group));
+    let (Ok([key]), Ok([argument])) = (keys, <[_; 1]>::try_from(arguments(call))) else {
+        return Err(Error::new("42809", "percentile_cont needs one fraction, and WITHIN GROUP with one key"));
+    };
+    let fraction = std::mem::replace(argument, cast(key.expr, DataType::Float8));
+    call.name = vec![Ident::new("array_agg")].into();
+    let mirror = if key.options.asc == Some(false) { "1 - " } else { "" };
+    Ok(template(
+        &format!("{PERCENTILE}(_, {mirror}CAST(_ AS FLOAT8))"),
+        [Expr::Function(call.clone()), fraction],
+    ))
+}
+
 fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
     let name = last_name(&call.name);
     if let (FunctionArguments::Subquery(query), "array") = (&mut call.args, &*name) {
@@ -158,6 +174,9 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             },
         );
         return Ok(Some(Expr::Subquery(all)));
+    }
+    if name == "percentile_cont" {
+        return percentile_cont(call).map(Some);
     }
     if name == "percentile_disc" {
         return percentile_disc(call).map(Some);
@@ -204,9 +223,6 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
         ("ntile" | "cardinality" | "array_position", _) => Some(DataType::Integer(None)),
         _ => None,
     };
-    if name == "percentile_cont" {
-        call.within_group.iter_mut().for_each(|key| key.expr = cast(take(&mut key.expr), DataType::Float8));
-    }
     let synonyms = [("every", "bool_and"), ("variance", "var_samp"), ("ceiling", "ceil"), ("sign", "signum")];
     if let Some((_, own)) = synonyms.iter().find(|(known, _)| *known == name) {
         call.name = vec![Ident::new(*own)].into();

@@ -1,16 +1,12 @@
 //! Each way to build much from little ends at the budget.
 
-use std::collections::BTreeMap;
-
 use client::Record;
 use streams::TestDriver;
 
 use super::*;
 use crate::engine::{Effect, Engine};
 use crate::expression::compile_constant;
-use crate::pull_executor::testing::Topics;
 use crate::syntax::parser;
-use crate::syntax::statement::Statement;
 
 const SMALL: usize = 100_000;
 const EXCEEDED: &str = "ksql.query.row.memory.bytes";
@@ -211,8 +207,14 @@ fn the_results_and_the_state_of_one_record_share_a_budget() {
     assert_eq!(run(collected, &[("a", 30_000); 5]).1, 2);
 }
 
+#[cfg(feature = "analytics")]
 #[test]
 fn a_pull_query_fails_and_returns_no_part_of_the_row() {
+    use std::collections::BTreeMap;
+
+    use crate::pull_executor::testing::Topics;
+    use crate::syntax::statement::Statement;
+
     let engine = engine();
     let records = RECORDS.map(|(key, length)| record("s", (key, length * 10)));
     let topics = BTreeMap::from([("s".to_owned(), records.to_vec())]);

@@ -27,7 +27,7 @@ fn put_length(out: &mut Vec<u8>, mut length: usize) {
     out.push(length as u8);
 }
 
-fn take_length(bytes: &mut Bytes) -> Result<usize, BoxError> {
+fn take_length(bytes: &mut impl Buf) -> Result<usize, BoxError> {
     let mut length = 0_usize;
     for shift in (0..35).step_by(7) {
         let byte = bytes.try_get_u8()?;
@@ -45,12 +45,12 @@ fn put_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-fn take_bytes(bytes: &mut Bytes) -> Result<Bytes, BoxError> {
+fn take_bytes(bytes: &mut impl Buf) -> Result<Bytes, BoxError> {
     let length = take_length(bytes)?;
-    if length > bytes.len() {
+    if length > bytes.remaining() {
         return Err(TRUNCATED.into());
     }
-    Ok(bytes.split_to(length))
+    Ok(bytes.copy_to_bytes(length))
 }
 
 fn put_all(out: &mut Vec<u8>, tag: u8, values: &[Value]) {
@@ -110,19 +110,20 @@ pub(crate) fn put(out: &mut Vec<u8>, value: &Value) {
 }
 
 /// Reads a number of values, without allocating more than the remaining bytes could fill.
-fn take_many<T>(
-    bytes: &mut Bytes,
-    one: impl Fn(&mut Bytes) -> Result<T, BoxError>,
+fn take_many<B: Buf, T>(
+    bytes: &mut B,
+    one: impl Fn(&mut B) -> Result<T, BoxError>,
 ) -> Result<Vec<T>, BoxError> {
     let count = take_length(bytes)?;
-    let mut all = Vec::with_capacity(count.min(bytes.len()));
+    let mut all = Vec::with_capacity(count.min(bytes.remaining()));
     for _ in 0..count {
         all.push(one(bytes)?);
     }
     Ok(all)
 }
 
-pub(crate) fn take(bytes: &mut Bytes) -> Result<Value, BoxError> {
+/// `bytes` must be contiguous.
+pub(crate) fn take(bytes: &mut impl Buf) -> Result<Value, BoxError> {
     Ok(match bytes.try_get_u8()? {
         0 => Value::Null,
         1 => Value::Boolean(false),
@@ -137,7 +138,7 @@ pub(crate) fn take(bytes: &mut Bytes) -> Result<Value, BoxError> {
         }
         7 => {
             let length = take_length(bytes)?;
-            let text = std::str::from_utf8(bytes.get(..length).ok_or(TRUNCATED)?)?.into();
+            let text = std::str::from_utf8(bytes.chunk().get(..length).ok_or(TRUNCATED)?)?.into();
             bytes.advance(length);
             Value::String(text)
         }

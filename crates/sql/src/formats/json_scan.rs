@@ -1,5 +1,5 @@
-//! The fast path for JSON records: one pass over an object, eight bytes at a time inside strings and numbers, without allocating for
-//! columns that a query does not use.
+//! The fast path for JSON records: one pass over an object, without allocating for columns that a query does not use. Names and
+//! strings are read 16 bytes at a time with SIMD instructions, and numbers eight digits at a time.
 //!
 //! Invariant: it returns what `read_fields` returns, or nothing. Errors and rare syntax are left to that function.
 
@@ -8,6 +8,7 @@ use std::ops::Range;
 use formats::codec::json::read_value;
 use formats::data::types::is_spelling_of;
 use serde_json::value::RawValue;
+use wide::u8x16;
 
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
@@ -70,14 +71,60 @@ pub(crate) enum Match {
     Exact,
 }
 
-/// A column's `"name":` as one word. Members usually come in the order of the columns, so one comparison recognizes the next.
+/// The 16 bytes from a position on. Those past the end are zero.
+#[inline(always)]
+fn load(bytes: &[u8], at: usize) -> u8x16 {
+    let rest = &bytes[at..];
+    u8x16::new(match (rest.first_chunk(), bytes.last_chunk()) {
+        (Some(chunk), _) => *chunk,
+        (_, Some(last)) => {
+            u128::from_le_bytes(*last).unbounded_shr(8 * (16 - rest.len()) as u32).to_le_bytes()
+        }
+        _ => {
+            let mut padded = [0; 16];
+            padded[..rest.len()].copy_from_slice(rest);
+            padded
+        }
+    })
+}
+
+/// A column's `"name":`. Members usually come in the order of the columns, so one comparison recognizes the next.
 pub(crate) struct Name {
-    /// Zero if the name does not fit, needs an escape, or differs from another only in case.
+    /// Zero if the name needs an escape, or differs from another only in case.
     length: usize,
-    exact: u128,
-    /// The bits of the name's bytes, with and without those that tell letter case.
-    mask: u128,
-    folding_mask: u128,
+    first: NamePart,
+    rest: Vec<NamePart>,
+}
+
+/// Up to 16 bytes of a [`Name`].
+struct NamePart {
+    exact: u8x16,
+    /// The bits of its bytes, with and without those that tell letter case.
+    mask: u8x16,
+    folding_mask: u8x16,
+}
+
+impl NamePart {
+    fn of(text: &[u8]) -> Self {
+        let vector =
+            |of: fn(u8) -> u8| u8x16::new(std::array::from_fn(|at| text.get(at).copied().map_or(0, of)));
+        Self {
+            exact: vector(|byte| byte),
+            mask: vector(|_| 0xff),
+            folding_mask: vector(|byte| if byte.is_ascii_alphabetic() { !0x20 } else { 0xff }),
+        }
+    }
+
+    #[inline(always)]
+    fn find_at(&self, bytes: &[u8], at: usize) -> Option<Match> {
+        let difference = load(bytes, at) ^ self.exact;
+        let is_equal = |mask: u8x16| (difference & mask).cmp_eq(u8x16::splat(0)).all();
+        is_equal(self.folding_mask).then_some(if is_equal(self.mask) {
+            Match::Exact
+        } else {
+            Match::OtherCase
+        })
+    }
 }
 
 impl Name {
@@ -85,17 +132,13 @@ impl Name {
         let mut counts = std::collections::HashMap::<_, usize>::new();
         columns.iter().for_each(|column| *counts.entry(column.name.to_uppercase()).or_default() += 1);
         let name = |Field { name, .. }: &Field| {
-            let is_plain = name.len() <= 13
-                && !name.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\'))
+            let is_plain = !name.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\'))
                 && counts[&name.to_uppercase()] == 1;
-            let text = if is_plain { format!("\"{name}\":") } else { String::new() };
-            let word =
-                |of: fn(u8) -> u8| text.bytes().rfold(0, |word, byte| word << 8 | u128::from(of(byte)));
+            let text = if is_plain { format!("\"{name}\":") } else { String::new() }.into_bytes();
             Self {
                 length: text.len(),
-                exact: word(|byte| byte),
-                mask: word(|_| 0xff),
-                folding_mask: word(|byte| if byte.is_ascii_alphabetic() { !0x20 } else { 0xff }),
+                first: NamePart::of(&text),
+                rest: text.chunks(16).skip(1).map(NamePart::of).collect(),
             }
         };
         columns.iter().map(name).collect()
@@ -103,19 +146,13 @@ impl Name {
 
     /// Returns `None` unless the name is at this position.
     #[inline(always)]
-    fn find_at(&self, bytes: &[u8], at: usize) -> Option<Match> {
-        let word = match bytes[at..].first_chunk() {
-            Some(chunk) => u128::from_le_bytes(*chunk),
-            None => {
-                u128::from_le_bytes(*bytes.last_chunk()?).unbounded_shr(8 * (at + 16 - bytes.len()) as u32)
-            }
-        };
-        let difference = word ^ self.exact;
-        (self.length > 0 && difference & self.folding_mask == 0).then_some(if difference & self.mask == 0 {
-            Match::Exact
-        } else {
-            Match::OtherCase
-        })
+    fn find_at(&self, bytes: &[u8], mut at: usize) -> Option<Match> {
+        let mut found = self.first.find_at(bytes, at).filter(|_| self.length > 0)?;
+        for part in &self.rest {
+            at += 16;
+            found = found.min(part.find_at(bytes, at)?);
+        }
+        Some(found)
     }
 }
 
@@ -329,21 +366,18 @@ impl Scanner<'_> {
     /// Moves past the closing quote, unless an escape or a control character comes first.
     #[inline(always)]
     fn skip_plain_text(&mut self) -> Option<()> {
-        let bytes = self.text.as_bytes();
-        while let Some(chunk) = bytes[self.at..].first_chunk() {
-            let word = u64::from_le_bytes(*chunk);
-            // The lowest flagged byte is exact; a borrow can only flag higher ones.
-            let below = |word: u64, limit: u8| word.wrapping_sub(ONES * u64::from(limit)) & !word;
-            let equal = |byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
-            let flags = (below(word, b' ') | equal(b'"') | equal(b'\\')) & (ONES << 7);
+        loop {
+            // The zeros past the end are control characters.
+            let chunk = load(self.text.as_bytes(), self.at);
+            let controls = chunk.min(u8x16::splat(b' ' - 1)).cmp_eq(chunk);
+            let flags =
+                (controls | chunk.cmp_eq(u8x16::splat(b'"')) | chunk.cmp_eq(u8x16::splat(b'\\'))).move_mask();
             if flags != 0 {
-                self.at += flags.trailing_zeros() as usize / 8;
+                self.at += flags.trailing_zeros() as usize;
                 return self.take(b'"').then_some(());
             }
-            self.at += 8;
+            self.at += 16;
         }
-        self.at += bytes[self.at..].iter().position(|byte| matches!(byte, ..b' ' | b'"' | b'\\'))?;
-        self.take(b'"').then_some(())
     }
 
     /// Appends the next digits to `number`, which may wrap around, and returns their count.
@@ -413,9 +447,12 @@ mod tests {
     /// Every deletion, insertion and replacement of one character.
     #[test]
     fn it_agrees_with_the_general_reader_or_declines() {
-        let columns =
-            columns("A INT, `a` BIGINT, TEXT STRING, D DOUBLE, B BOOLEAN, N STRUCT<X DECIMAL(4,2)>");
+        let columns = columns(
+            "A INT, `a` BIGINT, TEXT STRING, D DOUBLE, B BOOLEAN, N STRUCT<X DECIMAL(4,2)>, A_NAME_OF_TWO_PARTS INT",
+        );
         let records = [
+            r#"{"n":null,"A_NAME_OF_TWO_PARTS":1,"n":null,"A_NAME_OF_TWO_PARTs":2}"#,
+            r#"{"text":"é"}"#,
             r#"{"a": -12, "text":"a long text with é in it","d":1.5e3,"b":true,"n":{"x":1.25},"o":[null]}"#,
             r#" {"A":1.0,"a":"7","TEXT":"tab\there","Text":2,"d":"NaN","b":"FALSE","x":false,"D":-0} "#,
             r#"{"a":1,"TEXT":"x","D":1,"b":true,"a":2,"text":"y","d":2,"B":false,"other member":0}"#,
@@ -429,11 +466,15 @@ mod tests {
         for record in records {
             assert!(read(record, &columns, &[], &mut values).is_some(), "{record}");
             for (at, letter) in record.char_indices() {
+                assert!(
+                    read(&record[..at], &columns, &[], &mut values).is_none()
+                        || record[at..].trim().is_empty()
+                );
                 for new in ["", "\"", "\\", "\u{1}", "0", "9", "-", ".", "e", ",", "}", " ", "A", "\u{a0}"] {
                     for end in [at, at + letter.len_utf8()] {
                         let text = format!("{}{new}{}", &record[..at], &record[end..]);
                         let Some(()) = read(&text, &columns, &[], &mut values) else {
-                            assert!(read(&text, &columns, &[false; 6], &mut values).is_none(), "{text}");
+                            assert!(read(&text, &columns, &[false; 7], &mut values).is_none(), "{text}");
                             continue;
                         };
                         assert_eq!(

@@ -15,6 +15,8 @@ use formats::codec::prepared::{Prepared, take_id};
 use formats::codec::resolution::{Resolution, Shape};
 use registry::{Kind, Schema};
 
+#[cfg(feature = "analytics")]
+use super::column_scan::Layout;
 use super::{Codec, Encoding, Nulls, avro, json, json_schema, protobuf};
 use crate::catalog::Source;
 
@@ -171,7 +173,7 @@ pub(super) struct Registered {
 
 /// How the records of one writer schema become rows.
 struct Resolved {
-    resolution: Resolution,
+    resolution: Arc<Resolution>,
     /// Why each of them lacks values.
     problem: Option<String>,
 }
@@ -290,7 +292,10 @@ impl Registered {
                 missing.join(", ")
             )
         });
-        Ok(known().entry(key).or_insert(Arc::new(Resolved { resolution, problem })).clone())
+        Ok(known()
+            .entry(key)
+            .or_insert(Arc::new(Resolved { resolution: resolution.into(), problem }))
+            .clone())
     }
 
     /// Returns the type of the only key column, if that is a STRUCT for the whole message and not for one of its fields.
@@ -342,6 +347,20 @@ impl Codec for Registered {
         }
     }
 
+    #[cfg(feature = "analytics")]
+    fn layout(&self, record: &Bytes, used: &[bool]) -> Option<Layout> {
+        let (_, kind) = self.readers.read(record, &self.row_type(), self.encoding.has_length_prefix).ok()?;
+        let (resolved, mut data) = (self.resolved(record, &kind).ok()?, record.clone());
+        let writer = self.readers.schema(&mut data).ok()?;
+        let (message, resolution) = (writer.message(&mut data).ok()?, &resolved.resolution);
+        let prefix = &record[..record.len() - data.len()];
+        Some(match message {
+            _ if resolved.problem.is_some() => Layout::by_rows(prefix),
+            Some(message) => Layout::of_protobuf(prefix, message, resolution, used),
+            None => Layout::of_avro(prefix, writer, resolution, used),
+        })
+    }
+
     fn is_null(&self, values: &[Value]) -> bool {
         !self.wrapped && values[0].is_null()
     }
@@ -369,6 +388,14 @@ impl Codec for Bare {
         let row = adapt(&Value::Struct(values.into()), &self.columns, &protobuf::infer(&self.message)?)?;
         protobuf::write(&mut out, &row, &self.message)?;
         Ok(Some(out.into()))
+    }
+
+    #[cfg(feature = "analytics")]
+    fn layout(&self, _: &Bytes, used: &[bool]) -> Option<Layout> {
+        let written = protobuf::infer(&self.message).ok()?;
+        let resolution =
+            Resolution::new((&Shape::Plain, &written), (&Shape::Plain, &self.columns), &mut Vec::new());
+        Some(Layout::of_protobuf(&[], self.message.clone(), &resolution.into(), used))
     }
 
     fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {

@@ -1,5 +1,5 @@
-//! Turns records into the columns of standard SQL. The members of a JSON object go from the record's bytes to their arrays.
-//! Other formats, rare syntax and errors go through the rows of [`Decoder`].
+//! Turns records into the columns of standard SQL. The fields of JSON, Avro and Protobuf go from the record's bytes to their
+//! arrays. Other formats, rare syntax and errors go through the rows of [`Decoder`].
 //!
 //! Invariant: both ways accept the same records, and give the same values.
 
@@ -13,6 +13,7 @@ use super::decode::Decoder;
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
+use crate::formats::column_scan::{Cell, ColumnScanner};
 use crate::formats::json_scan::{self, Match, Members, Name, Token};
 use crate::formats::{Codec, Format};
 use crate::processing_errors::Problems;
@@ -23,31 +24,40 @@ use crate::settings::property_validation::SKIP_UNDECODABLE;
 /// The slots between those of the value and of the key: the timestamp, the partition and the offset.
 const PLACE_SLOTS: usize = 3;
 
-#[derive(Clone)]
-enum Cell {
-    /// As for [`analytics::ColumnBuilder::push_integer`].
-    Integer(i64),
-    Text(Range<usize>),
-    Value(Value),
-}
-
 /// The members of one record. They are appended only when all of it has been read.
 struct Cells {
     columns: Vec<Field>,
     matches: Vec<Match>,
     cells: Vec<Cell>,
     is_sampled: bool,
+    dates: Dates,
 }
 
-/// Reads `"2026-05-04"`.
-fn iso_date(text: &[u8]) -> Option<i64> {
-    let [_, a, b, c, d, b'-', e, f, b'-', g, h, _] = *text else { return None };
-    let number = |digits: &[u8]| {
-        digits
-            .iter()
-            .try_fold(0, |all, digit| digit.is_ascii_digit().then(|| all * 10 + i64::from(digit - b'0')))
-    };
-    Date::new(number(&[a, b, c, d])?, number(&[e, f])?, number(&[g, h])?).map(Date::days)
+/// The days of recently read dates, by a hash of their digits.
+struct Dates(Vec<Option<([u8; 8], i32)>>);
+
+impl Dates {
+    const COUNT: usize = 4096;
+
+    fn new(columns: &[Field]) -> Self {
+        let is_needed = columns.iter().any(|column| column.kind == SqlType::Date);
+        Self(vec![None; if is_needed { Self::COUNT } else { 0 }])
+    }
+
+    /// Reads `"2026-05-04"`.
+    #[inline]
+    fn read(&mut self, text: &[u8]) -> Option<i64> {
+        let [_, a, b, c, d, b'-', e, f, b'-', g, h, _] = *text else { return None };
+        let digits = [a, b, c, d, e, f, g, h];
+        let number = |digits: &[u8]| digits.iter().fold(0, |all, digit| all * 10 + i64::from(digit & 0xf));
+        let (year, month, day) = (number(&digits[..4]), number(&digits[4..6]), number(&digits[6..]));
+        let known = &mut self.0[((year * 12 + month) * 31 + day) as usize % Self::COUNT];
+        if known.is_none_or(|(own, _)| own != digits) {
+            let date = Date::new(year, month, day).filter(|_| digits.iter().all(u8::is_ascii_digit))?;
+            *known = Some((digits, date.days() as i32));
+        }
+        known.map(|(_, days)| days.into())
+    }
 }
 
 impl Members for Cells {
@@ -76,14 +86,16 @@ impl Members for Cells {
             (_, SqlType::Integer | SqlType::Date) if let Some(number) = token.unscaled(0) => {
                 Cell::Integer(i32::try_from(number).ok()?.into())
             }
-            (_, SqlType::Double) if let Some(number) = token.double() => Cell::Value(Value::Double(number)),
+            (_, SqlType::Double) if let Some(number) = token.double() => Cell::Double(number),
             (_, SqlType::Decimal { precision: precision @ ..=38, scale })
                 if let Some(number) = token.unscaled(*scale)
                     && number.unsigned_abs().checked_ilog10() < Some(*precision) =>
             {
                 Cell::Integer(number)
             }
-            (Token::Text, SqlType::Date) if let Some(days) = iso_date(&text.as_bytes()[range.clone()]) => {
+            (Token::Text, SqlType::Date)
+                if let Some(days) = self.dates.read(&text.as_bytes()[range.clone()]) =>
+            {
                 Cell::Integer(days)
             }
             // The row decoder checks whether numbers fit the inferred types.
@@ -100,29 +112,46 @@ impl Members for Cells {
     }
 }
 
-struct JsonDecoder {
-    names: Vec<Name>,
-    members: Cells,
+enum ValueScanner {
+    Json(Vec<Name>, Cells),
+    Binary(ColumnScanner),
+}
+
+/// Reads records without building rows.
+struct DirectDecoder {
+    value: ValueScanner,
     key_codec: Box<dyn Codec>,
     key: Vec<Value>,
 }
 
-impl JsonDecoder {
+impl DirectDecoder {
     fn new(scan: &Scan) -> Result<Option<Self>> {
         let (source, columns) = (&scan.source, scan.source.schema.values());
         let count = columns.len();
-        let is_plain = source.value.format == Format::Json
-            && source.value.is_wrapped(count, false)
+        let is_plain = source.value.is_wrapped(count, false)
             && source.windowing.is_none()
             && source.timestamp.is_none()
             && source.schema.0.iter().all(|column| matches!(column.role, Role::Key | Role::Value));
-        let (matches, cells) = (vec![Match::None; count], vec![Cell::Integer(0); count]);
-        Ok(is_plain.then_some(Self {
-            names: Name::of(&columns),
-            members: Cells { columns, matches, cells, is_sampled: source.is_sampled },
-            key_codec: source.codec(true)?,
-            key: Vec::new(),
-        }))
+        let value = match source.value.format {
+            Format::Json if is_plain => {
+                let (matches, cells) = (vec![Match::None; count], vec![Cell::NULL; count]);
+                ValueScanner::Json(
+                    Name::of(&columns),
+                    Cells {
+                        dates: Dates::new(&columns),
+                        columns,
+                        matches,
+                        cells,
+                        is_sampled: source.is_sampled,
+                    },
+                )
+            }
+            Format::Avro | Format::Protobuf | Format::ProtobufNosr if is_plain => {
+                ValueScanner::Binary(ColumnScanner::new(source.codec(false)?, &scan.used[..count]))
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(Self { value, key_codec: source.codec(true)?, key: Vec::new() }))
     }
 
     /// Returns `None` without appending if the record is left to the row decoder.
@@ -133,20 +162,29 @@ impl JsonDecoder {
         slots: &[usize],
         rows: &mut BatchBuilder,
     ) -> Option<()> {
-        let (text, width) = (simdutf8::basic::from_utf8(record.value).ok()?, self.names.len());
-        self.members.matches.fill(Match::None);
-        json_scan::scan(text, &self.names, &mut self.members)?;
+        let (text, cells, matches) = match &mut self.value {
+            ValueScanner::Json(names, members) => {
+                let text = simdutf8::basic::from_utf8(record.value).ok()?;
+                members.matches.fill(Match::None);
+                json_scan::scan(text, names, members)?;
+                (text, &members.cells, &members.matches[..])
+            }
+            ValueScanner::Binary(scanner) => {
+                scanner.scan(record.value).map(|row| (&*row.text, &row.cells, &[][..]))?
+            }
+        };
         self.key.clear();
         if let Some(key) = record.key {
-            self.key_codec.read_used(key, &used[width + PLACE_SLOTS..], &mut self.key).ok()?;
+            self.key_codec.read_used(key, &used[cells.len() + PLACE_SLOTS..], &mut self.key).ok()?;
         }
         for (column, slot) in rows.row(size(record)).iter_mut().zip(slots) {
-            match self.members.cells.get(*slot) {
-                Some(_) if self.members.matches[*slot] == Match::None => column.push(&Value::Null),
+            match cells.get(*slot) {
+                Some(_) if matches.get(*slot) == Some(&Match::None) => column.push(&Value::Null),
                 Some(Cell::Integer(number)) => column.push_integer(*number),
+                Some(Cell::Double(number)) => column.push_double(*number),
                 Some(Cell::Text(range)) => column.push_text(&text[range.clone()]),
                 Some(Cell::Value(value)) => column.push(value),
-                None => match slot - width {
+                None => match slot - cells.len() {
                     0 => column.push_integer(record.place.timestamp),
                     1 => column.push_integer(record.place.partition.into()),
                     2 => column.push_integer(record.place.offset),
@@ -166,7 +204,7 @@ pub(crate) struct ColumnDecoder<'a> {
     scan: &'a Scan,
     /// The slot of each column.
     slots: &'a [usize],
-    json: Option<JsonDecoder>,
+    direct: Option<DirectDecoder>,
     rows: Decoder,
     /// Counts undecodable records. Without it they are errors.
     skipped: Option<&'a Problems>,
@@ -174,15 +212,15 @@ pub(crate) struct ColumnDecoder<'a> {
 
 impl<'a> ColumnDecoder<'a> {
     pub(crate) fn new(scan: &'a Scan, slots: &'a [usize], skipped: Option<&'a Problems>) -> Result<Self> {
-        Ok(Self { scan, slots, json: JsonDecoder::new(scan)?, rows: Decoder::new(scan)?, skipped })
+        Ok(Self { scan, slots, direct: DirectDecoder::new(scan)?, rows: Decoder::new(scan)?, skipped })
     }
 
     pub(crate) fn append(&mut self, record: &RawRecord<'_>, rows: &mut BatchBuilder) -> Result<()> {
         if !self.scan.timestamps.contains(&record.place.timestamp)
             || self
-                .json
+                .direct
                 .as_mut()
-                .is_some_and(|json| json.append(record, &self.scan.used, self.slots, rows).is_some())
+                .is_some_and(|direct| direct.append(record, &self.scan.used, self.slots, rows).is_some())
         {
             return Ok(());
         }

@@ -1,16 +1,14 @@
 //! Runs plans over topics in memory.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use client::Record;
 
-use super::{RawRecord, Reader, Resources, Storage, execute};
+use super::{RawRecord, Reader, Resources, Spill, Storage, execute};
 use crate::data::value::Value;
 use crate::error::Result;
-use crate::processing_errors::Problems;
 use crate::pull_plan::{Plan, Scan};
-use crate::sorted_runs::Spill;
 use crate::streaming_query::{Place, key_serde};
 use crate::syntax::statement::Kind;
 
@@ -60,8 +58,8 @@ impl Topics<'_> {
         let (rows, spill) = (Mutex::new(Vec::new()), Spill::new(std::env::temp_dir(), u64::MAX));
         let resources = Resources {
             storage: self,
-            problems: &Problems::default(),
-            is_canceled: &|| false,
+            problems: &Arc::default(),
+            is_canceled: Arc::new(|| false),
             spill: &spill,
             memory,
             threads,

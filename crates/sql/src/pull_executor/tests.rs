@@ -119,6 +119,7 @@ fn results_do_not_depend_on_memory_threads_or_the_optimizer() {
         format!("SELECT s.k, v, name FROM s {join} u ON s.k = u.k AND v > 2 AND name <> 'n3' WHERE NOT (t = 't1') AND NOT (name = 'n6')")
     });
     let others = [
+        "SELECT COUNT(*), SUM(v) FROM (SELECT v FROM s LIMIT 70) a CROSS JOIN (SELECT k FROM u LIMIT 70) b",
         "SELECT a.k, b.v FROM (SELECT k FROM s WHERE rowoffset < 8) a FULL JOIN s b ON a.k = b.k % 2 AND b.v > a.k",
         "SELECT s.k, v, name FROM s LEFT JOIN u ON s.k = u.k AND v = 2 OR v > 5 AND s.k = u.k",
         "SELECT SUM(v) OVER (PARTITION BY t ORDER BY rowoffset / 4) FROM s",
@@ -144,14 +145,46 @@ fn results_do_not_depend_on_memory_threads_or_the_optimizer() {
     }
 }
 
+/// These rows exceed the least memory of DataFusion's operators, which then merge several files.
+#[test]
+fn spilled_rows_keep_their_order_and_values() {
+    let fixture = Fixture::new(900);
+    let wide = "WITH w AS (SELECT k, v, rowoffset AS o, LPAD(t, CASE WHEN rowoffset = 700 THEN 50000 ELSE 4000 END, 'x') AS p,
+                CAST(v AS DECIMAL(90, 2)) AS d, FROM_UNIXTIME(9000000000000000000 + v) AS ts FROM s)";
+    for select in [
+        "SELECT o, LEN(p), d, UNIX_TIMESTAMP(ts) FROM (SELECT * FROM w ORDER BY d DESC)",
+        "SELECT k, LATEST_BY_OFFSET(o), COLLECT_LIST(d), COUNT(DISTINCT p) FROM w GROUP BY k",
+        "SELECT a.o, b.o, LEN(a.p + b.p) FROM w a FULL JOIN w b ON a.k = b.k AND a.v < b.v ORDER BY 1, 2",
+        "SELECT a.o, b.o, LEN(a.p + b.p) FROM (SELECT * FROM w LIMIT 12) a FULL JOIN w b ON a.v = b.k ORDER BY 1, 2",
+        "SELECT a.o, b.o, LEN(a.p + b.p) FROM (SELECT * FROM w LIMIT 8) a FULL JOIN w b ON a.v > b.k ORDER BY 1, 2",
+    ] {
+        let plan = fixture.plan(&format!("{wide} {select}"), true).unwrap();
+        let (rows, spilled) = fixture.rows(&plan, 100_000, 2).unwrap();
+        assert!(spilled > 1 << 20 && rows.len() > 250, "{select}");
+        assert!((rows, 0) == fixture.rows(&plan, usize::MAX, 1).unwrap(), "{select}");
+    }
+}
+
+#[test]
+fn ties_and_joined_rows_keep_the_order_of_the_topic() {
+    let fixture = Fixture::new(3000);
+    for (sql, expected) in [
+        ("SELECT rowoffset FROM s ORDER BY t DESC LIMIT 3", "1 3 5"),
+        ("SELECT rowoffset FROM s ORDER BY rowoffset / 2 DESC LIMIT 3", "2998 2999 2996"),
+        ("SELECT DISTINCT v FROM s LIMIT 5", "0 7 3 10 null"),
+        (
+            "SELECT s.k, name FROM s LEFT JOIN u ON s.k = u.k LIMIT 5 OFFSET 2",
+            "2,null 3,n1 4,null 5,null null,null",
+        ),
+    ] {
+        assert_eq!(fixture.show(sql), expected, "{sql}");
+    }
+}
+
 #[test]
 fn what_cannot_spill_names_the_limit() {
     let fixture = Fixture::new(900);
-    for sql in [
-        "SELECT COUNT(*) FROM s CROSS JOIN u",
-        "SELECT SUM(v) OVER () FROM s",
-        "SELECT COLLECT_LIST(v) FROM s",
-    ] {
+    for sql in ["SELECT SUM(v) OVER () FROM s", "SELECT COLLECT_LIST(v) FROM s"] {
         let error = fixture.rows(&fixture.plan(sql, true).unwrap(), 6000, 1).unwrap_err();
         assert!(
             error.message.ends_with("6000 bytes of memory: raise ksql.query.pull.memory.bytes."),

@@ -20,11 +20,11 @@ use crate::catalog::Source;
 use crate::data::value::{Value, memory_size};
 use crate::error::{Error, Result};
 use crate::processing_errors::Problems;
-use crate::pull_executor::{self, Outcome, RawRecord, Reader, Resources, Storage};
+use crate::pull_executor::{self, Outcome, RawRecord, Reader, Resources, Spill, Storage};
 use crate::pull_plan::{Node, Plan, Scan};
 use crate::schema::Schema;
 use crate::settings::{Properties, limits};
-use crate::sorted_runs::{Block, Cursor, Merge, Spill};
+use crate::sorted_runs::{Block, Cursor, Merge};
 use crate::syntax::statement::Kind;
 use crate::table_store::row;
 use crate::throttle::Quotas;
@@ -191,23 +191,24 @@ impl Server {
         problems: Arc<Problems>,
         tenant: Tenant,
     ) -> Result<mpsc::Receiver<Result<Found>>> {
+        pull_executor::check_supported(&plan)?;
         for scan in plan.scans() {
             self.check_topic_exists(&scan.source).await?;
         }
         let admission = self.admit(&tenant, properties).await?;
         let Admission { memory, threads, spill_bytes, .. } = admission;
-        let spill = Spill::new(self.0.tables.directory().into(), spill_bytes);
+        let spill = Spill::new(self.0.tables.spill_directory(), spill_bytes);
         let (sender, rows) = mpsc::channel(WAITING);
         // An error must reach even a client that has stopped reading, or it would take its rows for all of them.
         let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
-        let cluster = Cluster::new(self, sender, tenant.quotas);
+        let cluster = Arc::new(Cluster::new(self, sender, tenant.quotas));
         let budget = Budget::of(properties);
         let run = move || {
-            let is_canceled = || cluster.sender.is_closed();
+            let client = cluster.clone();
             let resources = Resources {
-                storage: &cluster,
+                storage: &*cluster,
                 problems: &problems,
-                is_canceled: &is_canceled,
+                is_canceled: Arc::new(move || client.sender.is_closed()),
                 spill: &spill,
                 memory,
                 threads,
@@ -252,12 +253,19 @@ pub(super) fn spawn_query_thread(run: impl FnOnce() + Send + 'static) -> Result<
 fn run_inline(
     plan: &Plan,
     storage: &Fetched,
-    problems: &Problems,
+    problems: &Arc<Problems>,
     budget: Budget,
 ) -> Result<Option<mpsc::Receiver<Result<Found>>>> {
-    let (found, spill) = (Mutex::new((Vec::new(), 0)), Spill::new(Default::default(), 0));
-    let resources =
-        Resources { storage, problems, is_canceled: &|| false, spill: &spill, memory: 0, threads: 1, budget };
+    let (found, spill) = (Mutex::new((Vec::new(), 0)), Spill::default());
+    let resources = Resources {
+        storage,
+        problems,
+        is_canceled: Arc::new(|| false),
+        spill: &spill,
+        memory: 0,
+        threads: 1,
+        budget,
+    };
     pull_executor::execute(plan, &resources, &|row| {
         let (rows, size) = &mut *found.lock().unwrap_or_else(PoisonError::into_inner);
         rows.push(row.to_vec());

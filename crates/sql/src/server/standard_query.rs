@@ -21,33 +21,14 @@ use super::pull_query::{Admission, Cluster, internal_error, spawn_query_thread};
 use super::query_dispatch::StandardRequest;
 use super::results::{Found, Results, WAITING};
 use super::session::Session;
+use crate::analytics_errors::{from_analytics, to_analytics};
 use crate::budget::Budget;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::Result;
 use crate::processing_errors::Problems;
 use crate::pull_executor::Stop;
 use crate::schema::{Column, Role, Schema};
-use crate::settings::limits;
 pub(super) use sources::SampledColumns;
 use table::{Reading, SourceTable};
-
-const SYSTEM_ERROR: &str = "58000";
-
-fn to_analytics(error: Error) -> analytics::Error {
-    analytics::Error::new(if error.kind == ErrorKind::Server { SYSTEM_ERROR } else { "22000" }, error.message)
-}
-
-fn from_analytics(error: analytics::Error) -> Error {
-    match error.code {
-        SYSTEM_ERROR => Error::server(error.message),
-        analytics::Error::INSUFFICIENT_RESOURCES => Error::statement(format!(
-            "The query exceeds {}, {} or {}: {error}",
-            limits::MEMORY.0,
-            limits::SPILL.0,
-            limits::ROW_MEMORY.0
-        )),
-        _ => Error::statement(error.message),
-    }
-}
 
 impl From<analytics::Error> for Rejection {
     fn from(error: analytics::Error) -> Self {

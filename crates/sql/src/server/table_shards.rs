@@ -144,12 +144,6 @@ impl Tables {
     }
 
     /// Where queries spill.
-    pub(super) fn directory(&self) -> &Path {
-        &self.directory
-    }
-
-    /// Where queries in standard SQL spill. Their files have names.
-    #[cfg(feature = "analytics")]
     pub(super) fn spill_directory(&self) -> PathBuf {
         let path = self.directory.join(SPILL_DIRECTORY);
         // If this fails, the query reports why.

@@ -25,6 +25,7 @@ pub(crate) enum Input {
 }
 
 /// An aggregate function bound to its argument columns.
+#[derive(Clone)]
 pub(crate) struct Used {
     pub(crate) call: Expression,
     /// The call with the names of its columns.
@@ -132,6 +133,10 @@ impl Used {
 
     pub(crate) fn name(&self) -> &str {
         if let Expression::Call { name, .. } = &self.call { name } else { unreachable!("it is an aggregate") }
+    }
+
+    pub(crate) fn argument_count(&self) -> usize {
+        self.arguments.len()
     }
 
     pub(crate) fn arguments<'a>(&'a self, row: &'a [Value]) -> impl Iterator<Item = Value> + 'a {

@@ -13,6 +13,5 @@ mod prompt;
 mod query_ids;
 mod secured_node;
 mod servers;
-#[cfg(feature = "analytics")]
 mod standard;
 mod tenants;

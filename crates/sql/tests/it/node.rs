@@ -15,9 +15,14 @@ pub(crate) struct Node {
 impl Node {
     /// Starts a node. Returns `None` and prints a notice if the binary is missing.
     pub(crate) async fn start() -> Option<Self> {
+        Self::start_with("").await
+    }
+
+    /// Like `start`, with more properties for the broker.
+    pub(crate) async fn start_with(properties: &str) -> Option<Self> {
         let program = testkit::ottla_binary()?;
         let data = tempfile::tempdir().unwrap();
-        let node = testkit::SingleNode::start(&program, data.path(), "");
+        let node = testkit::SingleNode::start(&program, data.path(), properties);
         let address = node.address().to_owned();
         let any = "127.0.0.1:0".parse().unwrap();
         let beside = sql::beside_node(&address, data.path(), any, any).await.unwrap();

@@ -72,7 +72,12 @@ impl Connection {
 }
 
 async fn start() -> Option<(Node, Server, Connection)> {
-    let (node, port) = (Node::start_without_sql().await?, testkit::free_port());
+    start_with("").await
+}
+
+async fn start_with(broker_properties: &str) -> Option<(Node, Server, Connection)> {
+    let (node, port) = (Node::start_with(broker_properties).await?, testkit::free_port());
+    node.beside.close().await;
     let server = Server::start(&node, &["--set", &format!("postgres.listener=127.0.0.1:{port}")]);
     server.listens().await;
     Some((node, server, Connection::open(port, "user=anyone").await.unwrap()))
@@ -150,7 +155,7 @@ async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_format_and_type_is_read() {
     let Some((_node, server, client)) = start().await else { return };
-    for format in ["JSON", "AVRO", "PROTOBUF", "JSON_SR"] {
+    for format in ["JSON", "AVRO", "PROTOBUF", "PROTOBUF_NOSR", "JSON_SR"] {
         server
             .execute(&format!(
                 "CREATE STREAM in_{format} (k INT KEY, `Mixed` BOOLEAN, d DECIMAL(40,1), b BYTES, dt DATE, tm TIME, a ARRAY<BIGINT>,
@@ -236,6 +241,51 @@ async fn scans_read_only_committed_records_within_their_bounds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn scans_include_tiered_history() {
+    use client::admin::{NewTopic, OffsetSpec};
+    let store = tempfile::tempdir().unwrap();
+    let properties = format!(
+        "remote.log.storage.system.enable=true\nremote.log.manager.task.interval.ms=200\nrsm.config.storage.root={}\n\
+         rlmm.config.remote.log.metadata.topic.num.partitions=1\nlog.retention.check.interval.ms=200\n",
+        store.path().display()
+    );
+    let Some((node, server, client)) = start_with(&properties).await else { return };
+    let admin = client::Admin::connect(client::ClientOptions::new(&node.address)).await.unwrap();
+    let topic = NewTopic::new("old")
+        .partitions(2)
+        .config("remote.storage.enable", "true")
+        .config("retention.ms", "-1")
+        .config("internal.segment.bytes", "10000")
+        .config("local.retention.bytes", "10000");
+    admin.create_topics(&[topic], false).await.unwrap().remove(0).unwrap();
+    let producer = client::Producer::builder(&node.address).build().await.unwrap();
+    for n in 1..=80 {
+        let record = client::Record::new("old").partition(n % 2).timestamp(i64::from(n) * 1000);
+        producer
+            .send(record.value(json!({"n": n, "text": "x".repeat(1000)}).to_string()))
+            .await
+            .unwrap()
+            .await
+            .unwrap();
+    }
+    let wanted =
+        [0, 1].map(|partition| (client::TopicPartition::new("old", partition), OffsetSpec::EarliestLocal));
+    let local_start = async || {
+        let found = admin.list_offsets(&wanted).await.unwrap();
+        found.into_values().map(|one| one.unwrap().offset.0).min()
+    };
+    testkit::eventually_async("old records are only in the store", PATIENCE, local_start, |start| {
+        *start > Some(10)
+    })
+    .await;
+    client.expect("SELECT count(*), sum(n) FROM old", "80|3240").await;
+    client
+        .expect("SELECT n FROM old WHERE rowtime > to_timestamp(4) AND rowoffset < 3 ORDER BY n", "5; 6")
+        .await;
+    assert_eq!(server.rows("SELECT COUNT(*), SUM(n) FROM old;").await.unwrap(), [json!([80, 3240])]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn large_queries_spill_and_end_with_their_client() {
     const COUNT: u64 = 40_000;
     let Some((node, server, client)) = start().await else { return };
@@ -249,12 +299,26 @@ async fn large_queries_spill_and_end_with_their_client() {
     let branches =
         "SELECT 1 FROM orders a, orders b WHERE a.id = b.id AND a.amount = 1 OR a.id = b.id AND b.amount = 2";
     client.expect_plan(branches, "HashJoinExec").await;
+    // The estimate of these rows is far too high. With several threads, the join relies on the partitions of the passes below it.
+    let grouped = "SELECT count(*), sum(n) FROM (SELECT a.id, count(*) n FROM orders a, (VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9), (10)) v
+                   GROUP BY 1) g FULL JOIN orders USING (id)";
+    client.rows("SET ksql.query.pull.memory.bytes = 34000000").await;
+    client.expect(grouped, &format!("{COUNT}|{}", 10 * COUNT)).await;
     client.rows("SET ksql.query.pull.memory.bytes = 1000000").await;
     let (join, total) =
         ("SELECT count(*) FROM orders a JOIN orders b USING (rowkey)", COUNT * (COUNT - 1) / 2);
-    client.expect_plan(join, "SortMergeJoin").await;
+    let streamed = "SELECT a.id FROM orders a JOIN orders b USING (rowkey) WHERE a.id + b.id = 14";
+    client.expect_plan(join, "PassesExec").await;
+    client.expect_plan(streamed, "SortMergeJoin").await;
     for (sql, expected) in [
         (join, COUNT),
+        (streamed, 7),
+        (
+            "SELECT sum(n) FROM (SELECT count(rowkey) OVER (PARTITION BY id / 100) n FROM orders) s",
+            100 * COUNT,
+        ),
+        // The rows of one key exceed the memory of a pass.
+        ("SELECT count(a.rowkey || b.rowkey) FROM orders a JOIN orders b ON a.id / 1000000 = b.id", COUNT),
         (&format!("{join} WHERE a.customer <> '' AND b.customer <> '' AND a.id % 1 = 0"), COUNT),
         ("SELECT count(*) FROM (VALUES (0), (1)) small (k) JOIN orders ON k = id % 2", COUNT),
         ("SELECT count(DISTINCT rowkey) FROM orders", COUNT),
@@ -264,6 +328,7 @@ async fn large_queries_spill_and_end_with_their_client() {
     }
     assert!(server.metric("ksql_pull_query_spilled_bytes").await > 0);
     assert_eq!(client.0.query("SELECT text FROM wide WHERE n > 0 ORDER BY n", &[]).await.unwrap().len(), 199);
+    client.expect_error("SELECT *, count(*) OVER () FROM orders", "53000", "window function").await;
     client.rows("SET ksql.query.pull.spill.bytes = 1000").await;
     client.expect_error("SELECT * FROM orders ORDER BY rowkey", "53000", "ksql.query.pull.spill.bytes").await;
 

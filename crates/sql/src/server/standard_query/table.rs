@@ -149,15 +149,17 @@ impl Reading {
         let mut visit = |record: RawRecord<'_>| {
             is_empty = false;
             decoder.append(&record, rows)?;
-            if rows.is_full() && !send(rows.finish().map_err(super::from_analytics)?) {
-                return Err(Stop::Done);
+            if !rows.is_full() {
+                return Ok(());
             }
-            Ok(())
+            self.problems.collect();
+            if send(rows.finish()?) { Ok(()) } else { Err(Stop::Done) }
         };
         match scan.source.kind {
             Kind::Table => self.cluster.read_table(scan, &mut visit)?,
             _ => self.cluster.read_topic_since(scan, ranges, &mut visit)?,
         }
+        self.problems.collect();
         if is_empty {
             decoder.append_initial_row(rows);
         }

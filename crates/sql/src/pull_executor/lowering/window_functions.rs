@@ -1,13 +1,15 @@
 //! Window functions. Rows are sorted by partition and order. Ranks and running aggregates are computed as the rows pass; other
-//! functions keep one partition in memory.
+//! functions keep one partition in memory. DataFusion's window operators are not used, because they hold rows outside any limit.
 
-use super::row_operators::compile_all;
+use analytics::operators::{Output, Sort};
+
 use super::{Context, Outcome, Sink, put_row, take_row};
 use crate::data::sort_key;
 use crate::data::value::{Value, memory_size};
 use crate::expression::{Compiled, compile_as};
+use crate::pull_executor::row_operators::compile_all;
 use crate::pull_plan::{Plan, WindowFunction};
-use crate::sorted_runs::{Cursor, Sorter, put_entry, take_entry};
+use crate::sorted_runs::{put_entry, take_entry};
 use crate::syntax::expression::Over;
 
 /// A row, and the position of the first row that sorts equal to it.
@@ -28,7 +30,7 @@ pub(super) fn run<'a>(
     let is_running =
         matches!(function, WindowFunction::Aggregate(_)) && matches!(over.rows, None | Some((i64::MIN, 0)));
     let mut carried = None;
-    while let Some((key, mut entry)) = sorted.entry() {
+    while let Some((key, mut entry)) = sorted.next_entry()? {
         let (partition, row) = take_entry(&mut entry).expect("the entry was written here");
         if partition_key.as_deref() != Some(partition) {
             emit(context, &std::mem::take(&mut members), carried.take(), over, function, &arguments, sink)?;
@@ -63,16 +65,15 @@ pub(super) fn run<'a>(
             }
             members.push((row, first_peer));
         }
-        sorted.advance()?;
     }
     emit(context, &members, carried, over, function, &arguments, sink).map(drop)
 }
 
 /// Each value holds the partition's key and the row.
-fn sort<'a>(context: &'a Context<'a>, input: &'a Plan, over: &Over) -> Outcome<impl Cursor + use<>> {
+fn sort<'a>(context: &'a Context<'a>, input: &'a Plan, over: &Over) -> Outcome<Output> {
     let partition_by = compile_all(&over.partition_by, input)?;
     let order_by = compile_all(over.order_by.iter().map(|key| &key.value), input)?;
-    let mut sorter = Sorter::new(context.resources.spill, context.memory / 2);
+    let mut sorter = Sort::new(context.operators()?, context.memory / 2);
     let [mut key, mut bytes, mut entry] = [const { Vec::new() }; 3];
     context.run(input, &mut |row| {
         [&mut key, &mut bytes, &mut entry].into_iter().for_each(Vec::clear);
@@ -85,7 +86,7 @@ fn sort<'a>(context: &'a Context<'a>, input: &'a Plan, over: &Over) -> Outcome<i
             .for_each(|(part, own)| sort_key::put_ordered(&mut key, &part.evaluate(row), own.order));
         Ok(sorter.push(&key, &entry)?)
     })?;
-    Ok(Sorter::finish([sorter])?)
+    Ok(Sort::finish(vec![sorter])?)
 }
 
 fn arguments(input: &Plan, over: &Over, function: &WindowFunction) -> Outcome<Vec<Compiled>> {

@@ -3,15 +3,18 @@
 
 use std::collections::BTreeMap;
 
+use analytics::operators::Sort;
+
 use super::aggregate::time_of;
-use super::row_operators::compile_all;
-use super::sort::ENTRY_OVERHEAD;
 use super::{Context, Outcome, Sink, put_row, take_row};
 use crate::data::sort_key;
 use crate::data::value::{Key, Row, Value, memory_size};
+use crate::pull_executor::row_operators::compile_all;
 use crate::pull_plan::{Aggregation, Plan};
-use crate::sorted_runs::{Cursor, Sorter};
 use crate::streaming_query::aggregate_calls::Totals;
+
+/// What a session costs besides its states.
+const ENTRY_OVERHEAD: usize = 128;
 
 /// The sessions of one group.
 #[derive(Default)]
@@ -53,7 +56,7 @@ pub(super) fn run<'a>(
     let (totals, by) = (&aggregation.totals, compile_all(&aggregation.groups, input)?);
     // An entry is `groups | arrival ──► group values | time | arguments`.
     let sorters = context.in_parallel(input, |pipeline, memory| {
-        let mut sorter = Sorter::new(context.resources.spill, memory / 2);
+        let mut sorter = Sort::new(context.operators()?, memory / 2);
         let (mut key, mut entry, mut values, mut arrival) = (Vec::new(), Vec::new(), Vec::new(), 0);
         pipeline.run(&mut |row| {
             let Some(time) = time_of(&row[slot]) else { return Ok(()) };
@@ -71,7 +74,7 @@ pub(super) fn run<'a>(
         })?;
         Ok(sorter)
     })?;
-    let (mut sorted, mut ticker) = (Sorter::finish(sorters)?, context.ticker());
+    let (mut sorted, mut ticker) = (Sort::finish(sorters)?, context.ticker());
     let (mut group_key, mut group, mut sessions) = (Vec::new(), Key::of(Vec::new()), Sessions::default());
     let mut sequence_number = 0;
     let mut emit = |group: &Key, sessions: Sessions| {
@@ -80,7 +83,7 @@ pub(super) fn run<'a>(
             sink(&totals.results(group, Some((start, end)), &states)?.0)
         })
     };
-    while let Some((key, entry)) = sorted.entry() {
+    while let Some((key, entry)) = sorted.next_entry()? {
         let (key, mut values) = (&key[..key.len() - size_of::<i64>()], take_row(entry)?);
         let mut arguments = Row(values.split_off(by.len() + 1));
         sequence_number += 1;
@@ -95,7 +98,6 @@ pub(super) fn run<'a>(
             return Err(context.out_of_memory("The sessions of one group"));
         }
         ticker.tick()?;
-        sorted.advance()?;
     }
     emit(&group, sessions)
 }
