@@ -78,9 +78,9 @@ class Generator:
 
     def condition(self, scope, depth=2):
         pick, operator = self.r.randrange(11 if depth else 8), self.r.choice(["=", "<>", "<", "<=", ">", ">="])
-        # DIALECT: a comparison with null is false, not null.
+
         def test(template, *parts):
-            return both(f"({template})", *parts, duck=f"COALESCE({template}, false)")
+            return both(f"({template})", *parts)
         low = self.r.randint(-10, 20)
         if pick < 2:
             return test(f"{{}} {operator} {{}}", self.number(scope, depth), self.r.choice([same(str(low)), self.number(scope, 0)]))
@@ -110,9 +110,9 @@ class Generator:
         if pick in (1, 2):
             return both("COUNT(DISTINCT {}){}" if pick == 1 else "COUNT({}){}", self.value(scope)[0], over), "BIGINT"
         if pick in (3, 4):
-            # DIALECT: SUM and AVG of no values are 0.
+            # DIALECT: SUM of no values is 0.
             call = "SUM({}){}" if pick == 3 else "AVG({}){}"
-            return both(call, self.number(scope, 1), over, duck=f"COALESCE({call}, 0)"), "DOUBLE" if pick == 3 else "INEXACT"
+            return both(call, self.number(scope, 1), over, duck=f"COALESCE({call}, 0)" if pick == 3 else call), "DOUBLE" if pick == 3 else "INEXACT"
         value, kind = self.value(scope)
         return both(self.r.choice(["MIN({}){}", "MAX({}){}"]), value, over), kind
 
@@ -284,6 +284,8 @@ def main():
     count, seed = [int(word) for word in sys.argv[1:]] + [2000, 1][len(sys.argv) - 1:]
     with harness.node() as (home, broker, _):
         server, duck = harness.Server(home, "sql", broker), duckdb.connect(config={"threads": 1})
+        # DuckDB 2.0.1 drops one of two IN lists of a column if they have nulls.
+        duck.execute("PRAGMA disable_optimizer")
         load(server, duck, seed)
         sys.exit(1 if compare_with_duckdb(server, duck, count, seed) + compare_with_persistent(server, max(count // 50, 1), seed) else 0)
 
