@@ -62,7 +62,7 @@ def with_psycopg(server):
 def with_asyncpg(server):
     async def fetch():
         connection = await asyncpg.connect(uri(server))
-        return await connection.fetch("SELECT * FROM sales WHERE store = ANY ($1) AND n > $2", ["b", "it's"], 1)
+        return await connection.fetch("SELECT * FROM sales WHERE store = ANY ($1) AND n > $2 LIMIT $3", ["b", "it's"], 1, 5)
 
     check("asyncpg", [tuple(row) for row in asyncio.run(fetch())], ROWS[1:])
 

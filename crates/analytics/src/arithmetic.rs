@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, AsArray, Datum};
+use datafusion::arrow::array::{ArrayRef, AsArray, Datum, StringArray};
 use datafusion::arrow::compute::kernels::{arity, numeric};
 use datafusion::arrow::datatypes::{DataType, Float64Type, TimeUnit};
 use datafusion::arrow::error::ArrowError;
@@ -12,23 +12,30 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, cast, lit,
+    BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, cast, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr_common::datum::apply;
 
+use crate::error::Error;
 use crate::functions::columnar;
+use crate::values;
+
+/// The least number of decimal places of a quotient.
+const QUOTIENT_SCALE: i8 = 20;
+/// Those of a double or text that is cast to NUMERIC without a precision.
+const NUMERIC_SCALE: i8 = 15;
 
 /// Converts the argument of SUM to a type that cannot overflow.
 pub(crate) const WIDEN: &str = "widen";
-/// Converts a decimal to a double. DataFusion's quotients of decimals keep only four more digits.
+/// Converts a decimal to a double. DataFusion's averages of decimals keep only four more digits.
 pub(crate) const APPROXIMATE: &str = "approximate";
 /// The cast to NUMERIC without a precision.
 pub(crate) const NUMERIC: &str = "to_numeric";
 /// Converts an argument of `generate_series` to the types that DataFusion's accepts.
 pub(crate) const SERIES_BOUND: &str = "series_bound";
 
-pub(crate) fn conversions() -> [ScalarUDF; 4] {
+pub(crate) fn conversions() -> [ScalarUDF; 3] {
     let conversion = |name, target: fn(&DataType) -> DataType| {
         columnar(
             name,
@@ -52,13 +59,78 @@ pub(crate) fn conversions() -> [ScalarUDF; 4] {
             _ if kind.is_integer() => DataType::Int64,
             _ => kind.clone(),
         }),
-        conversion(NUMERIC, |kind| match kind {
-            _ if kind.is_decimal() => kind.clone(),
-            _ if kind.is_integer() => DataType::Decimal128(20, 0),
-            _ => DataType::Decimal128(38, 15),
-        }),
         conversion(APPROXIMATE, |kind| if kind.is_decimal() { DataType::Float64 } else { kind.clone() }),
     ]
+}
+
+pub(crate) fn scale(kind: &DataType) -> i8 {
+    if let DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) = kind { *scale } else { 0 }
+}
+
+/// Floats as text with their significant digits. Arrow's cast to a decimal multiplies, and so invents more.
+fn significant_digits(numbers: &ArrayRef) -> Result<ArrayRef> {
+    let places = if *numbers.data_type() == DataType::Float32 { 5 } else { 14 };
+    let text = |number: f64| format!("{number:.places$e}").parse().unwrap_or(number).to_string();
+    let numbers = values::cast(numbers, &DataType::Float64)?;
+    Ok(Arc::new(
+        numbers.as_primitive::<Float64Type>().iter().map(|number| number.map(text)).collect::<StringArray>(),
+    ))
+}
+
+pub(crate) fn to_numeric() -> ScalarUDF {
+    let returns = |kinds: &[DataType]| match &kinds[0] {
+        kind if kind.is_decimal() => kind.clone(),
+        kind if kind.is_integer() => DataType::Decimal128(20, 0),
+        _ => DataType::Decimal128(38, NUMERIC_SCALE),
+    };
+    columnar(NUMERIC, 1, returns, |call| {
+        let numbers = call.args[0].to_array(call.number_rows)?;
+        let fractions =
+            numbers.as_string_opt::<i32>().into_iter().flatten().filter_map(|text| text?.split_once('.'));
+        if fractions.map(|(_, digits)| digits.trim_end_matches(['0', ' ']).len()).max()
+            > Some(NUMERIC_SCALE as usize)
+        {
+            return Err(Error::new(
+                "22003",
+                format!("text with more than {NUMERIC_SCALE} decimal places needs NUMERIC(p, s)"),
+            )
+            .into());
+        }
+        let numbers = if numbers.data_type().is_floating() { significant_digits(&numbers)? } else { numbers };
+        Ok(values::cast(&numbers, call.return_type())?.into())
+    })
+}
+
+/// Divides any numbers. DataFusion's quotient of decimals keeps only four more digits, and that of doubles accepts zero.
+pub(crate) fn divide() -> ScalarUDF {
+    let returns = |kinds: &[DataType]| match kinds {
+        _ if kinds.iter().any(DataType::is_floating) => DataType::Float64,
+        _ if kinds.iter().any(DataType::is_decimal) => {
+            DataType::Decimal256(76, scale(&kinds[0]).max(QUOTIENT_SCALE))
+        }
+        [DataType::Int16 | DataType::Int32, DataType::Int16 | DataType::Int32] => DataType::Int32,
+        _ => DataType::Int64,
+    };
+    columnar("divide", 2, returns, |call| {
+        let kind = call.return_type();
+        let divisor = if kind.is_decimal() {
+            &DataType::Decimal256(76, scale(&call.args[1].data_type()))
+        } else {
+            kind
+        };
+        let operand = |index: usize, kind| call.args[index].cast_to(kind, None)?.to_array(call.number_rows);
+        let (a, b) = (operand(0, kind)?, operand(1, divisor)?);
+        if !kind.is_floating() {
+            return Ok(values::cast(&numeric::div(&a, &b)?, kind)?.into());
+        }
+        let divide = |a: f64, b: f64| if b == 0.0 { Err(ArrowError::DivideByZero) } else { Ok(a / b) };
+        let quotients = arity::try_binary::<_, _, _, Float64Type>(
+            a.as_primitive::<Float64Type>(),
+            b.as_primitive::<Float64Type>(),
+            divide,
+        )?;
+        Ok(ColumnarValue::Array(Arc::new(quotients)))
+    })
 }
 
 /// Rewrites all expressions of a plan from the inside out.
@@ -82,24 +154,6 @@ type Kernel = fn(&dyn Datum, &dyn Datum) -> Result<ArrayRef, ArrowError>;
 fn checked(name: &str, kernel: Kernel, operands: [Expr; 2]) -> Expr {
     columnar(name, 2, |kinds| kinds[0].clone(), move |call| apply(&call.args[0], &call.args[1], kernel))
         .call(operands.into())
-}
-
-fn divide_doubles() -> ScalarUDF {
-    columnar(
-        "divide",
-        2,
-        |_| DataType::Float64,
-        |call| {
-            let (a, b) = (call.args[0].to_array(call.number_rows)?, call.args[1].to_array(call.number_rows)?);
-            let divide = |a: f64, b: f64| if b == 0.0 { Err(ArrowError::DivideByZero) } else { Ok(a / b) };
-            let quotients = arity::try_binary::<_, _, _, Float64Type>(
-                a.as_primitive::<Float64Type>(),
-                b.as_primitive::<Float64Type>(),
-                divide,
-            )?;
-            Ok((Arc::new(quotients) as ArrayRef).into())
-        },
-    )
 }
 
 fn round_ties_even() -> ScalarUDF {
@@ -135,13 +189,25 @@ fn rewrite(expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Divide, right })
             if is_double(&left) && is_double(&right) =>
         {
-            divide_doubles().call(vec![*left, *right])
+            divide().call(vec![*left, *right])
         }
         Expr::Negative(operand) if is_integer(&operand) => checked(
             "subtract",
             numeric::sub,
             [lit(ScalarValue::new_zero(&operand.get_type(schema)?)?), *operand],
         ),
+        Expr::Cast(mut own)
+            if own.field.data_type().is_decimal() && own.expr.get_type(schema)?.is_floating() =>
+        {
+            let digits = columnar(
+                "significant_digits",
+                1,
+                |_| DataType::Utf8,
+                |call| significant_digits(&call.args[0].to_array(call.number_rows)?).map(Into::into),
+            );
+            *own.expr = digits.call(vec![*own.expr]);
+            Expr::Cast(own)
+        }
         // A cast to an integer rounds.
         Expr::Cast(mut own) if own.field.data_type().is_integer() => {
             *own.expr = match own.expr.get_type(schema)? {

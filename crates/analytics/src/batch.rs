@@ -75,7 +75,8 @@ impl ColumnBuilder {
     #[inline]
     pub fn push_double(&mut self, number: f64) {
         match &mut self.buffer {
-            Buffer::Double(own) => own.append_value(number),
+            // Arrow orders the many forms of NaN by their bits.
+            Buffer::Double(own) => own.append_value(if number.is_nan() { f64::NAN } else { number }),
             _ => self.has_failed = true,
         }
     }
@@ -100,7 +101,7 @@ impl ColumnBuilder {
             (Buffer::Decimal(own, ..), Value::Null) => own.append_null(),
             (Buffer::Text(own), Value::Null) => own.append_null(),
             (Buffer::Text(own), Value::String(text)) => own.append_value(text),
-            (Buffer::Double(own), _) if let Some(number) = value.as_f64() => own.append_value(number),
+            (Buffer::Double(_), _) if let Some(number) = value.as_f64() => self.push_double(number),
             (Buffer::Decimal(own, precision, scale), _)
                 if let Some(number) =
                     value.as_decimal().and_then(|number| number.fitted(*precision, *scale))
@@ -116,7 +117,7 @@ impl ColumnBuilder {
     }
 
     /// Leaves room for as many `rows` again.
-    fn finish(&mut self, rows: usize) -> Result<ArrayRef> {
+    fn finish(&mut self, kind: &datatypes::DataType, rows: usize) -> Result<ArrayRef> {
         if self.has_failed {
             return Err(Error::out_of_range(&self.kind.to_string()));
         }
@@ -130,14 +131,14 @@ impl ColumnBuilder {
         };
         // Spare capacity counts against the memory limit.
         datafusion::arrow::array::Array::shrink_to_fit(&mut built);
-        cast(&built, &arrow_type(&self.kind))
+        cast(&built, kind)
     }
 }
 
 pub(crate) fn array<'a>(values: impl IntoIterator<Item = &'a Value>, kind: &SqlType) -> Result<ArrayRef> {
     let mut builder = ColumnBuilder::new(kind, 0);
     values.into_iter().for_each(|value| builder.push(value));
-    builder.finish(0)
+    builder.finish(&arrow_type(kind), 0)
 }
 
 fn from_values(values: &[Value], kind: &SqlType) -> Result<ArrayRef> {
@@ -227,7 +228,7 @@ impl BatchBuilder {
         self.bytes = 0;
         let finish = |(column, field): (&mut ColumnBuilder, &datatypes::FieldRef)| {
             column
-                .finish(rows)
+                .finish(field.data_type(), rows)
                 .map_err(|error| Error::new(error.code, format!("column {}: {error}", field.name())))
         };
         let columns = self.columns.iter_mut().zip(self.schema.fields()).map(finish).collect::<Result<_>>()?;

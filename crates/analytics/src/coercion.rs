@@ -8,14 +8,20 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::binary::binary_numeric_coercion;
+use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Projection, Union, cast};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 use formats::data::decimal::Decimal;
 
-use crate::arithmetic::rewrite_expressions;
-use crate::times::{in_zone, interval_length, is_interval, with_seconds};
+use crate::arithmetic::{rewrite_expressions, scale};
+use crate::error::Error;
+use crate::text_forms::{byte_count, bytes_to_text, text_to_bytes};
+use crate::times::{in_zone, interval_length, is_interval, to_duration, with_seconds};
 use crate::types::{TIMESTAMP, UTC};
+
+/// Marks a value in VALUES or in the recursive term of WITH, which DataFusion casts to the type of other rows.
+pub(crate) const UNROUNDED: &str = "unrounded";
 
 #[derive(Debug)]
 pub(crate) struct CommonTypes;
@@ -56,6 +62,10 @@ fn unify(mut operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
             .into_iter()
             .for_each(|operand| *operand = interval_length().call(vec![std::mem::take(operand)]));
     }
+    if kinds.contains(&DataType::Binary) {
+        let texts = operands.into_iter().zip(kinds).filter(|(_, kind)| kind.is_string());
+        return texts.for_each(|(text, _)| *text = text_to_bytes(std::mem::take(text)));
+    }
     if kinds.iter().any(DataType::is_decimal) {
         operands.iter_mut().for_each(|operand| read_decimal(operand));
     }
@@ -68,6 +78,28 @@ fn unify(mut operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
     }
 }
 
+fn compare_by_length(operands: &mut [Expr], schema: &DFSchema) {
+    if operands.iter().any(|operand| matches!(operand.get_type(schema), Ok(DataType::Interval(_)))) {
+        operands.iter_mut().for_each(|operand| *operand = to_duration().call(vec![std::mem::take(operand)]));
+    }
+}
+
+fn rewrite_cast(value: &mut Expr, to: &DataType, schema: &DFSchema) -> Result<()> {
+    let Ok(from) = value.get_type(schema) else { return Ok(()) };
+    let rounds = !to.is_floating() && (from.is_floating() || scale(&from) > scale(to))
+        || matches!((&from, to), (DataType::Timestamp(..), DataType::Date32));
+    if rounds && matches!(value, Expr::ScalarFunction(call) if call.name() == UNROUNDED) {
+        let message = "the rows of VALUES or of a recursive query differ in precision: cast them to one type";
+        return Err(Error::new("42804", message).into());
+    }
+    if from.is_string() && *to == DataType::Binary {
+        *value = text_to_bytes(std::mem::take(value));
+    } else if from == DataType::Binary && to.is_string() {
+        *value = bytes_to_text(std::mem::take(value));
+    }
+    Ok(())
+}
+
 fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match &mut expression {
         Expr::BinaryExpr(own) if own.op.negate().is_some() => {
@@ -75,13 +107,53 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
         }
         Expr::Between(own) => unify(vec![&mut own.expr, &mut own.low, &mut own.high], true, schema),
         Expr::InList(own) => unify(own.list.iter_mut().chain([&mut *own.expr]).collect(), true, schema),
+        Expr::InSubquery(InSubquery { expr, subquery, .. })
+        | Expr::SetComparison(SetComparison { expr, subquery, .. }) => {
+            let rows = &mut subquery.subquery;
+            if let ([column], Ok(kind)) = (&rows.schema().columns()[..], expr.get_type(schema))
+                && let kinds = [kind, rows.schema().field(0).data_type().clone()]
+                && kinds.iter().any(DataType::is_decimal)
+                && let Some(common) = common_type(&kinds)
+            {
+                **expr = std::mem::take(&mut **expr).cast_to(&common, schema)?;
+                let item = cast(Expr::Column(column.clone()), common).alias("item");
+                *rows = Arc::new(LogicalPlan::Projection(Projection::try_new(vec![item], rows.clone())?));
+            }
+        }
+        Expr::Cast(own) => rewrite_cast(&mut own.expr, own.field.data_type(), schema)?,
+        Expr::AggregateFunction(own) if own.params.distinct || ["min", "max"].contains(&own.func.name()) => {
+            compare_by_length(&mut own.params.args, schema)
+        }
+        Expr::WindowFunction(own) if ["min", "max"].contains(&own.fun.name()) => {
+            compare_by_length(&mut own.params.args, schema)
+        }
+        Expr::ScalarFunction(own)
+            if own.name() == "character_length"
+                && matches!(&own.args[..], [value] if value.get_type(schema)? == DataType::Binary) =>
+        {
+            expression = byte_count(own.args.remove(0))
+        }
         Expr::Case(own) => {
+            if let Some(value) = &mut own.expr {
+                unify(
+                    own.when_then_expr
+                        .iter_mut()
+                        .map(|(other, _)| &mut **other)
+                        .chain([&mut **value])
+                        .collect(),
+                    true,
+                    schema,
+                );
+            }
             let results = own.when_then_expr.iter_mut().map(|(_, result)| &mut **result);
             unify(results.chain(own.else_expr.as_deref_mut()).collect(), false, schema)
         }
         Expr::ScalarFunction(own)
             if ["coalesce", "nullif", "greatest", "least", "make_array"].contains(&own.name()) =>
         {
+            if ["nullif", "greatest", "least"].contains(&own.name()) {
+                compare_by_length(&mut own.args, schema);
+            }
             unify(own.args.iter_mut().collect(), false, schema)
         }
         // The default of LAG and LEAD would be cast to the type of the value.
@@ -100,12 +172,29 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
     Ok(Transformed::yes(expression))
 }
 
-fn unify_union(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    let LogicalPlan::Union(mut union) = plan else { return plan.recompute_schema().map(Transformed::yes) };
+fn rewrite_operator(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    match &mut plan {
+        LogicalPlan::Union(union) => return unify_union(union.clone()),
+        LogicalPlan::Sort(sort) => {
+            for key in sort.expr.iter_mut().map(|key| &mut key.expr) {
+                if let Ok(DataType::Interval(_)) = key.get_type(sort.input.schema()) {
+                    *key = interval_length().call(vec![std::mem::take(key)]);
+                }
+            }
+        }
+        _ => {}
+    }
+    plan.recompute_schema().map(Transformed::yes)
+}
+
+fn unify_union(mut union: Union) -> Result<Transformed<LogicalPlan>> {
     let common = |index| {
-        common_type(&Vec::from_iter(
-            union.inputs.iter().map(|input| input.schema().field(index).data_type().clone()),
-        ))
+        let kinds =
+            Vec::from_iter(union.inputs.iter().map(|input| input.schema().field(index).data_type().clone()));
+        // A quoted literal takes the type of the other side.
+        let has_text = kinds.iter().any(DataType::is_string);
+        common_type(&kinds)
+            .or_else(|| kinds.into_iter().find(|kind| has_text && (kind.is_integer() || kind.is_floating())))
     };
     let kinds: Vec<_> = (0..union.schema.fields().len()).map(common).collect();
     for input in union.inputs.iter_mut().filter(|_| kinds.iter().any(Option::is_some)) {
@@ -122,7 +211,7 @@ fn unify_union(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 
 impl AnalyzerRule for CommonTypes {
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        rewrite_expressions(plan, &rewrite)?.transform_up_with_subqueries(unify_union).data()
+        rewrite_expressions(plan, &rewrite)?.transform_up_with_subqueries(rewrite_operator).data()
     }
 
     fn name(&self) -> &str {

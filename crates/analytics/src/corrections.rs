@@ -6,13 +6,15 @@ use std::sync::Arc;
 use datafusion::arrow::array::{AsArray, StringArray};
 use datafusion::arrow::datatypes::{DataType, Float64Type};
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions::expr_fn::greatest;
-use datafusion::logical_expr::{BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, lit};
+use datafusion::logical_expr::{
+    BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, binary_expr, lit,
+};
 use datafusion::optimizer::AnalyzerRule;
 
-use crate::arithmetic::rewrite_expressions;
+use crate::arithmetic::{rewrite_expressions, scale};
 use crate::error::Error;
 use crate::functions::columnar;
 use crate::values::cast;
@@ -20,9 +22,13 @@ use crate::values::cast;
 #[derive(Debug)]
 pub(crate) struct Corrections;
 
+pub(crate) fn identity(name: &str) -> ScalarUDF {
+    columnar(name, 1, |kinds| kinds[0].clone(), |mut call| Ok(call.args.swap_remove(0)))
+}
+
 /// The same value, which the optimizer cannot look into.
 fn opaque(value: Expr) -> Expr {
-    columnar("opaque", 1, |kinds| kinds[0].clone(), |mut call| Ok(call.args.swap_remove(0))).call(vec![value])
+    identity("opaque").call(vec![value])
 }
 
 fn positive(number: Expr) -> Expr {
@@ -56,6 +62,7 @@ fn to_text(value: Expr) -> Expr {
                 let has_fraction = text.contains('.') && !text.contains('e');
                 (if has_fraction { text.trim_end_matches('0').trim_end_matches('.') } else { text })
                     .replace('T', " ")
+                    .replace("inf", "Infinity")
                     + zone
             };
             Ok(ColumnarValue::Array(Arc::new(
@@ -91,24 +98,89 @@ fn is_null(value: &Expr) -> bool {
     }
 }
 
-fn scale(kind: &DataType) -> i8 {
-    if let DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) = kind { *scale } else { 0 }
+fn is_random(value: &Expr) -> Result<bool> {
+    value.exists(|part| {
+        Ok(matches!(part, Expr::ScalarFunction(call) if ["random", "uuid"].contains(&call.name())))
+    })
+}
+
+/// Lists and windows compare doubles by their bits.
+fn unsigned_zero(number: Expr) -> Expr {
+    let normalize = columnar(
+        "unsigned_zero",
+        1,
+        |kinds| kinds[0].clone(),
+        |call| {
+            Ok(datafusion::common::utils::normalize_float_zero(&call.args[0].to_array(call.number_rows)?)
+                .into())
+        },
+    );
+    normalize.call(vec![number])
+}
+
+/// In PostgreSQL's patterns, a dot also matches a line break.
+fn dot_matches_all(pattern: &mut Expr) {
+    if !matches!(pattern.as_literal().and_then(ScalarValue::try_as_str), Some(Some(text)) if !text.contains('.'))
+    {
+        *pattern = binary_expr(lit("(?s)"), Operator::StringConcat, std::mem::take(pattern));
+    }
 }
 
 fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let wrap = |part: &mut Expr, with: fn(Expr) -> Expr| *part = with(std::mem::take(part));
     let combines_lists = matches!(listed(&expression), Some((_, false)));
+    let has_type = |part: &Expr, kind: DataType| part.get_type(schema).is_ok_and(|own| own == kind);
+    let is_double_window =
+        matches!(expression, Expr::WindowFunction(_)) && has_type(&expression, DataType::Float64);
     match &mut expression {
         // Lists of one value would be intersected or subtracted as sets.
         Expr::BinaryExpr(own) if own.op.is_logic_operator() && combines_lists => wrap(&mut own.right, opaque),
-        Expr::InList(own) if own.list.iter().any(is_null) => wrap(&mut expression, opaque),
+        Expr::InList(own) => {
+            if has_type(&own.expr, DataType::Float64) {
+                own.list
+                    .iter_mut()
+                    .filter(|item| !is_null(item))
+                    .chain([&mut *own.expr])
+                    .for_each(|part| wrap(part, unsigned_zero));
+            }
+            if own.list.iter().any(is_null) {
+                wrap(&mut expression, opaque);
+            }
+        }
+        // The operand would be evaluated once for each bound.
+        Expr::Between(own) if is_random(&own.expr)? => {
+            return Err(Error::unsupported("a random value before BETWEEN").into());
+        }
+        Expr::ScalarFunction(own) if ["floor", "ceil"].contains(&own.name()) && is_random(&own.args[0])? => {
+            wrap(&mut expression, opaque)
+        }
+        Expr::WindowFunction(own) => {
+            let keys =
+                own.params.order_by.iter_mut().map(|key| &mut key.expr).chain(&mut own.params.partition_by);
+            keys.filter(|key| has_type(key, DataType::Float64)).for_each(|key| wrap(key, unsigned_zero));
+            if is_double_window {
+                crate::sliding_frames::without_subtraction(own);
+            }
+        }
         // This would become IS NOT NULL.
         Expr::BinaryExpr(own) if own.op.to_string().contains('~') && *own.right == lit(".*") => {
             *own.right = lit(".?")
         }
+        Expr::BinaryExpr(BinaryExpr {
+            op:
+                Operator::RegexMatch | Operator::RegexIMatch | Operator::RegexNotMatch | Operator::RegexNotIMatch,
+            right,
+            ..
+        }) if has_type(right, DataType::Utf8) => dot_matches_all(right),
         Expr::Cast(own) => match (own.expr.get_type(schema)?, own.field.data_type()) {
             (DataType::Float32 | DataType::Float64 | DataType::Timestamp(..), to) if to.is_string() => {
                 wrap(&mut own.expr, to_text)
+            }
+            (from, DataType::Date32 | DataType::Timestamp(_, None)) if from.is_string() => {
+                wrap(&mut own.expr, crate::text_forms::without_offset)
+            }
+            (DataType::List(item), to) if to.is_string() && !item.data_type().is_nested() => {
+                wrap(&mut own.expr, crate::text_forms::array_to_text)
             }
             // In a comparison, the cast would move to the other side.
             (from, to) if scale(&from) > scale(to) || to.is_string() && !from.is_string() => {
@@ -120,6 +192,26 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
             ("ln" | "log" | "log10", numbers) => numbers.iter_mut().for_each(|number| wrap(number, positive)),
             // A negative index would count from the end.
             ("array_element", [_, index]) => wrap(index, |index| greatest(vec![index, lit(0_i64)])),
+            ("array_slice", [_, first, last, ..]) => {
+                wrap(first, |index| greatest(vec![index, lit(1_i64)]));
+                wrap(last, |index| greatest(vec![index, lit(0_i64)]));
+            }
+            ("regexp_like" | "regexp_match" | "regexp_count", [_, pattern])
+            | ("regexp_replace", [_, pattern, _])
+                if has_type(pattern, DataType::Utf8) =>
+            {
+                dot_matches_all(pattern)
+            }
+            ("regexp_replace", [_, pattern, _, flags])
+                if has_type(pattern, DataType::Utf8) && ["g", "i", "gi", "ig"].map(lit).contains(flags) =>
+            {
+                dot_matches_all(pattern)
+            }
+            ("date_part", [field, value])
+                if *field == lit("epoch") && crate::times::is_interval(&value.get_type(schema)?) =>
+            {
+                expression = crate::times::interval_epoch().call(vec![std::mem::take(value)])
+            }
             ("date_part", [_, value]) if matches!(value.get_type(schema)?, DataType::Duration(_)) => {
                 wrap(value, |value| crate::times::to_interval().call(vec![value]))
             }

@@ -194,6 +194,9 @@ fn percentiles(call: ScalarFunctionArgs) -> Result<ColumnarValue> {
 pub(crate) fn all(bytes_max: usize) -> Vec<ScalarUDF> {
     let mut all = vec![
         crate::times::timezone(),
+        crate::text_forms::uuid(),
+        crate::corrections::identity(crate::coercion::UNROUNDED),
+        crate::arithmetic::to_numeric(),
         columnar(PERCENTILE, 2, |_| DataType::Float64, percentiles),
         array_bounds_udf::create_array_lower_udf(),
         array_bounds_udf::create_array_upper_udf(),

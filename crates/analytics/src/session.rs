@@ -28,7 +28,7 @@ use crate::scan::{Provider, Table};
 use crate::size_limits::{self, BoundedConcatenation};
 use crate::subqueries::Subqueries;
 use crate::syntax::Statement;
-use crate::times::IntervalOperators;
+use crate::times::TypedOperators;
 use crate::types::{TypeNames, UTC};
 
 /// What a query may use.
@@ -163,7 +163,7 @@ pub(crate) fn state(
         .with_config(config(limits, goal, row_bytes))
         .with_runtime_env(runtime)
         .with_expr_planners(
-            [vec![Arc::new(IntervalOperators) as _], SessionStateDefaults::default_expr_planners()].concat(),
+            [vec![Arc::new(TypedOperators) as _], SessionStateDefaults::default_expr_planners()].concat(),
         )
         .with_type_planner(Arc::new(TypeNames))
         .with_scalar_functions(size_limits::bounded(

@@ -144,7 +144,19 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>> {
             && (*before == Token::DoubleColon || is_word(before, "as") || *at(index + 3) == Token::LParen)
     };
     let kept = (0..all.len()).filter(|index| !is_qualifier(*index) && !is_qualifier(index.wrapping_sub(1)));
-    Ok(kept.map(|index| all[index].clone()).collect())
+    Ok(kept.flat_map(|index| split_sign(&all[index])).collect())
+}
+
+/// The tokenizer takes the `>-` of `a>-1` for one operator.
+fn split_sign(whole: &TokenWithSpan) -> Vec<TokenWithSpan> {
+    if let Token::CustomBinaryOperator(text) = &whole.token
+        && let Some(operator @ ("<" | "<=" | "<>" | ">" | ">=" | "=" | "+" | "-" | "*" | "/")) =
+            text.strip_suffix(['+', '-'])
+        && let Ok(parts) = parser().try_with_sql(&format!("{operator} {}", &text[operator.len()..]))
+    {
+        return parts.into_tokens();
+    }
+    vec![whole.clone()]
 }
 
 type Flow = ControlFlow<Error>;

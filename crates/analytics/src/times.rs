@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, AsArray, IntervalMonthDayNanoArray};
+use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array, IntervalMonthDayNanoArray};
 use datafusion::arrow::compute::kernels::arity::try_binary;
 use datafusion::arrow::datatypes::{
-    DataType, Decimal128Type, DurationMicrosecondType, Float64Type, IntervalMonthDayNano,
+    DataType, Decimal128Type, DurationMicrosecondType, Float64Type, Int64Type, IntervalMonthDayNano,
     IntervalMonthDayNanoType, IntervalUnit, TimeUnit,
 };
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{ColumnarValue, ExprSchemable, ScalarFunctionArgs, ScalarUDF};
+use datafusion::logical_expr::{ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, lit};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 use crate::error::Error;
@@ -74,6 +74,26 @@ pub(crate) fn interval_length() -> ScalarUDF {
     )
 }
 
+/// The same length as a duration, which Arrow compares correctly.
+pub(crate) fn to_duration() -> ScalarUDF {
+    columnar(
+        "to_duration",
+        1,
+        |_| DataType::Duration(TimeUnit::Microsecond),
+        |call| {
+            let lengths = first_interval(&call)?.try_unary::<_, DurationMicrosecondType, _>(|own| {
+                let micros = i64::from(own.days)
+                    .checked_mul(DAY_MICROS)
+                    .and_then(|days| days.checked_add(own.nanoseconds / 1000));
+                micros
+                    .filter(|_| own.months == 0)
+                    .ok_or_else(|| Error::unsupported("choosing among intervals with months"))
+            })?;
+            Ok(ColumnarValue::Array(Arc::new(lengths)))
+        },
+    )
+}
+
 /// Multiplies or divides an interval. Fractions of months become days, and those of days become time.
 fn scale_interval(name: &str, scale: fn(f64, f64) -> f64) -> ScalarUDF {
     let scaled = move |own: IntervalMonthDayNano, factor: f64| {
@@ -101,6 +121,36 @@ fn scale_interval(name: &str, scale: fn(f64, f64) -> f64) -> ScalarUDF {
     )
 }
 
+/// The inverse of `local`. A repeated time has the offset after the change, and a skipped one the offset before it.
+fn instants_of(times: &Int64Array, local: impl Fn(&Int64Array) -> Result<Int64Array>) -> Result<Int64Array> {
+    let with_offset_at = |shift: i64| -> Result<Int64Array> {
+        let nearby = local(&times.unary::<_, Int64Type>(|time| time.saturating_add(shift)))?;
+        Ok(try_binary(times, &nearby, |time, nearby| Ok(time - (nearby - time - shift)))?)
+    };
+    let (before, after) = (with_offset_at(-DAY_MICROS)?, with_offset_at(DAY_MICROS)?);
+    let again = local(&after)?;
+    let chosen = |row: usize, time: i64| if again.value(row) == time { &after } else { &before }.value(row);
+    Ok(times.iter().enumerate().map(|(row, time)| Some(chosen(row, time?))).collect())
+}
+
+/// The seconds of an interval, whose years have 365.25 days.
+pub(crate) fn interval_epoch() -> ScalarUDF {
+    columnar(
+        "interval_epoch",
+        1,
+        |_| DataType::Float64,
+        |call| {
+            let seconds = first_interval(&call)?.unary::<_, Float64Type>(|own| {
+                let days = f64::from(own.months / 12) * 365.25
+                    + f64::from(own.months % 12 * MONTH_DAYS)
+                    + f64::from(own.days);
+                days * 86_400.0 + own.nanoseconds as f64 / 1e9
+            });
+            Ok(ColumnarValue::Array(Arc::new(seconds)))
+        },
+    )
+}
+
 /// AT TIME ZONE: the instant of a local time, or the local time of an instant.
 pub(crate) fn timezone() -> ScalarUDF {
     let returns = |kinds: &[DataType]| {
@@ -118,16 +168,18 @@ pub(crate) fn timezone() -> ScalarUDF {
             _ => return Err(Error::unsupported("a time zone other than a constant name").into()),
         };
         let times = call.args[1].to_array(call.number_rows)?;
-        if *call.return_type() != TIMESTAMP {
-            return Ok(cast(&cast(&times, &zone)?, &in_zone(UTC))?.into());
-        }
-        let instants = cast(&cast(&times, &in_zone(UTC))?, &zone)?;
-        let arg_fields = vec![Arc::new((*call.arg_fields[1]).clone().with_data_type(zone))];
-        datafusion::functions::datetime::to_local_time().invoke_with_args(ScalarFunctionArgs {
-            args: vec![instants.into()],
-            arg_fields,
-            ..call
-        })
+        let local = |instants: &Int64Array| -> Result<Int64Array> {
+            let arg_fields = vec![Arc::new((*call.arg_fields[1]).clone().with_data_type(zone.clone()))];
+            let own =
+                ScalarFunctionArgs { args: vec![cast(instants, &zone)?.into()], arg_fields, ..call.clone() };
+            let times = datafusion::functions::datetime::to_local_time().inner().invoke_with_args(own)?;
+            Ok(cast(&times.to_array(call.number_rows)?, &DataType::Int64)?.as_primitive().clone())
+        };
+        let micros = cast(&cast(&times, &in_zone(UTC))?, &DataType::Int64)?;
+        let micros = micros.as_primitive();
+        let converted =
+            if *call.return_type() == TIMESTAMP { local(micros)? } else { instants_of(micros, local)? };
+        Ok(cast(&converted, call.return_type())?.into())
     })
 }
 
@@ -141,8 +193,11 @@ pub(crate) fn with_seconds(text: &str) -> String {
     }
 }
 
-/// Writes the `1:30:00` of an interval in words, which Arrow needs.
+/// Writes the `1:30:00` of an interval in words, which Arrow needs. A bare number is seconds.
 pub(crate) fn interval_in_words(text: &str) -> String {
+    if text.trim().parse::<f64>().is_ok() {
+        return format!("{text} seconds");
+    }
     let word = |word: &str| {
         if !(1..=2).contains(&word.matches(':').count()) {
             return word.to_owned();
@@ -154,12 +209,28 @@ pub(crate) fn interval_in_words(text: &str) -> String {
     text.split_whitespace().map(word).collect::<Vec<_>>().join(" ")
 }
 
-#[derive(Debug)]
-pub(crate) struct IntervalOperators;
+fn read_interval(text: Expr, schema: &DFSchema) -> Result<Expr> {
+    let words = text.as_literal().and_then(|own| own.try_as_str()?).map(interval_in_words);
+    words.map_or(text, lit).cast_to(&INTERVAL, schema)
+}
 
-impl ExprPlanner for IntervalOperators {
+/// Plans the arithmetic whose result has another type than in DataFusion.
+#[derive(Debug)]
+pub(crate) struct TypedOperators;
+
+impl ExprPlanner for TypedOperators {
     fn plan_binary_op(&self, raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
         use BinaryOperator::{Divide, Minus, Multiply, Plus};
+        let is_text = |operand: &Expr| operand.as_literal().is_some_and(|own| own.data_type().is_string());
+        if ["=", "<>", "<", "<=", ">", ">="].contains(&&*raw.op.to_string())
+            && is_text(&raw.right)
+            && raw.left.get_type(schema).is_ok_and(|kind| is_interval(&kind))
+        {
+            return Ok(PlannerResult::Original(RawBinaryExpr {
+                right: read_interval(raw.right, schema)?,
+                ..raw
+            }));
+        }
         if !matches!(raw.op, Plus | Minus | Multiply | Divide) {
             return Ok(PlannerResult::Original(raw));
         }
@@ -179,6 +250,12 @@ impl ExprPlanner for IntervalOperators {
             }
             Multiply if is_interval(&a) && b.is_numeric() => multiply().call(vec![raw.left, raw.right]),
             Multiply if is_interval(&b) && a.is_numeric() => multiply().call(vec![raw.right, raw.left]),
+            Plus if matches!(a, DataType::Timestamp(..)) && b.is_string() => {
+                raw.left + read_interval(raw.right, schema)?
+            }
+            Divide if a.is_numeric() && b.is_numeric() => {
+                crate::arithmetic::divide().call(vec![raw.left, raw.right])
+            }
             Divide if is_interval(&a) && b.is_numeric() => {
                 scale_interval("divide_interval", |a, b| a / b).call(vec![raw.left, raw.right])
             }

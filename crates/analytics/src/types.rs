@@ -107,7 +107,12 @@ pub(crate) fn arrow_fields(fields: &[source::Field]) -> Fields {
 }
 
 pub(crate) fn arrow_schema(fields: &[source::Field]) -> SchemaRef {
-    Arc::new(Schema::new(arrow_fields(fields)))
+    let field = |field: &source::Field| match (&*field.name, &field.kind) {
+        // The time of a record is an instant.
+        ("rowtime", SqlType::Timestamp) => Field::new(&field.name, crate::times::in_zone(UTC), true),
+        (name, kind) => Field::new(name, arrow_type(kind), true),
+    };
+    Arc::new(Schema::new(fields.iter().map(field).collect::<Fields>()))
 }
 
 pub(crate) fn map_fields(key: &SqlType, value: &SqlType) -> Fields {

@@ -1,12 +1,15 @@
 //! Rewrites the clauses that DataFusion lacks, and refuses those that it would ignore or get wrong.
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArguments, Ident, LimitClause, ObjectName, Query, Select, SelectItem, SetExpr, SetOperator,
-    SetQuantifier, TableAlias, TableAliasColumnDef, TableFactor, VisitorMut, WindowType,
+    Expr, FunctionArguments, Ident, LimitClause, NamedWindowDefinition, NamedWindowExpr, ObjectName, Query,
+    Select, SelectItem, SetExpr, SetOperator, SetQuantifier, TableAlias, TableAliasColumnDef, TableFactor,
+    VisitorMut, WindowSpec, WindowType,
 };
 
-use super::{Flow, last_name, positional, query_template, quoted, take, template, visit_own};
-use crate::error::Error;
+use super::{
+    Flow, flow, last_name, normalized, positional, query_template, quoted, take, template, visit_own,
+};
+use crate::error::{Error, Result};
 
 pub(super) struct Rewriter;
 
@@ -21,8 +24,8 @@ fn check_set_operations(body: &SetExpr) -> Flow {
     check_set_operations(right)
 }
 
-/// Keeps the ORDER BY of a subquery if a function depends on it. DataFusion drops one without a LIMIT.
-pub(super) fn keep_order(select: &mut Select) {
+/// Whether a function depends on the order of the input.
+fn needs_order(select: &mut Select) -> bool {
     let mut needs_order = false;
     visit_own(&mut select.projection, |part| {
         needs_order |= matches!(part, Expr::Function(call) if match &call.over {
@@ -30,11 +33,22 @@ pub(super) fn keep_order(select: &mut Select) {
             _ => last_name(&call.name).ends_with("_agg"),
         });
     });
-    if let [from] = &mut select.from[..]
+    needs_order
+}
+
+/// Keeps the ORDER BY of a subquery if a function depends on it.
+pub(super) fn keep_order(select: &mut Select) {
+    if needs_order(select)
+        && let [from] = &mut select.from[..]
         && let TableFactor::Derived { subquery, .. } = &mut from.relation
-        && needs_order
-        && subquery.order_by.is_some()
     {
+        pin_order(subquery);
+    }
+}
+
+/// DataFusion drops an ORDER BY without a LIMIT.
+fn pin_order(subquery: &mut Query) {
+    if subquery.order_by.is_some() {
         let limit = Some(template(&(i64::MAX >> 16).to_string(), []));
         subquery.limit_clause.get_or_insert(LimitClause::LimitOffset {
             limit,
@@ -42,6 +56,46 @@ pub(super) fn keep_order(select: &mut Select) {
             limit_by: Vec::new(),
         });
     }
+}
+
+fn extend_window(window: &mut WindowSpec, named: &[NamedWindowDefinition]) -> Result<()> {
+    let Some(name) = window.window_name.take().as_ref().map(normalized) else { return Ok(()) };
+    let Some(NamedWindowDefinition(_, NamedWindowExpr::WindowSpec(base))) =
+        named.iter().find(|own| normalized(&own.0) == name)
+    else {
+        return Err(Error::new("42704", format!("window \"{name}\" does not exist")));
+    };
+    if base.window_frame.is_some()
+        || !window.partition_by.is_empty()
+        || !window.order_by.is_empty() && !base.order_by.is_empty()
+    {
+        return Err(Error::new("42P20", format!("cannot override a clause of window \"{name}\"")));
+    }
+    super::row_comparisons::check_copy(base)?;
+    window.partition_by.clone_from(&base.partition_by);
+    window.order_by.extend_from_slice(&base.order_by);
+    Ok(())
+}
+
+/// Copies the clauses of `w` into `(w ORDER BY a)`.
+fn extend_windows(select: &mut Select) -> Result<()> {
+    for index in 0..select.named_window.len() {
+        if let [earlier @ .., NamedWindowDefinition(_, NamedWindowExpr::WindowSpec(window))] =
+            &mut select.named_window[..=index]
+        {
+            extend_window(window, earlier)?;
+        }
+    }
+    let mut outcome = Ok(());
+    visit_own(&mut select.projection, |part| {
+        if let Expr::Function(call) = part
+            && let Some(WindowType::WindowSpec(window)) = &mut call.over
+            && outcome.is_ok()
+        {
+            outcome = extend_window(window, &select.named_window);
+        }
+    });
+    outcome
 }
 
 /// The only column of a function in FROM has the name of the table.
@@ -71,10 +125,16 @@ impl VisitorMut for Rewriter {
             };
             *limit = Some(fetch.quantity.unwrap_or_else(|| template("1", [])));
         }
+        if let (Some(with), SetExpr::Select(select)) = (&mut query.with, &mut *query.body)
+            && needs_order(select)
+        {
+            with.cte_tables.iter_mut().for_each(|named| pin_order(&mut named.query));
+        }
         check_set_operations(&query.body)
     }
 
     fn post_visit_select(&mut self, select: &mut Select) -> Flow {
+        flow(extend_windows(select))?;
         keep_order(select);
         refuse(select.into.is_some(), "SELECT INTO")
     }

@@ -41,7 +41,7 @@ pub(super) fn translate(pattern: &str) -> Result<String> {
             NUMBERS.iter().find(|(own, _)| rest.starts_with(own) || rest.starts_with(&own.to_lowercase()));
         let field = number.or(WORDS.iter().find(|(own, _)| rest.starts_with(own)));
         if let Some((own, translated)) =
-            field.filter(|_| !rest.starts_with("SSSS") && !rest.starts_with("ssss"))
+            field.filter(|_| !["SSSS", "ssss", "Month"].iter().any(|other| rest.starts_with(other)))
         {
             out += translated;
             rest = &rest[own.len()..];
@@ -56,4 +56,23 @@ pub(super) fn translate(pattern: &str) -> Result<String> {
         }
     }
     Ok(out)
+}
+
+/// Adds the fields to a translated pattern without which parsing fails or ignores the time. Returns the text of their defaults.
+pub(super) fn complete(pattern: &mut String) -> String {
+    const NEEDED: [(&[&str], &str); 5] = [
+        (&["%m", "%-m", "%b", "%B", "%j", "%V"], "1"),
+        (&["%d", "%-d", "%j", "%V"], "1"),
+        (&["%H", "%I"], "0"),
+        (&["%p", "%P", "%H"], "AM"),
+        (&["%M"], "0"),
+    ];
+    let mut defaults = String::new();
+    for (fields, default) in NEEDED {
+        if !fields.iter().any(|field| pattern.contains(field)) {
+            pattern.extend([" ", fields[0]]);
+            defaults.extend([" ", default]);
+        }
+    }
+    defaults
 }

@@ -2,8 +2,8 @@
 
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, ExactNumberInfo, Expr,
-    Function, FunctionArguments, Ident, Query, Select, SetExpr, TableFactor, UnaryOperator, Value,
-    VisitorMut,
+    Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query, Select, SetExpr, Subscript,
+    TableFactor, UnaryOperator, Value, VisitorMut, WindowType,
 };
 
 use super::parameters::{array_items, literal};
@@ -84,7 +84,11 @@ fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
         | DataType::Char(Some(CharacterLength::IntegerLength { length, .. })) => {
             template(&format!("left(CAST(_ AS TEXT), {length})"), [take(value)])
         }
+        DataType::Char(None) | DataType::Character(None) => {
+            template("left(CAST(_ AS TEXT), 1)", [take(value)])
+        }
         _ if let Some(text) = as_string(value) => literal(text, kind)?,
+        DataType::Uuid => template(&format!("{}(_)", crate::text_forms::UUID), [take(value)]),
         DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None) => {
             template(&format!("{NUMERIC}(_)"), [take(value)])
         }
@@ -161,8 +165,24 @@ fn percentile_cont(call: &mut Function) -> Result<Expr> {
     ))
 }
 
+/// Refuses the parts of a call that DataFusion would ignore.
+fn check_call(call: &Function, name: &str) -> Result<()> {
+    let is_row = |argument: &FunctionArg| {
+        matches!(argument, FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(_)))
+    };
+    Err(Error::unsupported(match (&call.args, &call.over) {
+        _ if name == "generate_series" => "generate_series outside FROM",
+        (FunctionArguments::List(list), _) if list.args.iter().any(is_row) => "a whole row as an argument",
+        (_, Some(WindowType::WindowSpec(window))) if window.window_name.is_some() => {
+            "extending a named window outside the SELECT list"
+        }
+        _ => return Ok(()),
+    }))
+}
+
 fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
     let name = last_name(&call.name);
+    check_call(call, &name)?;
     if let (FunctionArguments::Subquery(query), "array") = (&mut call.args, &*name) {
         let all = query_template(
             "SELECT coalesce(array_agg(item), ARRAY[]) FROM (SELECT 1) AS items (item)",
@@ -199,11 +219,23 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             values.iter_mut().for_each(|value| narrow(value));
             None
         }
-        ("to_char" | "to_date" | "to_timestamp", [_, pattern]) => {
+        ("to_char" | "to_date" | "to_timestamp", [value, pattern]) => {
             let text = as_string(pattern)
                 .ok_or_else(|| Error::unsupported(format!("{name} with a pattern that is not a literal")))?;
-            **pattern = string(date_patterns::translate(text)?);
+            let mut translated = date_patterns::translate(text)?;
+            if name != "to_char" {
+                **value =
+                    template("(_ || _)", [take(value), string(date_patterns::complete(&mut translated))]);
+            }
+            **pattern = string(translated);
             None
+        }
+        ("encode", [_, format]) if as_string(format) == Some("base64") => {
+            **format = string("base64pad");
+            None
+        }
+        ("array_remove", [array, item]) if **item == null() => {
+            return Ok(Some(template("array_compact(_)", [take(array)])));
         }
         ("date_part", [field, value]) if let Some(field) = as_string(field) => {
             return Ok(Some(date_part(field, take(value))));
@@ -223,24 +255,37 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
         ("ntile" | "cardinality" | "array_position", _) => Some(DataType::Integer(None)),
         _ => None,
     };
-    let synonyms = [("every", "bool_and"), ("variance", "var_samp"), ("ceiling", "ceil"), ("sign", "signum")];
+    let synonyms = [
+        ("every", "bool_and"),
+        ("variance", "var_samp"),
+        ("ceiling", "ceil"),
+        ("sign", "signum"),
+        ("array_remove", "array_remove_all"),
+        ("array_replace", "array_replace_all"),
+    ];
     if let Some((_, own)) = synonyms.iter().find(|(known, _)| *known == name) {
         call.name = vec![Ident::new(*own)].into();
     }
     Ok(result.map(|kind| cast(Expr::Function(call.clone()), kind)))
 }
 
+fn mark_recursive_term(term: &mut SetExpr) {
+    match term {
+        SetExpr::Query(inner) => mark_recursive_term(&mut inner.body),
+        SetExpr::Select(select) => select
+            .projection
+            .iter_mut()
+            .filter_map(item_expression)
+            .for_each(|value| convert(value, crate::coercion::UNROUNDED)),
+        _ => {}
+    }
+}
+
 impl Rewriter<'_> {
     fn operator(&self, left: &mut Expr, operator: &mut BinaryOperator, right: &mut Expr) -> Option<Expr> {
         use BinaryOperator::*;
         match operator {
-            Plus | Minus | Multiply | Modulo => [left, right].into_iter().for_each(narrow),
-            Divide => {
-                for operand in [left, right] {
-                    narrow(operand);
-                    convert(operand, APPROXIMATE);
-                }
-            }
+            Plus | Minus | Multiply | Divide | Modulo => [left, right].into_iter().for_each(narrow),
             PGExp => {
                 return Some(template(
                     "power(CAST(_ AS FLOAT8), CAST(_ AS FLOAT8))",
@@ -281,7 +326,10 @@ impl Rewriter<'_> {
             {
                 Some(cast(string(text), DataType::Float8))
             }
-            Expr::Interval(own) if let Some(text) = as_string(&own.value) => {
+            Expr::Interval(own)
+                if own.leading_field.is_none()
+                    && let Some(text) = as_string(&own.value) =>
+            {
                 *own.value = string(crate::times::interval_in_words(text));
                 None
             }
@@ -299,6 +347,16 @@ impl Rewriter<'_> {
             {
                 in_list(left, right, false)?
                     .or_else(|| Some(template("NOT (_ <> ALL (_))", [take(left), take(right)])))
+            }
+            Expr::AnyOp { left, compare_op, right, .. } if !matches!(**right, Expr::Subquery(_)) => {
+                let opposites = [("<>", "="), ("<", ">="), ("<=", ">"), (">", "<="), (">=", "<")];
+                let found = opposites.iter().find(|(own, _)| *own == compare_op.to_string());
+                found.map(|(_, opposite)| {
+                    template(&format!("NOT (_ {opposite} ALL (_))"), [take(left), take(right)])
+                })
+            }
+            Expr::Substring { substring_from: Some(start), .. } if as_string(start).is_some() => {
+                return Err(Error::unsupported("substring with a pattern"));
             }
             Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } => in_list(left, right, true)?,
             Expr::Extract { field, expr, .. } => Some(date_part(&field.to_string(), take(expr))),
@@ -325,6 +383,10 @@ impl Rewriter<'_> {
                 for step in
                     access_chain.iter_mut().skip_while(|step| is_column && matches!(step, AccessExpr::Dot(_)))
                 {
+                    if let AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, .. }) = step {
+                        lower_bound.get_or_insert_with(|| template("1", []));
+                        upper_bound.get_or_insert_with(|| template(&i32::MAX.to_string(), []));
+                    }
                     if let AccessExpr::Dot(Expr::Identifier(field)) = step {
                         *step = AccessExpr::Dot(string(normalized(field)));
                     }
@@ -360,8 +422,20 @@ impl VisitorMut for Rewriter<'_> {
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> Flow {
+        for named in query.with.iter_mut().filter(|with| with.recursive).flat_map(|with| &mut with.cte_tables)
+        {
+            if let SetExpr::SetOperation { right, .. } = &mut *named.query.body {
+                mark_recursive_term(right);
+            }
+        }
         if let SetExpr::Values(values) = &mut *query.body {
-            values.rows.iter_mut().flat_map(|row| row.iter_mut()).for_each(narrow);
+            for value in values.rows.iter_mut().flat_map(|row| row.iter_mut()) {
+                let is_literal = matches!(value, Expr::Value(_));
+                narrow(value);
+                if !is_literal {
+                    convert(value, crate::coercion::UNROUNDED);
+                }
+            }
         }
         Flow::Continue(())
     }

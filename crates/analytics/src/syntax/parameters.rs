@@ -6,7 +6,7 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::sql::sqlparser::ast::{self, ArrayElemTypeDef, ExactNumberInfo, Expr, Value, VisitorMut};
 use formats::data::decimal::Decimal;
 
-use super::{Flow, cast, flow, null, parser, string, take};
+use super::{Flow, cast, flow, null, parser, string, take, template};
 use crate::error::{Error, Result};
 use crate::times::{interval_in_words, with_seconds};
 use crate::types::{PG_TYPES, PgType, oid_of};
@@ -78,16 +78,7 @@ pub(super) fn literal(text: &str, kind: &ast::DataType) -> Result<Expr> {
             );
             cast(string(number.to_string()), ast::DataType::Numeric(digits))
         }
-        ast::DataType::Bytea if let Some(hex) = text.strip_prefix("\\x") => {
-            Expr::value(Value::HexStringLiteral(hex.to_owned()))
-        }
-        // These types ignore a time zone, which JDBC appends.
-        ast::DataType::Date
-        | ast::DataType::Timestamp(_, ast::TimezoneInfo::None | ast::TimezoneInfo::WithoutTimeZone) => {
-            let end =
-                text.get(10..).and_then(|time| time.find(['+', '-', 'Z'])).map_or(text.len(), |at| at + 10);
-            cast(string(with_seconds(text[..end].trim())), kind.clone())
-        }
+        ast::DataType::Uuid => template(&format!("{}(_)", crate::text_forms::UUID), [string(text)]),
         ast::DataType::Timestamp(..) => cast(string(with_seconds(text)), kind.clone()),
         ast::DataType::Interval { .. } => cast(string(interval_in_words(text)), kind.clone()),
         ast::DataType::Text | ast::DataType::Varchar(None) | ast::DataType::JSON => string(text),
@@ -195,5 +186,14 @@ impl VisitorMut for Binder<'_> {
 
     fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {
         flow(self.bind(expression))
+    }
+
+    fn post_visit_query(&mut self, query: &mut ast::Query) -> Flow {
+        if let Some(ast::LimitClause::LimitOffset { limit, offset, .. }) = &query.limit_clause {
+            let counts =
+                limit.iter().chain(offset.iter().map(|offset| &offset.value)).filter_map(placeholder);
+            self.hints.casts.extend(counts.map(|name| (name, oid_of(&DataType::Int64))));
+        }
+        Flow::Continue(())
     }
 }

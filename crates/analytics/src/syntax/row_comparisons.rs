@@ -5,10 +5,10 @@ use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
 use crate::error::{Error, Result};
 
 /// Limits an expression that a rewrite copies, because nested copies multiply.
-pub(super) fn check_copy(operand: &Expr) -> Result<()> {
+pub(super) fn check_copy(operand: &impl std::fmt::Display) -> Result<()> {
     const TEXT_MAX: usize = 2000;
     if operand.to_string().len() > TEXT_MAX {
-        return Err(Error::too_complex(TEXT_MAX, "bytes in a row or percentile"));
+        return Err(Error::too_complex(TEXT_MAX, "bytes in a row, window or percentile"));
     }
     Ok(())
 }

@@ -190,6 +190,11 @@ pub(crate) fn scan(text: &str, names: &[Name], row: &mut impl Members) -> Option
 pub(crate) trait Members {
     fn columns(&self) -> &[Field];
 
+    /// Whether the scan declines an object with a member that belongs to no column.
+    fn needs_all(&self) -> bool {
+        false
+    }
+
     /// Converts a member's value, whose text is `text[range]`, unless a better match has set the column.
     fn set(
         &mut self,
@@ -328,7 +333,7 @@ impl Scanner<'_> {
                 last = Some(index);
             }
         }
-        Some((self.at, last))
+        (last.is_some() || !row.needs_all()).then_some((self.at, last))
     }
 
     #[inline(always)]

@@ -11,7 +11,7 @@ use crate::catalog::Source;
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::formats::Codec;
-use crate::json_column_inference;
+use crate::json_column_inference::{self, Omissions};
 use crate::processing_errors::Problems;
 use crate::pull_plan::Scan;
 use crate::schema::Role;
@@ -26,6 +26,7 @@ pub(super) struct Decoder {
     key: Half,
     windowed_key: Option<SerdeRef<Key>>,
     value: Half,
+    omissions: Option<Omissions>,
     time: Option<TimeOf>,
     timestamps: RangeInclusive<i64>,
     /// The width of the rows, if only columns of the record's value are used. The others then stay null.
@@ -52,6 +53,7 @@ impl Decoder {
                 && source.schema.0.iter().all(|column| matches!(column.role, Role::Key | Role::Value));
         Ok(Self {
             width_if_plain: is_plain.then_some(scope.0.len()),
+            omissions: Omissions::of(&source, &scan.used),
             key: half(true)?,
             windowed_key: source.windowing.map(|_| key_serde(&source, None)).transpose()?,
             value: half(false)?,
@@ -87,6 +89,11 @@ impl Decoder {
                 "The record at {topic}-{partition} offset {offset} does not fit the columns that were inferred from other \
                  records: {reason}. Declare the columns with CREATE STREAM."
             )));
+        }
+        if let Some(name) = self.omissions.as_ref().and_then(|omissions| omissions.find(record.value)) {
+            crate::expression::problem(format!(
+                "the field {name} at {topic}-{partition} offset {offset} is not among the inferred columns: declare it with CREATE STREAM"
+            ));
         }
         Ok(read
             .map(|()| &self.value.2[..])

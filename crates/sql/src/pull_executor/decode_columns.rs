@@ -16,6 +16,7 @@ use crate::error::{Error, Result};
 use crate::formats::column_scan::{Cell, ColumnScanner};
 use crate::formats::json_scan::{self, Match, Members, Name, Token};
 use crate::formats::{Codec, Format};
+use crate::json_column_inference::{Omissions, is_nested};
 use crate::processing_errors::Problems;
 use crate::pull_plan::Scan;
 use crate::schema::Role;
@@ -30,6 +31,8 @@ struct Cells {
     matches: Vec<Match>,
     cells: Vec<Cell>,
     is_sampled: bool,
+    /// The row decoder reports the fields that inferred columns lack.
+    reports_omissions: bool,
     dates: Dates,
 }
 
@@ -65,6 +68,10 @@ impl Members for Cells {
         &self.columns
     }
 
+    fn needs_all(&self) -> bool {
+        self.reports_omissions
+    }
+
     #[inline(always)]
     fn set(
         &mut self,
@@ -98,6 +105,7 @@ impl Members for Cells {
             {
                 Cell::Integer(days)
             }
+            (_, kind) if self.reports_omissions && is_nested(kind) => return None,
             // The row decoder checks whether numbers fit the inferred types.
             (_, kind)
                 if self.is_sampled
@@ -143,6 +151,7 @@ impl DirectDecoder {
                         matches,
                         cells,
                         is_sampled: source.is_sampled,
+                        reports_omissions: Omissions::of(source, &scan.used).is_some(),
                     },
                 )
             }

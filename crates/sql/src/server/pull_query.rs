@@ -1,5 +1,6 @@
 //! Pull queries. A lookup by key runs on the caller's task; anything else gets a thread, which blocks while its client is slow.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use super::results::{Found, Results, WAITING};
 use super::table_shards::{PageRequest, SHARDS, key_prefix, shard_of};
 use super::tenants::{QuerySlot, Tenant};
-use super::topic_scan::{Ranges, TopicScan, with_raw};
+use super::topic_scan::{Ranges, TopicScan, deleted, with_raw};
 use super::{Server, bounded_queue};
 use crate::budget::Budget;
 use crate::catalog::Source;
@@ -160,9 +161,11 @@ impl Server {
         Ok(Some(Fetched(pages)))
     }
 
-    pub(super) async fn check_topic_exists(&self, Source { topic, name, .. }: &Source) -> Result<()> {
+    async fn topic_id(&self, Source { topic, name, .. }: &Source) -> Result<String> {
         let found = super::topics::describe(&self.0.admin, topic).await?;
-        found.map(drop).ok_or_else(|| Error::server(format!("The topic '{topic}' of {name} does not exist.")))
+        found
+            .map(|found| found.id.to_string())
+            .ok_or_else(|| Error::server(format!("The topic '{topic}' of {name} does not exist.")))
     }
 
     /// Waits until the user and the server may run another query.
@@ -192,9 +195,6 @@ impl Server {
         tenant: Tenant,
     ) -> Result<mpsc::Receiver<Result<Found>>> {
         pull_executor::check_supported(&plan)?;
-        for scan in plan.scans() {
-            self.check_topic_exists(&scan.source).await?;
-        }
         let admission = self.admit(&tenant, properties).await?;
         let Admission { memory, threads, spill_bytes, .. } = admission;
         let spill = Spill::new(self.0.tables.spill_directory(), spill_bytes);
@@ -202,6 +202,9 @@ impl Server {
         // An error must reach even a client that has stopped reading, or it would take its rows for all of them.
         let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
         let cluster = Arc::new(Cluster::new(self, sender, tenant.quotas));
+        for scan in plan.scans() {
+            cluster.check_topic(&scan.source).await?;
+        }
         let budget = Budget::of(properties);
         let run = move || {
             let client = cluster.clone();
@@ -287,11 +290,29 @@ pub(super) struct Cluster {
     runtime: Handle,
     sender: mpsc::Sender<Result<Found>>,
     quotas: Arc<Quotas>,
+    /// Those that the topics had when the query started.
+    topic_ids: Mutex<BTreeMap<String, String>>,
 }
 
 impl Cluster {
     pub(super) fn new(server: &Server, sender: mpsc::Sender<Result<Found>>, quotas: Arc<Quotas>) -> Self {
-        Self { server: server.clone(), runtime: Handle::current(), sender, quotas }
+        Self {
+            server: server.clone(),
+            runtime: Handle::current(),
+            sender,
+            quotas,
+            topic_ids: Mutex::default(),
+        }
+    }
+
+    /// Fails unless the topic of a source exists, and is the one that the first call found.
+    pub(super) async fn check_topic(&self, source: &Source) -> Result<()> {
+        let id = self.server.topic_id(source).await?;
+        let mut known = self.topic_ids.lock().unwrap_or_else(PoisonError::into_inner);
+        if *known.entry(source.topic.clone()).or_insert_with(|| id.clone()) != id {
+            return Err(deleted(format_args!("the topic '{}' was created again", source.topic)));
+        }
+        Ok(())
     }
 
     /// Completes when the client is gone.
@@ -355,30 +376,33 @@ impl Cluster {
         visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome,
     ) -> Outcome {
         let (connected, since) =
-            (self.wait(TopicScan::connect(&self.server, &self.quotas))?, *scan.timestamps.start());
+            (self.wait(TopicScan::connect_exact(&self.server, &self.quotas))?, *scan.timestamps.start());
         if since > 0 {
-            for (partition, later) in
-                self.wait(connected.ranges(&scan.source.topic, &scan.partitions, since))?
-            {
-                ranges.entry(partition).and_modify(|range| range.start = range.start.max(later.start));
+            let from = |time| self.wait(connected.ranges(&scan.source.topic, &scan.partitions, time));
+            // If the first remaining record matches, deleted ones may have matched too.
+            for ((partition, later), remaining) in from(since)?.into_iter().zip(from(0)?.into_values()) {
+                if later.start > remaining.start {
+                    ranges.entry(partition).and_modify(|range| range.start = range.start.max(later.start));
+                }
             }
         }
-        self.read_topic(ranges, Some(connected), visit)
+        self.read_topic(&scan.source, ranges, Some(connected), visit)
     }
 
     fn read_topic(
         &self,
+        source: &Source,
         ranges: Ranges,
         connected: Option<TopicScan>,
         visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome,
     ) -> Outcome {
         let mut scan =
-            connected.map_or_else(|| self.wait(TopicScan::connect(&self.server, &self.quotas)), Ok)?;
+            connected.map_or_else(|| self.wait(TopicScan::connect_exact(&self.server, &self.quotas)), Ok)?;
         scan.add(ranges)?;
         while let Some(records) = self.wait(scan.next())? {
             records.iter().try_for_each(|record| with_raw(record, &mut *visit).unwrap_or(Ok(())))?;
         }
-        Ok(())
+        Ok(self.wait(self.check_topic(source))?)
     }
 }
 
@@ -401,12 +425,12 @@ impl Storage for Cluster {
         if scan.source.kind == Kind::Table {
             return Ok(vec![Box::new(|visit| self.read_table(scan, visit))]);
         }
-        let first = self.wait(TopicScan::connect(&self.server, &self.quotas))?;
+        let first = self.wait(TopicScan::connect_exact(&self.server, &self.quotas))?;
         let ranges =
             self.wait(first.ranges(&scan.source.topic, &scan.partitions, *scan.timestamps.start()))?;
         let connected = std::iter::once(Some(first)).chain(std::iter::repeat_with(|| None));
         let reader = |(ranges, connected)| -> Reader<'a> {
-            Box::new(move |visit| self.read_topic(ranges, connected, visit))
+            Box::new(move |visit| self.read_topic(&scan.source, ranges, connected, visit))
         };
         Ok(shares(ranges, scan, count).into_iter().zip(connected).map(reader).collect())
     }

@@ -80,6 +80,7 @@ impl Server {
         let mut tables = BTreeMap::new();
         for (name, source) in sources {
             let ranges = if request.is_run {
+                reading.cluster.check_topic(&source).await?;
                 self.current_ranges(&source, &tenant).await?
             } else {
                 Default::default()

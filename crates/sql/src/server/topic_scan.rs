@@ -30,10 +30,19 @@ pub(super) struct TopicScan {
 }
 
 impl TopicScan {
+    /// Continues after records that are deleted before it reads them.
     pub(super) async fn connect(server: &Server, quotas: &Arc<Quotas>) -> Result<Self> {
+        Self::with_reset(server, quotas, AutoOffsetReset::Earliest).await
+    }
+
+    /// Fails at such records.
+    pub(super) async fn connect_exact(server: &Server, quotas: &Arc<Quotas>) -> Result<Self> {
+        Self::with_reset(server, quotas, AutoOffsetReset::None).await
+    }
+
+    async fn with_reset(server: &Server, quotas: &Arc<Quotas>, reset: AutoOffsetReset) -> Result<Self> {
         let mut options = server.0.client.consumer();
-        (options.isolation_level, options.auto_offset_reset) =
-            (IsolationLevel::ReadCommitted, AutoOffsetReset::Earliest);
+        (options.isolation_level, options.auto_offset_reset) = (IsolationLevel::ReadCommitted, reset);
         (options.max_poll_records, options.fetch_max_bytes) =
             (quotas.records_per_poll().unwrap_or(2000), 8 << 20);
         let consumer = options.build().await.map_err(unreachable)?;
@@ -89,11 +98,11 @@ impl TopicScan {
             .consumer
             .poll(Duration::from_millis(if has_end { 20 } else { 500 }))
             .await
-            .map_err(unreachable)?;
+            .map_err(read_failed)?;
         let mut ends = BTreeMap::new();
         for (partition, range) in self.open.iter_mut().filter(|_| has_end) {
             // The last offsets may belong to transaction markers, which no poll returns.
-            range.start = self.consumer.position(partition).await.map_err(unreachable)?.0;
+            range.start = self.consumer.position(partition).await.map_err(read_failed)?.0;
             ends.extend((range.start >= range.end).then_some((partition.partition, range.end)));
         }
         if !ends.is_empty() {
@@ -124,6 +133,18 @@ impl TopicScan {
                 )));
             }
         }
+    }
+}
+
+pub(super) fn deleted(detail: impl std::fmt::Display) -> Error {
+    Error::server(format!("Records were deleted before the query could read them: {detail}"))
+}
+
+fn read_failed(error: client::Error) -> Error {
+    if error.code() == Some(client::ErrorCode::OFFSET_OUT_OF_RANGE) {
+        deleted(error)
+    } else {
+        unreachable(error)
     }
 }
 

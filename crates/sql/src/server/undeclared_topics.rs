@@ -168,12 +168,17 @@ impl Server {
             .iter()
             .map(|(partition, range)| (partition.clone(), range.start..range.end.min(range.start + count)))
             .collect();
+        let others = all
+            .iter()
+            .map(|(partition, range)| (partition.clone(), range.start + count..range.end - count))
+            .collect();
         let newest = all
             .into_iter()
             .map(|(partition, range)| (partition, (range.start + count).max(range.end - count)..range.end))
             .collect();
         let (mut sample, mut bytes) = (Vec::new(), 0);
-        for (ranges, limit) in [(oldest, SAMPLE_BYTES), (newest, 2 * SAMPLE_BYTES)] {
+        // Both ends can consist of aborted records and tombstones.
+        for (ranges, limit) in [(oldest, SAMPLE_BYTES), (newest, 2 * SAMPLE_BYTES), (others, 1)] {
             scan.add(ranges)?;
             while bytes < limit
                 && let Some(records) = scan.next().await?

@@ -134,6 +134,13 @@ async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
         (format!("COPY (SELECT 2) TO '{file}'"), "0A000"),
         (format!("EXPLAIN COPY (SELECT 2) TO '{file}'"), "0A000"),
         ("WITH d AS (DELETE FROM t RETURNING *) SELECT 1".into(), "25006"),
+        ("SELECT count(t.*) FROM pg_type t".into(), "0A000"),
+        ("SELECT generate_series(1, 3)".into(), "0A000"),
+        ("SELECT random() BETWEEN 0.1 AND 0.2".into(), "0A000"),
+        ("BEGIN ISOLATION LEVEL REPEATABLE READ".into(), "0A000"),
+        ("SELECT x::numeric FROM (VALUES ('0.123456789012345678')) v (x)".into(), "22003"),
+        ("WITH RECURSIVE r (x) AS (SELECT 1.0 UNION ALL SELECT x * 1.5 FROM r WHERE x < 4) SELECT x FROM r".into(), "42804"),
+        ("VALUES (2.5), (1e-20::float8)".into(), "42804"),
         ("SELECT 1 INTO t".into(), "0A000"),
         ("SELECT 1 EXCEPT ALL SELECT 1".into(), "0A000"),
         ("SELECT * FROM pg_type TABLESAMPLE SYSTEM (1)".into(), "0A000"),
@@ -202,6 +209,8 @@ async fn both_json_decoders_accept_the_same_records() {
     let expected = client.rows("SELECT rowoffset, i, l, d, f, s, dt, ts FROM by_row").await;
     assert!(expected.matches(';').count() > 300);
     client.expect("SELECT rowoffset, * FROM direct", &expected).await;
+    client.rows("RESET ALL; BEGIN; SET LOCAL ksql.query.standard.skip.undecodable = true; SELECT 1 FROM direct; COMMIT").await;
+    client.expect_error("SELECT count(*) FROM direct", "22000", "changed-0 offset 1:").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -233,11 +242,67 @@ async fn scans_read_only_committed_records_within_their_bounds() {
             "4001..=5000",
             "5",
         ),
+        (
+            "SELECT rowtime FROM s WHERE rowtime >= '1969-12-31 19:00:06-05'",
+            "6000..",
+            "1970-01-01 00:00:06+00",
+        ),
         ("SELECT v FROM t WHERE k IN ('a', 'b', 'a')", "keys=2,", "6"),
     ] {
         client.expect_plan(sql, plan).await;
         client.expect(sql, rows).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_fails_if_its_records_are_deleted() {
+    let Some((node, server, client)) = start().await else { return };
+    let admin = client::Admin::connect(client::ClientOptions::new(&node.address)).await.unwrap();
+    let value = json!({"v": "x".repeat(5000)}).to_string();
+    let records = || (0..3000).map(|n| (n.to_string(), value.clone()));
+    node.write("s", 1, records()).await;
+    server.execute("CREATE STREAM s (v STRING) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='JSON');").await;
+    let open = "SET ksql.query.pull.memory.bytes = 1000000; BEGIN; DECLARE c CURSOR FOR SELECT rowoffset FROM s; FETCH c";
+    client.expect(open, "0").await;
+    admin.delete_topics(&[client::admin::TopicName::Name("s".into())]).await.unwrap();
+    node.write("s", 1, records()).await;
+    client.expect_error("MOVE ALL IN c", "58000", "deleted").await;
+    client.expect(open, "0").await;
+    admin
+        .delete_records(&[(client::TopicPartition::new("s", 0), client::Offset(2990))].into())
+        .await
+        .unwrap();
+    client.expect_error("MOVE ALL IN c", "58000", "deleted").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fields_outside_the_sample_are_reported() {
+    let Some((node, server, client)) = start().await else { return };
+    let value = |n| match n {
+        1001 => json!({"a": n, "rare": 1}),
+        1002 => json!({"a": n, "o": {"y": "b"}}),
+        _ => json!({"a": n, "o": {"x": "a"}}),
+    };
+    node.write("mid", 1, (0..2010).map(|n| (n.to_string(), value(n).to_string()))).await;
+    for (columns, offset, warning) in [("*", 1001, Some("rare")), ("o", 1002, Some("o.y")), ("a", 1001, None)]
+    {
+        for dialect in ["standard", "ksql"] {
+            let sql = format!("SELECT {columns} FROM mid WHERE rowoffset = {offset};");
+            let arguments = ["sql", &server.address.to_string(), "--dialect", dialect, "--execute", &sql];
+            let done = tokio::process::Command::new(&node.program).args(arguments).output().await.unwrap();
+            let text = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
+            let field = text.split_once("the field ").and_then(|(_, rest)| rest.split(' ').next());
+            assert_eq!((done.status.success(), field), (true, warning), "{dialect}: {text}");
+        }
+    }
+    node.write("sparse", 1, []).await;
+    let producer = client::Producer::builder(&node.address).build().await.unwrap();
+    for n in 0..2001 {
+        let tombstone = client::Record::new("sparse").key("k");
+        drop(producer.send(if n == 1000 { tombstone.value(r#"{"a":7}"#) } else { tombstone }).await.unwrap());
+    }
+    producer.try_flush().await.unwrap();
+    client.expect("SELECT a FROM sparse", "7").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -354,6 +419,11 @@ async fn parameters_cursors_and_copy() {
     assert_eq!((row.get(0), row.get(1)), (5_i64, texts));
     assert!(
         client.0.query(sql, &[&Vec::<i64>::new(), &"", &1, &None::<Vec<&str>>]).await.unwrap().is_empty()
+    );
+
+    assert_eq!(
+        client.0.query("SELECT id FROM orders LIMIT $1 OFFSET $2", &[&5_i64, &1998_i64]).await.unwrap().len(),
+        2
     );
 
     let declare = "DECLARE c CURSOR FOR SELECT id FROM orders ORDER BY 1";

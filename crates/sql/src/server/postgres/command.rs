@@ -31,7 +31,11 @@ pub(super) enum Command {
     /// `SET 'name' = 'value'`, UNSET and the like.
     Session(Box<Statement>),
     /// Transactions only keep portals open: every query sees the latest data.
-    Begin,
+    Begin {
+        needs_snapshot: bool,
+    },
+    /// SET LOCAL.
+    Local(Box<Command>),
     End(&'static str),
     /// A command that has nothing to act on without writes, cursors and notifications.
     NoOp(&'static str),
@@ -99,9 +103,10 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
         |token: &Token| if let Token::Word(word) = token { word.to_lowercase() } else { String::new() };
     let words: Vec<String> = all.iter().take(8).map(word).collect();
     let joined = |tokens: &[Token]| tokens.iter().map(text).collect::<String>();
-    Ok(match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+    let needs_snapshot = || all.iter().any(|token| ["serializable", "repeatable"].contains(&&*word(token)));
+    let command = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => Command::Empty,
-        ["begin", ..] | ["start", "transaction", ..] => Command::Begin,
+        ["begin", ..] | ["start", "transaction", ..] => Command::Begin { needs_snapshot: needs_snapshot() },
         ["commit" | "end", ..] => Command::End("COMMIT"),
         ["rollback" | "abort"] | ["rollback" | "abort", "work" | "transaction"] => Command::End("ROLLBACK"),
         ["savepoint", _] => Command::NoOp("SAVEPOINT"),
@@ -120,13 +125,10 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
         }
         ["reset", name] => Command::Set(name.to_owned(), None),
         ["set", "time", "zone", ..] => Command::Set("timezone".to_owned(), Some(joined(&all[3..]))),
-        ["set", "transaction", ..] | ["set", "session", "characteristics", ..] => {
-            let is_weak = all.iter().all(|token| !["serializable", "repeatable"].contains(&&*word(token)));
-            Command::Set(
-                "transaction_isolation".to_owned(),
-                Some(if is_weak { "read committed" } else { "repeatable read" }.to_owned()),
-            )
-        }
+        ["set", "transaction", ..] | ["set", "session", "characteristics", ..] => Command::Set(
+            "transaction_isolation".to_owned(),
+            Some(if needs_snapshot() { "repeatable read" } else { "read committed" }.to_owned()),
+        ),
         ["set", "session" | "local", name, _, ..] if !name.is_empty() => {
             Command::Set(name.to_owned(), Some(joined(&all[4..])))
         }
@@ -166,5 +168,6 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
                 }
             }
         }
-    })
+    };
+    Ok(if words.iter().take(2).eq(["set", "local"]) { Command::Local(Box::new(command)) } else { command })
 }

@@ -38,6 +38,8 @@ pub(super) struct Connection {
     pub(super) statements: HashMap<String, Prepared>,
     pub(super) portals: HashMap<String, Portal>,
     pub(super) is_in_transaction: bool,
+    /// The settings and query properties without the changes of SET LOCAL, if there are any.
+    pub(super) lasting: Option<(Settings, std::collections::BTreeMap<String, String>)>,
     /// The statement that an error's position refers to.
     pub(super) sql: String,
 }
@@ -73,6 +75,7 @@ pub(super) async fn run(
         statements,
         portals,
         is_in_transaction: false,
+        lasting: None,
         sql,
     };
     if let Err(failure) = connection.greet(parameters, key).await {
@@ -140,7 +143,9 @@ impl Connection {
                 .filter_map(|option| option.trim().split_once('='))
                 .filter(|_| name == "options");
             for (name, value) in options.chain(
-                (name == "statement_timeout" || name == "application_name").then_some((&*name, &*value)),
+                ["statement_timeout", "application_name", "TimeZone", "timezone"]
+                    .contains(&&*name)
+                    .then_some((&*name, &*value)),
             ) {
                 let warning = self.settings.set(name, Some(value.to_owned()))?;
                 self.warn(warning)?;

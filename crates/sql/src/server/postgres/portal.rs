@@ -385,6 +385,35 @@ impl Connection {
         self.portals.retain(|_, portal| portal.is_held);
     }
 
+    /// Runs SET or RESET, and returns a warning if it has no effect.
+    fn set(&mut self, command: &Command) -> Result<Option<String>> {
+        match command {
+            Command::Session(statement) => Ok(self.server.set_property(statement, &mut self.session)?),
+            Command::Set(name, value) => {
+                if name == "all" && value.is_none() {
+                    self.session.properties.clear();
+                }
+                match self.settings.set(name, value.clone())? {
+                    Some(reason)
+                        if name.ends_with("transaction_isolation") && self.dialect == Dialect::Standard =>
+                    {
+                        Err(Failure::new(NOT_SUPPORTED, reason))
+                    }
+                    warning => Ok(warning),
+                }
+            }
+            _ => Err(Failure::new(NOT_SUPPORTED, command::ONLY_QUERIES)),
+        }
+    }
+
+    /// Exchanges the current settings for those that outlast the transaction. Returns false if they are the same.
+    fn swap_lasting(&mut self) -> bool {
+        let Some((settings, properties)) = &mut self.lasting else { return false };
+        std::mem::swap(settings, &mut self.settings);
+        std::mem::swap(properties, &mut self.session.properties);
+        true
+    }
+
     fn change_session(&mut self, command: &Command) -> Result<()> {
         let tag = match command {
             Command::Close(Some(name)) => {
@@ -394,20 +423,37 @@ impl Connection {
                 self.portals.clear();
                 "CLOSE CURSOR ALL"
             }
-            Command::Set(name, value) => {
-                let warning = self.settings.set(name, value.clone())?;
-                self.warn(warning).map(|()| if value.is_some() { "SET" } else { "RESET" })?
+            Command::Set(..) | Command::Session(_) => {
+                let warning = self.set(command)?;
+                if self.swap_lasting() {
+                    let outcome = self.set(command);
+                    self.swap_lasting();
+                    outcome?;
+                }
+                self.warn(warning)
+                    .map(|()| if matches!(command, Command::Set(_, None)) { "RESET" } else { "SET" })?
             }
-            Command::Session(statement) => {
-                let warning = self.server.set_property(statement, &mut self.session)?;
-                self.warn(warning).map(|()| "SET")?
+            Command::Local(command) if self.is_in_transaction => {
+                self.lasting.get_or_insert_with(|| (self.settings.clone(), self.session.properties.clone()));
+                self.set(command).and_then(|warning| self.warn(warning)).map(|()| "SET")?
             }
-            Command::Begin => {
+            // On the released port, it has always had an effect.
+            Command::Local(command) if self.dialect == Dialect::Ksql => return self.change_session(command),
+            Command::Local(_) => self
+                .warn(Some("SET LOCAL can only be used in transaction blocks".to_owned()))
+                .map(|()| "SET")?,
+            Command::Begin { needs_snapshot } => {
+                if *needs_snapshot {
+                    let level =
+                        Command::Set("transaction_isolation".to_owned(), Some("repeatable read".to_owned()));
+                    self.set(&level).and_then(|warning| self.warn(warning))?;
+                }
                 self.is_in_transaction = true;
                 "BEGIN"
             }
             Command::End(tag) => {
-                self.is_in_transaction = false;
+                self.swap_lasting();
+                (self.is_in_transaction, self.lasting) = (false, None);
                 self.end_portals();
                 tag
             }
@@ -415,7 +461,7 @@ impl Connection {
             Command::Deallocate(name, tag) => {
                 self.statements.retain(|known, _| name.as_ref().is_some_and(|name| name != known));
                 if *tag == "DISCARD ALL" {
-                    (self.settings, self.session.properties, self.portals) = Default::default();
+                    (self.settings, self.session.properties, self.portals, self.lasting) = Default::default();
                 }
                 tag
             }

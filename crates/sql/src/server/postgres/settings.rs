@@ -30,7 +30,7 @@ const IMPLIED: [(&str, &str); 7] = [
 
 const DEFAULTS: [(&str, &str); 2] = [("statement_timeout", "0"), ("application_name", "")];
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(in crate::server) struct Settings {
     given: BTreeMap<String, String>,
     pub(super) statement_timeout: Option<Duration>,
@@ -58,7 +58,7 @@ impl Settings {
             _ => {
                 let simple = |text: &str| text.to_lowercase().replace(['-', '\''], "");
                 return Ok(match constant(name) {
-                    Some(own) if simple(own).starts_with(&simple(&value)) => None,
+                    Some(own) if simple(own).starts_with(simple(&value).trim_start_matches("etc/")) => None,
                     Some(own) => Some(format!("{name} is always {own}.")),
                     None => Some(format!("{name} has no effect.")),
                 });

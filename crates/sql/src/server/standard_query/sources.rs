@@ -67,7 +67,6 @@ impl Server {
 
     /// The committed offsets of a source's topic.
     pub(super) async fn current_ranges(&self, source: &Source, tenant: &Tenant) -> Result<Ranges> {
-        self.check_topic_exists(source).await?;
         TopicScan::connect(self, &tenant.quotas).await?.ranges(&source.topic, &(0..=i64::MAX), 0).await
     }
 

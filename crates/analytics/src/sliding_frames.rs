@@ -1,0 +1,136 @@
+//! Aggregates of doubles over frames that lose rows. DataFusion subtracts such a row, which cannot undo its rounding or its NaN.
+//! Here the frame is a queue of two stacks, and states are only merged.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::ArrayRef;
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::expr::WindowFunction;
+use datafusion::logical_expr::function::AccumulatorArgs;
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, Signature, WindowFunctionDefinition,
+};
+use datafusion::physical_expr::aggregate::{AggregateExprBuilder, AggregateFunctionExpr};
+
+/// The names of the functions that subtract start with these.
+const SUBTRACTING: [&str; 7] = ["sum", "avg", "stddev", "var", "covar", "corr", "regr_"];
+
+/// `call` returns a double.
+pub(crate) fn without_subtraction(call: &mut WindowFunction) {
+    if let WindowFunctionDefinition::AggregateUDF(function) = &mut call.fun
+        && !call.params.distinct
+        && SUBTRACTING.iter().any(|name| function.name().starts_with(name))
+    {
+        *function = Arc::new(AggregateUDF::new_from_impl(Merging(function.clone())));
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Merging(Arc<AggregateUDF>);
+
+impl AggregateUDFImpl for Merging {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn signature(&self) -> &Signature {
+        self.0.signature()
+    }
+
+    fn coerce_types(&self, kinds: &[DataType]) -> Result<Vec<DataType>> {
+        self.0.coerce_types(kinds)
+    }
+
+    fn return_type(&self, kinds: &[DataType]) -> Result<DataType> {
+        self.0.return_type(kinds)
+    }
+
+    fn accumulator(&self, call: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        self.0.accumulator(call)
+    }
+
+    fn create_sliding_accumulator(&self, call: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        let function = AggregateExprBuilder::new(self.0.clone(), call.exprs.to_vec());
+        let function = function.schema(Arc::new(call.schema.clone())).alias(call.name).build()?;
+        Ok(Box::new(Frame {
+            older: Vec::new(),
+            newer: Vec::new(),
+            of_newer: function.create_accumulator()?,
+            function,
+        }))
+    }
+}
+
+#[derive(Debug)]
+struct Frame {
+    function: AggregateFunctionExpr,
+    /// For each older row, the state of it and of the older rows after it. The oldest is last.
+    older: Vec<Vec<ScalarValue>>,
+    /// The arguments of the other rows, and their state.
+    newer: Vec<Vec<ScalarValue>>,
+    of_newer: Box<dyn Accumulator>,
+}
+
+fn arrays(row: &[ScalarValue]) -> Result<Vec<ArrayRef>> {
+    row.iter().map(ScalarValue::to_array).collect()
+}
+
+impl Frame {
+    fn merged(&mut self) -> Result<Box<dyn Accumulator>> {
+        let mut all = self.function.create_accumulator()?;
+        for state in self.older.last().into_iter().chain([&self.of_newer.state()?]) {
+            all.merge_batch(&arrays(state)?)?;
+        }
+        Ok(all)
+    }
+}
+
+impl Accumulator for Frame {
+    fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
+        for row in 0..columns[0].len() {
+            self.newer.push(
+                columns
+                    .iter()
+                    .map(|column| ScalarValue::try_from_array(column, row))
+                    .collect::<Result<_>>()?,
+            );
+        }
+        self.of_newer.update_batch(columns)
+    }
+
+    fn retract_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
+        for _ in 0..columns[0].len() {
+            if self.older.is_empty() {
+                let mut suffix = self.function.create_accumulator()?;
+                for row in self.newer.drain(..).rev() {
+                    suffix.update_batch(&arrays(&row)?)?;
+                    self.older.push(suffix.state()?);
+                }
+                self.of_newer = self.function.create_accumulator()?;
+            }
+            self.older.pop();
+        }
+        Ok(())
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        true
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        self.merged()?.evaluate()
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        self.merged()?.state()
+    }
+
+    fn merge_batch(&mut self, _: &[ArrayRef]) -> Result<()> {
+        datafusion::common::internal_err!("a frame has no partial states")
+    }
+
+    fn size(&self) -> usize {
+        self.older.iter().chain(&self.newer).map(ScalarValue::size_of_vec).sum()
+    }
+}

@@ -1,0 +1,105 @@
+//! PostgreSQL's text forms of bytes, UUIDs, arrays and local times.
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::logical_expr::{Expr, ScalarUDF, cast};
+use formats::data::cast::display;
+use formats::data::types::SqlType;
+use formats::data::value::Value;
+
+use crate::error::Error;
+use crate::functions::by_row;
+
+/// The cast to UUID, which is text in one spelling.
+pub(crate) const UUID: &str = "to_uuid";
+
+fn invalid(kind: &str) -> Error {
+    Error::new("22P02", format!("invalid input syntax for type {kind}"))
+}
+
+pub(crate) fn uuid() -> ScalarUDF {
+    by_row(UUID, 1, SqlType::String, |row| {
+        let mut digits = display(&row[0]).trim_matches(['{', '}']).replace('-', "").to_ascii_lowercase();
+        if digits.len() != 32 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            return Err(invalid("uuid"));
+        }
+        [20, 16, 12, 8].into_iter().for_each(|at| digits.insert(at, '-'));
+        Ok(Value::text(digits))
+    })
+}
+
+fn parse_bytes(text: &str) -> Option<Vec<u8>> {
+    if let Some(hex) = text.strip_prefix("\\x") {
+        return (0..hex.len())
+            .step_by(2)
+            .map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok())
+            .collect();
+    }
+    let (mut bytes, mut rest) = (Vec::new(), text);
+    while let Some((plain, escape)) = rest.split_once('\\') {
+        let (byte, length) = if escape.starts_with('\\') {
+            (b'\\', 1)
+        } else {
+            (u8::from_str_radix(escape.get(..3)?, 8).ok()?, 3)
+        };
+        bytes.extend(plain.bytes().chain([byte]));
+        rest = &escape[length..];
+    }
+    bytes.extend(rest.bytes());
+    Some(bytes)
+}
+
+pub(crate) fn text_to_bytes(text: Expr) -> Expr {
+    let read = |row: &[Value]| {
+        parse_bytes(&display(&row[0])).map(|bytes| Value::Bytes(bytes.into())).ok_or_else(|| invalid("bytea"))
+    };
+    by_row("byteain", 1, SqlType::Bytes, read).call(vec![text])
+}
+
+fn of_bytes(name: &str, kind: SqlType, bytes: Expr, body: fn(&[u8]) -> Value) -> Expr {
+    let call = move |row: &[Value]| {
+        if let Value::Bytes(bytes) = &row[0] { Ok(body(bytes)) } else { Err(invalid("bytea")) }
+    };
+    by_row(name, 1, kind, call).call(vec![bytes])
+}
+
+pub(crate) fn bytes_to_text(bytes: Expr) -> Expr {
+    of_bytes("byteaout", SqlType::String, bytes, |bytes| {
+        Value::text(bytes.iter().fold("\\x".to_owned(), |text, byte| text + &format!("{byte:02x}")))
+    })
+}
+
+pub(crate) fn byte_count(bytes: Expr) -> Expr {
+    of_bytes("byte_count", SqlType::Integer, bytes, |bytes| Value::Integer(bytes.len() as i32))
+}
+
+/// DATE and TIMESTAMP ignore an offset in their text. Arrow would convert the time to UTC.
+pub(crate) fn without_offset(text: Expr) -> Expr {
+    let local = |row: &[Value]| {
+        let text = row[0].as_str().unwrap_or_default().trim();
+        let end = text.get(10..).and_then(|time| time.find(['+', '-', 'Z'])).map_or(text.len(), |at| at + 10);
+        Ok(Value::text(crate::times::with_seconds(text[..end].trim())))
+    };
+    by_row("without_offset", 1, SqlType::String, local).call(vec![text])
+}
+
+/// Writes `{a,"b c",NULL}`.
+pub(crate) fn array_to_text(array: Expr) -> Expr {
+    let item = |item: &Value| match item.as_str() {
+        None => "NULL".to_owned(),
+        Some(text)
+            if text.is_empty()
+                || text.eq_ignore_ascii_case("null")
+                || text
+                    .contains(|letter: char| letter.is_ascii_whitespace() || "{},\"\\".contains(letter)) =>
+        {
+            format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+        }
+        Some(text) => text.to_owned(),
+    };
+    let write = move |row: &[Value]| {
+        let items: Vec<_> = row[0].as_array().into_iter().flat_map(|items| items.iter().map(item)).collect();
+        Ok(Value::text(format!("{{{}}}", items.join(","))))
+    };
+    by_row("array_out", 1, SqlType::String, write)
+        .call(vec![cast(array, DataType::new_list(DataType::Utf8, true))])
+}
