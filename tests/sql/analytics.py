@@ -1,6 +1,7 @@
 """Runs TPC-H, or queries over generated events, in standard SQL and in DuckDB, which reads the same JSON from files.
 
 Fails unless the results are equal. Prints the CPU time of the server and the broker together, and of DuckDB: the median of RUNS.
+QUERIES limits the run to the first so many.
 """
 import json
 import os
@@ -67,6 +68,7 @@ def main(workload, scale=None, memory_mib=64):
         server, duck = harness.Server(home, "sql", broker, [f"ksql.query.pull.memory.bytes={int(float(memory_mib) * 2**20)}"]), duckdb.connect()
         generate, default_scale = {"tpch": (tpch, 0.1), "events": (events, 1)}[workload]
         tables, queries = generate(home, float(scale or default_scale))
+        queries = dict(list(queries.items())[:int(os.environ.get("QUERIES", str(len(queries))))])
         for name, rows in tables.items():
             load(duck, server, broker, home / f"{name}.json", rows)
         connection, ratios = server.connect_standard(), []
