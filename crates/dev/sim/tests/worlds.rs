@@ -139,3 +139,8 @@ fn mirrors_keep_their_promises_and_repeat_by_seed() {
     let hashes: Vec<_> = (0..6).chain([0]).map(|seed| run::<cluster::mirrors::World>(seed).hash).collect();
     assert!(hashes[0] == hashes[6] && hashes[0] != hashes[1]);
 }
+
+#[test]
+fn a_power_loss_after_a_reversal_reopens_no_transaction() {
+    run::<cluster::mirrors::World>(2219);
+}

@@ -79,8 +79,8 @@ impl Log {
         }
     }
 
-    /// Must be called before batches are written.
-    pub(crate) fn prepare_epochs_for_append(&mut self) -> Result<(), Error> {
+    /// Leaves the new epochs to the next sync job. It must be called before batches are written.
+    pub(crate) fn schedule_epoch_write(&mut self) -> Result<(), Error> {
         let checkpoint = &mut self.epoch_checkpoint;
         checkpoint.is_due = checkpoint.is_changed;
         if checkpoint.has_decreased { self.write_epochs() } else { Ok(()) }

@@ -132,6 +132,7 @@ impl Log {
             snapshots: found.snapshots,
             epochs: Epochs::default(),
             epochs_changed: false,
+            trailing_epochs_from: None,
             producers: None,
             durability: Durability::default(),
         };
@@ -140,8 +141,7 @@ impl Log {
         }
         loading.load_segments(&found.segments)?;
         let mut log = loading.finish(spec)?;
-        // Persist rebuilt epochs now: the recovery point may pass their segments before the next append.
-        log.write_epochs()?;
+
         log.deleted_below = deleted_below;
         log.limit_deletion(log.ends.log_start)?;
         if has_log_start {
@@ -163,6 +163,8 @@ struct LogLoader {
     snapshots: Vec<Offset>,
     epochs: Epochs,
     epochs_changed: bool,
+    /// The start offset of the first epoch that was added after those of the checkpoint.
+    trailing_epochs_from: Option<Offset>,
     /// The producer state at the end of the previous segment, if that was recovered.
     producers: Option<Producers>,
     durability: Durability,
@@ -358,8 +360,21 @@ impl LogLoader {
         self.add_trailing_epochs(log_end)?;
         self.epochs_changed |= self.epochs.truncate_from_start(self.recovery.log_start);
         self.drop_snapshots(log_end)?;
-        let producers = self.producers(log_start, log_end)?;
-        Ok(self.assemble(spec, active, producers, log_start, log_end))
+        let mut producers = self.producers(log_start, log_end)?;
+        // `log_start` may be only the local start of a tiered log.
+        producers.remove_deleted_transactions(self.recovery.log_start);
+        // After a process crash, a sync job writes the trailing epochs, as it would have without the crash.
+        let unflushed_from = active.segment.base().max(self.recovery.recovery_point);
+        let is_deferred =
+            self.recovery.kept && !self.epochs_changed && self.trailing_epochs_from >= Some(unflushed_from);
+        self.epochs_changed |= self.trailing_epochs_from.is_some();
+        let mut log = self.assemble(spec, active, producers, log_start, log_end);
+        if is_deferred {
+            log.schedule_epoch_write()?;
+        } else {
+            log.write_epochs()?;
+        }
+        Ok(log)
     }
 
     /// Restores the append state of the active segment. If it was corrupted after a clean shutdown, recovers

@@ -99,6 +99,7 @@ impl Log {
             &mut Vec::new(),
             now,
         )?;
+        self.producers.remove_deleted_transactions(self.ends.log_start);
         self.change_epochs(|epochs| epochs.truncate_from_end(end))?;
         self.set_high_watermark(self.ends.high_watermark);
         Ok(())

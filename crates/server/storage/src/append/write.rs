@@ -37,7 +37,7 @@ impl Log {
                 && staged.batches.last().is_some_and(|last| last.last_offset.next() == self.next_offset),
             "staged batches must lie between the log end offset and the next offset"
         );
-        self.prepare_epochs_for_append()?;
+        self.schedule_epoch_write()?;
         let start = self.active.segment.size();
         let file = self.active.segment.opened()?;
         if staged.batches.len() <= STACK_BATCHES {

@@ -53,6 +53,21 @@ impl Producers {
         self.first_unstable_offset().map_or(high_watermark, |offset| offset.min(high_watermark))
     }
 
+    /// Removes the open transactions that have no record at or above the log start offset.
+    ///
+    /// A replay from that offset does not see them, but a snapshot or the recovery of a whole segment does. If a
+    /// mirror has truncated the marker of one, it would hold back the last stable offset only after some restarts.
+    pub(crate) fn remove_deleted_transactions(&mut self, log_start: Offset) {
+        self.ongoing.retain(|_, id| {
+            let Some(entry) = self.entries.get_mut(id) else { return true };
+            let is_deleted = entry.last_batch().is_some_and(|last| last.last_offset < log_start);
+            if is_deleted {
+                entry.set_transaction_start(None);
+            }
+            !is_deleted
+        });
+    }
+
     /// Removes completed transactions whose marker is below the new log start offset.
     pub fn truncate_from_start(&mut self, start: Offset) {
         self.unreplicated.retain(|_, marker| *marker >= start);

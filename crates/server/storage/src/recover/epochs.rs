@@ -51,7 +51,7 @@ impl LogLoader {
             if !self.epochs.assign(first.leader_epoch, first.base_offset) {
                 break;
             }
-            self.epochs_changed = true;
+            self.trailing_epochs_from.get_or_insert(first.base_offset);
         }
         Ok(())
     }

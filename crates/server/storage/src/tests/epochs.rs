@@ -76,6 +76,20 @@ fn epochs_survive_any_crash_before_their_checkpoint() {
 }
 
 #[test]
+fn a_start_after_a_process_crash_leaves_the_checkpoint_to_a_background_job() {
+    let disk = disk();
+    let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
+    fill(&mut log, 3, 1);
+    log.write_epochs().unwrap();
+    fill(&mut log, 4, 1);
+    drop(log);
+    let mut log = open(&disk, small_config(), PROCESS_CRASH, now(0));
+    assert_eq!(stored(&disk).unwrap(), "0\n1\n3 0\n");
+    assert!(log.background_sync_job().unwrap().run().is_ok());
+    assert_eq!(stored(&disk).unwrap(), "0\n2\n3 0\n4 2\n");
+}
+
+#[test]
 fn epochs_are_written_before_a_roll() {
     for has_queued_job in [false, true] {
         let disk = disk();

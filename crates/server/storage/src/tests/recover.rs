@@ -498,3 +498,32 @@ fn retries_are_deduplicated_after_a_restart() {
         assert!(!append(&mut log, now(9), idempotent(1, 0, 7, &[(0, "x")])).unwrap().duplicate);
     }
 }
+
+#[test]
+fn every_rebuild_keeps_a_transaction_open_only_if_it_has_records() {
+    for (log_start, is_open) in [(Offset(1), true), (Offset(2), false)] {
+        let disk = disk();
+        let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
+        for sequence in 0..2 {
+            let builder = BatchBuilder::new(Compression::None).transactional(true);
+            let builder = builder.producer(ProducerId(1), ProducerEpoch(0), Sequence(sequence));
+            append(&mut log, now(0), filled(builder, &[(1, "a")])).unwrap();
+        }
+        log.take_producer_snapshot().unwrap();
+        for _ in 0..2 {
+            append(&mut log, now(0), batch(&[(1, "b")])).unwrap();
+        }
+        log.advance_log_start(log_start).unwrap();
+        log.truncate_to(Offset(3), now(0)).unwrap();
+        assert_eq!(log.producers().has_open_transaction(), is_open, "after a truncation");
+        for kept in [true, false] {
+            let log = open(
+                &disk,
+                small_config(),
+                Recovery { clean: false, kept, log_start, ..Recovery::NEW },
+                now(0),
+            );
+            assert_eq!(log.producers().has_open_transaction(), is_open, "with the page cache: {kept}");
+        }
+    }
+}
