@@ -358,9 +358,12 @@ fn open_dir(
         }
     }
     let locked = &*dir;
-    let opened = workers.map(threads, current, |partition| {
+    // The shards free these boxes. Allocated together, they leave whole pages to return to the kernel.
+    let boxed = current.into_iter().map(|partition| (partition, Box::new_uninit())).collect();
+    let opened = workers.map(threads, boxed, |(partition, place)| {
         let log = locked.open_log(&partition, None, config.clone(), now);
-        log.map(Box::new).map_err(|error| (format!("{}: ", partition.topic_partition), error))
+        log.map(|log| Box::write(place, log))
+            .map_err(|error| (format!("{}: ", partition.topic_partition), error))
     });
     for log in opened {
         found.logs.push(log?);
