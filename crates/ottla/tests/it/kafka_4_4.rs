@@ -106,6 +106,7 @@ send 900 gzip; send 2000 none; refuses decompressed send 2000 gzip
 east topic create keys
 east kafka-producer-perf-test --topic keys --num-records 30 --record-size 1 --throughput -1 --key-distribution range --record-key-range 3
 test "$(east consume keys --key 2 -o json | grep -c '"offset"')" = 10
+test "$(east kafka-console-consumer --topic keys --from-beginning --max-messages 30 | sort -u | wc -l)" -gt 5
 cluster() { ottla kafka-cluster "$@" --bootstrap-server 127.0.0.1:9192; }
 says 'UnregisterController\(94\): 0' cluster api-versions
 refuses 'active' cluster unregister-controller --id 1

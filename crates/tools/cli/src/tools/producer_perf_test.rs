@@ -73,8 +73,8 @@ struct Work {
 
 /// What is sent.
 enum Payloads {
-    /// The same random letters every time.
-    Random(Bytes),
+    /// This many random letters. Repeated ones would overstate the effect of compression.
+    Random(usize),
     /// Parts of a file.
     Parts(Vec<Bytes>),
     /// 0, 1, 2 …
@@ -84,7 +84,15 @@ enum Payloads {
 impl Payloads {
     fn get(&self, number: u64, state: &mut u64) -> Bytes {
         match self {
-            Self::Random(bytes) => bytes.clone(),
+            Self::Random(size) => {
+                let mut letters = vec![0; *size];
+                for chunk in letters.chunks_mut(6) {
+                    for (letter, random) in chunk.iter_mut().zip(next_random(state).to_le_bytes()) {
+                        *letter = b'A' + random % 26;
+                    }
+                }
+                letters.into()
+            }
             Self::Parts(parts) => parts[(next_random(state) % parts.len() as u64) as usize].clone(),
             Self::Monotonic => Bytes::from(number.to_string()),
         }
@@ -195,9 +203,7 @@ fn payloads(arguments: &Arguments, console: &mut Console) -> Result<Payloads> {
         if size == 0 {
             return usage("--record-size should be greater than zero.");
         }
-        let mut state = seed(arguments)?;
-        let letter = |_| b'A' + (next_random(&mut state) % 26) as u8;
-        return Ok(Payloads::Random((0..size).map(letter).collect()));
+        return Ok(Payloads::Random(size));
     }
     let file = arguments.get("payload-file").unwrap_or_default();
     let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
