@@ -5,7 +5,7 @@
 
 The load has 100 partitions with three replicas, acks=all, two producers, two consumers and records of 1 KiB. Both brokers get
 the same settings, and run one after the other. Each is warmed up until its CPU time in three passes agrees within 10 %,
-and its latency has stopped falling.
+it is idle between them, and its latency has stopped falling.
 """
 import argparse
 import json
@@ -15,6 +15,7 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -26,8 +27,8 @@ from local import end_all, free_port, jars, listens, program, start, until
 
 NODES = (1, 2, 3)
 CLUSTER_ID = "bGFkZGVyLWJlbmNobWFyaw"
-WARM_UP_PASSES_MAX = 90
-SATURATED_IDLE_PERCENT = 10
+WARM_UP_PASSES_MAX = 150
+IDLE_CORES, IDLE_CHECKS_MAX = 0.3, 120
 PERF_PASSES_MAX, PERF_RECORDS = 8, 200_000
 # A broker whose median latency is above this does not sustain the rate, so its ladder ends.
 OVERLOADED_MS = 1000
@@ -93,10 +94,12 @@ def ticks(pids: list[int]) -> tuple[int, int, int]:
 def run_pass(load: subprocess.Popen[str], pids: list[int], rate: int, seconds: float) -> Pass:
     assert load.stdin and load.stdout
     os.sync()
-    before = ticks(pids)
+    before, clients_before = ticks(pids), ticks([load.pid])[0]
     print(rate, seconds, file=load.stdin, flush=True)
     latencies = json.loads(load.stdout.readline() or sys.exit("the clients failed"))
     used, idle, total = (after - first for after, first in zip(ticks(pids), before))
+    # The kernel samples the idle time at each timer tick, and misses a load whose period divides the tick's. Process times are exact.
+    idle = max(0, min(idle, total - used - (ticks([load.pid])[0] - clients_before)))
     return Pass(latencies["produce"], latencies["end_to_end"], used / total * (os.cpu_count() or 1), 100 * idle / total)
 
 
@@ -108,8 +111,18 @@ def is_warm(costs: list[float]) -> bool:
 def is_improving(passes: list[Pass]) -> bool:
     """On a saturated machine CPU time is constant while a JVM is still compiling, so the median latency must settle too."""
     latencies = [one.end_to_end[0] for one in passes]
-    window = 3 if passes[-1].idle_percent > SATURATED_IDLE_PERCENT else 12
-    return len(latencies) < 2 * window or statistics.median(latencies[-window:]) < 0.9 * statistics.median(latencies[-2 * window:-window])
+    return len(latencies) < 6 or statistics.median(latencies[-3:]) < 0.9 * statistics.median(latencies[-6:-3])
+
+
+def await_idle(pids: list[int]) -> bool:
+    """Returns whether the nodes were busy without load. A JVM then has methods left to compile, which a saturated machine delays for minutes."""
+    for attempt in range(IDLE_CHECKS_MAX):
+        before = ticks(pids)
+        time.sleep(1)
+        used, _, total = (after - first for after, first in zip(ticks(pids), before))
+        if used / total * (os.cpu_count() or 1) < IDLE_CORES:
+            return attempt > 0
+    sys.exit("the nodes stay busy without load")
 
 
 def climb(name: str, home: Path, pids: list[int], options: argparse.Namespace) -> dict[int, list[Pass]]:
@@ -121,10 +134,12 @@ def climb(name: str, home: Path, pids: list[int], options: argparse.Namespace) -
         if load.stdout.readline() != "ready\n":
             sys.exit("the clients failed to start")
         warming: list[Pass] = []
-        while not is_warm([one.broker_cores for one in warming]) or is_improving(warming):
+        quiet_passes = 0
+        while quiet_passes < 3 or not is_warm([one.broker_cores for one in warming]) or is_improving(warming):
             if len(warming) == WARM_UP_PASSES_MAX:
                 sys.exit(f"{name} is not warm after {len(warming)} passes; is the machine idle?")
             warming.append(run_pass(load, pids, options.warm_up_rate, options.seconds))
+            quiet_passes = 0 if await_idle(pids) else quiet_passes + 1
             print(f"{name} warm-up: {warming[-1]}", file=sys.stderr)
         for rate in options.rates:
             found[rate] = [run_pass(load, pids, rate, options.seconds) for _ in range(options.rounds)]
@@ -189,7 +204,7 @@ def chart(results: Results) -> str:
              '<text x="340" y="380" text-anchor="middle">Records of 1 KiB per second</text>']
     for ms in (1, 10, 100, 1000, 10_000):
         parts.append(f'<path d="M70 {y(ms)}h540" stroke="#ddd"/><text x="64" y="{y(ms) + 4}" text-anchor="end">{ms:,} ms</text>')
-    parts += [f'<text x="{x(rate):.0f}" y="358" text-anchor="middle">{rate / 1000:g}k</text>' for rate in rates]
+    parts += [f'<text x="{x(rate):.0f}" y="358" text-anchor="middle">{rate / 1000:g}k</text>' for rate in rates if rate >= rates[-1] / 20]
     for place, ((name, found), color) in enumerate(zip(results.items(), COLORS)):
         parts.append(f'<text x="{440 + 70 * place}" y="22" fill="{color}">{name}</text>')
         for percentile, dashes in ((1, "none"), (2, "5 4")):
@@ -201,7 +216,7 @@ def chart(results: Results) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rates", type=lambda text: sorted(map(int, text.split(","))), default=[2000, 5000, 10_000, 20_000, 40_000])
+    parser.add_argument("--rates", type=lambda text: sorted(map(int, text.split(","))), default=[500, 1000, 2000, 5000, 10_000, 20_000, 40_000])
     parser.add_argument("--warm-up-rate", type=int, default=10_000)
     parser.add_argument("--seconds", type=float, default=5, help="of one pass")
     parser.add_argument("--rounds", type=int, default=3, help="passes at each rate")
