@@ -84,7 +84,7 @@ impl PartitionReport {
             PartitionState::Failed => self.error.clone(),
             _ if self.is_active() && self.fetch_age_ms > STALE_MS => Some(format!(
                 "not copying: {}",
-                self.error.as_deref().unwrap_or("waiting for the source or for a replica")
+                self.error.as_deref().unwrap_or("waiting for the source, a replica or the throttle")
             )),
             _ => self.stored.failure.clone().or_else(|| self.stored.loss()),
         }

@@ -28,6 +28,13 @@ pub struct Definition {
     pub started: Option<String>,
 }
 
+impl Definition {
+    /// Returns whether this mirror has created the ACL with this id.
+    pub fn owns_acl(&self, id: u128) -> bool {
+        id >> 64 == u128::from(self.id)
+    }
+}
+
 /// The state of a mirror topic. It is read-only in all but the last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -167,7 +167,10 @@ impl Coordinator {
             return self.update_setting(START_AT, String::new()).await;
         }
         let uncopied = topics::uncopied(mirror, &view, &source, &mut findings).await;
-        self.uncopied.borrow_mut().extend(uncopied);
+        // A topic keeps its last known ranges while its source leaders are down, but not beyond this stop.
+        let mut known = self.uncopied.borrow_mut();
+        known.retain(|name, _| view.topics.get(name).is_some_and(|one| one.stored.state == State::Stopped));
+        known.extend(uncopied);
         Ok((source, findings))
     }
 

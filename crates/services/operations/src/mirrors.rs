@@ -21,8 +21,9 @@ pub use status::{Status, list};
 
 /// The partitions of the topics in one request, for which the controller writes one batch.
 const PARTITIONS_PER_REQUEST: i32 = 2000;
-/// How long a stop waits for the source to say which records were not copied.
-const UNCOPIED_WAIT: Duration = Duration::from_secs(2);
+/// How long a completed action waits for the source's next response, which its report should include.
+const SOURCE_WAIT: Duration = Duration::from_secs(2);
+const LEADERS_WAIT: Duration = Duration::from_secs(30);
 
 /// Operations on one mirror.
 pub struct Mirror<'a> {
@@ -81,10 +82,17 @@ impl<'a> Mirror<'a> {
         self.redefine(MirrorCommand::Start(patterns.to_owned())).await
     }
 
-    /// Waits until the source was compared under a definition that is newer than `version`.
+    /// Waits until the source was compared under a definition that is newer than `version`, and the leaders have created
+    /// the logs of new topics. The status names a leader that is late.
     async fn synced(&self, version: i64) -> Result<Status> {
         let is_done = |status: &Status| status.mirror.synced_version > version;
-        self.wait(self.timeout, is_done).await?.map_err(|late| late.timed_out("The source has not been read"))
+        self.wait(self.timeout, is_done)
+            .await?
+            .map_err(|late| late.timed_out("The source has not been read"))?;
+        Ok(self
+            .wait(self.timeout.min(LEADERS_WAIT), Status::has_all_leaders)
+            .await?
+            .unwrap_or_else(|late| *late))
     }
 
     async fn redefine(&self, command: MirrorCommand) -> Result<Status> {
@@ -179,7 +187,15 @@ impl<'a> Mirror<'a> {
                         .values()
                         .all(|one| one.stored.state != State::Stopped || one.uncopied.is_some())
             };
-            after = self.wait(UNCOPIED_WAIT, is_known).await?.unwrap_or_else(|late| *late);
+            after = self.wait(SOURCE_WAIT, is_known).await?.unwrap_or_else(|late| *late);
+        } else if goal == State::Mirroring {
+            let has_fetched = |status: &Status| {
+                status
+                    .partitions
+                    .values()
+                    .all(|one| one.error.is_none() || one.state == PartitionState::Failed)
+            };
+            after = self.wait(SOURCE_WAIT, has_fetched).await?.unwrap_or_else(|late| *late);
         }
         after.select(patterns)
     }

@@ -65,9 +65,8 @@ pub(super) fn check_not_copied<'a>(
 
 /// Returns the ids of the ACLs that mirrors created, and may delete.
 pub(super) fn copied_acls(image: &Image) -> std::collections::BTreeMap<security::acl::Acl, Uuid> {
-    let of_mirror = |(_, mirror): (String, Definition)| {
-        image.acls().filter(move |acl| (acl.id.as_u128() >> 64) as u64 == mirror.id)
-    };
+    let of_mirror =
+        |(_, mirror): (String, Definition)| image.acls().filter(move |acl| mirror.owns_acl(acl.id.as_u128()));
     image.mirrors().into_iter().flat_map(of_mirror).map(|acl| (acl_of(acl), acl.id)).collect()
 }
 

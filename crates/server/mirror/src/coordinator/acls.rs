@@ -54,7 +54,7 @@ pub(super) async fn sync(
     }
     let is_own_grant = |(acl, id): &(&AclEntry, &u128)| {
         let ((kind, name, _), (.., permission)) = acl;
-        (**id >> 64) as u64 != view.definition.id
+        !view.definition.owns_acl(**id)
             && !wanted.contains(*acl)
             && *permission != PermissionType::Deny as i8
             && *kind == ResourceType::Topic as i8
@@ -62,12 +62,14 @@ pub(super) async fn sync(
                 || view.topics.range(name.clone()..).next().is_some_and(|(topic, _)| topic.starts_with(name)))
     };
     let own = existing.iter().filter(is_own_grant).map(|(((_, name, _), (principal, ..)), _)| {
-format!("{principal} has a permission on the topic {name} here that the source does not grant; the mirror did not create it")
-});
+        format!(
+            "{principal} has a permission on the topic {name} here that the source does not grant; \
+             the mirror did not create it"
+        )
+    });
     findings.notes.extend(BTreeSet::from_iter(own));
-    let removed = existing
-        .iter()
-        .filter(|(acl, id)| (**id >> 64) as u64 == view.definition.id && !wanted.contains(*acl));
+    let removed =
+        existing.iter().filter(|(acl, id)| view.definition.owns_acl(**id) && !wanted.contains(*acl));
     let removed = removed
         .map(|(acl, id)| (acl.1.3 == PermissionType::Deny as i8, MirrorCommand::RemoveAcl(*id as u64)));
     let added = wanted.iter().filter(|acl| !existing.contains_key(*acl));

@@ -1,7 +1,7 @@
 //! Aborts the transactions that a stop has missed.
 //!
-//! A reversal can truncate the marker of a transaction whose records lie below the log start offset. Only a replica that
-//! replays those records knows of it, so each new leader checks.
+//! A reversal can truncate the marker of a transaction whose records lie below the log start offset. A replica whose log start
+//! offset was behind the leader's then takes it for open, so each new leader checks.
 
 use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::write_txn_markers_request::{
@@ -21,7 +21,10 @@ pub(super) async fn run(mirror: &Mirror) {
             one.stored.stopped_at.is_some() && one.topic.truncation.is_some() && !one.is_ready.get()
         });
         for one in &partitions {
-            one.is_ready.set(abort(mirror, one).await.is_ok());
+            match abort(mirror, one).await {
+                Ok(()) => one.is_ready.set(true),
+                Err(error) => mirror.partitions.retry(&mirror.local, one, error),
+            }
         }
         let wait_ms = if partitions.is_empty() { 60_000 } else { RETRY_MS * partitions.len() as i64 };
         mirror.wait_for_change(&view, wait_ms).await;

@@ -117,6 +117,10 @@ impl Status {
         self.mirror.topics.keys().flat_map(|topic| self.rows(topic))
     }
 
+    pub(super) fn has_all_leaders(&self) -> bool {
+        self.all_rows().all(|(.., report)| report.is_some())
+    }
+
     /// Returns what needs attention. Partitions with the same cause share a sentence.
     pub fn problems(&self) -> Vec<String> {
         let mut causes = BTreeMap::<String, Vec<String>>::new();

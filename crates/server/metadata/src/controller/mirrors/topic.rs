@@ -17,6 +17,7 @@ use crate::image::{Image, METADATA_VERSION, Partition, Resource};
 /// How far the leader epochs are raised above the source's, so that few of its elections need another raise.
 const EPOCH_MARGIN: i32 = 100;
 /// How far they are raised when mirroring stops. The source may go on, and no epoch may name records of both clusters.
+/// Stored Streams and SQL state detects a stop by this step (`streams::history`), so it must not shrink.
 const STOP_EPOCH_MARGIN: i32 = 100_000;
 /// Further losses widen the last range.
 const LOST_RANGES_MAX: usize = 100;
