@@ -6,8 +6,9 @@ use std::time::Duration;
 use base::error_code::ErrorCode;
 use client::call::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use client::{Admin, Cluster, Error, TopicPartition};
-use mirror_api::{PREFIX, TRUNCATION};
 
+const MIRROR: &str = "ottla.mirror";
+const TRUNCATION: &str = "ottla.mirror-truncation";
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 async fn describe(cluster: &Cluster, topic: &str, name: &str) -> Result<Option<String>, Error> {
@@ -31,7 +32,7 @@ async fn describe(cluster: &Cluster, topic: &str, name: &str) -> Result<Option<S
 /// # Errors
 /// POLICY_VIOLATION if it is, or the cluster cannot be reached.
 pub async fn check_writable(admin: &Admin, topic: &str) -> Result<(), Error> {
-    if describe(admin.cluster(), topic, PREFIX).await?.is_some() {
+    if describe(admin.cluster(), topic, MIRROR).await?.is_some() {
         let message = format!(
             "The topic {topic} is a read-only mirror. Use this service at its source, or promote the topic."
         );
