@@ -135,7 +135,7 @@ pub(super) fn check(disk: &memory::MemoryDisk, durable: Offset, what: &str) {
     let records = read_all(&log.reader(), 400);
     let offsets: Vec<i64> = records.iter().map(|(offset, _)| *offset).collect();
     assert_eq!(offsets, (ends.log_start.0..ends.log_end.0).collect::<Vec<_>>(), "{what}");
-    check_epochs_and_snapshots(&log, what);
+    check_epochs_and_snapshots(&mut log, what);
     let mut generation = 'a';
     for (offset, value) in &records {
         let word = value.split(' ').next().unwrap();
@@ -166,7 +166,7 @@ pub(super) fn check(disk: &memory::MemoryDisk, durable: Offset, what: &str) {
 }
 
 /// Asserts that the leader epochs and snapshots match the log, in memory and on disk.
-fn check_epochs_and_snapshots(log: &Log, what: &str) {
+fn check_epochs_and_snapshots(log: &mut Log, what: &str) {
     let ends = log.ends();
     let of = |starts: &[EpochStart]| -> Vec<Option<i32>> {
         let offsets = ends.log_start.0..ends.log_end.0;
@@ -174,8 +174,19 @@ fn check_epochs_and_snapshots(log: &Log, what: &str) {
     };
     let expect: Vec<Option<i32>> =
         (ends.log_start.0..ends.log_end.0).map(|offset| Some(offset as i32 / 10)).collect();
+    assert_eq!(of(log.reader().epochs().entries()), expect, "{what}: in memory");
+    let path = log.dir().join(crate::leader_epochs::FILE_NAME);
+    if log.epoch_checkpoint.is_due() {
+        // Only epochs that the next recovery would find again may wait for a sync job.
+        let unflushed_from = log.active.segment.base().max(log.recovery_point());
+        let flushed = (unflushed_from.0 - ends.log_start.0).max(0) as usize;
+        let stored = read_entries(log.location.disk(), &path).unwrap();
+        assert_eq!(of(&stored)[..flushed], expect[..flushed], "{what}: before the sync job");
+        let synced = log.background_sync_job().unwrap().run();
+        log.synced(synced, now(0)).unwrap();
+    }
     let disk = log.location.disk();
-    let stored = read_entries(disk, &log.dir().join(crate::leader_epochs::FILE_NAME)).unwrap();
+    let stored = read_entries(disk, &path).unwrap();
     assert_eq!(of(&stored), expect, "{what}");
     assert!(stored.last().is_none_or(|last| last.start < ends.log_end), "{what}: {stored:?}");
     assert_eq!(log.reader().epochs().latest(), stored.last().map(|last| last.epoch), "{what}");
