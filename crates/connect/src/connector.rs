@@ -64,6 +64,20 @@ pub trait Connector: Send + Sync {
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
         Ok(false)
     }
+
+    /// Like [`Connector::alter_offsets`], for the deletion of all offsets. `changes` lists only those that the worker has.
+    ///
+    /// # Errors
+    /// The externally managed offsets cannot be deleted.
+    async fn reset_offsets(&self, config: &Properties, changes: &OffsetChanges) -> Result<bool> {
+        self.alter_offsets(config, changes).await
+    }
+}
+
+/// Learns where a source's records were written, without making the task wait for each.
+pub trait DeliveryListener: Send + Sync {
+    /// Called by the producer for each acknowledged record that has an offset, in order for each Kafka partition. It must not block.
+    fn delivered(&self, source_partition: &OffsetMap, source_offset: &OffsetMap, metadata: &RecordMetadata);
 }
 
 /// Reads from a source.
@@ -81,6 +95,16 @@ pub trait SourceTask: Send {
     /// # Errors
     /// After a retriable error, it is called again.
     async fn poll(&mut self) -> Result<Vec<SourceRecord>>;
+
+    /// Returns whether `poll` is retried after retriable errors without the limit of `errors.retry.timeout`.
+    fn always_retries(&self) -> bool {
+        false
+    }
+
+    /// Returns the listener for the records of the last poll.
+    fn delivery_listener(&self) -> Option<std::sync::Arc<dyn DeliveryListener>> {
+        None
+    }
 
     /// Returns whether the worker should call [`SourceTask::commit_record`]. If so, each record stays in
     /// memory until it is acknowledged.
@@ -117,6 +141,12 @@ pub trait SinkTask: Send {
     /// # Errors
     /// Retriable errors are retried within `errors.retry.timeout`; others fail the task.
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()>;
+
+    /// Returns whether the sink names or versions its output by Kafka offsets. If so, the worker fails the task
+    /// when a topic is recreated, until the connector's offsets are reset.
+    fn identifies_output_by_offsets(&self) -> bool {
+        false
+    }
 
     /// Called when partitions are assigned. A sink that manages its own offsets seeks with
     /// `context.offset(…)`.

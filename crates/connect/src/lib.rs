@@ -36,6 +36,7 @@ pub mod rest;
 pub mod standalone;
 mod status;
 pub mod store;
+mod topic_identity;
 pub mod transform;
 mod unused_settings;
 pub mod worker;
@@ -44,11 +45,12 @@ pub use async_trait::async_trait;
 pub use config::{Config, ConfigKey, Importance, Properties, Type, Validation, Validator};
 pub use config_providers::Providers;
 pub use connector::{
-    Connector, ConnectorContext, ErrantRecordReporter, OffsetChanges, Progress, SinkOffsets, SinkTask,
-    SinkTaskContext, SourceReports, SourceTask, SourceTaskContext, StoredOffsets,
+    Connector, ConnectorContext, DeliveryListener, ErrantRecordReporter, OffsetChanges, Progress,
+    SinkOffsets, SinkTask, SinkTaskContext, SourceReports, SourceTask, SourceTaskContext, StoredOffsets,
 };
 pub use data::{Schema, SchemaAndValue, SchemaRef, Struct, Value};
 pub use error::{Error, ErrorKind, Result};
 pub use plugin::{Plugin, Tasks, find_plugin};
 pub use record::{ConnectRecord, OffsetMap, SinkRecord, SourceRecord};
 pub use status::{State, Status, TaskId};
+pub use topic_identity::TopicIdentity;

@@ -8,6 +8,9 @@ use crate::data::{Headers, SchemaAndValue};
 
 /// A source partition or a source offset: connector-defined JSON from which a source resumes. Both are stored
 /// verbatim, so a connector that takes a known connector's class name must use that one's fields.
+///
+/// A field whose name begins with `ottla.` verifies that the position still means the same. The REST API omits it, so
+/// that an edited offset does not inherit it.
 pub type OffsetMap = serde_json::Map<String, serde_json::Value>;
 
 /// A source or sink record, as transforms see it.

@@ -15,6 +15,7 @@ mod cast;
 mod chain;
 mod change_case;
 mod date_format;
+mod debezium_transform;
 mod drop_headers;
 mod drop_part;
 mod event_router;
@@ -170,6 +171,8 @@ pub const TRANSFORMS: &[TransformPlugin] = &[
         part: Part::Record,
         make: event_router::make,
     },
+    plugin!("org.apache.iceberg", "DebeziumTransform", debezium_transform, Record),
+    plugin!("io.tabular.iceberg", "DebeziumTransform", debezium_transform, Record),
     plugin!("io.confluent", "Drop$Key", drop_part, Key),
     plugin!("io.confluent", "Drop$Value", drop_part, Value),
     plugin!("io.confluent", "ExtractTopic$Key", extract_topic, Key),

@@ -5,14 +5,18 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import org.apache.kafka.clients.consumer.Consumer;
+import org.apache.kafka.clients.consumer.ConsumerGroupMetadata;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.connect.errors.ConnectException;
+import org.apache.kafka.connect.runtime.WorkerSinkTaskContext;
 import org.apache.kafka.connect.sink.ErrantRecordReporter;
 import org.apache.kafka.connect.sink.SinkRecord;
 import org.apache.kafka.connect.sink.SinkTask;
@@ -42,6 +46,8 @@ final class Sink implements Host.Handler {
     private Throwable failure;
     /** Whether the last put was refused. The next one is then acknowledged only when it has succeeded. */
     private boolean isRetrying;
+    private volatile ConsumerGroupMetadata group;
+    private volatile Object committed;
 
     Sink(SinkTask task, Map<String, String> config) {
         this.task = task;
@@ -74,7 +80,7 @@ final class Sink implements Host.Handler {
         }
         switch (call) {
             case "start_task" -> {
-                task.initialize(Host.context(SinkTaskContext.class, this::onContext));
+                task.initialize(new WorkerSinkTaskContext(Host.context(SinkTaskContext.class, this::onContext), Host.context(Consumer.class, this::onConsumer)));
                 task.start(config);
             }
             case "open" -> {
@@ -83,7 +89,10 @@ final class Sink implements Host.Handler {
                 }
                 task.open(partitions);
             }
+            case "group" -> group = new ConsumerGroupMetadata((String) request.get("id"), ((Number) request.get("generation")).intValue(),
+                (String) request.get("member"), Optional.ofNullable((String) request.get("instance")));
             case "close" -> {
+                committed = request.get("committed");
                 if (failure == null) held.removeIf(record -> partitions.contains(origin(record)));
                 task.close(partitions);
                 synchronized (this) {
@@ -141,6 +150,24 @@ final class Sink implements Host.Handler {
                 return null;
             default:
                 return null;
+        }
+    }
+
+    /** The part of the worker's consumer that a task needs in order to commit offsets in its own transactions. */
+    private synchronized Object onConsumer(String method, Object[] arguments) {
+        switch (method) {
+            case "groupMetadata":
+                return group;
+            case "assignment":
+                return new HashSet<>(assignment);
+            case "committed":
+                Map<TopicPartition, OffsetAndMetadata> offsets = new HashMap<>();
+                for (Map<String, Object> one : Json.objects(committed)) offsets.put(partition(one), new OffsetAndMetadata((Long) one.get("offset")));
+                return offsets;
+            case "seek":
+                return onContext("offset", new Object[] {arguments[0], arguments[1] instanceof OffsetAndMetadata to ? to.offset() : arguments[1]});
+            default:
+                throw new UnsupportedOperationException("a plugin cannot call " + method + " on the worker's consumer");
         }
     }
 

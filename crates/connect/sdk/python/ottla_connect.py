@@ -17,6 +17,7 @@ from datetime import time as clock
 from decimal import Decimal
 from functools import cached_property
 from typing import Any
+from uuid import UUID
 
 PROTOCOL = 1
 Config = dict[str, Any]
@@ -214,9 +215,28 @@ def as_text(value: Any) -> str:
         return base64.b64encode(value).decode()
     if isinstance(value, (date, clock)):
         return value.isoformat()
-    if isinstance(value, Decimal):
+    if isinstance(value, (Decimal, UUID)):
         return str(value)
     raise TypeError(f"a record cannot hold a {type(value).__name__}")
+
+
+def _rejected(record: Json, error: Exception) -> Json:
+    """Stands for a source record that cannot be encoded."""
+    position = {name: record[name] for name in ("topic", "source_partition", "source_offset")}
+    return {**position, "value": ascii(record["value"]), "rejected": f"{type(error).__name__}: {error}"}
+
+
+def _response(result: Json) -> str:
+    encode = json.JSONEncoder(default=as_text, allow_nan=False).encode
+    try:
+        return encode({"result": result})
+    except (TypeError, ValueError):
+        for index, record in enumerate(result.get("records", [])):
+            try:
+                encode(record)
+            except (TypeError, ValueError) as error:
+                result["records"][index] = _rejected(record, error)
+        return encode({"result": result})
 
 
 _PARSERS: dict[str, Callable[[str], Any]] = {
@@ -287,15 +307,18 @@ class _Server:
             schema = schema or (binary if isinstance(value, (bytes, bytearray)) else None)
             return {name: _encode(value, schema), schema_name: schemas.setdefault(id(schema), (len(schemas), schema))[0] if schema else None}
 
-        records = [
-            {
-                **vars(record),
-                **data("key", "key_schema", record.key, record.key_schema),
-                **data("value", "value_schema", record.value, record.value_schema),
-                "headers": [{"key": key, **data("value", "schema", value)} for key, value in record.headers],
-            }
-            for record in self.task.poll() or []
-        ]
+        def encode(record: SourceRecord) -> Json:
+            try:
+                return {
+                    **vars(record),
+                    **data("key", "key_schema", record.key, record.key_schema),
+                    **data("value", "value_schema", record.value, record.value_schema),
+                    "headers": [{"key": key, **data("value", "schema", value)} for key, value in record.headers],
+                }
+            except (ArithmeticError, AttributeError, TypeError, ValueError) as error:
+                return _rejected(vars(record), error)
+
+        records = [encode(record) for record in self.task.poll() or []]
         if not records:
             time.sleep(0.05)
         return {"records": records, "schemas": [schema for _, schema in schemas.values()]}
@@ -341,7 +364,7 @@ def run(*classes: type[Connector]) -> None:
     server = _Server(classes)
     while True:
         try:
-            response = json.dumps({"result": server.handle(json.loads(lines.get(), parse_float=_fraction))}, default=as_text, allow_nan=False)
+            response = _response(server.handle(json.loads(lines.get(), parse_float=_fraction)))
         except Exception as error:  # noqa: BLE001
             kind = "retriable" if isinstance(error, Retriable) else "config" if isinstance(error, ConfigError) else "fatal"
             trace = "\n" + traceback.format_exc() if kind == "fatal" else ""

@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::TopicPartition;
+use client::{GroupMetadata, TopicPartition};
 
 use crate::error::{Error, Result};
 use crate::record::{ConnectRecord, OffsetMap, SinkRecord};
+use crate::topic_identity::TopicIdentity;
 
 /// A connector's stored source offsets, by source partition. Lookups ignore the order of a partition's
 /// fields.
@@ -107,6 +108,7 @@ impl ConnectorContext {
 pub struct SourceTaskContext {
     offsets: StoredOffsets,
     progress: Arc<Mutex<Option<Progress>>>,
+    cluster_id: String,
     preview: bool,
     tolerates: bool,
     reports: Arc<Mutex<SourceReports>>,
@@ -143,6 +145,16 @@ impl SourceTaskContext {
     /// Returns a clone with other stored offsets.
     pub(crate) fn with_offsets(&self, offsets: StoredOffsets) -> Self {
         Self { offsets, ..self.clone() }
+    }
+
+    /// Sets the id of the Kafka cluster that the task writes to.
+    pub fn in_cluster(self, cluster_id: String) -> Self {
+        Self { cluster_id, ..self }
+    }
+
+    /// Returns the id of the Kafka cluster that the task writes to. It is empty in a preview.
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
     }
 
     /// Creates the context of a preview: see [`SourceTaskContext::is_preview`].
@@ -240,9 +252,35 @@ pub struct SinkTaskContext {
     requests: Arc<Mutex<SinkRequests>>,
     reporter: Option<Arc<dyn ErrantRecordReporter>>,
     written: Arc<Mutex<super::SinkOffsets>>,
+    consumer: Arc<Mutex<ConsumerState>>,
+}
+
+/// What the worker knows about a sink's consumer.
+#[derive(Default)]
+pub(crate) struct ConsumerState {
+    pub(crate) topics: HashMap<Arc<str>, TopicIdentity>,
+    pub(crate) group: Option<GroupMetadata>,
+    /// Whether the sink can commit offsets to the group itself.
+    pub(crate) is_shared: bool,
+    /// If it can: where each assigned partition would restart, as of the last call of `close`.
+    pub(crate) committed: super::SinkOffsets,
 }
 
 impl SinkTaskContext {
+    /// Returns the identity of a topic whose records the task has received. It does not change while the task runs.
+    pub fn topic_identity(&self, topic: &str) -> Option<TopicIdentity> {
+        self.consumer().topics.get(topic).cloned()
+    }
+
+    /// Sets the identity of a topic. The worker calls this, and so may the test of a sink.
+    pub fn set_topic_identity(&self, topic: &str, identity: TopicIdentity) {
+        self.consumer().topics.insert(topic.into(), identity);
+    }
+
+    pub(crate) fn consumer(&self) -> MutexGuard<'_, ConsumerState> {
+        lock(&self.consumer)
+    }
+
     /// Creates a context with an errant record reporter.
     pub fn new(reporter: Arc<dyn ErrantRecordReporter>) -> Self {
         Self { reporter: Some(reporter), ..Self::default() }

@@ -12,7 +12,7 @@ macro_rules! sources {
     ($($name:literal),*) => { [$(($name, include_str!(concat!("../../sdk/java/", $name)))),*] };
 }
 
-const SOURCES: [(&str, &str); 9] = sources![
+const SOURCES: [(&str, &str); 10] = sources![
     "Catalog.java",
     "Conversion.java",
     "Data.java",
@@ -21,7 +21,8 @@ const SOURCES: [(&str, &str); 9] = sources![
     "Records.java",
     "Sink.java",
     "Source.java",
-    "Transform.java"
+    "Transform.java",
+    "WorkerSinkTaskContext.java"
 ];
 /// As in Kafka, a plugin cannot replace these.
 const API: [&str; 3] = ["connect-api", "kafka-clients", "slf4j-api"];
@@ -116,7 +117,17 @@ fn compiled(api: &[PathBuf]) -> std::result::Result<PathBuf, Box<dyn std::error:
         .arg(std::env::join_paths(api)?)
         .arg("-d")
         .arg(directory.path());
+    // The names of a JAR's entries are not compressed.
+    let has_metrics = |jar| {
+        std::fs::read(jar)
+            .is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("metrics/PluginMetrics.class"))
+    };
+    let is_recent = api.iter().any(has_metrics);
     for (name, text) in SOURCES {
+        let text: String = text
+            .split_inclusive('\n')
+            .filter(|line| is_recent || !line.ends_with("// Since Kafka 4.1\n"))
+            .collect();
         std::fs::write(directory.path().join(name), text)?;
         javac.arg(directory.path().join(name));
     }

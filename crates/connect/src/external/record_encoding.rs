@@ -74,6 +74,15 @@ struct Polled<'a> {
     #[serde(borrow)]
     source_partition: Option<&'a RawValue>,
     source_offset: Option<OffsetMap>,
+    /// Why a source could not encode the record, whose value then describes it.
+    rejected: Option<String>,
+}
+
+impl Batch<'_> {
+    /// Takes the reason for each record that the source has rejected.
+    pub(super) fn take_rejections(&mut self) -> Vec<Option<String>> {
+        self.records.iter_mut().map(|record| record.rejected.take()).collect()
+    }
 }
 
 #[derive(Deserialize)]

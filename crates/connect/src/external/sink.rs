@@ -6,9 +6,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use client::TopicPartition;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
-use super::process::Process;
+use super::process::{Command, Process};
 use super::record_encoding::{Position, Writer};
 use crate::config::Config;
 use crate::connector::{SinkOffsets, SinkTask, SinkTaskContext};
@@ -25,6 +25,11 @@ pub(super) struct ExternalSink {
     /// With `errors.tolerance=all`, the records since the last flush, because the plugin may still reject them.
     kept: BTreeMap<(TopicPartition, i64), SinkRecord>,
     kept_bytes: usize,
+    is_java: bool,
+    /// The offsets of a flush that must be repeated before the plugin gets more records.
+    failed_flush: Option<SinkOffsets>,
+    /// The group membership that the Java host knows.
+    group: Json,
 }
 
 /// The result of each call of a sink task.
@@ -38,9 +43,14 @@ struct Reply {
     pause: Vec<Position>,
     resume: Vec<Position>,
     commit: bool,
+
     /// Of `put`: a retriable error, which unlike a failed call can come with requests.
     retry: Option<String>,
     retry_ms: Option<u64>,
+}
+
+fn positions(offsets: &SinkOffsets) -> Json {
+    json!(Position::all(offsets.iter().map(|(partition, offset)| (partition, Some(*offset)))))
 }
 
 impl ExternalSink {
@@ -48,6 +58,7 @@ impl ExternalSink {
     async fn call(&mut self, name: &str, request: &[u8]) -> Result<Reply> {
         let process = self.process.as_mut().ok_or_else(|| Error::fatal("the task is not running"))?;
         let reply: Reply = process.call_with(name, request, |result| serde_json::from_str(result)).await?;
+
         for rejected in &reply.rejected {
             let (partition, offset) = (rejected.partition(), rejected.offset.unwrap_or(-1));
             let message = format!(
@@ -77,8 +88,32 @@ impl ExternalSink {
         Ok(reply)
     }
 
+    async fn call_flush(&mut self, offsets: &SinkOffsets) -> Result<Reply> {
+        let request = json!({"call": "flush", "offsets": positions(offsets)});
+        let reply = self.call("flush", request.to_string().as_bytes()).await;
+        reply
+            .inspect(|_| self.failed_flush = None)
+            .map_err(|error| if error.is_retriable() { error } else { Error::fatal(error.to_string()) })
+    }
+
+    /// Tells the Java host when the consumer's membership has changed.
+    async fn send_group(&mut self) -> Result<()> {
+        let Some(group) = self.context.consumer().group.clone().filter(|_| self.is_java) else {
+            return Ok(());
+        };
+        let request = json!({"call": "group", "id": group.group_id, "generation": group.generation_id, "member": group.member_id, "instance": group.group_instance_id});
+        if request != self.group {
+            self.call("group", request.to_string().as_bytes()).await?;
+            self.group = request;
+        }
+        Ok(())
+    }
+
     async fn change_partitions(&mut self, name: &str, partitions: &[TopicPartition]) -> Result<()> {
-        let request = json!({"call": name, "partitions": Position::all(partitions.iter().map(|partition| (partition, None)))});
+        let mut request = json!({"call": name, "partitions": Position::all(partitions.iter().map(|partition| (partition, None)))});
+        if self.is_java {
+            request["committed"] = positions(&self.context.consumer().committed);
+        }
         self.call(name, request.to_string().as_bytes()).await.map(drop)
     }
 }
@@ -88,6 +123,8 @@ impl SinkTask for ExternalSink {
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
         let (process, external) = Process::of(config.originals()).await?;
         (self.process, self.context) = (Some(process), context);
+        self.is_java = matches!(*external.command, Command::Java(_));
+        self.context.consumer().is_shared = self.is_java;
         let request =
             json!({"call": "start_task", "class": external.plugin.class, "config": config.originals()});
         self.call("start_task", request.to_string().as_bytes()).await.map(drop)
@@ -98,6 +135,11 @@ impl SinkTask for ExternalSink {
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
+        if let Some(offsets) = self.failed_flush.clone() {
+            self.call_flush(&offsets).await?;
+            self.context.request_commit();
+        }
+        self.send_group().await?;
         let mut writer = Writer::default();
         for record in records {
             if let Err(error) = writer.add(record) {
@@ -123,11 +165,14 @@ impl SinkTask for ExternalSink {
     }
 
     async fn pre_commit(&mut self, offsets: SinkOffsets) -> Result<SinkOffsets> {
-        let request = json!({"call": "flush", "offsets": Position::all(offsets.iter().map(|(partition, offset)| (partition, Some(*offset))))});
-        let reply = self
-            .call("flush", request.to_string().as_bytes())
-            .await
-            .map_err(|error| if error.is_retriable() { error } else { Error::fatal(error.to_string()) })?;
+        let reply = match self.call_flush(&offsets).await {
+            // A Java task expects its records again, as in Kafka. Other plugins keep them.
+            Err(error) if error.is_retriable() && !self.is_java => {
+                self.failed_flush = Some(offsets);
+                return Ok(SinkOffsets::new());
+            }
+            reply => reply?,
+        };
         self.kept.retain(|(partition, offset), _| offsets.get(partition).is_none_or(|next| offset >= next));
         self.kept_bytes = self.kept.values().map(|record| record.record.memory_bytes()).sum();
         let Some(safe) = reply.offsets else { return Ok(offsets) };

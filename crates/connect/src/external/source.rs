@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::process::{Command, Process};
-use super::record_encoding::{self, Reader};
+use super::record_encoding::{self, Batch, Reader};
 use crate::config::Config;
 use crate::connector::{SourceTask, SourceTaskContext};
 use crate::error::{Error, Result};
@@ -24,6 +24,33 @@ pub(super) struct ExternalSource {
 }
 
 impl ExternalSource {
+    /// Reports the rejected records, and advances past those that no later offset covers.
+    fn without_rejected(
+        &self,
+        polled: Vec<SourceRecord>,
+        rejections: Vec<Option<String>>,
+    ) -> Result<Vec<SourceRecord>> {
+        let (mut records, mut uncovered) = (Vec::with_capacity(polled.len()), Vec::new());
+        for (one, rejection) in polled.into_iter().zip(rejections) {
+            uncovered
+                .retain(|(partition, _)| one.source_offset.is_none() || *partition != one.source_partition);
+            let Some(reason) = rejection else {
+                records.push(one);
+                continue;
+            };
+            self.context.reject(
+                one.record,
+                Error::data(format!(
+                    "the plugin's record at {} is invalid: {reason}",
+                    json!(one.source_offset)
+                )),
+            )?;
+            uncovered.extend(one.source_offset.map(|offset| (one.source_partition, offset)));
+        }
+        uncovered.into_iter().for_each(|(partition, offset)| self.context.advance(partition, offset));
+        Ok(records)
+    }
+
     /// The number of records that have been delivered since the last call.
     fn take_delivered(&mut self) -> usize {
         let before = std::mem::replace(&mut self.delivered_polls, self.context.delivered_polls());
@@ -50,8 +77,13 @@ impl SourceTask for ExternalSource {
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         let request = json!({"call": "poll", "delivered": self.take_delivered()}).to_string();
-        let read = |result: &str| Ok(self.reader.records(serde_json::from_str(result)?));
-        let mut records = running(&mut self.process)?.call_with("poll", request.as_bytes(), read).await??;
+        let read = |result: &str| {
+            let mut batch: Batch<'_> = serde_json::from_str(result)?;
+            Ok((batch.take_rejections(), self.reader.records(batch)))
+        };
+        let (rejections, polled) =
+            running(&mut self.process)?.call_with("poll", request.as_bytes(), read).await?;
+        let mut records = self.without_rejected(polled?, rejections)?;
         if let Some(last) = records.last_mut() {
             // The worker commits a transaction only at an offset, and some sources have none.
             if last.source_offset.is_none() {
@@ -60,6 +92,10 @@ impl SourceTask for ExternalSource {
             self.in_flight.push_back(records.len());
         }
         Ok(records)
+    }
+
+    fn always_retries(&self) -> bool {
+        true
     }
 
     async fn commit(&mut self, offsets: &[(Arc<OffsetMap>, OffsetMap)]) -> Result<()> {

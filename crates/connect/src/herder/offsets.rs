@@ -31,7 +31,11 @@ impl Herder {
     pub async fn offsets(&self, name: &str) -> Result<Json> {
         let config = self.config(name)?;
         let offsets = if self.plugin_of(&config)?.is_source() {
-            self.source_offsets(name).await?
+            let mut all = self.source_offsets(name).await?;
+            for offset in all.iter_mut().filter_map(|one| one["offset"].as_object_mut()) {
+                offset.retain(|field, _| !field.starts_with("ottla."));
+            }
+            all
         } else {
             let (admin, group) = self.group(name).await?;
             let mut found = admin.list_consumer_group_offsets(&[&group]).await;
@@ -71,7 +75,7 @@ impl Herder {
         } else {
             OffsetChanges::Sink(sink(&pairs)?)
         };
-        self.apply(name, &plugin, changes, "altered").await
+        self.apply(name, &plugin, changes, false).await
     }
 
     /// Deletes all offsets of a stopped connector.
@@ -91,7 +95,7 @@ impl Herder {
             let committed = found.remove(&group).unwrap_or(Ok(Vec::new())).map_err(Error::from)?;
             OffsetChanges::Sink(committed.into_iter().map(|(partition, _)| (partition, None)).collect())
         };
-        self.apply(name, &plugin, changes, "reset").await
+        self.apply(name, &plugin, changes, true).await
     }
 
     fn stopped(&self, name: &str) -> Result<()> {
@@ -108,16 +112,36 @@ impl Herder {
         ))
     }
 
-    async fn apply(&self, name: &str, plugin: &Plugin, changes: OffsetChanges, done: &str) -> Result<Json> {
+    async fn apply(
+        &self,
+        name: &str,
+        plugin: &Plugin,
+        changes: OffsetChanges,
+        is_reset: bool,
+    ) -> Result<Json> {
         let config = self.shared.providers.resolve(&self.config(name)?)?;
         check_key_files(&config)?;
-        let known = (plugin.connector)().alter_offsets(&config, &changes).await?;
+        let connector = (plugin.connector)();
+        let (known, done) = if is_reset {
+            (connector.reset_offsets(&config, &changes).await?, "reset")
+        } else {
+            (connector.alter_offsets(&config, &changes).await?, "altered")
+        };
         match changes {
             OffsetChanges::Source(pairs) => {
                 let pairs = pairs.into_iter().map(|(partition, offset)| (partition.into(), offset)).collect();
                 self.shared.offsets.store(name, pairs).await?;
             }
-            OffsetChanges::Sink(offsets) => self.alter_group(name, offsets).await?,
+            OffsetChanges::Sink(offsets) => {
+                self.alter_group(name, offsets).await?;
+                let topic_ids = self.shared.offsets.read(name).await?.all();
+                if is_reset && !topic_ids.is_empty() {
+                    self.shared
+                        .offsets
+                        .store(name, topic_ids.into_iter().map(|(key, _)| (key.into(), None)).collect())
+                        .await?;
+                }
+            }
         }
         let message = if known {
             format!("The offsets for this connector have been {done} successfully")

@@ -3,6 +3,8 @@
 //! The rebalance listener is called during a poll, so it shares the sink with the loop ([`Core`]). Invariant:
 //! an offset is committed only after its records went through `put` and then `pre_commit`.
 
+mod topic_check;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,6 +170,8 @@ async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Durati
             _ = wanted.changed() => continue,
         };
         let mut core = core.lock().await;
+        core.context.consumer().group = consumer.group_metadata();
+        core.check_topics(consumer)?;
         core.convert(records).await?;
         if now == Wanted::Run && retry.is_none_or(|(at, ..)| Instant::now() >= at) {
             retry = tokio::select! {
@@ -337,6 +341,7 @@ impl Core {
 
     /// Commits the offsets that `pre_commit` returns, for all partitions or only these.
     async fn commit(&mut self, consumer: &mut Consumer, only: Option<&[TopicPartition]>) -> Result<()> {
+        self.check_topics(consumer)?;
         let mine = |partition: &TopicPartition| only.is_none_or(|only| only.contains(partition));
         let taken: SinkOffsets = self
             .taken
@@ -407,6 +412,7 @@ impl Core {
             let position = consumer.position(partition).await?;
             self.committed.insert(partition.clone(), position.0);
         }
+        self.record_topics(consumer, partitions).await?;
         self.task.heart.call("open", self.sink.open(partitions)).await?;
         self.follow(consumer).map(drop)
     }
@@ -425,6 +431,11 @@ impl Core {
             self.paused.remove(partition);
             self.taken.remove(partition);
             self.committed.remove(partition);
+        }
+        if self.context.consumer().is_shared {
+            let stored = consumer.committed(&consumer.assignment()).await?.into_iter();
+            let stored = stored.filter_map(|(partition, committed)| Some((partition, committed?.offset.0)));
+            self.context.consumer().committed = self.committed.clone().into_iter().chain(stored).collect();
         }
         committed.and(self.task.heart.call("close", self.sink.close(partitions)).await)
     }

@@ -26,6 +26,9 @@ const METADATA_DELAY_MAX: Duration = Duration::from_secs(5);
 /// How often a throttled task looks at its target state and its quota.
 const THROTTLE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The backoff of a source that always retries.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
 struct Source {
     task: Task,
     source: Box<dyn SourceTask>,
@@ -37,6 +40,8 @@ struct Source {
     submitted: Submitted,
     lost: Arc<Lost>,
     commit_at: Instant,
+    /// Whether the status shows the error of the last poll.
+    is_retrying: bool,
     /// Whether the last record had no offset, so that the source cannot resume until a later one has.
     is_between_offsets: bool,
     /// When the open transaction must commit, even between offsets, to stay within its timeout.
@@ -76,6 +81,8 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
     let stored = task.setup.offsets.read(&task.setup.id.connector).await?;
     let creation = task.setup.worker.values().boolean("topic.creation.enable");
     let topics = if creation { TopicCreation::parse(&task.setup.connector)? } else { None };
+    outlet.cluster().refresh().await?;
+    let context = context.in_cluster(outlet.cluster().metadata().cluster_id.clone().unwrap_or_default());
     let mut source = Source {
         source,
         outlet,
@@ -85,6 +92,7 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
         submitted: Submitted::default(),
         lost: Arc::default(),
         commit_at: Instant::now(),
+        is_retrying: false,
         is_between_offsets: false,
         transaction_deadline: None,
         producer: super::client_configs::producer(&task.setup.worker, &task.setup.connector, "")?.options,
@@ -183,9 +191,18 @@ impl Source {
         };
         let poll = async { if can_retry { task.retry("poll", once).await } else { once().await } };
         let records = tokio::select! {
-            records = poll => records?,
+            records = poll => records,
             _ = wanted.wait_for(|wanted| *wanted == Wanted::End) => return Ok(()),
         };
+        let records = match records {
+            Err(error) if error.is_retriable() && self.source.always_retries() => {
+                return self.back_off(&error).await;
+            }
+            records => records?,
+        };
+        if std::mem::take(&mut self.is_retrying) {
+            self.task.state(State::Running);
+        }
         let reports = self.context.take_reports();
         for (record, error) in reports.rejected {
             self.task
@@ -205,7 +222,7 @@ impl Source {
                 if told {
                     self.send_and_tell(record, &pending).await?
                 } else {
-                    self.send(record.record, &pending).await?
+                    self.send(record, &pending).await?
                 }
             }
         }
@@ -214,6 +231,16 @@ impl Source {
             (self.is_between_offsets, self.commit_at) = (false, Instant::now());
         }
         self.task.setup.permit.charge(QuotaType::Produce, || std::mem::take(&mut self.uncharged));
+        self.settle().await
+    }
+
+    async fn back_off(&mut self, error: &Error) -> Result<()> {
+        if !std::mem::replace(&mut self.is_retrying, true) {
+            tracing::warn!(task = %self.task.setup.id, %error, "poll will be retried");
+            self.task.say(State::Running, Some(format!("the task is retrying: {error}")));
+        }
+        TaskMetrics::add(&self.task.metrics.retries, 1);
+        tokio::time::sleep(RETRY_DELAY).await;
         self.settle().await
     }
 
@@ -243,7 +270,10 @@ impl Source {
     }
 
     /// Sends a record without waiting for its acknowledgement.
-    async fn send(&mut self, record: ConnectRecord, pending: &Pending) -> Result<()> {
+    async fn send(&mut self, record: SourceRecord, pending: &Pending) -> Result<()> {
+        let SourceRecord { record, source_partition, source_offset } = record;
+        let listener =
+            self.source.delivery_listener().zip(source_offset).map(|listener| (listener, source_partition));
         let Some(record) = self.prepare(record).await? else {
             pending.done();
             return Ok(());
@@ -254,7 +284,10 @@ impl Source {
         let (copy, in_flight) = (skippable.clone(), pending.clone());
         let (lost, metrics) = (self.lost.clone(), self.task.metrics.clone());
         let sent = self.outlet.send_then(record, move |delivered| match (delivered, copy) {
-            (Ok(_), _) => {
+            (Ok(metadata), _) => {
+                if let Some(((listener, offset), partition)) = listener {
+                    listener.delivered(&partition, &offset, &metadata);
+                }
                 TaskMetrics::add(&metrics.records_written, 1);
                 in_flight.done();
             }

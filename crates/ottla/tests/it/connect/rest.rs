@@ -32,9 +32,15 @@ fn normal(json: Value) -> Value {
                     ("recommended_values", Value::Array(mut values)) => {
                         values.retain(|value| {
                             !value.as_str().is_some_and(|name| {
-                                ["io.debezium.", "io.confluent.", "com.github.jcustenborder."]
-                                    .iter()
-                                    .any(|owner| name.starts_with(owner))
+                                [
+                                    "io.debezium.",
+                                    "io.confluent.",
+                                    "com.github.jcustenborder.",
+                                    "org.apache.iceberg.",
+                                    "io.tabular.",
+                                ]
+                                .iter()
+                                .any(|owner| name.starts_with(owner))
                             })
                         });
                         normal(values.into())

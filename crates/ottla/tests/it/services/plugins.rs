@@ -14,6 +14,7 @@ async fn with_python() -> Option<Platform> {
     let mut platform = Platform::new(&[
         "ottla.connect.plugin.path=plugins",
         "num.partitions=3",
+        "ottla.connect.offset.flush.interval.ms=500",
         "group.initial.rebalance.delay.ms=0",
     ]);
     for name in ["lines", "test", "broken"] {
@@ -227,4 +228,20 @@ async fn overlapped_puts_of_a_java_sink_keep_their_order_through_retries_a_seek_
     let steps: Vec<_> = offsets.windows(2).filter(|pair| pair[1] != pair[0] + 1).collect();
     assert!(offsets[0] == 0 && matches!(steps[..], [[4099, ..=4099]]), "{steps:?}");
     assert_eq!(platform.read("early"), "");
+}
+
+#[tokio::test]
+async fn retriable_calls_are_repeated_and_a_bad_value_loses_only_its_record() {
+    let Some(platform) = with_python().await else { return };
+    platform
+        .connector(
+            "in",
+            json!({"connector.class": "Flaky", "errors.tolerance": "all", "task.restart.delay.ms": 0}),
+        )
+        .await;
+    let offsets = format!("{}/connectors/in/offsets", platform.connect);
+    until(true, async || request("GET", &offsets, &[], Value::Null).await.1.contains(r#"{"n":2}"#)).await;
+    platform.connector("out", json!({"connector.class": "Buffering", "topics": "flaky"})).await;
+    until(false, async || platform.read("flushed").is_empty()).await;
+    assert_eq!(platform.read("flushed"), "00000000-0000-0000-0000-000000000001");
 }

@@ -5,6 +5,7 @@ import time
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
+from uuid import UUID
 
 from ottla_connect import Retriable, Setting, Sink, Source, SourceRecord, run
 
@@ -88,4 +89,29 @@ class Compare(Sink):
                 Path("compared").write_text("equal" if record.value == VALUE else repr(record.value))
 
 
-run(Slow, Faulty, Typed, Compare)
+class Flaky(Source):
+    polls = 0
+
+    def poll(self):
+        self.polls += 1
+        if self.polls <= 2:
+            raise Retriable("not yet")
+        values = [float("nan"), UUID(int=1), object()] if self.polls == 3 else []
+        return [SourceRecord("flaky", value, source_offset={"n": n}) for n, value in enumerate(values)]
+
+
+class Buffering(Sink):
+    def start(self, config):
+        self.values, self.flushes = [], 0
+
+    def put(self, records):
+        self.values += [record.value for record in records]
+
+    def flush(self):
+        self.flushes += 1
+        if self.flushes == 1:
+            raise Retriable("not yet")
+        Path("flushed").write_text(" ".join(self.values))
+
+
+run(Slow, Faulty, Typed, Compare, Flaky, Buffering)

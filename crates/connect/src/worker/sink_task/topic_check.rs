@@ -1,0 +1,61 @@
+//! Keeps a sink from applying the offsets of a deleted topic to a new one of the same name.
+
+use std::collections::BTreeSet;
+
+use client::{Consumer, TopicPartition};
+
+use super::Core;
+use crate::error::{Error, Result};
+use crate::record::OffsetMap;
+use crate::topic_identity::TopicIdentity;
+
+const TOPIC_ID: &str = "topic_id";
+
+impl Core {
+    /// Notes the identities of newly assigned topics. For a sink that needs it, they are kept in the offset store.
+    pub(super) async fn record_topics(
+        &mut self,
+        consumer: &Consumer,
+        partitions: &[TopicPartition],
+    ) -> Result<()> {
+        self.check_topics(consumer)?;
+        let (store, connector) = (&self.task.setup.offsets, &self.task.setup.id.connector);
+        let stored =
+            if self.sink.identifies_output_by_offsets() { Some(store.read(connector).await?) } else { None };
+        for topic in partitions.iter().map(|partition| &*partition.topic).collect::<BTreeSet<_>>() {
+            let identity = TopicIdentity::fetch(consumer.cluster(), topic).await?;
+            self.context.set_topic_identity(topic, identity.clone());
+            let Some(stored) = &stored else { continue };
+            let key = OffsetMap::from_iter([("sink_topic".to_owned(), topic.into())]);
+            match stored.get(&key).and_then(|offset| offset.get(TOPIC_ID)?.as_str().map(TopicIdentity::from))
+            {
+                Some(earlier) if earlier.is_same_log(&identity) => {}
+                Some(earlier) => {
+                    return Err(Error::fatal(format!(
+                        "the topic {topic} was recreated: its id has changed from {earlier} to {identity}. Its offsets would collide with \
+                         those in this sink's earlier output. Remove that output or choose another destination, and then stop the \
+                         connector and reset its offsets"
+                    )));
+                }
+                None => {
+                    let value = OffsetMap::from_iter([(TOPIC_ID.to_owned(), identity.to_string().into())]);
+                    store.store(connector, vec![(key.into(), Some(value))]).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a topic was recreated since it was assigned. No offset is committed after that.
+    pub(super) fn check_topics(&self, consumer: &Consumer) -> Result<()> {
+        for (topic, known) in &self.context.consumer().topics {
+            if TopicIdentity::of(consumer.cluster(), topic).is_some_and(|current| !current.is_same_log(known))
+            {
+                return Err(Error::fatal(format!(
+                    "the topic {topic} was recreated, so the task must restart"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
