@@ -11,7 +11,6 @@ import shutil
 import sqlite3
 import subprocess
 from contextlib import closing, suppress
-from pathlib import Path
 
 from harness import (
     HOME,
@@ -24,9 +23,11 @@ from harness import (
     kill_rounds,
     main,
     ottla,
+    postgres,
     put,
     run,
     until,
+    usage,
     with_dependencies,
 )
 
@@ -131,22 +132,6 @@ def mysql_kills():
 
 def mariadb_kills():
     return kills("mariadbd")
-
-
-def usage(server):
-    """CPU seconds, and the peak memory in MiB."""
-    fields = Path(f"/proc/{server.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / 100, int(Path(f"/proc/{server.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
-
-
-def postgres():
-    folder, user = max(Path("/usr/lib/postgresql").iterdir()) / "bin", "postgres" if os.getuid() == 0 else None
-    subprocess.run([folder / "initdb", "-A", "trust", "-U", "root", "-D", HOME / "pg"], check=True, capture_output=True, user=user, cwd=HOME)
-    client = ["psql", "-h127.0.0.1", "-Uroot", "-dpostgres", "-qc"]
-    options = ["-D", HOME / "pg", "-cwal_level=logical", "-clisten_addresses=127.0.0.1", "-cunix_socket_directories="]
-    Server("postgres", [folder / "postgres", *options], 5432, lambda: subprocess.run([*client, "SELECT"], capture_output=True, check=False).returncode == 0, user)
-    run(*client, "CREATE SCHEMA shop")
-    return lambda statements: run(*client, statements)
 
 
 def speed():

@@ -14,7 +14,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
 from local import end_all, jars, listens, program, start, until
 
-__all__ = ["HOME", "OTTLA", "Server", "apache_worker", "artifact", "consume", "http", "kill_rounds", "listens", "main", "ottla", "produce", "put", "run", "status", "until", "with_dependencies"]
+__all__ = ["HOME", "OTTLA", "Server", "apache_worker", "artifact", "consume", "http", "jars", "kill_rounds", "listens", "main", "ottla", "postgres", "produce", "put", "run", "status", "until", "usage", "with_dependencies"]
 OTTLA = str(Path(program()).resolve())
 CACHE = Path(os.environ.get("COMPAT_HOME", Path.home() / ".cache/ottla-compat")) / "connectors"
 HOME = Path(tempfile.mkdtemp())
@@ -39,12 +39,13 @@ def artifact(coordinates):
     return folder
 
 
-def with_dependencies(coordinates):
-    """Returns a plugin path with a JAR and those that it needs at run time."""
+def with_dependencies(coordinates, *more):
+    """Returns a plugin path with JARs and those that they need at run time."""
     folder = CACHE / coordinates.replace(":", "_")
     if not any(folder.glob("*/*")):
         dependency = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>".format
-        project = f"<modelVersion>4.0.0</modelVersion>{dependency('a', 'a', 1)}<dependencies><dependency>{dependency(*coordinates.split(':'))}</dependency></dependencies>"
+        dependencies = "".join(f"<dependency>{dependency(*one.split(':'))}</dependency>" for one in (coordinates, *more))
+        project = f"<modelVersion>4.0.0</modelVersion>{dependency('a', 'a', 1)}<dependencies>{dependencies}</dependencies>"
         (HOME / "pom.xml").write_text(f"<project>{project}</project>")
         run("mvn", "-q", "dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={folder}/plugin")
     return folder
@@ -92,6 +93,22 @@ def apache_worker(plugins, settings):
     (HOME / "apache.properties").write_text("".join(f"{name}={value}\n" for name, value in (own | settings).items()))
     command = ["java", "-Xms256M", "-Xmx2G", "-XX:+UseG1GC", "-cp", jars(), "org.apache.kafka.connect.cli.ConnectStandalone", "apache.properties"]
     return Server("apache", command, 8084, lambda: http("GET", "http://127.0.0.1:8084/connectors"))
+
+
+def usage(server):
+    """CPU seconds, and the peak memory in MiB."""
+    fields = Path(f"/proc/{server.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / 100, int(Path(f"/proc/{server.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
+
+
+def postgres():
+    folder, user = max(Path("/usr/lib/postgresql").iterdir()) / "bin", "postgres" if os.getuid() == 0 else None
+    subprocess.run([folder / "initdb", "-A", "trust", "-U", "root", "-D", HOME / "pg"], check=True, capture_output=True, user=user, cwd=HOME)
+    client = ["psql", "-h127.0.0.1", "-Uroot", "-dpostgres", "-qAtc"]
+    options = ["-D", HOME / "pg", "-cwal_level=logical", "-clisten_addresses=127.0.0.1", "-cunix_socket_directories="]
+    Server("postgres", [folder / "postgres", *options], 5432, lambda: subprocess.run([*client, "SELECT"], capture_output=True, check=False).returncode == 0, user)
+    run(*client, "CREATE SCHEMA shop")
+    return lambda statements: run(*client, statements)
 
 
 def put(name, config, port=8083):

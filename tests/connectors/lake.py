@@ -35,7 +35,6 @@ from harness import (
 )
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.exceptions import NoSuchTableError
-from pyspark.sql import SparkSession
 
 S3, CATALOG, USER, SECRET = "http://127.0.0.1:8333", "http://127.0.0.1:8181", "testuser", "testsecret"
 os.environ.update(AWS_ACCESS_KEY_ID=USER, AWS_SECRET_ACCESS_KEY=SECRET, AWS_DEFAULT_REGION="us-east-1", AWS_EC2_METADATA_DISABLED="true")
@@ -47,7 +46,7 @@ ICEBERG = {f"iceberg.catalog.{name}": value for name, value in ACCESS.items()} |
 WITH_SCHEMAS = {"key.converter": "StringConverter", "value.converter": "JsonConverter", "value.converter.schemas.enable": True}
 JAXB = ["javax.xml.bind:jaxb-api:2.3.1", "javax.activation:javax.activation-api:1.2.0"]
 HADOOP = [f"org.apache.hadoop:hadoop-client-{part}:3.4.1" for part in ("api", "runtime", "minicluster")]
-CLASS_PATH = ":".join(f"{artifact(name)}/*" for name in [*HADOOP, "org.slf4j:slf4j-api:1.7.36", "commons-logging:commons-logging:1.2", "junit:junit:4.13.2", "org.mockito:mockito-core:2.28.2", *JAXB])
+MINI_CLUSTER = [*HADOOP, "org.slf4j:slf4j-api:1.7.36", "commons-logging:commons-logging:1.2", "junit:junit:4.13.2", "org.mockito:mockito-core:2.28.2", *JAXB]
 
 
 def logical(kind, name, **parameters):
@@ -183,7 +182,7 @@ def hadoop():
             Thread.currentThread().join();
           }
         }""")
-    return Server("hdfs", ["java", "-XX:TieredStopAtLevel=1", "-cp", CLASS_PATH, "Cluster.java"], 9871)
+    return Server("hdfs", ["java", "-XX:TieredStopAtLevel=1", "-cp", ":".join(f"{artifact(name)}/*" for name in MINI_CLUSTER), "Cluster.java"], 9871)
 
 
 def hdfs():
@@ -204,6 +203,8 @@ def hdfs():
 
 
 def spark():
+    from pyspark.sql import SparkSession
+
     hadoop()
     seaweed()
     ottla()
@@ -229,4 +230,5 @@ def spark():
     return f"Spark reads {len(names)} types from Avro and Parquet files in HDFS, and from an Iceberg table"
 
 
-main(iceberg_types, iceberg_kills, iceberg_races, avro, hdfs, spark)
+if __name__ == "__main__":
+    main(iceberg_types, iceberg_kills, iceberg_races, avro, hdfs, spark)

@@ -7,6 +7,7 @@ mod exactly_once;
 mod guarantees;
 mod lines;
 mod mirror;
+mod offset_identity;
 mod owners;
 mod published;
 mod rest;

@@ -1,21 +1,32 @@
-//! The Apache Iceberg sink: exactly-once appends through a REST catalog, with the settings of Iceberg's own connector.
+//! The Apache Iceberg sink: exactly-once appends, upserts and deletes through a REST catalog, with the settings of Iceberg's own connector.
 //!
 //! ```text
-//! record ─► rows.rs ─► table.rs: buffer ─► partition.rs ─► Parquet ─► manifest.rs ─► catalog.rs: commit
-//!           types.rs: schemas and their evolution
+//! record ─► changes.rs ─► rows.rs ─► table.rs: buffer ─► arrays.rs ─► data_files.rs ─► manifest.rs ─► snapshot.rs ─► catalog.rs
+//!                         types.rs: schemas and their evolution                                       offsets.rs
 //! ```
-//! Each task commits for itself, so there is no control topic.
+//! Each task commits for itself, so there is no control topic. The `iceberg` crate writes the files. It cannot commit deletes, so
+//! the requests to the catalog are built here.
 //!
-//! Invariant: a commit adds rows and sets the table properties that hold their partitions' next offsets in one step, on the condition that
-//! the table has no newer snapshot. A row below such an offset is never written. Its Kafka offset is committed only after the table has
-//! kept it for some seconds.
+//! Invariant: a commit applies records and stores their partitions' next offsets in one step, on the condition that the table has no newer
+//! snapshot. A record below such an offset is never applied again. Its Kafka offset is committed only after the table has kept it for some seconds.
 
+mod arrays;
 mod catalog;
+mod changes;
+mod data_files;
 mod manifest;
+mod metadata;
+mod offsets;
 mod partition;
 mod rows;
 mod sink;
+mod snapshot;
 mod table;
 mod types;
 
 pub(crate) use sink::PLUGIN as SINK;
+
+/// Converts an error of the file writers.
+fn failed(error: impl std::fmt::Display) -> connect::Error {
+    connect::Error::fatal(format!("{:.1000}", error.to_string()))
+}

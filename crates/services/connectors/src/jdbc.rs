@@ -29,6 +29,7 @@ use crate::common::sql_datetime::Zone;
 use database::Database;
 
 pub(crate) use sink::PLUGIN as SINK;
+pub(crate) use sink::debezium::PLUGIN as DEBEZIUM_SINK;
 pub(crate) use source::PLUGIN as SOURCE;
 
 const DATABASE: &str = "Database";

@@ -8,6 +8,7 @@ mod elasticsearch;
 mod files;
 mod hdfs;
 mod http;
+#[cfg(feature = "iceberg")]
 mod iceberg;
 mod jdbc;
 mod mirror;
@@ -24,7 +25,10 @@ mod syslog;
 
 use connect::Plugin;
 #[cfg(fuzzing)]
-pub use {mysql_cdc::fuzzing::mysql_binlog, syslog::syslog_record};
+pub use {
+    mysql_cdc::fuzzing::{mysql_binlog, mysql_ddl},
+    syslog::syslog_record,
+};
 
 /// The built-in connector plugins.
 pub const PLUGINS: &[Plugin] = &[
@@ -38,8 +42,11 @@ pub const PLUGINS: &[Plugin] = &[
     files::STREAM_SOURCE,
     datagen::SOURCE,
     http::SINK,
+    #[cfg(feature = "iceberg")]
     iceberg::SINK,
     jdbc::SINK,
+    // After the other, which keeps their common short name.
+    jdbc::DEBEZIUM_SINK,
     jdbc::SOURCE,
     mirror::CHECKPOINT,
     mirror::HEARTBEAT,

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! source.rs              copies records unchanged, by partition; creates and configures remote topics
+//! offset_syncs.rs        stores which offsets the copies got
 //! checkpoint.rs          translates group offsets to the remote topics
 //! heartbeat.rs           emits heartbeats, whose copies show that a replication flow works
 //! replication_policy.rs  selects topics, and names their copies
@@ -13,9 +14,11 @@
 
 mod checkpoint;
 mod heartbeat;
+mod offset_syncs;
 mod offset_translation;
 mod replication_policy;
 mod source;
+mod source_task;
 
 use std::time::Duration;
 
@@ -46,6 +49,10 @@ const KEYS: &[ConfigKey] = &[
         .validator(Validator::Check(replication_policy::check_class)),
     key("replication.policy.separator", Type::String, "Separator between the cluster alias and the topic name.").default("."),
     key("enabled", Type::Boolean, "Whether the connector has tasks.").default("true"),
+    key("topics.blacklist", Type::List, "The older name of topics.exclude.").null(),
+    key("offset-syncs.topic.location", Type::String, "The cluster with the topic that maps source offsets to those of the copies.")
+        .default("target")
+        .validator(Validator::OneOf(&["source", "target"])),
 ];
 
 /// Returns an interval of at least one second, or `None` if a negative value disables the work, as in Kafka.
@@ -59,9 +66,9 @@ async fn admin(config: &Config, cluster: &str) -> Result<client::Admin> {
     Ok(options.admin().await?)
 }
 
-/// Creates a compacted topic with one partition in the target cluster, unless it exists. `setting` has its replication factor.
-async fn create_compacted(config: &Config, name: &str, setting: &str) -> Result<()> {
-    let (target, mut replicas) = (admin(config, "target.cluster.").await?, config.int(setting) as i16);
+/// Creates a compacted topic with one partition in a cluster, unless it exists. `setting` has its replication factor.
+async fn create_compacted(config: &Config, cluster: &str, name: &str, setting: &str) -> Result<()> {
+    let (target, mut replicas) = (admin(config, cluster).await?, config.int(setting) as i16);
     if !config.originals().contains_key(setting) {
         replicas =
             replicas.min(target.describe_cluster().await?.brokers.len().try_into().unwrap_or(i16::MAX));
@@ -69,7 +76,8 @@ async fn create_compacted(config: &Config, name: &str, setting: &str) -> Result<
     let topic = client::admin::NewTopic::new(name)
         .partitions(1)
         .replication_factor(replicas)
-        .config("cleanup.policy", "compact");
+        .config("cleanup.policy", "compact")
+        .config("segment.bytes", "16777216");
     let created = target.create_topics(&[topic], false).await?.pop();
     if let Some(Err(error)) = created
         && !target.list_topics(true).await?.iter().any(|topic| &**topic == name)

@@ -4,13 +4,15 @@
 //! snapshot.rs ── catalog.rs ───┐
 //!                              ├─► columns.rs ─► table.rs ─► envelope
 //! stream.rs ──── table_map.rs ─┘
-//!   statement.rs, row_values.rs, json.rs
+//!   binlog.rs, xa.rs, statement.rs, row_values.rs, json.rs
 //!   schema_history.rs ◄─ ddl.rs, schema_recovery.rs
+//! position.rs ◄─ resume.rs, gtid.rs, stored_history.rs
 //! ```
 //! With `binlog_row_metadata=FULL` the binlog describes the columns of each row as they were when it was written. Without it, the history does.
 //!
 //! Invariant: an offset is a binlog position between two transactions, and all changes before it have been returned.
 
+mod binlog;
 mod catalog;
 mod code_page;
 mod columns;
@@ -20,17 +22,22 @@ mod cursor;
 mod ddl;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
+mod gtid;
 mod json;
+mod lexer;
 mod position;
 mod query_event;
+mod resume;
 mod row_values;
 mod schema_history;
 mod schema_recovery;
 mod snapshot;
 mod source;
 mod statement;
+mod stored_history;
 mod stream;
 mod table;
 mod table_map;
+mod xa;
 
 pub(crate) use source::{MARIADB, MYSQL};

@@ -24,5 +24,6 @@ mod stream;
 mod table;
 #[cfg(test)]
 mod tests;
+mod wal_identity;
 
 pub(crate) use source::PLUGIN as SOURCE;

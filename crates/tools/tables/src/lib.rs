@@ -1,10 +1,12 @@
 //! Reads user-supplied tables: workbooks, and the encoding, separator and header of CSV text. Errors are
 //! messages for the user.
 
+mod syntax;
 pub mod workbook;
 
 pub use base::text::table::SEPARATORS;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+pub use syntax::{CsvError, check_quotes, unambiguous_separator};
 
 /// A row's number and its cells, without the empty ones at its end.
 pub type Row = (usize, Vec<String>);
@@ -24,6 +26,16 @@ pub fn encoding(bytes: &[u8], is_whole: bool) -> Result<&'static Encoding, Strin
         (_, Err(error)) if !is_whole && error.error_len().is_none() => return Ok(UTF_8),
         _ => {}
     }
+    // Windows-1252 text rarely has a valid UTF-8 sequence, as in `ß“`.
+    let (valid, invalid) = bytes.utf8_chunks().fold((0, 0), |(valid, invalid), chunk| {
+        (
+            valid + chunk.valid().chars().filter(|letter| !letter.is_ascii()).count(),
+            invalid + usize::from(!chunk.invalid().is_empty()),
+        )
+    });
+    let is_mixed = bytes.starts_with(b"\xef\xbb\xbf")
+        || valid >= invalid
+        || bytes.windows(2).any(|pair| matches!(pair, [0xc3, 0x80..=0xbf]));
     // Western words have a few accents. Other scripts consist of such bytes.
     let words = bytes
         .split(|byte| byte.is_ascii() && !byte.is_ascii_alphabetic())
@@ -33,6 +45,13 @@ pub fn encoding(bytes: &[u8], is_whole: bool) -> Result<&'static Encoding, Strin
         .fold((0_usize, 0_usize), |(all, high), byte| (all + 1, high + usize::from(!byte.is_ascii())));
     if high >= 4 && 2 * high > all {
         return Err("the file is neither Unicode nor Western European; name its encoding, such as windows-1251, shift_jis or gbk".to_owned());
+    }
+    if is_mixed {
+        let at = bytes.utf8_chunks().next().map_or(0, |chunk| chunk.valid().len());
+        return Err(format!(
+            "the file has UTF-8 text, but byte {} is not valid UTF-8; repair the file, or name its encoding",
+            at + 1
+        ));
     }
     Ok(WINDOWS_1252)
 }

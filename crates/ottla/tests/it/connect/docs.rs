@@ -29,6 +29,24 @@ fn examples() -> (String, String) {
 }
 
 #[test]
+fn the_configurations_of_the_connector_pages_are_valid() {
+    let folder = tempfile::tempdir().unwrap();
+    ["in", "done", "failed"].iter().for_each(|name| std::fs::create_dir(folder.path().join(name)).unwrap());
+    for page in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/connectors")).unwrap() {
+        let text = std::fs::read_to_string(page.unwrap().path()).unwrap();
+        for block in text.split_once("```yaml").unwrap().1.split("```yaml") {
+            std::fs::write(folder.path().join("c.yaml"), block.split_once("```").unwrap().0).unwrap();
+            let run = Command::new(env!("CARGO_BIN_EXE_ottla"))
+                .args(["connect", "validate", "c.yaml"])
+                .current_dir(&folder)
+                .output()
+                .unwrap();
+            assert_eq!(String::from_utf8_lossy(&run.stdout), "c.yaml: valid\n", "{block:.60}");
+        }
+    }
+}
+
+#[test]
 fn the_examples_do_what_the_page_says() {
     for tool in ["bash", "curl"] {
         let Some(()) = crate::require_program(tool) else { return };

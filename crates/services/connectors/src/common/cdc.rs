@@ -11,4 +11,5 @@ pub(crate) mod record_layout;
 pub(crate) mod signal;
 #[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod transaction_metadata;
 pub(crate) mod types;

@@ -63,10 +63,14 @@ impl Input {
         }
     }
 
-    /// A byte order mark overrides `encoding`.
-    pub(crate) fn text(self, encoding: Option<&'static Encoding>) -> Result<Text> {
+    /// A byte order mark overrides `encoding`. Errors name the `setting` for it.
+    pub(crate) fn text(self, encoding: Option<&'static Encoding>, setting: Option<&str>) -> Result<Text> {
+        let hint = setting.map(|name| format!(" ({name})")).unwrap_or_default();
         let encoding = encoding.map_or_else(
-            || tables::encoding(&self.start, (self.start.len() as u64) < CHUNK).map_err(Error::data),
+            || {
+                tables::encoding(&self.start, (self.start.len() as u64) < CHUNK)
+                    .map_err(|cause| Error::data(cause + &hint))
+            },
             Ok,
         )?;
         let mut text = Text {
@@ -74,6 +78,7 @@ impl Input {
             decoder: Some(encoding.new_decoder()),
             buffer: String::new(),
             consumed: 0,
+            hint: hint.into(),
         };
         if text.fill_buf().map_err(read_failed)?.contains(&0) {
             return Err(Error::data("the file is not text"));
@@ -88,6 +93,8 @@ pub(crate) struct Text {
     decoder: Option<Decoder>,
     buffer: String,
     consumed: usize,
+    /// Ends the message about a wrong encoding.
+    hint: Box<str>,
 }
 
 impl Text {
@@ -143,7 +150,11 @@ impl BufRead for Text {
             {
                 return Err(io::Error::new(
                     ErrorKind::InvalidData,
-                    format!("the file is not valid {}; name its encoding", decoder.encoding().name()),
+                    format!(
+                        "the file is not valid {}; name its encoding{}",
+                        decoder.encoding().name(),
+                        self.hint
+                    ),
                 ));
             }
             self.decoder.take_if(|_| is_last);

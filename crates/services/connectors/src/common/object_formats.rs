@@ -74,6 +74,7 @@ impl Format {
                     other.kind()
                 )));
             }
+            (Self::Avro(_), Value::Null) => Entry::AvroNull,
             (Self::Avro(_), value) => {
                 let encoder = match avro.take().filter(|encoder| encoder.takes(data)) {
                     Some(encoder) => encoder,
@@ -103,6 +104,7 @@ impl Format {
 pub(crate) enum Entry {
     Line(Bytes),
     Avro(Bytes, Arc<AvroEncoder>),
+    AvroNull,
     Row(SchemaAndValue),
 }
 
@@ -110,7 +112,7 @@ pub(crate) enum Entry {
 #[derive(Default)]
 pub(crate) struct Body {
     lines: Vec<u8>,
-    records: Vec<Bytes>,
+    records: Vec<Option<Bytes>>,
     encoder: Option<Arc<AvroEncoder>>,
     rows: Vec<SchemaAndValue>,
     count: usize,
@@ -134,7 +136,7 @@ impl Body {
     /// Whether an entry can join the others. All records of an Avro or Parquet file have one schema.
     pub(crate) fn fits(&self, entry: &Entry) -> bool {
         match entry {
-            Entry::Line(_) => true,
+            Entry::Line(_) | Entry::AvroNull => true,
             Entry::Avro(_, encoder) => self
                 .encoder
                 .as_ref()
@@ -152,8 +154,9 @@ impl Body {
             }
             Entry::Avro(record, encoder) => {
                 (self.bytes, self.encoder) = (self.bytes + record.len(), Some(encoder));
-                self.records.push(record);
+                self.records.push(Some(record));
             }
+            Entry::AvroNull => self.records.push(None),
             Entry::Row(row) => {
                 self.bytes += row.value.memory_bytes();
                 self.rows.push(row);
@@ -167,10 +170,13 @@ impl Body {
             Format::JsonGzip | Format::RawGzip => {
                 gzip(&self.lines).map_err(|error| Error::fatal(error.to_string()))
             }
+            Format::Avro(codec) if self.records.contains(&None) => {
+                nullable_avro(self.encoder.as_deref(), codec, &self.records)
+            }
             Format::Avro(codec) => avro_file::write(
                 &[("avro.schema", self.encoder.as_ref().map_or("", |encoder| encoder.definition()))],
                 codec,
-                &self.records,
+                &self.records.iter().flatten().cloned().collect::<Vec<_>>(),
             ),
             Format::Parquet(codec) => parquet_file::write(
                 self.rows.first().and_then(|row| row.schema.as_deref()),
@@ -185,4 +191,17 @@ pub(crate) fn gzip(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     encoder.write_all(bytes)?;
     encoder.finish()
+}
+
+/// Writes an Avro file whose schema is the union of null and the encoder's.
+pub(crate) fn nullable_avro(
+    encoder: Option<&AvroEncoder>,
+    codec: Codec,
+    records: &[Option<Bytes>],
+) -> Result<Vec<u8>> {
+    let schema = format!(r#"["null",{}]"#, encoder.map_or(r#""string""#, AvroEncoder::definition));
+    let with_branch = |record: &Option<Bytes>| {
+        record.as_deref().map_or_else(|| vec![0], |bytes| [&[2], bytes].concat()).into()
+    };
+    avro_file::write(&[("avro.schema", &schema)], codec, &records.iter().map(with_branch).collect::<Vec<_>>())
 }

@@ -10,6 +10,7 @@
 
 mod keys_and_headers;
 mod partitioner;
+mod schema_projection;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -19,7 +20,8 @@ use std::time::{Duration, Instant};
 use client::TopicPartition;
 use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
 use connect::{
-    Connector, Error, OffsetChanges, Result, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext, async_trait,
+    Connector, Error, OffsetChanges, Result, SchemaRef, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext,
+    async_trait,
 };
 use object_store::TagSet;
 
@@ -93,11 +95,13 @@ pub(crate) const FILES: &[ConfigKey] = &[
     key("file.delim", Type::String, "Delimiter between the parts of an object's name.").default("+"),
     key("directory.delim", Type::String, "Delimiter between directories.").default("/"),
     key("filename.offset.zero.pad.width", Type::Int, "Width to which the offset in an object's name is zero-padded.").default("10"),
-    key("behavior.on.null.values", Type::String, "Whether a tombstone is an error (fail) or is skipped (ignore).")
+    key("behavior.on.null.values", Type::String, "Whether a tombstone is an error (fail), is skipped (ignore), or is stored as a null value with its key (write).")
         .default("fail")
-        .validator(Validator::OneOfAnyCase(&["fail", "ignore"])),
+        .validator(Validator::OneOfAnyCase(&["fail", "ignore", "write"])),
     key("storage.class", Type::String, "Accepted for existing configurations.").default(""),
-    key("schema.compatibility", Type::String, "Accepted for existing configurations: a schema change starts a new object.").default("NONE"),
+    key("schema.compatibility", Type::String, "With BACKWARD or FULL, records of an older schema version take the open object's schema, unless they would lose a field. Any other change starts a new object.")
+        .default("NONE")
+        .validator(Validator::OneOfAnyCase(&["NONE", "BACKWARD", "FORWARD", "FULL"])),
 ];
 
 /// The store-specific parts of an object sink.
@@ -115,6 +119,19 @@ pub(crate) struct ObjectSink(pub(crate) Backend);
 impl Connector for ObjectSink {
     async fn validate(&self, validation: &mut Validation) {
         (self.0.validate)(validation);
+        let is = |name: &str, word: &str| {
+            validation.value(name).is_some_and(|value| value.eq_ignore_ascii_case(word))
+        };
+        let has_nulls = matches!(
+            validation.value("format.class").map(|name| Format::parse(&name)),
+            Some(Ok(Format::Json | Format::Avro(_)))
+        );
+        if is("behavior.on.null.values", "write") && !(has_nulls && is("store.kafka.keys", "true")) {
+            validation.error(
+                "behavior.on.null.values",
+                "Storing tombstones needs store.kafka.keys=true, and JsonFormat or AvroFormat",
+            );
+        }
         if let Some(error) =
             Config::parse(&[FILES], validation.properties()).ok().and_then(|config| Layout::of(&config).err())
         {
@@ -145,6 +162,8 @@ pub(crate) struct ObjectSinkTask {
     interval: Option<i64>,
     schedule: Option<Duration>,
     ignore_nulls: bool,
+    writes_nulls: bool,
+    projects: bool,
     companions: keys_and_headers::Formats,
     separator: Vec<u8>,
     /// The tags that all objects have, if tagging is enabled.
@@ -171,11 +190,16 @@ struct Object {
     /// The offset of its last record.
     last: i64,
     since: Instant,
+    schema: Option<SchemaRef>,
     body: Body,
 }
 
 #[async_trait]
 impl SinkTask for ObjectSinkTask {
+    fn identifies_output_by_offsets(&self) -> bool {
+        true
+    }
+
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
         self.store = Some((self.backend.open)(config)?);
         let mut own = config.originals().clone();
@@ -190,6 +214,9 @@ impl SinkTask for ObjectSinkTask {
             u64::try_from(config.int("rotate.schedule.interval.ms")).ok().filter(|interval| *interval > 0);
         self.schedule = schedule.map(Duration::from_millis);
         self.ignore_nulls = config.string("behavior.on.null.values").eq_ignore_ascii_case("ignore");
+        self.writes_nulls = config.string("behavior.on.null.values").eq_ignore_ascii_case("write");
+        self.projects = matches!(self.format, Format::Avro(_) | Format::Parquet(_))
+            && ["backward", "full"].contains(&&*config.string("schema.compatibility").to_ascii_lowercase());
         self.companions = keys_and_headers::Formats::of(config);
         self.separator = if matches!(self.format, Format::Raw | Format::RawGzip) {
             object_formats::separator(config)
@@ -279,6 +306,8 @@ impl ObjectSinkTask {
             interval: None,
             schedule: None,
             ignore_nulls: false,
+            writes_nulls: false,
+            projects: false,
             companions: keys_and_headers::Formats::default(),
             separator: Vec::new(),
             tags: None,
@@ -291,7 +320,8 @@ impl ObjectSinkTask {
             return Ok(());
         }
         let place = || format!("{}@{}", record.origin, record.offset);
-        if record.record.value.value.is_null() {
+        let (data, is_tombstone) = (&record.record.value, record.record.value.value.is_null());
+        if is_tombstone && !self.writes_nulls {
             if !self.ignore_nulls {
                 let error =
                     Error::data("the record has no value: behavior.on.null.values=ignore skips such records");
@@ -301,10 +331,19 @@ impl ObjectSinkTask {
             return Ok(());
         }
         let layout = self.layout.as_ref().ok_or_else(|| Error::fatal("the task was not started"))?;
+        let directory = match layout.folder(record) {
+            Err(_) if is_tombstone => Ok(("tombstone".to_owned(), record.record.timestamp.unwrap_or(0))),
+            directory => directory,
+        };
+        let open = self.partitions.get(&record.origin).into_iter().flat_map(|partition| &partition.objects);
+        let replaced = open
+            .filter(|_| self.projects)
+            .find_map(|object| schema_projection::to_newer(data, object.schema.as_ref()?));
+        let data = replaced.as_ref().unwrap_or(data);
         let (entry, key, (folder, time)) = match self
             .format
-            .prepare(&record.record.value, &mut self.avro)
-            .and_then(|entry| Ok((entry, self.companions.key(&record.record)?, layout.folder(record)?)))
+            .prepare(data, &mut self.avro)
+            .and_then(|entry| Ok((entry, self.companions.key(&record.record)?, directory?)))
         {
             Ok(found) => found,
             Err(error) => {
@@ -340,6 +379,7 @@ impl ObjectSinkTask {
                     last: record.offset,
                     begin: time,
                     since: Instant::now(),
+                    schema: None,
                     body,
                 };
                 partition.objects.push(object);
@@ -349,6 +389,9 @@ impl ObjectSinkTask {
         let object = &mut partition.objects[index];
         object.body.add(entry, &self.separator);
         object.last = record.offset;
+        if object.schema.is_none() && !is_tombstone {
+            object.schema.clone_from(&data.schema);
+        }
         object.companions.add(&self.companions, key, &record.record.headers);
         partition.next = record.offset + 1;
         if partition.objects[index].body.len() >= self.flush_size {

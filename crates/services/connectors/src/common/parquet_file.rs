@@ -5,19 +5,11 @@ use std::sync::Arc;
 
 use connect::data::{Decimal, Kind, Logical};
 use connect::{Error, Result, Schema, SchemaAndValue, SchemaRef, Value};
-use parquet::basic::{Compression, ConvertedType, LogicalType, Repetition, TimeUnit, Type as Physical};
-use parquet::data_type::{
-    BoolType, ByteArray, ByteArrayType, DoubleType, FixedLenByteArray, FixedLenByteArrayType, FloatType,
-    Int32Type, Int64Type,
-};
+use parquet::basic::{Compression, ConvertedType, Repetition, Type as Physical};
+use parquet::data_type::{BoolType, ByteArray, ByteArrayType, DoubleType, FloatType, Int32Type, Int64Type};
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::{Type, TypePtr};
-
-/// The parameter of a schema that becomes its column's field id.
-pub(crate) const FIELD_ID: &str = "iceberg.field.id";
-/// The parameter that selects Iceberg's encoding: `decimal`, or `time`, `timestamp` or `timestamptz` for microseconds in an INT64.
-pub(crate) const ICEBERG_TYPE: &str = "iceberg.type";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ColumnCodec {
@@ -54,8 +46,6 @@ enum Leaf {
     Float32(Vec<f32>),
     Float64(Vec<f64>),
     Bytes(Vec<ByteArray>),
-    /// Decimals, with their length in bytes.
-    Fixed(Vec<FixedLenByteArray>, usize),
 }
 
 struct Column {
@@ -124,7 +114,7 @@ pub(crate) fn write(schema: Option<&Schema>, rows: &[SchemaAndValue], codec: Col
     }
 }
 
-pub(crate) fn write_rows(schema: &Schema, rows: &[&Value], codec: ColumnCodec) -> Result<Vec<u8>> {
+fn write_rows(schema: &Schema, rows: &[&Value], codec: ColumnCodec) -> Result<Vec<u8>> {
     let Kind::Struct(fields) = &schema.kind else {
         return Err(Error::data(format!("a {} has no fields that could be columns", schema.kind)));
     };
@@ -155,9 +145,6 @@ pub(crate) fn write_rows(schema: &Schema, rows: &[&Value], codec: ColumnCodec) -
             Leaf::Float32(values) => writer.typed::<FloatType>().write_batch(values, levels.0, levels.1),
             Leaf::Float64(values) => writer.typed::<DoubleType>().write_batch(values, levels.0, levels.1),
             Leaf::Bytes(values) => writer.typed::<ByteArrayType>().write_batch(values, levels.0, levels.1),
-            Leaf::Fixed(values, _) => {
-                writer.typed::<FixedLenByteArrayType>().write_batch(values, levels.0, levels.1)
-            }
         };
         written.map_err(failed)?;
         writer.close().map_err(failed)?;
@@ -169,7 +156,7 @@ pub(crate) fn write_rows(schema: &Schema, rows: &[&Value], codec: ColumnCodec) -
 /// Returns the Parquet type of a field, and adds an empty column for each of its leaves.
 fn describe(name: &str, schema: &Schema, columns: &mut Vec<Column>) -> Result<TypePtr> {
     let repetition = if schema.optional { Repetition::OPTIONAL } else { Repetition::REQUIRED };
-    let id = schema.parameters.get(FIELD_ID).and_then(|id| id.parse().ok());
+
     let repeated = |name: &str, fields: Vec<TypePtr>| {
         Type::group_type_builder(name)
             .with_repetition(Repetition::REPEATED)
@@ -181,7 +168,6 @@ fn describe(name: &str, schema: &Schema, columns: &mut Vec<Column>) -> Result<Ty
         Type::group_type_builder(name)
             .with_repetition(repetition)
             .with_converted_type(kind)
-            .with_id(id)
             .with_fields(fields)
             .build()
     };
@@ -201,24 +187,13 @@ fn describe(name: &str, schema: &Schema, columns: &mut Vec<Column>) -> Result<Ty
             group(ConvertedType::MAP, vec![repeated("key_value", pair).map_err(failed)?])
         }
         kind => {
-            let iceberg = schema.parameters.get(ICEBERG_TYPE).map(String::as_str);
             let (physical, converted, leaf) = match (schema.logical(), kind) {
                 // Spark cannot read a decimal of up to 18 digits from a byte array.
-                (Some(Logical::Decimal(_)), _)
-                    if iceberg.is_some() || decimal_type(schema).is_some_and(|(digits, _)| digits <= 18) =>
-                {
-                    match decimal_type(schema).unwrap_or_default().0 {
-                        ..=9 => (Physical::INT32, ConvertedType::DECIMAL, Leaf::Int32(Vec::new())),
-                        10..=18 => (Physical::INT64, ConvertedType::DECIMAL, Leaf::Int64(Vec::new())),
-                        digits => {
-                            let length = (f64::from(digits) * 10_f64.log2() + 1.0) / 8.0;
-                            (
-                                Physical::FIXED_LEN_BYTE_ARRAY,
-                                ConvertedType::DECIMAL,
-                                Leaf::Fixed(Vec::new(), length.ceil() as usize),
-                            )
-                        }
-                    }
+                _ if matches!(decimal_type(schema), Some((..=9, _))) => {
+                    (Physical::INT32, ConvertedType::DECIMAL, Leaf::Int32(Vec::new()))
+                }
+                _ if matches!(decimal_type(schema), Some((..=18, _))) => {
+                    (Physical::INT64, ConvertedType::DECIMAL, Leaf::Int64(Vec::new()))
                 }
                 (Some(Logical::Decimal(_)), _) => {
                     (Physical::BYTE_ARRAY, ConvertedType::DECIMAL, Leaf::Bytes(Vec::new()))
@@ -240,21 +215,12 @@ fn describe(name: &str, schema: &Schema, columns: &mut Vec<Column>) -> Result<Ty
                 (_, Kind::String) => (Physical::BYTE_ARRAY, ConvertedType::UTF8, Leaf::Bytes(Vec::new())),
                 _ => (Physical::BYTE_ARRAY, ConvertedType::NONE, Leaf::Bytes(Vec::new())),
             };
-            let length = if let Leaf::Fixed(_, length) = leaf { length as i32 } else { -1 };
+
             columns.push(Column { leaf, defined: Vec::new(), repeated: Vec::new() });
-            let micros = match iceberg {
-                Some("time") => Some(LogicalType::time(false, TimeUnit::MICROS)),
-                Some(name @ ("timestamp" | "timestamptz")) => {
-                    Some(LogicalType::timestamp(name == "timestamptz", TimeUnit::MICROS))
-                }
-                _ => None,
-            };
+
             let mut builder = Type::primitive_type_builder(name, physical)
                 .with_repetition(repetition)
-                .with_converted_type(converted)
-                .with_logical_type(micros)
-                .with_length(length)
-                .with_id(id);
+                .with_converted_type(converted);
             if let Some((precision, scale)) = decimal_type(schema) {
                 builder = builder.with_scale(scale).with_precision(precision);
             }
@@ -364,9 +330,6 @@ fn take_apart(
         (Leaf::Int64(values), Value::Decimal(number)) if schema.kind == Kind::Bytes => {
             values.push(unscaled(number, schema)? as i64)
         }
-        (Leaf::Fixed(values, length), Value::Decimal(number)) => values.push(
-            unscaled(number, schema)?.to_be_bytes()[16_usize.saturating_sub(*length)..].to_vec().into(),
-        ),
         (Leaf::Bytes(values), Value::Bytes(bytes)) => values.push(bytes.to_vec().into()),
         (Leaf::Bytes(values), Value::Decimal(number)) if schema.kind == Kind::Bytes => {
             values.push(fitted(number, schema)?.to_bytes().into())

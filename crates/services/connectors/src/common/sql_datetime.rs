@@ -82,6 +82,11 @@ impl Zone {
         local.saturating_sub(i64::from(offset) * SECOND)
     }
 
+    /// Whether an earlier instant has the same local time.
+    pub(crate) fn is_repeated(self, micros: i64) -> bool {
+        self.to_epoch(self.to_local(micros).0) != micros
+    }
+
     /// Returns the local time and its UTC offset in seconds.
     fn to_local(self, micros: i64) -> (i64, i32) {
         let offset = match self {
@@ -208,6 +213,9 @@ pub(crate) fn write_timestamp(micros: i64, zone: Zone, with_zone: bool) -> Strin
         let sign = if offset < 0 { '-' } else { '+' };
         let offset = offset.unsigned_abs();
         text.push_str(&format!("{sign}{:02}:{:02}", offset / 3600, offset / 60 % 60));
+        if offset % 60 != 0 {
+            text.push_str(&format!(":{:02}", offset % 60));
+        }
     }
     text
 }

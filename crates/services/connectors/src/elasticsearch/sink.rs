@@ -413,6 +413,10 @@ impl IndexTask {
 
 #[async_trait]
 impl SinkTask for IndexTask {
+    fn identifies_output_by_offsets(&self) -> bool {
+        true
+    }
+
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
         *self =
             Self { server: Some(Server::of(config)?), config: config.clone(), context, ..Self::default() };

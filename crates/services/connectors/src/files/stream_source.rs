@@ -1,7 +1,7 @@
 //! `FileStreamSource`: the lines of a file, as Apache Kafka's connector of this name reads them, with its offsets.
 //!
-//! A line ends with `\n`, `\r` or `\r\n`; an unterminated one is held back. The file is tailed but never
-//! reopened, so use `FileSource` for files that are rotated.
+//! A line ends with `\n`, `\r` or `\r\n`; an unterminated one is held back. The task fails when the file is replaced,
+//! so use `FileSource` for files that are rotated.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -34,6 +34,9 @@ pub(crate) const PLUGIN: Plugin = Plugin {
 /// The fields of its offsets: `{"filename": "a.txt"}` → `{"position": 120}`.
 const FILENAME: &str = "filename";
 const POSITION: &str = "position";
+/// The CRC of the file up to the position, or of its first [`HEAD_BYTES`].
+const CHECKSUM: &str = "ottla.crc";
+const HEAD_BYTES: u64 = 64 << 10;
 
 struct FileStreamSource;
 
@@ -81,6 +84,9 @@ struct FileStreamSourceTask {
     source_partition: Arc<OffsetMap>,
     /// The file position of `buffer[0]`.
     position: u64,
+    /// The checksum in the last offset, and the state from which the next is computed.
+    checksum: Option<u64>,
+    head: flate2::Crc,
     input: Option<Box<dyn AsyncRead + Unpin + Send + Sync>>,
     buffer: Vec<u8>,
     /// The consumed part of `buffer`.
@@ -110,6 +116,7 @@ impl SourceTask for FileStreamSourceTask {
                 let stored = context.offset(&partition);
                 let position = stored.as_ref().and_then(|offset| offset.get(POSITION));
                 self.position = position.and_then(serde_json::Value::as_u64).unwrap_or(0);
+                self.checksum = stored.and_then(|offset| offset.get(CHECKSUM)?.as_u64());
                 self.source_partition = Arc::new(partition);
             }
             None => {
@@ -126,6 +133,12 @@ impl SourceTask for FileStreamSourceTask {
         if records.is_empty() {
             if self.read().await? == 0 {
                 tokio::time::sleep(WAIT).await;
+                // The file is opened again, which checks that it is the same. One that was renamed stays open.
+                if self.file.is_some()
+                    && let Some(input) = self.open().await?
+                {
+                    self.input = Some(input);
+                }
             }
             records = self.take_lines();
         }
@@ -154,7 +167,7 @@ impl FileStreamSourceTask {
     }
 
     /// Opens the file at the current position. Returns `None` if it does not exist yet.
-    async fn open(&self) -> Result<Option<Box<dyn AsyncRead + Unpin + Send + Sync>>> {
+    async fn open(&mut self) -> Result<Option<Box<dyn AsyncRead + Unpin + Send + Sync>>> {
         let name = self.file.as_deref().unwrap_or_default();
         connect::path_policy::check(name)?;
         let mut file = match File::open(name).await {
@@ -170,7 +183,16 @@ impl FileStreamSourceTask {
                 self.position
             )));
         }
-        file.seek(std::io::SeekFrom::Start(self.position))
+        let mut head = vec![0; self.position.min(HEAD_BYTES) as usize];
+        file.read_exact(&mut head).await.map_err(|error| self.failed("read", &error))?;
+        self.head.reset();
+        self.head.update(&head);
+        if self.checksum.is_some_and(|checksum| checksum != u64::from(self.head.sum())) {
+            return Err(Error::fatal(format!(
+                "{name} was replaced with other content. Delete the offsets of this connector to read it from its beginning."
+            )));
+        }
+        file.seek(std::io::SeekFrom::Start(self.position + self.buffer.len() as u64))
             .await
             .map_err(|error| self.failed("read", &error))?;
         file.set_max_buf_size(READ_SIZE);
@@ -182,6 +204,9 @@ impl FileStreamSourceTask {
         while records.len() < self.batch_size {
             let Some((line, length)) = first_line(&self.buffer[self.taken..]) else { break };
             let text = String::from_utf8_lossy(&self.buffer[self.taken..][..line]).into_owned();
+            self.head.update(
+                &self.buffer[self.taken..][..length.min(HEAD_BYTES as usize - self.head.amount() as usize)],
+            );
             self.taken += length;
             let value = SchemaAndValue::new(LINE.clone(), Value::String(text));
             records.push(SourceRecord {
@@ -193,7 +218,10 @@ impl FileStreamSourceTask {
         // The standard input cannot resume at an offset, but a transaction is committed only at one.
         if let Some(last) = records.last_mut() {
             let position = self.position + self.taken as u64;
-            last.source_offset = Some(OffsetMap::from_iter([(POSITION.to_owned(), position.into())]));
+            self.checksum = self.file.as_ref().map(|_| self.head.sum().into());
+            let fields = [(POSITION, position)].into_iter().chain(self.checksum.map(|crc| (CHECKSUM, crc)));
+            last.source_offset =
+                Some(fields.map(|(name, number)| (name.to_owned(), number.into())).collect());
         }
         records
     }
@@ -278,5 +306,16 @@ mod tests {
         check("a\r", None);
         check("a\r\nb", Some((1, 3)));
         check("a\rb", Some((1, 2)));
+    }
+
+    #[tokio::test]
+    async fn a_longer_file_of_the_same_name_is_not_read_from_the_middle() {
+        let (file, offsets) = (tempfile::NamedTempFile::new().unwrap(), StoredOffsets::default());
+        std::fs::write(&file, "one\n").unwrap();
+        assert_eq!(lines(&mut start(file.path(), &offsets).await, &offsets).await, ["one"]);
+        std::fs::write(&file, "two\nthree\n").unwrap();
+        assert!(
+            start(file.path(), &offsets).await.poll().await.unwrap_err().to_string().contains("was replaced")
+        );
     }
 }

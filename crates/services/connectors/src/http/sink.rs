@@ -415,7 +415,13 @@ impl HttpSinkTask {
     async fn send(&mut self, records: &[&SinkRecord]) -> Result<Outcome> {
         let (Some(first), Some(last)) = (records.first(), records.last()) else { return Ok(Outcome::Taken) };
         let mut headers = self.headers.clone();
-        let key = format!("{}-{}-{}", first.origin, first.offset, last.offset);
+        // A recreated topic repeats its offsets.
+        let topic_id = self
+            .context
+            .topic_identity(&first.origin.topic)
+            .map(|identity| format!("@{identity}"))
+            .unwrap_or_default();
+        let key = format!("{}-{}-{}{topic_id}", first.origin, first.offset, last.offset);
         headers.insert(
             "idempotency-key",
             key.parse().map_err(|_| Error::data(format!("{key} cannot be a header")))?,

@@ -166,7 +166,57 @@ impl Catalog {
         Ok((tables, own))
     }
 
+    /// Lists the tables of all namespaces.
+    pub(super) async fn tables(&mut self) -> Result<Vec<String>> {
+        let (mut tables, mut namespaces) = (Vec::new(), vec![Vec::<String>::new()]);
+        while let Some(namespace) = namespaces.pop() {
+            let (root, encoded) = (self.namespaces(), encode_segment(&namespace.join("\u{1f}")));
+            if !namespace.is_empty() {
+                let listed = self.list(&format!("{root}/{encoded}/tables?"), "identifiers").await?;
+                tables.extend(listed.iter().filter_map(|table| {
+                    Some(format!("{}.{}", namespace.join("."), table["name"].as_str()?))
+                }));
+            }
+            let query =
+                if namespace.is_empty() { format!("{root}?") } else { format!("{root}?parent={encoded}&") };
+            let children = self
+                .list(&query, "namespaces")
+                .await?
+                .into_iter()
+                .filter_map(|child| serde_json::from_value::<Vec<String>>(child).ok());
+            namespaces.extend(
+                children.filter(|child| child.len() > namespace.len() && child.starts_with(&namespace)),
+            );
+        }
+        Ok(tables)
+    }
+
+    /// Returns the elements of `field` on all pages. `query` can take another parameter.
+    async fn list(&mut self, query: &str, field: &str) -> Result<Vec<Json>> {
+        let (mut all, mut token) = (Vec::new(), String::new());
+        loop {
+            let page = success(
+                self.send(Method::GET, &format!("{query}pageToken={}", encode_segment(&token)), None).await?,
+            )?;
+            all.extend(super::metadata::elements(&page[field]).cloned());
+            match page["next-page-token"].as_str() {
+                Some(next) if !next.is_empty() && next != token => next.clone_into(&mut token),
+                _ => return Ok(all),
+            }
+        }
+    }
+
     pub(super) async fn load(&mut self, table: &str) -> Result<Option<Loaded>> {
+        let loaded = self.load_any_version(table).await?;
+        match loaded.as_ref().map(|loaded| &loaded.metadata["format-version"]) {
+            Some(version) if version != 2 => Err(Error::fatal(format!(
+                "the table has format version {version}, and only version 2 is supported"
+            ))),
+            _ => Ok(loaded),
+        }
+    }
+
+    pub(super) async fn load_any_version(&mut self, table: &str) -> Result<Option<Loaded>> {
         let response = self.send(Method::GET, &self.paths(table)?.1, None).await?;
         if response.0 == StatusCode::NOT_FOUND {
             return Ok(None);
@@ -178,13 +228,7 @@ impl Catalog {
             .flatten()
             .flat_map(|credential| strings(&credential["config"]));
         let config = strings(&body["config"]).chain(vended).collect();
-        match body.get_mut("metadata").filter(|metadata| metadata["format-version"] == 2) {
-            Some(metadata) => Ok(Some(Loaded { metadata: metadata.take(), config })),
-            None => Err(Error::fatal(format!(
-                "the table has format version {}, and only version 2 is supported",
-                body["metadata"]["format-version"]
-            ))),
-        }
+        Ok(Some(Loaded { metadata: body.get_mut("metadata").map(Json::take).unwrap_or_default(), config }))
     }
 
     /// Makes the tasks of this process change a table one at a time, because not every catalog isolates concurrent commits.

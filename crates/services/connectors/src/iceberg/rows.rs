@@ -1,38 +1,56 @@
-//! Converts values to the types of a table's columns. A value that would change is an error.
+//! Converts values to the types of a table's columns. It accepts what Iceberg's own connector does, but a value that would change is an error.
 
+use std::sync::LazyLock;
+
+use base64::Engine;
 use connect::data::{Decimal, Kind, Logical};
-use connect::{Error, Result, SchemaRef, Struct, Value};
+use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
 
-use super::types::UNSUPPORTED;
-use crate::common::parquet_file::{ICEBERG_TYPE, fitted};
+use super::types::{FIELD_ID, ICEBERG_TYPE, NameMatcher, debezium_type};
+use crate::common::hex::read_hex;
+use crate::common::parquet_file::fitted;
 use crate::common::sql_datetime::{self, Zone};
 
 /// The year 10000 in milliseconds. A larger number has another unit.
 const MILLIS_MAX: i64 = 253_402_300_800_000;
+const DAY_MICROS: i64 = 86_400_000_000;
 
-#[derive(Default)]
-pub(super) struct Converter {
-    pub(super) ignores_case: bool,
+pub(super) struct Converter<'a> {
+    pub(super) names: NameMatcher<'a>,
     /// A field that has no column.
     pub(super) unmatched: Option<String>,
 }
 
-impl Converter {
-    pub(super) fn convert(&mut self, value: &Value, column: &SchemaRef) -> Result<Value> {
-        let own = |name: &str| column.parameters.get(name).map(String::as_str);
-        let exact = |number: i64| Some(number as f64).filter(|_| number.unsigned_abs() <= 1 << 53);
+impl Converter<'_> {
+    /// `source` is the value's own schema.
+    pub(super) fn convert(
+        &mut self,
+        value: &Value,
+        source: Option<&Schema>,
+        column: &SchemaRef,
+    ) -> Result<Value> {
+        let own_type = || column.parameters.get(ICEBERG_TYPE).map(String::as_str);
+        let (key_source, item_source) = match source.map(|source| &source.kind) {
+            Some(Kind::Array(item)) => (None, Some(&**item)),
+            Some(Kind::Map(key, item)) => (Some(&**key), Some(&**item)),
+            _ => (None, None),
+        };
         let converted = match (&column.kind, value) {
             (_, Value::Null) if column.optional => Some(Value::Null),
             (_, Value::Null) => return Err(Error::data("the column is required, but has no value")),
             (Kind::Struct(_), Value::Struct(_) | Value::Map(_)) => Some(self.structure(value, column)?),
-            (Kind::Array(of), Value::Array(items)) => {
-                Some(Value::Array(items.iter().map(|item| self.convert(item, of)).collect::<Result<_>>()?))
+            (_, Value::Struct(number)) if let Some(number) = variable_scale_decimal(number) => {
+                return self.convert(&number.into(), None, column);
             }
+            (Kind::Array(of), Value::Array(items)) => Some(Value::Array(
+                items.iter().map(|item| self.convert(item, item_source, of)).collect::<Result<_>>()?,
+            )),
             (Kind::Map(keys, values), Value::Map(map)) => {
-                let entries = map
-                    .iter()
-                    .map(|(key, value)| Ok((self.convert(key, keys)?, self.convert(value, values)?)));
-                Some(Value::Map(Box::new(entries.collect::<Result<_>>()?)))
+                let entries = map.iter().map(|(key, value)| {
+                    Ok((self.convert(key, key_source, keys)?, self.convert(value, item_source, values)?))
+                });
+                let converted: connect::data::Map = entries.collect::<Result<_>>()?;
+                (converted.len() == map.len()).then(|| Value::Map(converted.into()))
             }
             (Kind::String, Value::String(_))
             | (Kind::Boolean, Value::Boolean(_))
@@ -42,91 +60,188 @@ impl Converter {
                 Some(crate::common::json::text(value).into())
             }
             (Kind::String, Value::Bytes(bytes)) => std::str::from_utf8(bytes).ok().map(Value::from),
+            (Kind::String, Value::Decimal(number)) => Some(number.to_plain_string().into()),
             (Kind::String, other) => Some(other.to_string().into()),
-            (Kind::Bytes, _) if own(ICEBERG_TYPE).is_some() => match value {
-                Value::Decimal(number) => Some(fitted(number, column)?.into()),
-                Value::Date(_) | Value::Time(_) | Value::Timestamp(_) => None,
-                other => other
-                    .to_string()
-                    .parse::<Decimal>()
-                    .ok()
-                    .map(|number| fitted(&number, column))
-                    .transpose()?
-                    .map(Value::from),
-            },
-            (Kind::Bytes, Value::Bytes(_)) if own(UNSUPPORTED).is_none() => Some(value.clone()),
-            (Kind::Int64, _) if let Some(kind) = own(ICEBERG_TYPE) => match (kind, value) {
-                ("time", Value::Time(millis)) => Some(i64::from(*millis) * 1000),
-                ("time", Value::String(text)) => {
-                    sql_datetime::read_time(text).filter(|micros| (0..86_400_000_000).contains(micros))
-                }
-                ("time", _) => None,
-                (_, Value::String(text)) => sql_datetime::read_timestamp(text, Zone::default())
-                    .filter(|_| text.as_bytes().get(4) == Some(&b'-')),
-                (_, Value::Timestamp(millis) | Value::Int64(millis)) => {
-                    (-MILLIS_MAX..MILLIS_MAX).contains(millis).then(|| millis * 1000)
-                }
-                _ => None,
+            (Kind::Boolean, Value::String(text)) => {
+                text.to_ascii_lowercase().parse().ok().map(Value::Boolean)
             }
-            .map(Value::Int64),
-            (Kind::Int32, Value::String(text)) if column.logical() == Some(Logical::Date) => {
-                sql_datetime::read_date(text)
-                    .filter(|_| text.as_bytes().get(4) == Some(&b'-'))
-                    .map(Value::Date)
+            (Kind::Bytes, _) if own_type() == Some("decimal") => {
+                decimal(value).map(|number| fitted(&number, column)).transpose()?.map(Value::from)
             }
-            (Kind::Int32, Value::Date(days)) if column.logical().is_some() => Some(Value::Date(*days)),
-            (Kind::Int32, _) => value
-                .as_i64()
-                .and_then(|number| number.try_into().ok())
-                .map(if column.logical().is_some() { Value::Date } else { Value::Int32 }),
-            (Kind::Int64, Value::Float64(number)) => {
-                Some(*number as i64).filter(|whole| exact(*whole) == Some(*number)).map(Value::Int64)
+            (Kind::Bytes, _) => binary(value, own_type()),
+            (Kind::Int64, _) if let Some(kind) = own_type() => micros(value, source, kind).map(Value::Int64),
+            (Kind::Int64, _) => integer(value).map(Value::Int64),
+            (Kind::Int32, _) if column.logical() == Some(Logical::Date) => {
+                days(value, source).map(Value::Date)
             }
-            (Kind::Int64, _) => value.as_i64().map(Value::Int64),
+            (Kind::Int32, _) => integer(value).and_then(|number| number.try_into().ok()).map(Value::Int32),
             (Kind::Float64, Value::Float32(number)) => Some(Value::Float64((*number).into())),
-            (Kind::Float64, Value::Decimal(number)) => number.fits_f64().then(|| number.to_f64().into()),
-            (Kind::Float64, _) => value.as_i64().and_then(exact).map(Value::Float64),
-            (Kind::Float32, _) => value
-                .to_string()
-                .parse::<f32>()
-                .ok()
-                .filter(|number| number.to_string().parse::<f64>().ok() == value.to_string().parse().ok())
-                .map(Value::Float32),
+            (Kind::Float64, _) if let Some(number) = value.as_i64() => {
+                (number.unsigned_abs() <= 1 << 53).then_some(Value::Float64(number as f64))
+            }
+            (Kind::Float64, _) => {
+                decimal(value).filter(Decimal::fits_f64).map(|number| number.to_f64().into())
+            }
+            (Kind::Float32, _) => {
+                let text = value.to_string();
+                text.parse::<f32>()
+                    .ok()
+                    .filter(|number| number.to_string().parse::<f64>().ok() == text.parse().ok())
+                    .map(Value::Float32)
+            }
             _ => None,
         };
         converted.ok_or_else(|| {
-            let kind =
-                own(ICEBERG_TYPE).or(own(UNSUPPORTED)).map_or_else(|| column.kind.to_string(), str::to_owned);
-            Error::data(format!(
-                "the {} {:.60} does not fit a column of type {kind}",
-                value.kind(),
-                value.to_string()
-            ))
+            let kind = own_type().or(column.logical().map(|_| "date")).map_or_else(|| column.kind.to_string(), str::to_owned);
+            let advice = if matches!((&column.kind, value), (Kind::Int32 | Kind::Int64, Value::Float64(_) | Value::Decimal(_))) {
+                ". Iceberg cannot give an integer column fractions: rename it and add a double or decimal column under its name, or create the table with one"
+            } else if kind.starts_with("time") || kind == "date" {
+". To keep such values, rename the column and add a string column under its name"
+} else {
+                ""
+            };
+            Error::data(format!("the {} {:.60} does not fit a column of type {kind}{advice}", value.kind(), value.to_string()))
         })
     }
 
-    fn structure(&mut self, value: &Value, column: &SchemaRef) -> Result<Value> {
-        let (fields, mut given) = (column.fields(), vec![&Value::Null; column.fields().len()]);
-        let mut place = |name: &str, value, is_typed: bool| {
-            let in_other_case =
-                || fields.iter().position(|(own, _)| self.ignores_case && own.eq_ignore_ascii_case(name));
-            match fields.index_of(name).or_else(in_other_case) {
-                Some(index) => given[index] = value,
-                None if is_typed || !Value::is_null(value) => self.unmatched = Some(name.to_owned()),
-                None => {}
+    pub(super) fn column_index(&self, name: &str, columns: &Schema) -> Option<usize> {
+        let fields = columns.fields();
+        fields.index_of(name).or_else(|| {
+            fields
+                .iter()
+                .position(|(own, column)| self.names.matches(name, own, &column.parameters[FIELD_ID]))
+        })
+    }
+
+    fn structure(&mut self, value: &Value, columns: &SchemaRef) -> Result<Value> {
+        let mut given = vec![(&Value::Null, None); columns.fields().len()];
+        let mut place = |name: &str, value, source: Option<_>| {
+            match self.column_index(name, columns) {
+                None if source.is_some() || !Value::is_null(value) => self.unmatched = Some(name.to_owned()),
+                Some(index) if given[index].0.is_null() => given[index] = (value, source),
+                Some(index) if !value.is_null() && given[index].0 != value => {
+                    return Err(Error::data(format!("{name} and another field match the same column")));
+                }
+                _ => {}
             }
+            Ok(())
         };
         match value {
-            Value::Struct(row) => row.iter().for_each(|(name, value)| place(name, value, true)),
-            Value::Map(map) => {
-                map.iter().for_each(|(name, value)| place(name.as_str().unwrap_or_default(), value, false))
-            }
+            Value::Struct(row) => row
+                .schema()
+                .fields()
+                .iter()
+                .zip(row.values())
+                .try_for_each(|((name, source), value)| place(name, value, Some(&**source)))?,
+            Value::Map(map) => map
+                .iter()
+                .try_for_each(|(name, value)| place(name.as_str().unwrap_or_default(), value, None))?,
             _ => {}
         }
-        let values = fields
-            .iter()
-            .zip(given)
-            .map(|((name, field), value)| self.convert(value, field).map_err(|error| error.within(name)));
-        Struct::of(column.clone(), values.collect::<Result<_>>()?).map(Value::Struct)
+        let mut values = Vec::with_capacity(given.len());
+        for ((name, column), (value, source)) in columns.fields().iter().zip(given) {
+            values.push(self.convert(value, source, column).map_err(|error| error.within(name))?);
+        }
+        Struct::of(columns.clone(), values).map(Value::Struct)
     }
+}
+
+fn variable_scale_decimal(number: &Struct) -> Option<Decimal> {
+    debezium_type(number.schema())?;
+    let (Value::Int32(scale), Value::Bytes(digits)) = (number.get("scale")?, number.get("value")?) else {
+        return None;
+    };
+    Some(Decimal::from_bytes(digits, *scale))
+}
+
+fn decimal(value: &Value) -> Option<Decimal> {
+    match value {
+        Value::Decimal(number) => Some(number.clone()),
+        Value::String(_) | Value::Float32(_) | Value::Float64(_) => value.to_string().trim().parse().ok(),
+        other => other.as_i64().map(|number| Decimal::new(number, 0)),
+    }
+}
+
+fn integer(value: &Value) -> Option<i64> {
+    match value {
+        Value::Float64(number) if number.abs() > (1_u64 << 53) as f64 => None,
+        _ => value.as_i64().or_else(|| decimal(value)?.rescaled(0)?.unscaled.try_into().ok()),
+    }
+}
+
+/// `kind` is `uuid`, `fixed[N]`, or `None` for `binary`. Text is Base64, as in JSON.
+fn binary(value: &Value, kind: Option<&str>) -> Option<Value> {
+    let bytes = match value {
+        Value::Bytes(bytes) => bytes.clone(),
+        Value::String(text) if kind == Some("uuid") => read_hex(&text.replace('-', ""))?.into(),
+        Value::String(text) => base64::engine::general_purpose::STANDARD.decode(text).ok()?.into(),
+        _ => return None,
+    };
+    kind.is_none_or(|kind| kind == "uuid" && bytes.len() == 16 || kind == format!("fixed[{}]", bytes.len()))
+        .then_some(Value::Bytes(bytes))
+}
+
+/// A year of two digits would mean another order of day, month and year.
+fn is_iso(text: &str) -> bool {
+    text.as_bytes().get(4) == Some(&b'-')
+}
+
+/// Returns what follows a valid time of day with at most microseconds, if that is a UTC offset or nothing.
+fn after_time(text: &str) -> Option<&str> {
+    static TIME: LazyLock<regex::Regex> = LazyLock::new(|| {
+        regex::Regex::new(r"^([01]?[0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9](\.[0-9]{1,6}0*)?)?")
+            .expect("the pattern is constant")
+    });
+    Some(&text[TIME.find(text)?.end()..])
+        .filter(|rest| ["", "Z", " UTC"].contains(rest) || rest.trim_start().starts_with(['+', '-']))
+}
+
+fn days(value: &Value, source: Option<&Schema>) -> Option<i32> {
+    match value {
+        _ if source.and_then(debezium_type).is_some_and(|(kind, _)| kind != "date") => None,
+        Value::Date(days) => Some(*days),
+        Value::String(text) => sql_datetime::read_date(text).filter(|_| is_iso(text)),
+        other => other
+            .as_i64()
+            .filter(|days| days.unsigned_abs() < (MILLIS_MAX / 86_400_000) as u64)?
+            .try_into()
+            .ok(),
+    }
+}
+
+/// `kind` is `time`, `timestamp` or `timestamptz`. A number is in milliseconds, unless its schema names another unit.
+fn micros(value: &Value, source: Option<&Schema>, kind: &str) -> Option<i64> {
+    let is_time = kind == "time";
+    let micros = match (value, source.and_then(debezium_type)) {
+        (Value::String(text), _) if is_time => {
+            sql_datetime::read_time(text).filter(|_| after_time(text) == Some(""))?
+        }
+        (Value::String(text), _)
+            if is_iso(text) && text.get(11..).is_none_or(|time| after_time(time).is_some()) =>
+        {
+            let instant = sql_datetime::read_timestamp(text, Zone::default())?;
+            // A column without a zone keeps the clock time.
+            match text.get(10..).and_then(|time| time.find(['+', '-'])) {
+                Some(zone) if kind == "timestamp" => {
+                    sql_datetime::read_timestamp(&text[..10 + zone], Zone::default())?
+                }
+                _ => instant,
+            }
+        }
+        (_, Some((own, unit))) => {
+            let nanos = i128::from(value.as_i64()?) * i128::from(unit);
+            (nanos / 1000)
+                .try_into()
+                .ok()
+                .filter(|_| unit > 0 && nanos % 1000 == 0 && (own == "time") == is_time)?
+        }
+        (Value::Time(millis) | Value::Int32(millis), _) if is_time => i64::from(*millis) * 1000,
+        (Value::Timestamp(millis) | Value::Int64(millis), _)
+            if (-MILLIS_MAX..MILLIS_MAX).contains(millis) =>
+        {
+            millis * 1000
+        }
+        _ => return None,
+    };
+    (!is_time || (0..DAY_MICROS).contains(&micros)).then_some(micros)
 }

@@ -9,15 +9,16 @@ use std::time::Duration;
 use client::TopicPartition;
 use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
 use connect::{
-    Connector, Error, ErrorKind, Plugin, Result, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext, Tasks,
-    async_trait,
+    Connector, Error, ErrorKind, OffsetChanges, Plugin, Result, SinkOffsets, SinkRecord, SinkTask,
+    SinkTaskContext, Tasks, async_trait,
 };
 use formats::regex::Regex;
 use tokio::time::Instant;
 
 use super::catalog::Catalog;
+use super::changes::{Operation, WriteMode, field_at};
 use super::table::Table;
-use super::{catalog, partition};
+use super::{catalog, offsets, partition, table};
 use crate::common::config_keys::key;
 
 const KEYS: &[ConfigKey] = &[
@@ -113,6 +114,31 @@ const KEYS: &[ConfigKey] = &[
         "Whether fields match columns in any letter case.",
     )
     .default("false"),
+    key(
+        "iceberg.tables.upsert-mode-enabled",
+        Type::Boolean,
+        "Whether a record replaces the row with its id, and a tombstone deletes it.",
+    )
+    .default("false"),
+    key(
+        "iceberg.tables.cdc-field",
+        Type::String,
+        "The field that says whether a record replaces its row (I, U) or deletes it (D).",
+    )
+    .null(),
+    key(
+        "iceberg.tables.default-id-columns",
+        Type::String,
+        "The columns that identify a row. If empty, the table's identifier fields or the key's fields.",
+    )
+    .default(""),
+    key("iceberg.table.*.id-columns", Type::String, "The same for one table.").null(),
+    key(
+        "iceberg.tables.write-props.write.parquet.compression-*",
+        Type::String,
+        "Overrides the table's codec or level.",
+    )
+    .null(),
     key("iceberg.control.commit.interval-ms", Type::Long, "How long a record may wait for its commit.")
         .default("300000")
         .validator(Validator::AtLeast(0)),
@@ -149,6 +175,30 @@ impl Connector for IcebergSink {
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
         Ok(vec![config.originals().clone(); tasks_max])
     }
+
+    async fn alter_offsets(&self, config: &Properties, changes: &OffsetChanges) -> Result<bool> {
+        let OffsetChanges::Sink(changes) = changes else { return Ok(false) };
+        alter_tables(config, Some(changes)).await
+    }
+
+    async fn reset_offsets(&self, config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
+        alter_tables(config, None).await
+    }
+}
+
+async fn alter_tables(
+    properties: &Properties,
+    changes: Option<&BTreeMap<TopicPartition, Option<i64>>>,
+) -> Result<bool> {
+    let config = Config::parse(&[KEYS], properties)?;
+    let mut catalog = Catalog::open(&config).await?;
+    let tables = match config.list("iceberg.tables") {
+        [] => catalog.tables().await?,
+        listed => listed.to_vec(),
+    };
+    offsets::alter(&mut catalog, &tables, properties.get("name").map_or("", String::as_str), changes)
+        .await
+        .map(|()| true)
 }
 
 /// The configured tables, each with the values of the route field that it takes.
@@ -181,10 +231,13 @@ struct IcebergTask {
     config: Config,
     context: SinkTaskContext,
     catalog: Option<Catalog>,
+    mode: WriteMode,
     routes: Vec<(String, Option<Regex>)>,
     tables: BTreeMap<String, Table>,
     /// The offset after the last buffered record. A retried `put` redelivers earlier ones, which are skipped.
     taken: BTreeMap<TopicPartition, i64>,
+    /// The offset and key of each partition's last record, if that is a routed delete. It is read again after a restart, to explain its tombstone.
+    last_deletes: BTreeMap<TopicPartition, (i64, connect::Value)>,
     /// The number of records that no table took.
     unrouted: u64,
     /// When the oldest waiting record must be committed.
@@ -196,10 +249,12 @@ impl IcebergTask {
         let Some(field) = self.config.optional("iceberg.tables.route-field") else {
             return Ok(self.routes.iter().map(|(table, _)| table.clone()).collect());
         };
-        let value = field
-            .split('.')
-            .try_fold(&record.record.value.value, |value, name| value.field(name))
-            .filter(|value| !value.is_null());
+        if record.record.value.value.is_null() {
+            return Err(Error::data(
+                "a tombstone has no route field, so its table is unknown; send deletes as rows with a cdc-field, as DebeziumTransform does",
+            ));
+        }
+        let value = field_at(&record.record.value.value, field);
         if self.routes.is_empty() {
             let value = value.ok_or_else(|| Error::data(format!("the route field {field} has no value")))?;
             return Ok(vec![value.to_string().to_lowercase()]);
@@ -213,7 +268,50 @@ impl IcebergTask {
             .collect())
     }
 
+    async fn open_table(&mut self, name: &str) -> Result<()> {
+        let catalog = self.catalog.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+        let table = Table::open(name, catalog, &self.config, &self.context).await?;
+        self.tables.extend(table.map(|table| (name.to_owned(), table)));
+        Ok(())
+    }
+
+    /// Opens a table for its first record. A delete does not create one.
+    async fn open_or_create(&mut self, name: &str, record: &SinkRecord, operation: Operation) -> Result<()> {
+        self.open_table(name).await?;
+        let Some(catalog) = self.catalog.as_mut().filter(|_| !self.tables.contains_key(name)) else {
+            return Ok(());
+        };
+        if !self.config.boolean("iceberg.tables.auto-create-enabled") {
+            let kind = if self.routes.is_empty() { ErrorKind::Data } else { ErrorKind::Fatal };
+            return Err(Error::new(
+                kind,
+                "the table does not exist; create it, or set iceberg.tables.auto-create-enabled=true",
+            ));
+        }
+        if operation != Operation::Delete {
+            table::create(name, &record.record.value, catalog, &self.config).await?;
+            self.open_table(name).await?;
+            self.tables
+                .get(name)
+                .ok_or_else(|| Error::retriable("the table does not exist after it was created"))?;
+        }
+        Ok(())
+    }
+
     async fn add(&mut self, record: &SinkRecord) -> Result<()> {
+        let value = &record.record.value.value;
+        let Some(operation) = self.mode.operation(value)? else { return Ok(()) };
+        // A tombstone cannot be routed, but a delete just before it has already removed the row.
+        if self.config.optional("iceberg.tables.route-field").is_some() {
+            let previous = self.last_deletes.remove(&record.origin);
+            if value.is_null() && previous.is_some_and(|(_, key)| key == record.record.key.value) {
+                return Ok(());
+            }
+            if operation == Operation::Delete && !value.is_null() {
+                self.last_deletes
+                    .insert(record.origin.clone(), (record.offset, record.record.key.value.clone()));
+            }
+        }
         let targets = self.targets(record)?;
         self.unrouted += u64::from(targets.is_empty());
         if targets.is_empty() && self.unrouted.is_power_of_two() {
@@ -225,16 +323,14 @@ impl IcebergTask {
             );
         }
         for name in targets {
-            let catalog = self.catalog.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
-            let table = match self.tables.get_mut(&name) {
-                Some(table) => table,
-                None => {
-                    let table =
-                        Box::pin(Table::open(&name, &record.record.value, catalog, &self.config)).await;
-                    self.tables.entry(name.clone()).or_insert(table.map_err(|error| error.within(&name))?)
-                }
-            };
-            table.add(record, catalog).await.map_err(|error| error.within(&name))?;
+            if !self.tables.contains_key(&name) {
+                Box::pin(self.open_or_create(&name, record, operation))
+                    .await
+                    .map_err(|error| error.within(&name))?;
+            }
+            if let (Some(table), Some(catalog)) = (self.tables.get_mut(&name), &mut self.catalog) {
+                table.add(record, operation, catalog).await.map_err(|error| error.within(&name))?;
+            }
         }
         self.due.get_or_insert_with(|| {
             Instant::now()
@@ -272,10 +368,14 @@ impl SinkTask for IcebergTask {
         *self = Self {
             catalog: Some(Catalog::open(config).await?),
             routes: routes(config)?,
+            mode: WriteMode::of(config),
             config: config.clone(),
             context,
             ..Self::default()
         };
+        for name in config.list("iceberg.tables") {
+            self.open_table(name).await.map_err(|error| error.within(name))?;
+        }
         Ok(())
     }
 
@@ -284,10 +384,18 @@ impl SinkTask for IcebergTask {
             if self.taken.get(&record.origin).is_some_and(|taken| record.offset < *taken) {
                 continue;
             }
-            // A tombstone has no row.
-            let added = if record.record.value.value.is_null() { Ok(()) } else { self.add(record).await };
-            match added.map_err(|error| error.within(format!("{}@{}", record.origin, record.offset))) {
-                Err(error) if error.kind() == ErrorKind::Data => self.context.report(record, error).await?,
+            match self
+                .add(record)
+                .await
+                .map_err(|error| error.within(format!("{}@{}", record.origin, record.offset)))
+            {
+                Err(error) if error.kind() == ErrorKind::Data => {
+                    if let Err(error) = self.context.report(record, error).await {
+                        // The records before it are not held up by its failure.
+                        self.due = Some(Instant::now());
+                        return self.commit_if_due().await.and(Err(error));
+                    }
+                }
                 added => added?,
             }
             self.taken.insert(record.origin.clone(), record.offset + 1);
@@ -300,13 +408,15 @@ impl SinkTask for IcebergTask {
     }
 
     async fn pre_commit(&mut self, mut offsets: SinkOffsets) -> Result<SinkOffsets> {
-        for (partition, first) in self.tables.values().flat_map(Table::unconfirmed) {
+        let deletes = self.last_deletes.iter().map(|(partition, (offset, _))| (partition, *offset));
+        for (partition, first) in self.tables.values().flat_map(Table::unconfirmed).chain(deletes) {
             offsets.entry(partition.clone()).and_modify(|offset| *offset = first.min(*offset));
         }
         Ok(offsets)
     }
 
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
+        self.last_deletes.retain(|partition, _| !partitions.contains(partition));
         self.taken.retain(|partition, _| !partitions.contains(partition));
         self.tables.values_mut().for_each(|table| table.forget(partitions));
         Ok(())

@@ -4,12 +4,48 @@ use connect::data::{Kind, Logical};
 use connect::{Schema, Value};
 use serde_json::{Value as Json, json};
 
-use crate::common::parquet_file::{FIELD_ID, ICEBERG_TYPE, decimal_type};
+use crate::common::parquet_file::{decimal_type, fitted};
 
-/// The parameter of a column whose type cannot be written.
-pub(super) const UNSUPPORTED: &str = "iceberg.unsupported";
+/// The parameter with a column's field id.
+pub(super) const FIELD_ID: &str = "iceberg.field.id";
+/// The parameter with the name of a type that Connect lacks. Times and timestamps are microseconds in an INT64.
+pub(super) const ICEBERG_TYPE: &str = "iceberg.type";
 
-/// The Connect schema of a type, with what the Parquet writer needs as parameters.
+/// The names that a table's name mapping gives each field id.
+pub(super) type Aliases = std::collections::HashMap<String, Vec<String>>;
+
+/// Decides which column a field goes to.
+#[derive(Clone, Copy)]
+pub(super) struct NameMatcher<'a> {
+    pub(super) ignores_case: bool,
+    pub(super) aliases: &'a Aliases,
+}
+
+impl NameMatcher<'_> {
+    pub(super) fn matches(&self, field: &str, column: &str, id: &str) -> bool {
+        let mut names = self.aliases.get(id).into_iter().flatten().map(String::as_str).chain([column]);
+        names.any(|name| name == field || self.ignores_case && name.eq_ignore_ascii_case(field))
+    }
+}
+
+/// Returns the Iceberg type for one of Debezium's semantic types, and the nanoseconds in its unit if it is a count.
+pub(super) fn debezium_type(schema: &Schema) -> Option<(&'static str, i64)> {
+    Some(match schema.name.as_deref()?.strip_prefix("io.debezium.")? {
+        "time.Date" => ("date", 0),
+        "time.Time" => ("time", 1_000_000),
+        "time.MicroTime" => ("time", 1000),
+        "time.NanoTime" => ("time", 1),
+        "time.Timestamp" => ("timestamp", 1_000_000),
+        "time.MicroTimestamp" => ("timestamp", 1000),
+        "time.NanoTimestamp" => ("timestamp", 1),
+        "time.ZonedTimestamp" => ("timestamptz", 0),
+        // No decimal type holds every scale.
+        "data.VariableScaleDecimal" => ("string", 0),
+        _ => return None,
+    })
+}
+
+/// The Connect schema of a type, with what conversions need as parameters.
 pub(super) fn schema(kind: &Json) -> Schema {
     let child = |kind: &Json, id: &Json, required: &Json| {
         Schema { optional: *required != true, ..schema(kind) }.parameter(FIELD_ID, id.to_string())
@@ -43,7 +79,7 @@ pub(super) fn schema(kind: &Json) -> Schema {
                 Some((precision, scale)) => Schema::decimal(scale)
                     .parameter("connect.decimal.precision", precision)
                     .parameter(ICEBERG_TYPE, "decimal"),
-                None => Schema::bytes().parameter(UNSUPPORTED, name),
+                None => Schema::bytes().parameter(ICEBERG_TYPE, name),
             }
         }
     }
@@ -69,15 +105,15 @@ pub(super) fn members(value: &Value) -> Vec<(String, Option<&Schema>, &Value)> {
 }
 
 /// Creates and extends types.
-pub(super) struct Evolution {
+pub(super) struct Evolution<'a> {
     /// The highest field id in use.
     pub(super) last_id: i64,
     /// Whether new fields are required if their schema is.
     pub(super) keeps_required: bool,
-    pub(super) ignores_case: bool,
+    pub(super) names: NameMatcher<'a>,
 }
 
-impl Evolution {
+impl Evolution<'_> {
     fn next_id(&mut self) -> i64 {
         self.last_id += 1;
         self.last_id
@@ -86,8 +122,8 @@ impl Evolution {
     /// The type for a value, or `None` if it has no schema and shows none, as an empty list does.
     pub(super) fn infer(&mut self, schema: Option<&Schema>, value: &Value) -> Option<Json> {
         let name = match (schema.and_then(Schema::logical), schema.map(|schema| &schema.kind), value) {
-            (Some(Logical::Decimal(_)), ..) => decimal_type(schema?)
-                .map(|(precision, scale)| format!("decimal({}, {})", precision.min(38), scale.min(38)))?,
+            _ if let Some((name, _)) = schema.and_then(debezium_type) => name.to_owned(),
+            (Some(Logical::Decimal(_)), ..) => format!("decimal(38, {})", decimal_type(schema?)?.1.min(38)),
             (Some(Logical::Date), ..) | (_, None, Value::Date(_)) => "date".to_owned(),
             (Some(Logical::Time), ..) | (_, None, Value::Time(_)) => "time".to_owned(),
             (Some(Logical::Timestamp), ..) | (_, None, Value::Timestamp(_)) => "timestamptz".to_owned(),
@@ -154,6 +190,15 @@ impl Evolution {
         let inner = schema.map(|schema| &schema.kind);
         match (kind.as_str().or(kind["type"].as_str()), value) {
             (Some("int"), Value::Int64(number)) if i32::try_from(*number).is_err() => *kind = "long".into(),
+            (Some(name), _)
+                if let Some((_, scale)) =
+                    name.strip_prefix("decimal(").and_then(|rest| rest.split_once(',')) =>
+            {
+                let number = value.to_string().parse().ok();
+                if number.is_some_and(|number| fitted(&number, &self::schema(kind)).is_err()) {
+                    *kind = format!("decimal(38,{scale}").into();
+                }
+            }
             (Some("float"), Value::Float64(_)) => *kind = "double".into(),
             (Some("list"), Value::Array(items)) => {
                 let schema =
@@ -166,11 +211,9 @@ impl Evolution {
                 map.values().for_each(|item| self.extend(&mut kind["value"], schema, item));
             }
             (Some("struct"), Value::Map(_) | Value::Struct(_)) => {
-                let (members, ignores_case) = (members(value), self.ignores_case);
+                let (members, names) = (members(value), self.names);
                 let is_named = |field: &Json, name: &str| {
-                    field["name"]
-                        .as_str()
-                        .is_some_and(|own| own == name || ignores_case && own.eq_ignore_ascii_case(name))
+                    names.matches(name, field["name"].as_str().unwrap_or_default(), &field["id"].to_string())
                 };
                 let Some(fields) = kind["fields"].as_array_mut() else { return };
                 for field in fields.iter_mut().filter(|field| field["required"] == true) {
@@ -180,7 +223,11 @@ impl Evolution {
                         .into();
                 }
                 for (name, schema, value) in members {
-                    match fields.iter_mut().find(|field| is_named(field, &name)) {
+                    match fields
+                        .iter_mut()
+                        .filter(|field| is_named(field, &name))
+                        .min_by_key(|field| field["name"] != name)
+                    {
                         Some(field) => self.extend(&mut field["type"], schema, value),
                         None => fields.extend(self.field(&name, schema, value)),
                     }

@@ -139,6 +139,11 @@ pub(crate) trait Database: Send {
     /// Runs a DDL statement.
     async fn execute(&mut self, sql: &str) -> Result<()>;
 
+    /// Returns an id that changes when a table is recreated, if the database has one.
+    async fn table_identity(&mut self, _table: &TableId) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// Applies the changes in order, in one transaction.
     async fn write(&mut self, changes: &[Changes]) -> Result<()>;
 

@@ -154,7 +154,12 @@ impl Writing {
         match value {
             Value::Date(days) => sql_datetime::write_date((*days).into()),
             Value::Time(ms) => sql_datetime::write_time(i64::from(*ms) * 1000),
-            Value::Timestamp(ms) => sql_datetime::write_timestamp(ms.saturating_mul(1000), self.zone, false),
+            // PostgreSQL ignores the offset for a column without a time zone.
+            Value::Timestamp(ms) => sql_datetime::write_timestamp(
+                ms.saturating_mul(1000),
+                self.zone,
+                self.dialect == Dialect::PostgreSql,
+            ),
             // An unconstrained column pads its numbers with zeros.
             Value::Decimal(number) if number.scale > 30 => number.normalized().to_plain_string(),
             Value::Decimal(number) => number.to_plain_string(),

@@ -356,7 +356,36 @@ fn read_row(
     Row::new(values, moment)
 }
 
+/// Switches the session to UTC if a TIMESTAMP is in the hour that repeats when daylight saving time ends.
 async fn write_one(
+    conn: &mut mysql_async::Transaction<'_>,
+    changes: &Changes,
+    writing: &Writing,
+    session_zone: Zone,
+) -> mysql_async::Result<()> {
+    let is_ambiguous = |(value, column): (&Value, &super::database::Target)| {
+        let micros = match value {
+            _ if !column.kind.starts_with("timestamp") => None,
+            Value::Timestamp(ms) => ms.checked_mul(1000),
+            other => other.as_str().and_then(|text| sql_datetime::read_timestamp(text, writing.zone)),
+        };
+        micros.is_some_and(|micros| session_zone.is_repeated(micros))
+    };
+    if session_zone == Zone::default()
+        || !changes
+            .deletes
+            .iter()
+            .chain(&changes.rows)
+            .any(|row| row.iter().zip(&changes.columns).any(is_ambiguous))
+    {
+        return write_in_zone(conn, changes, writing, session_zone).await;
+    }
+    conn.query_drop("SET time_zone='+00:00'").await?;
+    let written = write_in_zone(conn, changes, writing, Zone::default()).await;
+    written.and(conn.query_drop(format!("SET time_zone='{session_zone}'")).await)
+}
+
+async fn write_in_zone(
     conn: &mut mysql_async::Transaction<'_>,
     changes: &Changes,
     writing: &Writing,

@@ -99,6 +99,13 @@ impl Database for PostgreSql {
         Ok(rows.into_iter().map(table).collect())
     }
 
+    async fn table_identity(&mut self, table: &TableId) -> Result<Option<String>> {
+        let sql = "SELECT d.oid || '.' || c.oid FROM pg_class c, pg_database d WHERE c.oid = to_regclass($1) AND c.relkind IN ('r', 'p') AND d.datname = current_database()";
+        let name = Writing { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone }.table(table);
+        let row = self.client.query_opt(sql, &[&name]).await;
+        Ok(row.map_err(|error| failed(&format!("identify {name}"), &error))?.map(|row| row.get(0)))
+    }
+
     async fn columns(&mut self, table: &TableId) -> Result<Vec<TableColumn>> {
         let sql = "SELECT a.attname::text, \
                    format_type(a.atttypid, CASE WHEN a.atttypid = 'numeric'::regtype THEN a.atttypmod ELSE -1 END), NOT a.attnotnull, \

@@ -9,6 +9,7 @@
 
 mod auto_create_evolve;
 mod batch;
+pub(super) mod debezium;
 mod debezium_types;
 mod fields_and_primary_key;
 mod rejected_record_isolation;
@@ -26,7 +27,7 @@ use super::Connecting;
 use super::database::Database;
 use auto_create_evolve::Structure;
 use batch::Batches;
-use fields_and_primary_key::Columns;
+use fields_and_primary_key::{Columns, KeyMode};
 
 const WRITES: &str = "Writes";
 const MAPPING: &str = "Data Mapping";
@@ -135,26 +136,27 @@ pub(crate) const PLUGIN: Plugin = Plugin {
     tasks: Tasks::Sink(|| Box::<JdbcSinkTask>::default()),
 };
 
+/// `setting` selects the source of the primary key.
+fn check_key_mode(validation: &mut Validation, setting: &str) {
+    let [mode, keys, deletes] = ["insert.mode", setting, "delete.enabled"]
+        .map(|name| validation.value(name).unwrap_or_default().to_ascii_lowercase());
+    if deletes == "true" && keys != "record_key" {
+        validation.error("delete.enabled", format!("Rows can be deleted with {setting}=record_key only"));
+    }
+    if mode != "insert" && keys == "none" {
+        validation.error(
+            setting,
+            format!("Updates and upserts need a key: {setting} must be kafka, record_key or record_value"),
+        );
+    }
+}
+
 struct JdbcSink;
 
 #[async_trait]
 impl Connector for JdbcSink {
     async fn validate(&self, validation: &mut Validation) {
-        let given = |name: &str| validation.value(name).unwrap_or_default().to_ascii_lowercase();
-        let (mode, keys) = (given("insert.mode"), given("pk.mode"));
-        let mut wrong = Vec::new();
-        if given("delete.enabled") == "true" && keys != "record_key" {
-            wrong.push(("delete.enabled", "Rows can be deleted with pk.mode=record_key only"));
-        }
-        if mode != "insert" && keys == "none" {
-            wrong.push((
-                "pk.mode",
-                "Updates and upserts need a key: pk.mode must be kafka, record_key or record_value",
-            ));
-        }
-        for (name, error) in wrong {
-            validation.error(name, error);
-        }
+        check_key_mode(validation, "pk.mode");
     }
 
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
@@ -182,6 +184,10 @@ struct JdbcSinkTask {
 
 #[async_trait]
 impl SinkTask for JdbcSinkTask {
+    fn identifies_output_by_offsets(&self) -> bool {
+        self.columns.key_mode == KeyMode::Kafka
+    }
+
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
         let connecting = Connecting::of(config)?;
         let database = connecting.patiently().await?;

@@ -2,6 +2,7 @@
 //! deserialized and passed to the sink.
 
 mod bad_input;
+mod change_events;
 mod failures;
 mod modes;
 mod types;

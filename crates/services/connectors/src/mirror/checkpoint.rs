@@ -12,13 +12,13 @@ use client::{Admin, Consumer, ConsumerOptions, OffsetAndMetadata, TopicPartition
 use connect::config::{Config, ConfigKey, Properties, Type};
 use connect::{
     ConnectRecord, Connector, Error, OffsetChanges, OffsetMap, Plugin, Result, Schema, SchemaAndValue,
-    SourceRecord, SourceTask, SourceTaskContext, Tasks, async_trait,
+    SourceRecord, SourceTask, SourceTaskContext, Tasks, TopicIdentity, async_trait,
 };
 use formats::regex::Regex;
 use tokio::time::Instant;
 
-use super::offset_translation::unread_timestamps;
-use super::replication_policy::{Policy, patterns};
+use super::offset_syncs::SyncReader;
+use super::replication_policy::{Policy, excluded, patterns};
 use super::{admin, create_compacted, interval, key, prefixed};
 use crate::common::client_options::apply;
 
@@ -32,6 +32,9 @@ const KEYS: &[ConfigKey] = &[
     super::KEYS[6],
     super::KEYS[7],
     super::KEYS[8],
+    super::KEYS[9],
+    super::KEYS[10],
+    key("groups.blacklist", Type::List, "The older name of groups.exclude.").null(),
     key("groups", Type::List, "Consumer groups to mirror, as regular expressions.").default(".*"),
     key("groups.exclude", Type::List, "Consumer groups to exclude.")
         .default("console-consumer-.*,connect-.*,__.*"),
@@ -137,8 +140,13 @@ impl Connector for Checkpoints {
         let [emits, syncs] =
             [EMIT, SYNC].map(|activity| config.boolean("enabled") && interval_of(config, activity).is_some());
         if emits {
-            create_compacted(config, &checkpoint_topic(config), "checkpoints.topic.replication.factor")
-                .await?;
+            create_compacted(
+                config,
+                "target.cluster.",
+                &checkpoint_topic(config),
+                "checkpoints.topic.replication.factor",
+            )
+            .await?;
         }
         Ok(if emits || syncs { vec![config.originals().clone()] } else { Vec::new() })
     }
@@ -164,6 +172,7 @@ struct Followed {
     others: Vec<Regex>,
     source: Admin,
     target: Admin,
+    syncs: SyncReader,
 }
 
 #[async_trait]
@@ -174,7 +183,8 @@ impl SourceTask for CheckpointTask {
         self.followed = Some(Followed {
             policy: Policy::of(config)?,
             groups: patterns(config.list("groups"))?,
-            others: patterns(config.list("groups.exclude"))?,
+            others: excluded(config, "groups")?,
+            syncs: SyncReader::open(config).await?,
             source: admin(config, "source.cluster.").await?,
             target: admin(config, "target.cluster.").await?,
             config: config.clone(),
@@ -248,6 +258,10 @@ impl Followed {
             }
         }
         let mut all = Vec::new();
+        if partitions.is_empty() {
+            return Ok(all);
+        }
+        self.syncs.catch_up().await?;
         for group in followed {
             let checkpoints = self.follow(&group, &partitions, syncs && !busy(&group)).await;
             let checkpoints = checkpoints.map_err(|error| error.within(format!("group {group}")))?;
@@ -275,26 +289,24 @@ impl Followed {
             partition: partition.partition,
         };
         let copies: Vec<_> = partitions.iter().map(copy).collect();
-        // Read the target's end offsets first, so that they cannot cover records copied after the source was
-        // examined.
-        let ends_here = here.end_offsets(&copies).await?;
+        let (starts, ends) = (here.beginning_offsets(&copies).await?, here.end_offsets(&copies).await?);
         let committed = there.committed(partitions).await?;
-        let offsets: Vec<_> = committed
-            .iter()
-            .filter_map(|(partition, read)| Some((partition.clone(), read.as_ref()?.offset.0)))
-            .collect();
-        let unread = unread_timestamps(&self.config, &offsets).await?;
-        let unread: Vec<_> =
-            unread.iter().map(|(partition, timestamp)| (copy(partition), *timestamp)).collect();
-        let found =
-            if unread.is_empty() { Default::default() } else { here.offsets_for_times(&unread).await? };
         let current = if commits { here.committed(&copies).await? } else { Default::default() };
         let (mut new, mut checkpoints) = (HashMap::new(), Vec::new());
         for (partition, copy) in partitions.iter().zip(copies) {
             let Some(Some(read)) = committed.get(partition) else { continue };
-            let end = ends_here.get(&copy).map_or(0, |end| end.0);
-            let offset =
-                found.get(&copy).and_then(Option::as_ref).map_or(end, |first| first.offset.0.min(end));
+            let identities = [
+                TopicIdentity::fetch(there.cluster(), &partition.topic).await?,
+                TopicIdentity::fetch(here.cluster(), &copy.topic).await?,
+            ];
+            let sync = self.syncs.syncs.get(partition).filter(|sync| sync.applies_to(&identities));
+            let [start, end] =
+                [&starts, &ends].map(|offsets| offsets.get(&copy).map_or(0, |offset| offset.0));
+            // Without an offset, the group might start at the end of the copy.
+            let offset = sync
+                .and_then(|sync| sync.mapping.translate(read.offset.0))
+                .filter(|offset| (start..=end).contains(offset))
+                .unwrap_or(start);
             checkpoints.push((
                 copy.clone(),
                 Checkpoint {

@@ -53,7 +53,8 @@ impl Connector for Heartbeats {
         {
             return Ok(Vec::new());
         }
-        create_compacted(config, HEARTBEATS, "heartbeats.topic.replication.factor").await?;
+        create_compacted(config, "target.cluster.", HEARTBEATS, "heartbeats.topic.replication.factor")
+            .await?;
         Ok(vec![config.originals().clone()])
     }
 

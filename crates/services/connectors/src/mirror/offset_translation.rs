@@ -1,79 +1,74 @@
-//! Translates a group's offsets by timestamps.
+//! Maps the offsets of a source partition to those of its copy.
 //!
-//! The first copy that is at least as late as the first unread record cannot come after that record's copy. Which record that is depends on
-//! the isolation level of the mirror, so the earlier timestamp of both levels counts.
+//! Invariant: every record at or after a source offset has a copy at or after its translation, or is still to be copied.
 
-use std::collections::HashMap;
-use std::time::{Duration, Instant};
+/// More runs are thinned out, the older ones more.
+const RUNS_MAX: usize = 64;
 
-use client::{AutoOffsetReset, Consumer, ConsumerOptions, IsolationLevel, TopicPartition};
-use connect::{Config, Error, Result};
-
-use crate::common::client_options::apply;
-
-/// How long the source may deliver nothing for the remaining partitions.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Returns for each partition the earliest timestamp of the records that a consumer at its offset would get next. A partition without such
-/// records is left out.
-pub(super) async fn unread_timestamps(
-    config: &Config,
-    offsets: &[(TopicPartition, i64)],
-) -> Result<HashMap<TopicPartition, i64>> {
-    let mut timestamps = HashMap::new();
-    for level in [IsolationLevel::ReadUncommitted, IsolationLevel::ReadCommitted]
-        .into_iter()
-        .filter(|_| !offsets.is_empty())
-    {
-        let mut options = client::Secured::from(ConsumerOptions::new(""));
-        apply(config, &["source.cluster."], |name, value| options.set(name, value))?;
-        options.set("fetch.max.wait.ms", "10")?;
-        options.group.group_id = None;
-        let options = options
-            .map(|options| options.isolation_level(level).auto_offset_reset(AutoOffsetReset::Earliest));
-        read_next(options.build().await?, offsets, &mut timestamps).await?;
-    }
-    Ok(timestamps)
+/// Records with consecutive offsets whose copies have consecutive offsets too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Run {
+    pub(super) upstream: i64,
+    pub(super) downstream: i64,
+    pub(super) length: i64,
 }
 
-async fn read_next(
-    mut consumer: Consumer,
-    offsets: &[(TopicPartition, i64)],
-    timestamps: &mut HashMap<TopicPartition, i64>,
-) -> Result<()> {
-    let partitions: Vec<_> = offsets.iter().map(|(partition, _)| partition.clone()).collect();
-    let mut open = consumer.end_offsets(&partitions).await?;
-    consumer.assign(partitions)?;
-    for (partition, offset) in offsets {
-        consumer.seek(partition, (*offset).into())?;
+/// Runs in ascending order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct OffsetMapping(pub(super) Vec<Run>);
+
+impl OffsetMapping {
+    /// Adds a copied record. After a restart, it may have been copied before.
+    pub(super) fn add(&mut self, upstream: i64, downstream: i64) {
+        let runs = &mut self.0;
+        while runs.pop_if(|run| run.upstream >= upstream || run.downstream >= downstream).is_some() {}
+        if let Some(last) = runs.last_mut() {
+            last.length = last.length.min(upstream - last.upstream).min(downstream - last.downstream);
+            if (last.upstream + last.length, last.downstream + last.length) == (upstream, downstream) {
+                last.length += 1;
+                return;
+            }
+        }
+        runs.push(Run { upstream, downstream, length: 1 });
+        if runs.len() > RUNS_MAX {
+            // What a group would read twice without the run, relative to its lag.
+            let loss = |index: &usize| {
+                let (before, after) = (runs[index - 1], runs[index + 1]);
+                (after.downstream - before.downstream - before.length) as f64
+                    / (downstream + 1 - after.downstream) as f64
+            };
+            let least = (1..RUNS_MAX).min_by(|one, other| loss(one).total_cmp(&loss(other)));
+            runs.remove(least.expect("the range is not empty"));
+        }
     }
-    let (mut done, mut progress_at) = (Vec::new(), Instant::now());
-    loop {
-        // Transaction markers and aborted records advance the position without a record.
-        for (partition, end) in &open {
-            if consumer.position(partition).await? >= *end {
-                done.push(partition.clone());
+
+    /// Returns `None` for an offset before all runs.
+    pub(super) fn translate(&self, upstream: i64) -> Option<i64> {
+        let run = self.0.iter().rfind(|run| run.upstream <= upstream)?;
+        Some(run.downstream + run.length.min(upstream - run.upstream))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_translation_never_passes_an_unread_record_and_stays_close() {
+        let (mut mapping, mut copies, mut next) = (OffsetMapping::default(), Vec::new(), 0);
+        for step in 1..20_000 {
+            // Restarts copy records again, and transaction markers leave gaps.
+            next += if step % 997 == 0 { -50 } else { 1 };
+            if next % 7 != 0 {
+                mapping.add(next, copies.len() as i64);
+                copies.push(next);
             }
         }
-        if !done.is_empty() {
-            consumer.pause(&done)?;
-            progress_at = Instant::now();
-        }
-        for partition in done.drain(..) {
-            open.remove(&partition);
-        }
-        let Some(waiting) = open.keys().next() else { return Ok(()) };
-        if progress_at.elapsed() > TIMEOUT {
-            return Err(Error::retriable(format!("the source cluster delivers no record of {waiting}")));
-        }
-        for record in consumer.poll(Duration::from_millis(50)).await? {
-            let partition = TopicPartition { topic: record.topic.clone(), partition: record.partition };
-            if done.last() != Some(&partition) {
-                done.push(partition.clone());
-            }
-            // A negative timestamp would ask for the end of the copy.
-            let earliest = timestamps.entry(partition).or_insert(i64::MAX);
-            *earliest = record.timestamp.clamp(0, *earliest);
+        assert_eq!(mapping.0.len(), RUNS_MAX);
+        for offset in (1..next).step_by(53).filter(|offset| offset % 7 != 0) {
+            let exact = copies.iter().rposition(|copy| *copy == offset).unwrap() as i64;
+            let repeated = exact - mapping.translate(offset).unwrap();
+            assert!((0..=(copies.len() as i64 - exact) / 2).contains(&repeated), "{repeated} at {offset}");
         }
     }
 }

@@ -24,6 +24,11 @@ pub(super) fn patterns(list: &[String]) -> Result<Vec<Regex>> {
     list.iter().map(whole).collect()
 }
 
+/// Returns the patterns of `SUBJECT.exclude`, and those of its older name.
+pub(super) fn excluded(config: &Config, subject: &str) -> Result<Vec<Regex>> {
+    patterns(&["exclude", "blacklist"].map(|name| config.list(&format!("{subject}.{name}"))).concat())
+}
+
 /// Another class would name the copies differently.
 pub(super) fn check_class(class: &str) -> std::result::Result<(), String> {
     match class.strip_prefix("org.apache.kafka.connect.mirror.").unwrap_or(class) {
@@ -36,7 +41,7 @@ impl Policy {
     pub(super) fn of(config: &Config) -> Result<Self> {
         Ok(Self {
             include: patterns(config.list("topics"))?,
-            exclude: patterns(config.list("topics.exclude"))?,
+            exclude: excluded(config, "topics")?,
             source: config.string("source.cluster.alias").to_owned(),
             target: config.string("target.cluster.alias").to_owned(),
             separator: config.string("replication.policy.separator").to_owned(),

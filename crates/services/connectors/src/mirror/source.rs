@@ -2,20 +2,16 @@
 //! number.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::sync::Arc;
 
+use client::Admin;
 use client::admin::{ConfigChange, ConfigSource, NewTopic, ResourceType};
-use client::{Admin, Consumer, ConsumerOptions, TopicPartition};
 use connect::config::{Config, ConfigKey, Properties, Type, Validator};
-use connect::{
-    ConnectRecord, Connector, ConnectorContext, Error, OffsetChanges, OffsetMap, Plugin, Result, Schema,
-    SchemaAndValue, SchemaRef, SourceRecord, SourceTask, SourceTaskContext, Tasks, Value, async_trait,
-};
+use connect::{Connector, ConnectorContext, Error, OffsetChanges, Plugin, Result, Tasks, async_trait};
 
-use super::replication_policy::{Policy, patterns};
-use super::{admin, interval, key};
-use crate::common::client_options::apply;
+use super::replication_policy::{Policy, excluded};
+use super::source_task::{CLUSTER, MirrorTask, OFFSET, PARTITION, TOPIC};
+use super::{admin, interval, key, offset_syncs};
 
 const KEYS: &[ConfigKey] = &[
     super::KEYS[0],
@@ -27,6 +23,11 @@ const KEYS: &[ConfigKey] = &[
     super::KEYS[6],
     super::KEYS[7],
     super::KEYS[8],
+    super::KEYS[9],
+    super::KEYS[10],
+    key("emit.offset-syncs.enabled", Type::Boolean, "Whether the offsets of the copies are recorded, which MirrorCheckpointConnector needs.").default("true"),
+    key("offset-syncs.topic.replication.factor", Type::Short, "Replication factor of that topic. If unset, it is at most the number of brokers.").default("3"),
+    key("config.properties.blacklist", Type::List, "The older name of config.properties.exclude.").null(),
     key("replication.factor", Type::Int, "Replication factor of created topics; -1 for the brokers' default. If unset, it is 1 on a single-broker cluster.")
         .default("2")
         .validator(Validator::AtLeast(-1)),
@@ -75,7 +76,7 @@ async fn follow(
     policy: &Policy,
     topics: &BTreeMap<Arc<str>, i32>,
 ) -> Result<()> {
-    let excluded = patterns(config.list("config.properties.exclude"))?;
+    let excluded = excluded(config, "config.properties")?;
     let there: BTreeSet<_> = target.list_topics(true).await?.into_iter().collect();
     let mut replicas = i16::try_from(config.int("replication.factor")).unwrap_or(i16::MAX);
     if !config.originals().contains_key("replication.factor")
@@ -127,6 +128,9 @@ impl Connector for MirrorSource {
         let policy = Policy::of(config)?;
         let (source, target) =
             (admin(config, "source.cluster.").await?, admin(config, "target.cluster.").await?);
+        if config.boolean("emit.offset-syncs.enabled") {
+            offset_syncs::create_topic(config).await?;
+        }
         let known = topics(&source, &policy).await?;
         follow(config, &source, &target, &policy, &known).await?;
         let partitions: Vec<_> = known
@@ -190,85 +194,5 @@ impl Connector for MirrorSource {
             }
         }
         Ok(true)
-    }
-}
-
-/// The fields of its offsets: `{"cluster": "a", "partition": 0, "topic": "t"}` → `{"offset": 7}`, the last record that was copied.
-const CLUSTER: &str = "cluster";
-const TOPIC: &str = "topic";
-const PARTITION: &str = "partition";
-const OFFSET: &str = "offset";
-
-#[derive(Default)]
-struct MirrorTask {
-    consumer: Option<Consumer>,
-    patience: Duration,
-    /// The copy's name and the source partition.
-    partitions: BTreeMap<TopicPartition, (Arc<str>, Arc<OffsetMap>)>,
-}
-
-#[async_trait]
-impl SourceTask for MirrorTask {
-    async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
-        let policy = Policy::of(config)?;
-        let mut options = client::Secured::from(
-            ConsumerOptions::new("").auto_offset_reset(client::AutoOffsetReset::Earliest),
-        );
-        apply(config, &["source.cluster.", "source.consumer."], |name, value| options.set(name, value))?;
-        options.group.group_id = None;
-        let mut consumer = options.build().await?;
-        self.patience = config.millis("consumer.poll.timeout.ms");
-        let mut begin = Vec::new();
-        for one in config.string("task.assigned.partitions").split(',').filter(|one| !one.is_empty()) {
-            let (topic, number) =
-                one.rsplit_once(':').ok_or_else(|| Error::fatal(format!("{one} is not topic:partition")))?;
-            let number: i32 =
-                number.parse().map_err(|_| Error::fatal(format!("{one} is not topic:partition")))?;
-            let mut partition = OffsetMap::new();
-            partition.insert(CLUSTER.to_owned(), config.string("source.cluster.alias").into());
-            partition.insert(PARTITION.to_owned(), number.into());
-            partition.insert(TOPIC.to_owned(), topic.into());
-            let stored = context.offset(&partition).and_then(|offset| offset.get(OFFSET)?.as_i64());
-            let name = TopicPartition::new(topic, number);
-            begin.push((name.clone(), stored));
-            self.partitions.insert(name, (policy.copy(topic).into(), Arc::new(partition)));
-        }
-        consumer.assign(begin.iter().map(|(partition, _)| partition.clone()))?;
-        for (partition, stored) in begin {
-            if let Some(last) = stored {
-                consumer.seek(&partition, (last + 1).into())?;
-            }
-        }
-        self.consumer = Some(consumer);
-        Ok(())
-    }
-
-    async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
-        static BYTES: LazyLock<SchemaRef> = LazyLock::new(|| Schema::bytes().optional().into());
-        let consumer = self.consumer.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
-        let data = |bytes: Option<bytes::Bytes>| {
-            SchemaAndValue::new(BYTES.clone(), bytes.map_or(Value::Null, Value::Bytes))
-        };
-        let mut records = Vec::new();
-        for record in consumer.poll(self.patience).await? {
-            let name = TopicPartition { topic: record.topic.clone(), partition: record.partition };
-            let Some((copy, source_partition)) = self.partitions.get(&name) else { continue };
-            let mut copied = ConnectRecord {
-                partition: Some(record.partition.0),
-                key: data(record.key),
-                timestamp: (record.timestamp >= 0).then_some(record.timestamp),
-                ..ConnectRecord::new(copy.clone(), data(record.value))
-            };
-            for header in record.headers.iter() {
-                copied.headers.add(String::from_utf8_lossy(&header.key), data(header.value));
-            }
-            let offset = OffsetMap::from_iter([(OFFSET.to_owned(), record.offset.0.into())]);
-            records.push(SourceRecord {
-                record: copied,
-                source_partition: source_partition.clone(),
-                source_offset: Some(offset),
-            });
-        }
-        Ok(records)
     }
 }

@@ -31,8 +31,9 @@ const IN_FLIGHT_MAX: usize = 16;
 pub(super) const PAYLOAD_MAX: usize = (256 << 20) - (65 << 10);
 
 #[derive(Clone, Copy, PartialEq)]
-enum Role {
-    Subscriber,
+enum Role<'a> {
+    /// With its client id.
+    Subscriber(&'a str),
     /// A subscriber that leaves the connector's own session alone.
     Preview,
     Publisher,
@@ -98,8 +99,8 @@ fn put_string(body: &mut Vec<u8>, text: &str) -> Result<()> {
 
 impl Session {
     /// Connects and subscribes.
-    pub(super) async fn open(config: &Config, is_preview: bool) -> Result<Self> {
-        Self::open_as(config, if is_preview { Role::Preview } else { Role::Subscriber }).await
+    pub(super) async fn open(config: &Config, client_id: &str, is_preview: bool) -> Result<Self> {
+        Self::open_as(config, if is_preview { Role::Preview } else { Role::Subscriber(client_id) }).await
     }
 
     /// Connects with a clean session.
@@ -108,7 +109,7 @@ impl Session {
     }
 
     /// Uses the first broker that responds.
-    async fn open_as(config: &Config, role: Role) -> Result<Self> {
+    async fn open_as(config: &Config, role: Role<'_>) -> Result<Self> {
         let mut failure = malformed();
         for (host, port, is_tls) in servers(config)? {
             let connect = Box::pin(Self::connect(config, (&host, port), is_tls, role));
@@ -121,7 +122,7 @@ impl Session {
         Err(failure)
     }
 
-    async fn connect(config: &Config, address: (&str, u16), is_tls: bool, role: Role) -> Result<Self> {
+    async fn connect(config: &Config, address: (&str, u16), is_tls: bool, role: Role<'_>) -> Result<Self> {
         let socket =
             TcpStream::connect(address).await.map_err(|error| Error::retriable(error.to_string()))?;
         let _ = socket.set_nodelay(true);
@@ -151,16 +152,15 @@ impl Session {
             last_ping: Instant::now(),
             awaits_response: false,
         };
-        let name = || format!("ottla-{}", config.originals().get("name").map_or("", String::as_str));
         let id = match role {
-            Role::Subscriber => config.optional("mqtt.client.id").map_or_else(name, str::to_owned),
+            Role::Subscriber(id) => id.to_owned(),
             // Brokers must accept ids of up to 23 letters and digits.
             _ => format!("ottla{:016x}", u128::from_be_bytes(crate::common::random::random_bytes()) as u64),
         };
         let user = config.optional("mqtt.username").filter(|user| !user.is_empty());
         let (password, is_clean) = (
             user.and(config.optional("mqtt.password")),
-            role != Role::Subscriber || config.boolean("mqtt.clean.session.enabled"),
+            !matches!(role, Role::Subscriber(_)) || config.boolean("mqtt.clean.session.enabled"),
         );
         let mut body = b"\0\x04MQTT\x04".to_vec();
         body.put_u8(

@@ -1,6 +1,6 @@
 //! The source connector and its task.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,10 +32,16 @@ const SUBSCRIPTION: &[ConfigKey] = &[
     key(
         "mqtt.client.id",
         Type::String,
-        "The id of the session. If unset, it is ottla- and the connector's name.",
+        "The id of the session. If unset, it is ottla-NAME-CLUSTER, with the connector's name and the Kafka cluster's id.",
     )
     .null(),
 ];
+
+/// The fields of its offset.
+const CLIENT_ID: &str = "client_id";
+const LATEST: &str = "ottla.latest";
+/// The retained messages of further topics are repeated after each reconnect.
+const TRACKED_TOPICS_MAX: usize = 256;
 
 /// How long a poll waits for messages, and how long if acknowledgements are due.
 const IDLE_WAIT: Duration = Duration::from_millis(500);
@@ -84,6 +90,10 @@ struct MqttTask {
     config: Config,
     context: SourceTaskContext,
     session: Option<Session>,
+    client_id: String,
+    /// The checksum of each topic's last payload, by the topic's checksum. The broker repeats retained messages at each subscription.
+    latest: BTreeMap<u32, u32>,
+
     /// The number of polls that have returned records.
     polls: u64,
     /// The packet ids to acknowledge, each list with the number of polls that must be delivered first.
@@ -104,10 +114,31 @@ fn matches(filter: &str, topic: &str) -> bool {
 }
 
 impl MqttTask {
+    /// Returns false for a retained message that is already the last one of its topic.
+    fn is_new(&mut self, message: &Message) -> bool {
+        let [topic, payload] = [message.topic.as_bytes(), &message.payload].map(|bytes| {
+            let mut crc = flate2::Crc::new();
+            crc.update(message.topic.as_bytes());
+            crc.update(bytes);
+            crc.sum()
+        });
+        let is_tracked = self.latest.len() < TRACKED_TOPICS_MAX || self.latest.contains_key(&topic);
+        !(is_tracked && self.latest.insert(topic, payload) == Some(payload) && message.is_retained)
+    }
+
+    fn offset(&self) -> OffsetMap {
+        let fields =
+            [(CLIENT_ID, self.client_id.clone()), (LATEST, serde_json::json!(self.latest).to_string())];
+        OffsetMap::from_iter(fields.map(|(name, text)| (name.to_owned(), text.into())))
+    }
+
     async fn next(&mut self) -> Result<Vec<SourceRecord>> {
         let session = match &mut self.session {
             Some(session) => session,
-            None => self.session.insert(Session::open(&self.config, self.context.is_preview()).await?),
+            None => {
+                let session = Session::open(&self.config, &self.client_id, self.context.is_preview()).await?;
+                self.session.insert(session)
+            }
         };
         while let Some((_, ids)) =
             self.unacknowledged.pop_front_if(|(polls, _)| *polls <= self.context.delivered_polls())
@@ -116,10 +147,12 @@ impl MqttTask {
         }
         let mut messages =
             session.receive(if self.unacknowledged.is_empty() { IDLE_WAIT } else { ACK_WAIT }).await?;
+
         let ids: Vec<_> = messages.iter().filter_map(|message| message.id).collect();
         // A session keeps the subscriptions of an earlier configuration.
         messages.retain(|message| {
             self.config.list("mqtt.topics").iter().any(|filter| matches(filter, &message.topic))
+                && self.is_new(message)
         });
         self.polls += u64::from(!messages.is_empty());
         self.unacknowledged.extend((!ids.is_empty()).then_some((self.polls, ids)));
@@ -136,25 +169,29 @@ impl MqttTask {
             record.headers.add("mqtt.qos", SchemaAndValue::schemaless(i32::from(message.id.is_some())));
             record.headers.add("mqtt.retained", SchemaAndValue::schemaless(message.is_retained));
             record.headers.add("mqtt.duplicate", SchemaAndValue::schemaless(message.is_duplicate));
-            SourceRecord {
-                record,
-                source_partition: partition.clone(),
-                source_offset: Some(OffsetMap::new()),
-            }
+            SourceRecord { record, source_partition: partition.clone(), source_offset: None }
         };
-        Ok(messages.into_iter().map(record).collect())
+        let mut records: Vec<_> = messages.into_iter().map(record).collect();
+        if let Some(last) = records.last_mut() {
+            last.source_offset = Some(self.offset());
+        }
+        Ok(records)
     }
 }
 
 #[async_trait]
 impl SourceTask for MqttTask {
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
-        *self = Self {
-            session: Some(Session::open(config, context.is_preview()).await?),
-            config: config.clone(),
-            context,
-            ..Self::default()
-        };
+        let stored = context.offset(&OffsetMap::new());
+        let text = |field: &str| stored.as_ref()?.get(field)?.as_str();
+        // An offset without a client id was stored when the default had no cluster id. Its session may have queued messages.
+        let short = format!("ottla-{}", config.originals().get("name").map_or("", String::as_str));
+        let is_short = stored.is_some() && text(CLIENT_ID).is_none_or(|id| id == short);
+        let default = if is_short { short } else { format!("{short}-{}", context.cluster_id()) };
+        let client_id = config.optional("mqtt.client.id").map_or(default, str::to_owned);
+        let latest = text(LATEST).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        *self = Self { client_id, latest, config: config.clone(), context, ..Self::default() };
+        self.session = Some(Session::open(&self.config, &self.client_id, self.context.is_preview()).await?);
         Ok(())
     }
 
@@ -232,5 +269,51 @@ mod tests {
         assert!(next(&mut *task).await == [format!("rooms/2/heat {long}")]);
         drop(server);
         assert!(polled(&mut *task, 1).await.unwrap_err().is_retriable());
+    }
+
+    #[tokio::test]
+    async fn each_cluster_has_its_own_session_which_gets_a_retained_message_once() {
+        let started = tokio::task::spawn_blocking(testkit::servers::start_mosquitto).await.unwrap();
+        let Some(server) = testkit::require(started) else { return };
+        let (uri, port) = (format!("tcp://127.0.0.1:{}", server.port), server.port.to_string());
+        let publish = |more: &[&str]| {
+            assert!(
+                Command::new("mosquitto_pub")
+                    .args(["-h", "127.0.0.1", "-p", &port, "-q", "1", "-t", "t"])
+                    .args(more)
+                    .status()
+                    .unwrap()
+                    .success()
+            )
+        };
+        let clusters = ["staging", "production"].map(|id| (id, connect::StoredOffsets::default()));
+        publish(&["-r", "-m", "retained"]);
+        for expected in ["retained", "queued", "not queued"] {
+            for (id, offsets) in &clusters {
+                let context = SourceTaskContext::new(offsets.clone()).in_cluster((*id).to_owned());
+                let mut task = source(
+                    &PLUGIN,
+                    &context,
+                    &[("name", "in"), ("mqtt.server.uri", &uri), ("mqtt.topics", "t")],
+                )
+                .await
+                .unwrap();
+                let mut records = polled(&mut *task, 1).await.unwrap();
+                context.add_delivered_polls(1);
+                records.extend(task.poll().await.unwrap());
+                crate::common::testing::store(offsets, &records, &context);
+                assert_eq!(
+                    records.iter().map(|one| one.record.value.value.to_string()).collect::<Vec<_>>(),
+                    [expected],
+                    "{id}"
+                );
+                task.stop().await;
+            }
+            publish(if expected == "retained" {
+                &["-r", "-m", "queued"]
+            } else {
+                &["-q", "0", "-r", "-m", "not queued"]
+            });
+        }
     }
 }

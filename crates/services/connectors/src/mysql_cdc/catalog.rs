@@ -3,9 +3,13 @@
 use connect::{Error, Result};
 
 use super::columns::{Column, Type};
-use super::connection::{Connection, TextRow, text};
-use super::schema_history::{ColumnDefinition, TableDefinition};
+use super::connection::{Connection, TextRow, has_code, text};
+use super::ddl::{canonical_charset, type_family};
+use super::schema_history::{ColumnDefinition, TableDefinition, UniqueKey};
 use super::table_map::Charsets;
+
+/// The error codes for a missing table and a missing database.
+const NO_SUCH_TABLE: &[u16] = &[1146, 1049];
 
 pub(super) fn quote(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
@@ -24,14 +28,20 @@ pub(super) struct Listed {
 
 /// All tables that the user can see, without views.
 pub(super) async fn tables(connection: &mut Connection) -> Result<Vec<Listed>> {
-    let sql = "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS FROM information_schema.TABLES WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') \
-               AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema') ORDER BY 1, 2";
+    tables_of_types(connection, "'BASE TABLE', 'SYSTEM VERSIONED'").await
+}
+
+pub(super) async fn tables_of_types(connection: &mut Connection, types: &str) -> Result<Vec<Listed>> {
+    let sql = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS FROM information_schema.TABLES WHERE TABLE_TYPE IN ({types}) \
+         AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema') ORDER BY 1, 2"
+    );
     let listed = |row: &TextRow| Listed {
         database: text(row, 0).to_owned(),
         name: text(row, 1).to_owned(),
         estimated_rows: text(row, 2).parse().unwrap_or(0),
     };
-    Ok(connection.query(sql).await?.iter().map(listed).collect())
+    Ok(connection.query(&sql).await?.iter().map(listed).collect())
 }
 
 pub(super) async fn charsets(connection: &mut Connection) -> Result<Charsets> {
@@ -72,7 +82,67 @@ pub(super) async fn columns(connection: &mut Connection, database: &str, table: 
             false => (!text(row, 5).contains("DEFAULT_GENERATED")).then_some(default),
         }),
     };
-    Ok(connection.query(&sql).await?.iter().map(column).collect())
+    let mut columns: Vec<_> = connection.query(&sql).await?.iter().map(column).collect();
+    for column in &mut columns {
+        restore_labels(connection, &format!("{}.{}", quote(database), quote(table)), column).await?;
+    }
+    Ok(columns)
+}
+
+/// The catalog shows characters outside the Basic Multilingual Plane as `?`. This has the server convert the number of each such label.
+async fn restore_labels(connection: &mut Connection, table: &str, column: &mut Column) -> Result<()> {
+    let (name, is_set) = (quote(&column.name), matches!(column.kind, Type::Set(_)));
+    let (Type::Enum(labels) | Type::Set(labels)) = &mut column.kind else { return Ok(()) };
+    for (index, label) in labels.iter_mut().enumerate().filter(|(_, label)| label.contains('?')) {
+        let number = if is_set { 1_u64 << (index % 64) } else { index as u64 + 1 };
+        let rows = if connection.is_mariadb {
+            connection
+                .query(&format!(
+                    "BEGIN NOT ATOMIC DECLARE v TYPE OF {table}.{name} DEFAULT {number}; SET @label = v; END"
+                ))
+                .await?;
+            connection.query("SELECT @label").await
+        } else {
+            // The first member of a recursive query determines the type of its column.
+            let seed = format!("SELECT t.{name} FROM (SELECT 1) one LEFT JOIN {table} t ON FALSE");
+            connection.query(&format!("WITH RECURSIVE c (v) AS ({seed} UNION ALL SELECT {number} FROM c WHERE v IS NULL) SELECT v FROM c WHERE v IS NOT NULL")).await
+        };
+        let rows = match rows {
+            // MySQL 5.7 has no recursive queries.
+            Err(error) if has_code(&error, &[1064]) => {
+                connection
+                    .query(&format!("SELECT {name} FROM {table} WHERE {name} = {number} LIMIT 1"))
+                    .await?
+            }
+            rows => rows?,
+        };
+        let visible = |text: &str| text.replace(|letter| letter == '?' || letter > '\u{ffff}', "");
+        let exact = rows.first().map(|row| text(row, 0)).filter(|exact| visible(exact) == visible(label));
+        let exact = exact.ok_or_else(|| {
+            Error::fatal(format!(
+                "the server does not reveal the label '{label}' of {table}.{name} until a row has it"
+            ))
+        })?;
+        // A default is shown in the same way.
+        column.default.take_if(|default| default.contains('?') && exact != label);
+        exact.clone_into(label);
+    }
+    Ok(())
+}
+
+/// Blocks DDL for a table until the connection is dropped, so that the catalog and the end of the binlog agree about it. Returns false if
+/// there is no such table that the user may read.
+pub(super) async fn lock_definition(
+    connection: &mut Connection,
+    database: &str,
+    table: &str,
+) -> Result<bool> {
+    connection.query("SET TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
+    connection.query("BEGIN").await?;
+    match connection.query(&format!("SELECT 1 FROM {}.{} LIMIT 0", quote(database), quote(table))).await {
+        Err(error) if has_code(&error, NO_SUCH_TABLE) || has_code(&error, &[1142]) => Ok(false),
+        locked => locked.map(|_| true),
+    }
 }
 
 /// Sets the key positions. Like the binlog, it takes the first unique key of NOT NULL columns if there is no primary key.
@@ -84,10 +154,7 @@ pub(super) async fn add_key(
 ) -> Result<()> {
     let parts = connection.query(&format!("SHOW KEYS FROM {}.{}", quote(database), quote(table))).await;
     let parts = match parts {
-        // The table or its database no longer exists.
-        Err(error)
-            if ["(error 1146)", "(error 1049)"].iter().any(|code| error.to_string().ends_with(code)) =>
-        {
+        Err(error) if has_code(&error, NO_SUCH_TABLE) => {
             return Ok(());
         }
         parts => parts?,
@@ -122,33 +189,46 @@ pub(super) async fn definition(
     let select =
         |columns: &str, view: &str| format!("SELECT {columns} FROM information_schema.{view} WHERE {filter}");
     let mut current = columns(connection, database, table).await?;
-    let keys = connection.query(&(select("INDEX_NAME", "STATISTICS") + " AND NON_UNIQUE = 0")).await?;
-    let has_primary_key = keys.iter().any(|key| text(key, 0) == "PRIMARY");
-    if has_primary_key {
-        add_key(connection, database, table, &mut current).await?;
+    let parts = select("INDEX_NAME, COLUMN_NAME, SUB_PART", "STATISTICS")
+        + " AND NON_UNIQUE = 0 ORDER BY INDEX_NAME, SEQ_IN_INDEX";
+    let parts = connection.query(&parts).await?;
+    let keys = parts.chunk_by(|one, next| text(one, 0) == text(next, 0)).map(|parts| UniqueKey {
+        name: text(&parts[0], 0).to_owned(),
+        columns: parts.iter().filter_map(|part| part.get(1).cloned()?).collect(),
+        is_partial: parts.iter().any(|part| text(part, 1).is_empty() || !text(part, 2).is_empty()),
+    });
+    let (primary, unique_keys): (Vec<_>, _) = keys.partition(|key| key.name == "PRIMARY");
+    let charsets = connection
+        .query(&(select("CHARACTER_SET_NAME, DATA_TYPE", "COLUMNS") + " ORDER BY ORDINAL_POSITION"))
+        .await?;
+    let collation = connection.query(&select("TABLE_COLLATION, TABLE_TYPE", "TABLES")).await?;
+    if collation.first().is_some_and(|row| text(row, 1) == "SEQUENCE") {
+        current.clear();
     }
-    let charsets =
-        connection.query(&(select("CHARACTER_SET_NAME", "COLUMNS") + " ORDER BY ORDINAL_POSITION")).await?;
-    let collation = connection.query(&select("TABLE_COLLATION", "TABLES")).await?;
     let column = |(column, row): (Column, &TextRow)| ColumnDefinition {
+        key: primary
+            .iter()
+            .flat_map(|key| &key.columns)
+            .position(|name| *name == column.name)
+            .map(|index| index as i32),
         name: column.name,
+        family: Some(type_family(text(row, 1)).unwrap_or(text(row, 1)).to_owned()),
         is_unsigned: matches!(column.kind, Type::Integer { unsigned: true, .. }),
         is_point: column.kind == Type::Point,
         charset: match column.kind {
             Type::Binary(_) | Type::Uuid | Type::Inet(_) | Type::Vector => Some("binary".to_owned()),
-            _ => row.first().cloned().flatten(),
+            Type::Enum(_) | Type::Set(_) if text(row, 0).is_empty() => Some("binary".to_owned()),
+            _ => row.first().and_then(Option::as_deref).map(canonical_charset),
         },
         labels: match column.kind {
             Type::Enum(labels) | Type::Set(labels) => labels,
             _ => Vec::new(),
         },
-        key: column.key,
     };
     Ok(collation.first().map(|collation| TableDefinition {
         columns: current.into_iter().zip(&charsets).map(column).collect(),
-        charset: text(collation, 0).split('_').next().unwrap_or_default().to_owned(),
-        has_primary_key,
-        has_unique_keys: keys.iter().any(|key| text(key, 0) != "PRIMARY"),
+        charset: canonical_charset(text(collation, 0).split('_').next().unwrap_or_default()),
+        unique_keys,
     }))
 }
 

@@ -13,13 +13,15 @@ use crate::common::cdc::heartbeat::{self, Heartbeat};
 use crate::common::cdc::include_exclude::Selection;
 use crate::common::cdc::offsets::SERVER;
 use crate::common::cdc::signal;
+use crate::common::cdc::transaction_metadata::{self, TransactionMetadata};
 use crate::common::cdc::types::Decimals;
 use crate::common::config_keys::joined;
 use crate::common::tls::{self, Trust};
 
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "sys", "performance_schema", "information_schema"];
 
-pub(super) const KEYS: &[ConfigKey] = joined!(OWN_KEYS, signal::KEYS, heartbeat::KEYS);
+pub(super) const KEYS: &[ConfigKey] =
+    joined!(OWN_KEYS, signal::KEYS, heartbeat::KEYS, transaction_metadata::KEYS);
 
 const OWN_KEYS: &[ConfigKey] = &[
     key("database.hostname", Type::String, "Host name of the database server."),
@@ -97,6 +99,7 @@ pub(super) struct Settings {
     pub(super) server_id: u32,
     pub(super) selection: Selection,
     pub(super) heartbeat: Heartbeat,
+    pub(super) transactions: TransactionMetadata,
     /// The include and exclude lists as text, to notice when they change.
     pub(super) filters: String,
     pub(super) snapshot: SnapshotMode,
@@ -188,6 +191,7 @@ impl Settings {
                 selection.prefix.as_str().into(),
             )])),
             heartbeat: Heartbeat::of(config, &selection.prefix),
+            transactions: TransactionMetadata::of(config, &selection.prefix),
             selection,
             filters: config
                 .originals()

@@ -22,6 +22,7 @@ const READ_BYTES: usize = 128 << 10;
 /// A server that sends nothing for this long counts as unreachable.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(120);
 const UTF8MB4: u8 = 45;
+const COM_QUIT: u8 = 0x01;
 const COM_QUERY: u8 = 0x03;
 const COM_BINLOG_DUMP: u8 = 0x12;
 
@@ -72,6 +73,11 @@ fn server_error(packet: &[u8]) -> Error {
         1040 | 1053 | 1152..=1161 | 1203 | 1205 | 1213 | 1317 | 1412 | 1927 => Error::retriable(message),
         _ => Error::fatal(message),
     }
+}
+
+/// Whether the server has reported an error with one of these codes.
+pub(super) fn has_code(error: &Error, codes: &[u16]) -> bool {
+    codes.iter().any(|code| error.to_string().ends_with(&format!("(error {code})")))
 }
 
 fn is_end(packet: &[u8]) -> bool {
@@ -218,10 +224,12 @@ impl Connection {
             if let Some(payload) = self.buffered()? {
                 return Ok(payload);
             }
-            timeout(SILENCE_MAX, self.fill())
-                .await
-                .map_err(|_| Error::retriable("MySQL does not respond"))??;
+            self.fill_or_time_out().await?;
         }
+    }
+
+    pub(super) async fn fill_or_time_out(&mut self) -> Result<()> {
+        timeout(SILENCE_MAX, self.fill()).await.map_err(|_| Error::retriable("MySQL does not respond"))?
     }
 
     /// Sends a statement, and returns whether it has rows, which must then be read with [`Self::next_row`].
@@ -253,6 +261,12 @@ impl Connection {
         Box::pin(run).await.map_err(|error: Error| error.within(format!("{sql:.100}")))
     }
 
+    /// Ends the session without a warning in the server's log.
+    pub(super) async fn close(mut self) {
+        self.sequence = 0;
+        let _ = self.send(&[COM_QUIT]).await;
+    }
+
     /// Requests the binlog. Each payload is then a zero byte and an event.
     pub(super) async fn dump(&mut self, server_id: u32, file: &str, offset: u32) -> Result<()> {
         self.sequence = 0;
@@ -260,7 +274,8 @@ impl Connection {
             &[
                 &[COM_BINLOG_DUMP][..],
                 &offset.to_le_bytes(),
-                &[0, 0],
+                // BINLOG_DUMP_NON_BLOCK
+                &u16::from(server_id == 0).to_le_bytes(),
                 &server_id.to_le_bytes(),
                 file.as_bytes(),
             ]

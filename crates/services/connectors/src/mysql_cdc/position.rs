@@ -1,23 +1,29 @@
 //! Positions in the binlog, and the server settings that capture needs.
 
-use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use connect::{Error, OffsetMap, Result};
 
+use super::binlog::{self, Coordinates, Fingerprint};
 use super::config::Settings;
-use super::connection::{Connection, text};
+use super::connection::{Connection, has_code, text};
+use super::gtid::GtidSet;
 use super::schema_history::History;
 use super::schema_recovery;
 
-/// The size of a binlog file's header.
-pub(super) const FIRST_EVENT: u32 = 4;
+pub(super) const TABLES: &str = "tables";
 
-/// Stored as `{"file": …, "pos": …, "source_server": …, "tables": …}`. Debezium's offsets have the first two.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Debezium's offsets have only `file`, `pos` and `gtids`. The fields `last_event` and `tables` repeat the coordinates, so that an
+/// offset that was edited by hand does not keep those of another position.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Position {
-    pub(super) file: Arc<str>,
-    pub(super) offset: u32,
+    pub(super) at: Coordinates,
+    pub(super) last_event: Option<Fingerprint>,
+    /// All transactions that have been captured, if the server assigns GTIDs.
+    pub(super) gtids: Option<GtidSet>,
+    /// The parts of the binlog after `at` whose transactions were captured from another server, in order.
+    pub(super) skipped: Vec<Range<Coordinates>>,
     /// MySQL's `server_uuid` or MariaDB's `server_id`. File positions mean nothing on another server.
     pub(super) server: Option<Arc<str>>,
     /// The tables as they are here, unless the binlog describes them.
@@ -28,42 +34,75 @@ pub(super) struct Server {
     pub(super) id: Arc<str>,
     /// Whether it has `binlog_row_metadata=FULL`.
     pub(super) logs_column_names: bool,
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.file, self.offset)
-    }
+    pub(super) has_gtids: bool,
 }
 
 impl Position {
-    pub(super) fn from_offset(offset: &OffsetMap) -> Result<Self> {
-        let string = |name: &str| offset.get(name).and_then(|value| value.as_str()).map(Arc::from);
+    /// `load` decodes the table definitions.
+    pub(super) fn from_offset(offset: &OffsetMap, load: impl Fn(&str) -> Option<History>) -> Result<Self> {
+        let string = |name: &str| offset.get(name).and_then(|value| value.as_str());
         let number = offset.get("pos").and_then(|value| value.as_u64()?.try_into().ok());
-        match (string("file"), number) {
-            (Some(file), Some(offset)) => {
-                // An offset that was edited by hand must not keep the tables of another position.
-                let tables = string("tables");
-                let history = tables
-                    .as_deref()
-                    .and_then(|text: &str| History::decode(text.strip_prefix(&format!("{file}:{offset}:"))?));
-                Ok(Self { file, offset, server: string("source_server"), history })
-            }
-            _ => Err(Error::fatal(
+        let at = string("file")
+            .zip(number)
+            .map(|(file, offset)| Coordinates { file: file.into(), offset })
+            .ok_or_else(|| {
+            Error::fatal(
                 "Offset objects should either be null or contain the string 'file' and the number 'pos'",
-            )),
-        }
+            )
+        })?;
+        let here = |name: &str| string(name)?.strip_prefix(&format!("{at}:"));
+        let is_edited = string("last_event").is_some() && here("last_event").is_none();
+        let invalid = |name: &str| Error::fatal(format!("the offset's '{name}' is malformed"));
+        let fingerprint = |text: &str| {
+            text.split_once(':').and_then(|(start, crc)| {
+                Some(Fingerprint { start: start.parse().ok()?, crc: crc.parse().ok()? })
+            })
+        };
+        let range = |text: &str| {
+            text.split_once("..")
+                .and_then(|(from, to)| Some(Coordinates::parse(from)?..Coordinates::parse(to)?))
+        };
+        let skipped = string("skipped").filter(|_| !is_edited).into_iter().flat_map(|text| text.split(','));
+        Ok(Self {
+            last_event: here("last_event")
+                .map(|text| fingerprint(text).ok_or_else(|| invalid("last_event")))
+                .transpose()?,
+            gtids: string("gtids")
+                .filter(|_| !is_edited)
+                .map(|text| GtidSet::parse(text).ok_or_else(|| invalid("gtids")))
+                .transpose()?,
+            skipped: skipped.map(range).collect::<Option<_>>().ok_or_else(|| invalid("skipped"))?,
+            server: string("source_server").map(Arc::from),
+            history: here(TABLES).and_then(load),
+            at,
+        })
     }
 
-    pub(super) fn to_offset(&self) -> OffsetMap {
+    /// `tables` stands for the table definitions.
+    pub(super) fn to_offset(&self, tables: Option<&str>) -> OffsetMap {
+        let at = &self.at;
+        let skipped: Vec<_> =
+            self.skipped.iter().map(|range| format!("{}..{}", range.start, range.end)).collect();
+        let optional = [
+            ("source_server", self.server.as_deref().map(str::to_owned)),
+            ("gtids", self.gtids.as_ref().map(GtidSet::to_string)),
+            ("last_event", self.last_event.map(|Fingerprint { start, crc }| format!("{at}:{start}:{crc}"))),
+            ("skipped", (!skipped.is_empty()).then(|| skipped.join(","))),
+            (TABLES, tables.map(|tables| format!("{at}:{tables}"))),
+        ];
         let mut offset = OffsetMap::from_iter([
-            ("file".to_owned(), (*self.file).into()),
-            ("pos".to_owned(), self.offset.into()),
+            ("file".to_owned(), (*at.file).into()),
+            ("pos".to_owned(), at.offset.into()),
         ]);
-        offset.extend(self.server.as_deref().map(|server| ("source_server".to_owned(), server.into())));
-        let tables = self.history.as_ref().and_then(History::encode);
-        offset.extend(tables.map(|tables| ("tables".to_owned(), format!("{self}:{tables}").into())));
+        offset.extend(optional.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?.into()))));
         offset
+    }
+
+    /// Whether the event with this end was captured from another server.
+    pub(super) fn skips(&self, end: &Coordinates) -> bool {
+        self.skipped
+            .get(self.skipped.partition_point(|range| range.end < *end))
+            .is_some_and(|range| range.start < *end)
     }
 
     /// Adds what the catalog can tell about the captured tables at this position, unless the history already covers them.
@@ -77,63 +116,35 @@ impl Position {
         Ok(())
     }
 
-    fn of(file: Option<&str>, offset: Option<&str>, server: Arc<str>) -> Result<Self> {
+    fn of(file: Option<&str>, offset: Option<&str>) -> Result<Coordinates> {
         match (file, offset.and_then(|offset| offset.parse().ok())) {
-            (Some(file), Some(offset)) => {
-                Ok(Self { file: file.into(), offset, server: Some(server), history: None })
-            }
+            (Some(file), Some(offset)) => Ok(Coordinates { file: file.into(), offset }),
             _ => Err(Error::retriable("the server reports no binlog position")),
         }
     }
 
     /// The end of the binlog.
-    pub(super) async fn newest(connection: &mut Connection, server: Arc<str>) -> Result<Self> {
+    pub(super) async fn newest(connection: &mut Connection) -> Result<Coordinates> {
         // MySQL 8.4 removed the older statement.
         let rows = match connection.query("SHOW MASTER STATUS").await {
-            Err(error) if error.to_string().ends_with("(error 1064)") => {
-                connection.query("SHOW BINARY LOG STATUS").await?
-            }
+            Err(error) if has_code(&error, &[1064]) => connection.query("SHOW BINARY LOG STATUS").await?,
             rows => rows?,
         };
-        Self::of(rows.first().map(|row| text(row, 0)), rows.first().map(|row| text(row, 1)), server)
+        Self::of(rows.first().map(|row| text(row, 0)), rows.first().map(|row| text(row, 1)))
     }
 
-    pub(super) async fn oldest(connection: &mut Connection, server: Arc<str>) -> Result<Self> {
-        let files = connection.query("SHOW BINARY LOGS").await?;
-        Self::of(files.first().map(|row| text(row, 0)), Some(&FIRST_EVENT.to_string()), server)
+    pub(super) async fn oldest(connection: &mut Connection) -> Result<Coordinates> {
+        let first = binlog::files(connection).await?.first().map(|end| Coordinates::start_of(&end.file));
+        first.ok_or_else(|| Error::retriable("the server reports no binlog file"))
     }
 
     /// The position that belongs to the open consistent snapshot of a MariaDB connection.
-    pub(super) async fn of_snapshot(connection: &mut Connection, server: Arc<str>) -> Result<Self> {
+    pub(super) async fn of_snapshot(connection: &mut Connection) -> Result<Coordinates> {
         let rows = connection.query("SHOW STATUS LIKE 'binlog_snapshot_%'").await?;
         let value = |name: &str| {
             rows.iter().find(|row| text(row, 0).eq_ignore_ascii_case(name)).map(|row| text(row, 1))
         };
-        Self::of(value("binlog_snapshot_file"), value("binlog_snapshot_position"), server)
-    }
-
-    /// Returns why the server cannot stream from here, if it cannot.
-    pub(super) async fn unavailable(
-        &self,
-        connection: &mut Connection,
-        server: &str,
-    ) -> Result<Option<String>> {
-        if let Some(stored) = self.server.as_deref().filter(|stored| *stored != server) {
-            return Ok(Some(format!(
-                "the offset {self} belongs to the server {stored}, but this is {server}"
-            )));
-        }
-        let files = connection.query("SHOW BINARY LOGS").await?;
-        Ok(
-            match files.iter().find(|row| text(row, 0) == &*self.file).map(|row| text(row, 1).parse::<u64>())
-            {
-                None => Some(format!("the binlog at {self} was purged, and with it the changes since")),
-                Some(Ok(size)) if size < self.offset.into() => Some(format!(
-                    "the binlog ends before the offset {self}: it was reset or lost its end in a crash"
-                )),
-                Some(_) => None,
-            },
-        )
+        Self::of(value("binlog_snapshot_file"), value("binlog_snapshot_position"))
     }
 }
 
@@ -149,7 +160,7 @@ pub(super) async fn check_server(connection: &mut Connection) -> Result<Server> 
     let names = NEEDED.map(|(name, _)| name).join("', '");
     let rows = connection
         .query(&format!(
-            "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('server_uuid', 'server_id', 'binlog_row_metadata', '{names}')"
+            "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('server_uuid', 'server_id', 'gtid_mode', 'binlog_row_metadata', '{names}')"
         ))
         .await?;
     let value = |name: &str| rows.iter().find(|row| text(row, 0) == name).map(|row| text(row, 1));
@@ -169,5 +180,6 @@ pub(super) async fn check_server(connection: &mut Connection) -> Result<Server> 
     Ok(Server {
         id: value("server_uuid").or_else(|| value("server_id")).unwrap_or_default().into(),
         logs_column_names: value("binlog_row_metadata") == Some("FULL"),
+        has_gtids: connection.is_mariadb || value("gtid_mode") == Some("ON"),
     })
 }

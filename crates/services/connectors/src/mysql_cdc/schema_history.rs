@@ -10,7 +10,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value as Json, json};
 
-const FORMAT: u64 = 1;
+/// Format 1 has no types and does not list unique keys, and a lenient parser produced its definitions.
+const FORMAT: u64 = 2;
 /// A longer encoding is left out of the offset, which must fit in one record.
 const ENCODED_MAX: usize = 512 << 10;
 const DECODED_MAX: u64 = 256 << 20;
@@ -19,6 +20,8 @@ const DECODED_MAX: u64 = 256 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ColumnDefinition {
     pub(super) name: String,
+    /// The family of its type, unless it was stored in format 1.
+    pub(super) family: Option<String>,
     pub(super) is_unsigned: bool,
     pub(super) is_point: bool,
     /// `binary` for bytes, and `None` for types other than strings.
@@ -29,14 +32,52 @@ pub(super) struct ColumnDefinition {
     pub(super) key: Option<i32>,
 }
 
+impl ColumnDefinition {
+    /// Whether its type can have a character set.
+    pub(super) fn is_string(&self) -> bool {
+        self.family.as_deref().map_or(self.charset.is_some(), |family| {
+            matches!(family, "char" | "varchar" | "text" | "enum" | "set")
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct UniqueKey {
+    pub(super) name: String,
+    /// Empty if they are unknown.
+    pub(super) columns: Vec<String>,
+    /// Whether it has a prefix or an expression in place of a whole column.
+    pub(super) is_partial: bool,
+}
+
+/// A sequence of MariaDB has no columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct TableDefinition {
     pub(super) columns: Vec<ColumnDefinition>,
     /// The default for new columns.
     pub(super) charset: String,
-    pub(super) has_primary_key: bool,
-    /// Whether it may have other unique keys. One can stand in for the primary key, or add a hidden column in MariaDB.
-    pub(super) has_unique_keys: bool,
+    /// One can stand in for the primary key, or add a hidden column.
+    pub(super) unique_keys: Vec<UniqueKey>,
+}
+
+impl TableDefinition {
+    pub(super) fn has_primary_key(&self) -> bool {
+        self.columns.iter().any(|column| column.key.is_some())
+    }
+
+    pub(super) fn has_types(&self) -> bool {
+        self.columns.iter().all(|column| column.family.is_some())
+    }
+
+    /// Whether both give a row the same names, values and primary key. The table map decides the rest.
+    pub(super) fn reads_like(&self, other: &Self) -> bool {
+        let is_alike = |(one, other): (&ColumnDefinition, &ColumnDefinition)| {
+            (&one.name, &one.labels, one.key) == (&other.name, &other.labels, other.key)
+                && (one.family.is_none()
+                    || (&one.charset, one.is_unsigned) == (&other.charset, other.is_unsigned))
+        };
+        self.columns.len() == other.columns.len() && self.columns.iter().zip(&other.columns).all(is_alike)
+    }
 }
 
 /// A database and a table.
@@ -48,7 +89,7 @@ pub(super) struct Definitions {
     pub(super) tables: BTreeMap<TableName, Option<Arc<TableDefinition>>>,
     /// The include and exclude lists for which the tables were listed.
     pub(super) filters: String,
-    /// The default character set of each database. The empty name has the server's.
+    /// The default character set of each database.
     pub(super) charsets: BTreeMap<String, String>,
 }
 
@@ -56,7 +97,7 @@ pub(super) struct Definitions {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct History {
     definitions: Arc<Definitions>,
-    encoded: Arc<OnceLock<Option<String>>>,
+    encoded: Arc<OnceLock<Option<Arc<str>>>>,
 }
 
 impl History {
@@ -74,7 +115,7 @@ impl History {
     }
 
     /// Returns deflated JSON in Base64, unless that is too long.
-    pub(super) fn encode(&self) -> Option<&str> {
+    pub(super) fn encode(&self) -> Option<&Arc<str>> {
         let encode = || {
             let column = |column: &ColumnDefinition| {
                 json!([
@@ -89,7 +130,13 @@ impl History {
             let tables = self.definitions.tables.iter().map(|((database, name), table)| {
                 let table = table.as_ref().map(|table| {
                     let columns: Json = table.columns.iter().map(column).collect();
-                    json!([table.charset, table.has_primary_key, table.has_unique_keys, columns])
+                    let families: Json = table.columns.iter().map(|column| column.family.clone()).collect();
+                    let keys: Json = table
+                        .unique_keys
+                        .iter()
+                        .map(|key| json!([key.name, key.columns, key.is_partial]))
+                        .collect();
+                    json!([table.charset, families, keys, columns])
                 });
                 json!([database, name, table])
             });
@@ -108,14 +155,14 @@ impl History {
                 );
                 return None;
             }
-            Some(text)
+            Some(text.into())
         };
-        self.encoded.get_or_init(encode).as_deref()
+        self.encoded.get_or_init(encode).as_ref()
     }
 
     pub(super) fn decode(text: &str) -> Option<Self> {
         type Column = (String, bool, bool, Option<String>, Vec<String>, Option<i32>);
-        type Table = (String, bool, bool, Vec<Column>);
+        type Table = (String, Json, Json, Vec<Column>);
         let mut json = Vec::new();
         flate2::read::DeflateDecoder::new(&*STANDARD.decode(text).ok()?)
             .take(DECODED_MAX)
@@ -125,18 +172,38 @@ impl History {
             serde_json::from_slice(&json).ok()?;
         let column = |(name, is_unsigned, is_point, charset, labels, key): Column| ColumnDefinition {
             name,
+            family: None,
             is_unsigned,
             is_point,
             charset,
             labels,
             key,
         };
-        let table = |(charset, has_primary_key, has_unique_keys, columns): Table| {
-            let columns = columns.into_iter().map(column).collect();
-            Arc::new(TableDefinition { columns, charset, has_primary_key, has_unique_keys })
+        let table = |(charset, families, keys, columns): Table| {
+            let typed = |(index, one): (usize, Column)| ColumnDefinition {
+                family: families[index].as_str().map(str::to_owned),
+                ..column(one)
+            };
+            let unique_keys = match keys {
+                Json::Bool(has_any) => Vec::from_iter(has_any.then(UniqueKey::default)),
+                keys => {
+                    let keys: Vec<_> = serde_json::from_value(keys).ok()?;
+                    keys.into_iter()
+                        .map(|(name, columns, is_partial)| UniqueKey { name, columns, is_partial })
+                        .collect()
+                }
+            };
+            Some(Arc::new(TableDefinition {
+                columns: columns.into_iter().enumerate().map(typed).collect(),
+                charset,
+                unique_keys,
+            }))
         };
-        let tables = tables.into_iter().map(|(database, name, known)| ((database, name), known.map(table)));
+        let tables =
+            tables.into_iter().map(|(database, name, known)| ((database, name), known.and_then(table)));
+        // Without the filters, the tables are read from the catalog again.
+        let filters = if format == FORMAT { filters } else { "unknown".to_owned() };
         let definitions = Definitions { tables: tables.collect(), filters, charsets };
-        (format == FORMAT).then(|| Self { definitions: definitions.into(), encoded: Arc::default() })
+        (format <= FORMAT).then(|| Self { definitions: definitions.into(), encoded: Arc::default() })
     }
 }

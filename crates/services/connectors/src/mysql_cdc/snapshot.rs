@@ -10,6 +10,8 @@ use super::columns::{Cell, Type};
 use super::config::Settings;
 use super::connection::{Connection, split_row, text};
 use super::position::{Position, Server};
+use super::resume;
+use super::stored_history::StoredHistory;
 use super::stream::BATCH_BYTES;
 use super::table::{Origin, Table};
 use crate::common::cdc::config::SnapshotMode;
@@ -77,30 +79,30 @@ async fn prepare(connection: &mut Connection) -> Result<()> {
 impl Snapshot {
     pub(super) async fn begin(
         mut connection: Connection,
-        Server { id: server, logs_column_names }: Server,
+        server: Server,
         settings: Arc<Settings>,
         context: SourceTaskContext,
     ) -> Result<Self> {
         prepare(&mut connection).await?;
-        let mut position = match settings.lock_timeout {
-            _ if settings.starts_at_oldest => Position::oldest(&mut connection, server).await?,
+        let at = match settings.lock_timeout {
+            _ if settings.starts_at_oldest => Position::oldest(&mut connection).await?,
             _ if settings.snapshot == SnapshotMode::Never || context.is_preview() => {
-                Position::newest(&mut connection, server).await?
+                Position::newest(&mut connection).await?
             }
             _ if connection.is_mariadb => {
                 connection.query(BEGIN).await?;
-                Position::of_snapshot(&mut connection, server).await?
+                Position::of_snapshot(&mut connection).await?
             }
             Some(timeout) => {
                 let mut locker = lock(&settings, timeout).await?;
                 connection.query(BEGIN).await?;
                 // Read on the locking connection, so that its success proves that the lock was still held.
-                let position = Position::newest(&mut locker, server).await?;
+                let position = Position::newest(&mut locker).await?;
                 locker.query("UNLOCK TABLES").await?;
                 position
             }
             None => {
-                let position = Position::newest(&mut connection, server).await?;
+                let position = Position::newest(&mut connection).await?;
                 tokio::time::sleep(COMMIT_WAIT).await;
                 connection.query(BEGIN).await?;
                 position
@@ -118,7 +120,12 @@ impl Snapshot {
         for table in tables.iter().filter(|_| settings.snapshot != SnapshotMode::Never) {
             connection.query(&format!("SELECT 1 FROM {} LIMIT 1", path(table))).await?;
         }
-        if !logs_column_names && !context.is_preview() {
+        let mut position = if context.is_preview() {
+            Position { at, ..Position::default() }
+        } else {
+            Box::pin(resume::identify(&at, &mut connection, &server, &settings)).await?
+        };
+        if !server.logs_column_names && !context.is_preview() {
             position.complete_history(&settings).await?;
         }
         Ok(Self::new(connection, settings, context, position, tables))
@@ -155,8 +162,8 @@ impl Snapshot {
         let origin = Origin {
             snapshot: "first",
             micros: envelope::now_micros(),
-            file: position.file.clone(),
-            offset: position.offset,
+            file: position.at.file.clone(),
+            offset: position.at.offset,
             ..Origin::default()
         };
         let expected = tables.iter().map(|table| table.estimated_rows).sum();
@@ -231,7 +238,9 @@ impl Snapshot {
                 records.push(last);
             }
             if self.request.is_none() {
-                self.context.advance(partition.clone(), self.position.to_offset());
+                let offset =
+                    StoredHistory::new(self.context.clone(), partition.clone()).offset(&self.position);
+                self.context.advance(partition.clone(), offset);
             }
         }
         self.context.progress(self.open.as_ref().map(|Table { layout, .. }| Progress {

@@ -15,7 +15,9 @@ use connect::{
 use super::config::Settings;
 use super::connection::Connection;
 use super::position::Position;
+use super::resume::{Resumption, resume};
 use super::snapshot::Snapshot;
+use super::stored_history::StoredHistory;
 use super::stream::Stream;
 use super::{config, position};
 use crate::common::cdc::config::SnapshotMode;
@@ -52,7 +54,10 @@ impl Connector for MySqlCapture {
     }
 
     async fn alter_offsets(&self, _config: &Properties, changes: &OffsetChanges) -> Result<bool> {
-        check_offsets(changes, Position::from_offset)
+        check_offsets(changes, |offset| {
+            let is_history = offset.len() == 1 && offset.contains_key(position::TABLES);
+            if is_history { Ok(()) } else { Position::from_offset(offset, |_| None).map(drop) }
+        })
     }
 }
 
@@ -87,9 +92,8 @@ impl Running {
         let mut connection = Connection::open(&settings).await?;
         let server = position::check_server(&mut connection).await?;
         if let Some(position) = &self.resume {
-            match position.unavailable(&mut connection, &server.id).await? {
-                None => {
-                    let mut position = Position { server: Some(server.id), ..position.clone() };
+            match Box::pin(resume(position, &mut connection, &server, &settings)).await? {
+                Resumption::At(mut position) => {
                     if !server.logs_column_names {
                         position.complete_history(&settings).await?;
                     }
@@ -97,8 +101,10 @@ impl Running {
                         Stream::start(connection, position, settings, context).await?,
                     )));
                 }
-                Some(reason) if settings.tolerates_gap => tracing::warn!("{reason}; taking a new snapshot"),
-                Some(reason) => {
+                Resumption::Gap(reason) if settings.tolerates_gap => {
+                    tracing::warn!("{reason}; taking a new snapshot")
+                }
+                Resumption::Gap(reason) => {
                     return Err(Error::fatal(format!(
                         "{reason}. To take a new snapshot, set snapshot.mode=when_needed or reset the connector's offsets"
                     )));
@@ -137,7 +143,9 @@ impl SourceTask for CaptureTask {
         let stored = context
             .offset(&settings.partition)
             .filter(|offset| !is_unfinished(offset) && settings.snapshot != SnapshotMode::Always);
-        let resume = stored.as_ref().map(Position::from_offset).transpose()?;
+        let history = StoredHistory::new(context.clone(), settings.partition.clone());
+        let resume =
+            stored.map(|offset| Position::from_offset(&offset, |tables| history.load(tables))).transpose()?;
         let mut running = Running { settings, context, phase: Phase::Disconnected, resume };
         running.phase = running.connect().await?;
         self.running = Some(running);

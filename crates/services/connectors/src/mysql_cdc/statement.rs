@@ -1,6 +1,6 @@
 //! Classifies the SQL statements of the binlog by their first words.
 
-use super::schema_history::TableName;
+use super::lexer::{Dialect, Tokens, tokens};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Statement {
@@ -9,14 +9,21 @@ pub(super) enum Statement {
     Savepoint(String),
     /// Of the transaction, or to a savepoint. The server logs it, after the rows that it undoes, if something cannot be undone.
     Rollback(Option<String>),
-    /// Of a transaction that was prepared earlier.
-    XaRollback,
+    /// With the id of a transaction that was prepared earlier.
+    XaCommit(String),
+    XaRollback(String),
     /// A change that was logged as a statement, with the tables that it may change.
     Change(Vec<Name>),
     Truncate(Name),
     /// DDL for a table or, if `table` is empty, for a database.
     Ddl(Name),
+    /// CREATE TABLE with rows that were not logged.
+    CreateAsSelect(Name),
+    /// A call of a stored function that changed rows without logging them, with the function's name.
+    FunctionCall(Name),
+    /// It changes neither rows nor the definition of a table.
     Other,
+    Unknown,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -25,149 +32,83 @@ pub(super) struct Name {
     pub(super) table: String,
 }
 
-/// No statement needs more for its first table, and long ones are costly.
-const TOKENS_MAX: usize = 200;
+/// No INSERT needs more for its table, and long ones are costly.
+const INSERT_TOKENS_MAX: usize = 100;
 
-#[derive(Debug)]
-pub(super) struct Token {
-    pub(super) text: String,
-    pub(super) is_quoted: bool,
-}
-
-impl Token {
-    pub(super) fn is(&self, words: &[&str]) -> bool {
-        !self.is_quoted && words.iter().any(|word| self.text.eq_ignore_ascii_case(word))
-    }
-}
-
-/// Returns at most `limit` tokens.
-pub(super) fn tokens(mut rest: &str, limit: usize) -> Vec<Token> {
-    let (mut tokens, is_word) = (Vec::new(), |one: char| one.is_alphanumeric() || one == '_' || one == '$');
-    while let Some(first) = rest.chars().next().filter(|_| tokens.len() < limit) {
-        let after = |end: &str| rest.split_once(end).map_or("", |(_, rest)| rest);
-        rest = match first {
-            _ if first.is_whitespace() => rest.trim_start(),
-            // The server executes the text of `/*!80000 … */`.
-            _ if rest.starts_with("/*!") => rest[3..].trim_start_matches(|one: char| one.is_ascii_digit()),
-            _ if rest.starts_with("/*") || rest.starts_with("*/") => after("*/"),
-            _ if first == '#' || rest.starts_with("-- ") => after("\n"),
-            '`' | '"' | '\'' => {
-                let (text, tail) = quoted(&rest[1..], first);
-                tokens.push(Token { text, is_quoted: true });
-                tail
-            }
-            _ => {
-                let length = if is_word(first) {
-                    rest.find(|one| !is_word(one)).unwrap_or(rest.len())
-                } else {
-                    first.len_utf8()
-                };
-                tokens.push(Token { text: rest[..length].to_owned(), is_quoted: false });
-                &rest[length..]
-            }
-        };
-    }
-    tokens
-}
-
-/// Reads up to the closing quote, and returns the text and what follows it.
-fn quoted(text: &str, quote: char) -> (String, &str) {
-    let (mut input, mut content) = (text.chars(), String::new());
-    while let Some(next) = input.next() {
-        if next == quote && !input.as_str().starts_with(quote) {
-            break;
-        }
-        let is_escape = next == '\\' && quote != '`';
-        match if next == quote || is_escape { input.next() } else { Some(next) } {
-            Some('n') if is_escape => content.push('\n'),
-            Some('r') if is_escape => content.push('\r'),
-            Some('t') if is_escape => content.push('\t'),
-            Some('0') if is_escape => content.push('\0'),
-            Some(wildcard @ ('%' | '_')) if is_escape => content.extend([next, wildcard]),
-            other => content.extend(other),
-        }
-    }
-    (content, input.as_str())
-}
-
-/// Skips MariaDB's `SET STATEMENT … FOR`.
-pub(super) fn without_settings(tokens: &[Token]) -> &[Token] {
-    match tokens {
-        [set, statement, ..] if set.is(&["SET"]) && statement.is(&["STATEMENT"]) => {
-            tokens.iter().position(|token| token.is(&["FOR"])).map_or(&[][..], |index| &tokens[index + 1..])
-        }
-        all => all,
-    }
-}
-
-pub(super) fn skip<'a>(tokens: &'a [Token], words: &[&str]) -> &'a [Token] {
-    &tokens[tokens.iter().take_while(|token| token.is(words)).count()..]
-}
-
-/// The table that the tokens start with, and the tokens after it.
-pub(super) fn table_name<'a>(tokens: &'a [Token], database: &str) -> Option<(TableName, &'a [Token])> {
-    match tokens {
-        [database, dot, table, rest @ ..] if dot.is(&["."]) => {
-            Some(((database.text.clone(), table.text.clone()), rest))
-        }
-        [table, rest @ ..] => Some(((database.to_owned(), table.text.clone()), rest)),
-        [] => None,
-    }
-}
-
-fn table(tokens: &[Token], database: &str) -> Option<Name> {
-    table_name(tokens, database).map(|((database, table), _)| Name { database, table })
+fn table(mut input: Tokens<'_>, database: &str) -> Option<Name> {
+    while input.accept("LOW_PRIORITY|HIGH_PRIORITY|DELAYED|IGNORE|INTO|FROM|TABLE|IF|NOT|EXISTS|(") {}
+    input.table_name(database).map(|(database, table)| Name { database, table })
 }
 
 /// `database` is the session's default.
-pub(super) fn classify(sql: &str, database: &str) -> Statement {
-    const MODIFIERS: [&str; 8] =
-        ["LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "QUICK", "IGNORE", "INTO", "FROM", "TABLE"];
-    let all = tokens(sql, TOKENS_MAX);
-    let Some((verb, rest)) = without_settings(&all).split_first() else { return Statement::Other };
-    let second_is = |words| rest.first().is_some_and(|token| token.is(words));
-    let target = || table(skip(rest, &MODIFIERS), database);
-    let statement = match &*verb.text.to_ascii_uppercase() {
+pub(super) fn classify(sql: &str, database: &str, dialect: Dialect) -> Statement {
+    // The server generates these statements, so they have one spelling.
+    if sql == "BEGIN" {
+        return Statement::Begin;
+    } else if let Some(id) = sql.strip_prefix("XA COMMIT ") {
+        return Statement::XaCommit(id.to_owned());
+    } else if let Some(id) = sql.strip_prefix("XA ROLLBACK ") {
+        return Statement::XaRollback(id.to_owned());
+    }
+    let is_insert = tokens(sql, dialect).next().is_some_and(|verb| verb.is("INSERT|REPLACE"));
+    let all: Vec<_> =
+        tokens(sql, dialect).take(if is_insert { INSERT_TOKENS_MAX } else { usize::MAX }).collect();
+    let mut input = Tokens(&all);
+    input.skip_settings();
+    let Some(verb) = input.value() else { return Statement::Unknown };
+    let last = || all.last().map(|name| name.text.to_lowercase());
+    let statement = match &*verb.to_ascii_uppercase() {
         "BEGIN" | "START" => Some(Statement::Begin),
-        "XA" if second_is(&["START", "BEGIN"]) => Some(Statement::Begin),
-        "XA" if second_is(&["ROLLBACK"]) => Some(Statement::XaRollback),
-        "XA" if second_is(&["COMMIT"]) => Some(Statement::Commit),
-        "SAVEPOINT" => rest.last().map(|name| Statement::Savepoint(name.text.to_lowercase())),
-        "ROLLBACK" => Some(Statement::Rollback(
-            rest.last().filter(|_| second_is(&["TO"])).map(|name| name.text.to_lowercase()),
-        )),
+        "XA" if input.starts_with("START|BEGIN") => Some(Statement::Begin),
+        "SAVEPOINT" => last().map(Statement::Savepoint),
+        "ROLLBACK" => Some(Statement::Rollback(last().filter(|_| input.starts_with("TO")))),
         "COMMIT" => Some(Statement::Commit),
-        "INSERT" | "REPLACE" => target().map(|name| Statement::Change(vec![name])),
-        "UPDATE" | "DELETE" | "WITH" => {
-            let head = rest.split(|token| token.is(&["SET", "WHERE"])).next().unwrap_or_default();
-            let joined =
-                (0..head.len()).filter(|index| head[*index].is(&[",", "JOIN", "FROM", "USING", "UPDATE"]));
-            Some(Statement::Change(
-                target()
-                    .into_iter()
-                    .chain(joined.filter_map(|index| table(&head[index + 1..], database)))
-                    .collect(),
-            ))
-        }
-        "TRUNCATE" => target().map(Statement::Truncate),
-        "CREATE" | "ALTER" | "DROP" | "RENAME" => {
-            ddl(skip(rest, &["OR", "REPLACE", "ONLINE", "IGNORE", "UNIQUE", "FULLTEXT", "SPATIAL"]), database)
-                .map(Statement::Ddl)
+        "INSERT" | "REPLACE" => table(input, database).map(|name| Statement::Change(vec![name])),
+        "LOAD" => input
+            .skip_past("INTO TABLE")
+            .and_then(|()| table(input, database))
+            .map(|name| Statement::Change(vec![name])),
+        "UPDATE" | "DELETE" | "WITH" => Some(Statement::Change(joined_tables(input, database))),
+        "SELECT" | "DO" => table(input, database).map(Statement::FunctionCall),
+        "TRUNCATE" => table(input, database).map(Statement::Truncate),
+        "CREATE" | "ALTER" | "DROP" | "RENAME" => ddl(input, database),
+        "XA" | "GRANT" | "REVOKE" | "SET" | "FLUSH" | "ANALYZE" | "OPTIMIZE" | "REPAIR" | "RELEASE" => {
+            Some(Statement::Other)
         }
         _ => None,
     };
-    statement.unwrap_or(Statement::Other)
+    statement.unwrap_or(Statement::Unknown)
 }
 
-fn ddl(tokens: &[Token], database: &str) -> Option<Name> {
-    let (object, rest) = tokens.split_first()?;
-    let rest = skip(rest, &["IF", "NOT", "EXISTS"]);
-    match &*object.text.to_ascii_uppercase() {
-        "TABLE" | "TABLES" => table(rest, database),
-        "INDEX" => table(&rest[rest.iter().position(|token| token.is(&["ON"]))? + 1..], database),
+/// Returns the tables before the SET or WHERE clause.
+fn joined_tables(mut input: Tokens<'_>, database: &str) -> Vec<Name> {
+    let (mut names, mut depth) = (Vec::from_iter(table(input, database)), 0_i64);
+    while let Some(token) = input.0.split_off_first().filter(|token| depth > 0 || !token.is("SET|WHERE")) {
+        depth += i64::from(token.is("(")) - i64::from(token.is(")"));
+        if token.is(",|JOIN|STRAIGHT_JOIN|FROM|USING|UPDATE") {
+            names.extend(table(input, database));
+        }
+    }
+    names
+}
+
+fn ddl(mut input: Tokens<'_>, database: &str) -> Option<Statement> {
+    const OTHER_OBJECTS: &[&str] = &[
+        "TEMPORARY|USER|ROLE|VIEW|ALGORITHM|DEFINER|SQL|TRIGGER|FUNCTION|AGGREGATE|PROCEDURE|PACKAGE|EVENT",
+        "SERVER|TABLESPACE|UNDO|LOGFILE|INSTANCE|REFERENCE|LIBRARY",
+    ];
+    while input.accept("OR|REPLACE|ONLINE|IGNORE|UNIQUE|FULLTEXT|SPATIAL|VECTOR") {}
+    if input.accept("TABLE|TABLES|SEQUENCE") {
+        let has_query = input.0.windows(2).any(|pair| !pair[0].is(".") && pair[1].is("SELECT"));
+        table(input, database).map(if has_query { Statement::CreateAsSelect } else { Statement::Ddl })
+    } else if input.accept("INDEX") {
+        input.skip_past("ON")?;
+        table(input, database).map(Statement::Ddl)
+    } else if input.accept("DATABASE|SCHEMA") {
         // The event of such a statement has the database that it names as its default.
-        "DATABASE" | "SCHEMA" => Some(Name { database: database.to_owned(), table: String::new() }),
-        _ => None,
+        Some(Statement::Ddl(Name { database: database.to_owned(), table: String::new() }))
+    } else {
+        input.accept_any(OTHER_OBJECTS).then_some(Statement::Other)
     }
 }
 
@@ -198,9 +139,11 @@ mod tests {
             ("/*!40000 ALTER TABLE `t` DISABLE KEYS */", Statement::Ddl(name("db", "t"))),
             ("CREATE UNIQUE INDEX i ON x.t (a)", Statement::Ddl(name("x", "t"))),
             ("CREATE USER 'u' IDENTIFIED BY 'secret'", Statement::Other),
-            ("'", Statement::Other),
+            ("'", Statement::Unknown),
+            ("--\n-- Move b\n--\talter\nalter table t drop b", Statement::Ddl(name("db", "t"))),
+            ("LOAD DATA INFILE 'f' INTO TABLE x.t", Statement::Change(vec![name("x", "t")])),
         ] {
-            assert_eq!(classify(sql, "db"), expected, "{sql}");
+            assert_eq!(classify(sql, "db", Dialect::default()), expected, "{sql}");
         }
     }
 }

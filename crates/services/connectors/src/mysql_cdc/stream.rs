@@ -4,78 +4,42 @@ mod statements;
 mod tables;
 
 use std::collections::{HashMap, VecDeque};
-use std::io::Read;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use connect::{ConnectRecord, Error, Result, SchemaAndValue, SourceRecord, SourceTaskContext};
 use tokio::time::{Instant, timeout_at};
 
+use super::binlog::{Binlog, Event, event, malformed};
 use super::catalog;
 use super::code_page::CodePage;
 use super::config::Settings;
 use super::connection::{Connection, SILENCE_MAX};
 use super::cursor::Cursor;
+use super::gtid::Gtid;
 use super::position::Position;
 use super::row_values::read_row;
 use super::schema_history::History;
+use super::schema_recovery::PendingDdl;
 use super::snapshot::Snapshot;
+use super::stored_history::StoredHistory;
 use super::table::Origin;
 use super::table_map::Charsets;
+use super::xa::{XaStep, XaTransactions};
 use crate::common::cdc::envelope;
 use crate::common::cdc::heartbeat::Heartbeat;
 use crate::common::cdc::signal::Request;
-use crate::common::random::uuid;
+use crate::common::cdc::transaction_metadata::TransactionMetadata;
 use tables::Mapped;
 
 /// A batch ends after this many bytes from the server.
 pub(super) const BATCH_BYTES: usize = 16 << 20;
 /// How often the offset is stored while no captured table changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-const HEADER_BYTES: usize = 19;
 
-/// Event types.
-mod event {
-    pub(super) const QUERY: u8 = 2;
-    pub(super) const ROTATE: u8 = 4;
-    pub(super) const FORMAT_DESCRIPTION: u8 = 15;
-    pub(super) const XID: u8 = 16;
-    pub(super) const TABLE_MAP: u8 = 19;
-    pub(super) const WRITE_ROWS_V1: u8 = 23;
-    pub(super) const DELETE_ROWS_V1: u8 = 25;
-    pub(super) const WRITE_ROWS: u8 = 30;
-    pub(super) const DELETE_ROWS: u8 = 32;
-    pub(super) const GTID: u8 = 33;
-    pub(super) const ANONYMOUS_GTID: u8 = 34;
-    pub(super) const XA_PREPARE: u8 = 38;
-    pub(super) const TRANSACTION_PAYLOAD: u8 = 40;
-    pub(super) const TAGGED_GTID: u8 = 42;
-    pub(super) const MARIADB_GTID: u8 = 162;
-    /// Stop, statement variables, heartbeats, comments, GTID lists, group replication, checkpoints and encryption.
-    pub(super) const WITHOUT_DATA: [u8; 15] = [3, 5, 13, 14, 27, 28, 29, 35, 36, 37, 41, 160, 161, 163, 164];
-    pub(super) const FLAG_IGNORABLE: u64 = 0x80;
-}
-
-struct Header {
-    seconds: i64,
-    kind: u8,
-    server_id: u32,
-    size: u32,
-    /// The offset of the next event, or 0 if this one is not in a file.
-    end: u32,
-    flags: u64,
-}
-
-impl Header {
-    fn read(bytes: &[u8]) -> Option<Self> {
-        let mut input = Cursor(bytes);
-        let (seconds, kind) = (input.little(4)? as i64, input.byte()?);
-        let [server_id, size, end] =
-            [input.little(4)?, input.little(4)?, input.little(4)?].map(|number| number as u32);
-        Some(Self { seconds, kind, server_id, size, end, flags: input.little(2)? })
-    }
-}
+/// A table's id in the binlog, and its description if it is captured.
+type MappedId = (u64, Option<Arc<Mapped>>);
 
 /// The open transaction. Its records are held back, within limits, because the binlog can have a rollback.
 #[derive(Default)]
@@ -83,31 +47,32 @@ struct Open {
     /// Its records so far, and the size of its row events.
     count: usize,
     bytes: usize,
-    /// Each with the `count` at that time.
-    savepoints: Vec<(String, usize)>,
+    /// Each with the `count` and the metadata at that time.
+    savepoints: Vec<(String, usize, TransactionMetadata)>,
+    gtid: Option<Gtid>,
 }
 
 pub(super) struct Stream {
-    connection: Connection,
+    binlog: Binlog,
     settings: Arc<Settings>,
     context: SourceTaskContext,
     charsets: Charsets,
     /// By the names of their character sets.
     code_pages: HashMap<String, Arc<CodePage>>,
-    has_checksums: bool,
-    /// Whether the first format description has arrived.
-    has_begun: bool,
-    /// The decompressed events of a transaction, while they are being read.
-    payload: Option<Box<dyn Read + Send>>,
-    /// By the bytes of their table map. `None` if the table is not captured.
-    definitions: HashMap<Box<[u8]>, Option<Arc<Mapped>>>,
+    xa: XaTransactions,
+    /// The remaining events of an XA transaction that has committed.
+    replay: VecDeque<Event>,
+    transactions: TransactionMetadata,
+    pending_ddl: PendingDdl,
+    stored_history: StoredHistory,
+    /// By the bytes of their table map.
+    definitions: HashMap<Box<[u8]>, MappedId>,
     /// The tables of the current transaction, by id.
-    tables: Vec<(u64, Option<Arc<Mapped>>)>,
+    tables: Vec<MappedId>,
     /// The tables as of the last event, unless the binlog describes them.
     history: Option<History>,
     origin: Origin,
-    /// The end of the last event that was read from the file.
-    end: u32,
+
     in_transaction: bool,
     open: Open,
     /// The end of the last complete transaction.
@@ -129,10 +94,6 @@ pub(super) struct Stream {
     is_paused: bool,
 }
 
-fn malformed() -> Error {
-    Error::fatal("the event is malformed")
-}
-
 impl Stream {
     pub(super) async fn start(
         mut connection: Connection,
@@ -141,13 +102,10 @@ impl Stream {
         context: SourceTaskContext,
     ) -> Result<Self> {
         let charsets = catalog::charsets(&mut connection).await?;
-        // With this value, the events before the first format description have no checksum.
-        let options = "SET @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE', @mariadb_slave_capability = 4, \
-                       @master_heartbeat_period = 10000000000, @source_heartbeat_period = 10000000000";
-        connection.query(options).await?;
-        connection.dump(settings.server_id, &position.file, position.offset).await?;
         Ok(Self {
-            connection,
+            binlog: Binlog::follow(connection, settings.server_id, &position.at).await?,
+            transactions: settings.transactions.clone(),
+            stored_history: StoredHistory::new(context.clone(), settings.partition.clone()),
             heartbeat: settings.heartbeat.clone(),
             requests: VecDeque::new(),
             snapshot: None,
@@ -156,19 +114,19 @@ impl Stream {
             context,
             charsets,
             code_pages: HashMap::new(),
-            has_checksums: false,
-            has_begun: false,
-            payload: None,
+            xa: XaTransactions::default(),
+            replay: VecDeque::new(),
+            pending_ddl: PendingDdl::default(),
             definitions: HashMap::new(),
             tables: Vec::new(),
             history: position.history.clone(),
             origin: Origin {
                 snapshot: "false",
-                file: position.file.clone(),
-                offset: position.offset,
+                file: position.at.file.clone(),
+                offset: position.at.offset,
                 ..Origin::default()
             },
-            end: position.offset,
+
             in_transaction: false,
             open: Open::default(),
             committed: position,
@@ -220,9 +178,11 @@ impl Stream {
             .as_ref()
             .is_none_or(|(position, due)| *position != self.committed && Instant::now() >= *due);
         match records.last_mut() {
-            Some(last) if commit.is_some() => last.source_offset = Some(self.committed.to_offset()),
+            Some(last) if commit.is_some() => {
+                last.source_offset = Some(self.stored_history.offset(&self.committed))
+            }
             None if is_due && self.records.is_empty() => {
-                self.context.advance(partition.clone(), self.committed.to_offset())
+                self.context.advance(partition.clone(), self.stored_history.offset(&self.committed))
             }
             _ => return Ok(records),
         }
@@ -242,14 +202,13 @@ impl Stream {
         }
         let Some(request) = self.requests.front().cloned() else {
             (self.is_paused, self.reported) = (false, None);
-            self.commit();
+            self.commit()?;
             return Ok(Vec::new());
         };
         let snapshot = match &mut self.snapshot {
             Some(snapshot) => snapshot,
             None => {
-                let position =
-                    Position { file: self.origin.file.clone(), offset: self.end, ..self.committed.clone() };
+                let position = Position { at: self.binlog.end.clone(), ..self.committed.clone() };
                 let begun = Snapshot::requested(
                     request.clone(),
                     position,
@@ -286,14 +245,14 @@ impl Stream {
         // One record of an open transaction is held back to carry its offset.
         while self.records.len() <= self.settings.batch && bytes < BATCH_BYTES && !self.is_paused {
             if let Some(event) = self.next_event()? {
-                bytes += event.len();
+                bytes += event.data.len();
                 self.apply(&event).await?;
                 continue;
             }
             // Once there are records, only what has already arrived is added.
             let wait =
                 if self.committed_records.is_some() { Duration::ZERO } else { self.settings.poll_interval };
-            let Ok(filled) = timeout_at(started + wait, self.connection.fill()).await else {
+            let Ok(filled) = timeout_at(started + wait, self.binlog.fill()).await else {
                 self.silence += started.elapsed();
                 return if self.silence > SILENCE_MAX {
                     Err(Error::retriable("the server sends no heartbeats"))
@@ -307,49 +266,42 @@ impl Stream {
         Ok(())
     }
 
-    /// Returns the next event that has arrived, without its checksum.
-    fn next_event(&mut self) -> Result<Option<Bytes>> {
-        if let Some(payload) = &mut self.payload {
-            let failed = |error| Error::fatal(format!("cannot decompress the transaction: {error}"));
-            let mut event = Vec::new();
-            if payload.take(HEADER_BYTES as u64).read_to_end(&mut event).map_err(failed)? > 0 {
-                let size = Header::read(&event).ok_or_else(malformed)?.size as usize;
-                payload
-                    .take(size.saturating_sub(HEADER_BYTES) as u64)
-                    .read_to_end(&mut event)
-                    .map_err(failed)?;
-                return if event.len() == size { Ok(Some(event.into())) } else { Err(malformed()) };
-            }
-            self.payload = None;
-        }
-        let Some(packet) = self.connection.buffered()? else { return Ok(None) };
-        if packet.first() != Some(&0) {
-            return Err(Error::retriable("the server has ended the stream"));
-        }
-        let mut event = packet.slice(1..);
-        let header = Header::read(&event).ok_or_else(malformed)?;
-        if header.kind == event::FORMAT_DESCRIPTION {
-            (self.has_checksums, self.has_begun) = (event[event.len() - 5] == 1, true);
-            return Ok(Some(event));
-        }
-        if header.end != 0 && header.seconds != 0 {
-            (self.origin.offset, self.end) = (header.end.wrapping_sub(header.size), header.end);
-        }
-        if self.has_checksums {
-            let (checksum, mut actual) = (event.split_off(event.len() - 4), flate2::Crc::new());
-            actual.update(&event);
-            if *checksum != actual.sum().to_le_bytes() {
-                return Err(Error::fatal("the event's checksum is wrong"));
-            }
-        }
-        Ok(Some(event))
+    /// Returns the next event that has arrived.
+    fn next_event(&mut self) -> Result<Option<Event>> {
+        self.replay.pop_front().map_or_else(|| self.binlog.buffered(), |event| Ok(Some(event)))
     }
 
-    async fn apply(&mut self, bytes: &Bytes) -> Result<()> {
-        let header = Header::read(bytes).ok_or_else(malformed)?;
-        let mut body = Cursor(&bytes[HEADER_BYTES..]);
+    /// Queues the events of an XA transaction, followed by a plain commit in place of `commit`.
+    fn replay(&mut self, events: Vec<Event>, commit: &Event) {
+        let mut end = commit.clone();
+        end.kind = event::XID;
+        self.replay.extend(events.into_iter().chain([end]));
+        self.in_transaction = true;
+    }
+
+    async fn apply(&mut self, header: &Event) -> Result<()> {
+        if let Some(last) = self.binlog.last_event {
+            (self.origin.file, self.origin.offset) = (self.binlog.end.file.clone(), last.start);
+        }
         (self.origin.server_id, self.origin.micros, self.origin.row) =
             (header.server_id, header.seconds * 1_000_000, 0);
+        if self.committed.skips(&self.binlog.end) {
+            return Ok(());
+        }
+        match self.xa.offer(header) {
+            XaStep::Other => return self.dispatch(header).await,
+            XaStep::Held => {}
+            XaStep::Committed(events) => self.replay(events, header),
+            XaStep::Prepared(id, events) => {
+                self.xa.keep(id, events);
+                self.commit()?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn dispatch(&mut self, header: &Event) -> Result<()> {
+        let body = header.body();
         match header.kind {
             event::TABLE_MAP => self.map_table(body.0).await?,
             event::WRITE_ROWS_V1..=event::DELETE_ROWS_V1 => {
@@ -358,56 +310,47 @@ impl Stream {
             event::WRITE_ROWS..=event::DELETE_ROWS => {
                 self.rows(header.kind - event::WRITE_ROWS, true, body)?
             }
-            event::XID | event::XA_PREPARE => self.commit(),
-            event::QUERY => self.query(body).await?,
-            event::GTID => {
-                let read = |mut body: Cursor<'_>| {
-                    Some(format!("{}:{}", uuid(&body.take(17)?[1..]), body.little(8)?))
-                };
-                self.origin.gtid = Some(read(body).ok_or_else(malformed)?);
+            event::XID => self.commit()?,
+            event::QUERY | event::COMPRESSED_QUERY if self.binlog.in_uncommitted_alter => self.commit()?,
+            event::QUERY | event::COMPRESSED_QUERY | event::EXECUTE_LOAD_QUERY => self.query(header).await?,
+            event::ANONYMOUS_GTID => (self.origin.gtid, self.committed.gtids) = (None, None),
+            _ if header.begins_group() => {
+                self.origin.gtid =
+                    Some(self.open.gtid.insert(Gtid::of(header).ok_or_else(malformed)?).to_string());
+                // Unless it is marked as standalone, MariaDB's replaces BEGIN.
+                self.in_transaction = header.group_flags().is_some_and(|flags| flags & 1 == 0);
             }
-            event::ANONYMOUS_GTID | event::TAGGED_GTID => self.origin.gtid = None,
-            event::MARIADB_GTID => {
-                let (sequence, domain, flags) =
-                    (|| Some((body.little(8)?, body.little(4)?, body.byte()?)))().ok_or_else(malformed)?;
-                self.origin.gtid = Some(format!("{domain}-{}-{sequence}", header.server_id));
-                // Unless it is marked as standalone, it replaces BEGIN.
-                self.in_transaction = flags & 1 == 0;
+            // The offset moves to a new file at its first event that has a fingerprint.
+            event::PREVIOUS_GTIDS | event::MARIADB_GTID_LIST if self.in_transaction => {
+                self.roll_back(None)?
             }
-            event::ROTATE if self.has_begun => {
-                let offset = body.little(8).ok_or_else(malformed)? as u32;
-                (self.origin.file, self.origin.offset, self.end) =
-                    (String::from_utf8_lossy(body.0).into(), offset, offset);
-                self.commit();
+            event::PREVIOUS_GTIDS | event::MARIADB_GTID_LIST => self.commit()?,
+            event::PARTIAL_UPDATE_ROWS => {
+                self.reject_rows(body, "a partial JSON update (binlog_row_value_options)")?
             }
-            event::TRANSACTION_PAYLOAD => {
-                const COMPRESSION: u64 = 2;
-                let mut is_compressed = true;
-                while let Some(field) = body.packed().filter(|field| *field != 0) {
-                    let value = body.packed_bytes().ok_or_else(malformed)?;
-                    is_compressed &= field != COMPRESSION || value == [0];
-                }
-                let events = std::io::Cursor::new(bytes.slice_ref(body.0));
-                self.payload = Some(if is_compressed {
-                    Box::new(zstd::Decoder::with_buffer(events).map_err(|_| malformed())?)
-                } else {
-                    Box::new(events)
-                });
+            kind if event::COMPRESSED_ROWS.contains(&kind) => {
+                self.reject_rows(body, "a compressed change (log_bin_compress)")?
             }
-            event::ROTATE | event::FORMAT_DESCRIPTION => {}
             kind if event::WITHOUT_DATA.contains(&kind) || header.flags & event::FLAG_IGNORABLE != 0 => {}
             kind => {
-                let what = match kind {
-                    9..=12 | 17 | 18 => "LOAD DATA without binlog_format=ROW",
-                    26 => "an incident: the server has lost changes",
-                    39 => "a partial JSON update (binlog_row_value_options)",
-                    165..=171 => "a compressed event (log_bin_compress)",
-                    _ => "an unknown event",
+                let what = if kind == event::INCIDENT {
+                    "an incident: the server has lost changes"
+                } else {
+                    "an unknown event"
                 };
                 self.reject(what.to_owned(), format!("cannot capture {what} (event type {kind})"))?;
             }
         }
         Ok(())
+    }
+
+    /// Rejects a rows event that cannot be decoded, unless its table is not captured.
+    fn reject_rows(&self, mut body: Cursor<'_>, what: &str) -> Result<()> {
+        let id = body.little(6).ok_or_else(malformed)?;
+        let (_, mapped) = self.tables.iter().find(|(known, _)| *known == id).ok_or_else(malformed)?;
+        let Some(layout) = mapped.as_ref().map(|mapped| &mapped.table.layout) else { return Ok(()) };
+        let what = format!("{what} of {}.{}", layout.namespace, layout.name);
+        self.reject(what.clone(), format!("cannot capture {what}"))
     }
 
     /// Fails, unless errors are tolerated.
@@ -419,16 +362,22 @@ impl Stream {
         )
     }
 
-    fn commit(&mut self) {
+    fn commit(&mut self) -> Result<()> {
+        self.records.extend(self.transactions.end(self.origin.micros)?);
         if !self.requests.is_empty() {
             self.is_paused = true;
-            return;
+            return Ok(());
         }
-        (self.committed.file, self.committed.offset) = (self.origin.file.clone(), self.end);
+        (self.committed.at, self.committed.last_event) = (self.binlog.end.clone(), self.binlog.last_event);
+        self.committed.skipped.retain(|range| range.end > self.binlog.end);
+        if let (Some(gtids), Some(gtid)) = (&mut self.committed.gtids, &self.open.gtid) {
+            gtids.insert(gtid);
+        }
         self.committed.history.clone_from(&self.history);
         self.committed_records = Some(self.records.len()).filter(|count| *count > 0);
         (self.in_transaction, self.open) = (false, Open::default());
         self.tables.clear();
+        Ok(())
     }
 
     /// `change` is 0 for inserts, 1 for updates and 2 for deletes.
@@ -491,6 +440,9 @@ impl Stream {
             }
             self.origin.row += 1;
         }
+        let Origin { gtid, file, offset, micros, .. } = &self.origin;
+        let id = || gtid.clone().unwrap_or_else(|| format!("file={file},pos={offset}"));
+        self.transactions.add(layout, &mut self.records, known, *micros, id)?;
         self.open.count += self.records.len() - known;
         Ok(())
     }

@@ -6,6 +6,7 @@ use connect::{Error, Result};
 
 use super::columns::{Column, Type, decode};
 use super::cursor::Cursor;
+use super::ddl::canonical_charset;
 use super::row_values::Encoding;
 use super::schema_history::{ColumnDefinition, TableDefinition};
 
@@ -117,10 +118,30 @@ impl<'a> TableMap<'a> {
         !self.optional[NAMES].0.is_empty()
     }
 
-    /// Whether a definition has this event's number of columns, not counting MariaDB's hidden ones.
-    pub(super) fn fits(&self, table: &TableDefinition, is_mariadb: bool) -> bool {
-        let is_hash = |code: &u8| is_mariadb && table.has_unique_keys && *code == code::LONG_LONG;
-        self.codes.get(table.columns.len()..).is_some_and(|hidden| hidden.iter().all(is_hash))
+    /// Whether it has the columns of a MariaDB sequence.
+    pub(super) fn may_be_sequence(&self) -> bool {
+        matches!(self.codes, [_, _, _, _, code::LONG_LONG, code::LONG_LONG, code::TINY, code::LONG_LONG])
+    }
+
+    /// Whether a definition has this event's columns and types, not counting MariaDB's hidden ones.
+    pub(super) fn fits(&self, table: &TableDefinition, charsets: &Charsets, is_mariadb: bool) -> bool {
+        if table.columns.is_empty() {
+            return self.may_be_sequence();
+        }
+        let is_hash = |code: &u8| is_mariadb && !table.unique_keys.is_empty() && *code == code::LONG_LONG;
+        if !self.codes.get(table.columns.len()..).is_some_and(|hidden| hidden.iter().all(is_hash)) {
+            return false;
+        }
+        match self.read_columns(&table.columns, charsets, is_mariadb) {
+            Some(Ok(logged)) => table
+                .columns
+                .iter()
+                .zip(logged)
+                .zip(self.codes)
+                .all(|((known, (column, _)), code)| has_type(known, &column.kind, *code)),
+            // `columns` names the unsupported type.
+            other => other.is_some(),
+        }
     }
 
     /// `known` supplies what an event without names omits.
@@ -257,5 +278,44 @@ impl<'a> TableMap<'a> {
             ));
         }
         Some(Ok(columns))
+    }
+}
+
+/// Whether a column can appear in a table map with this type and code.
+fn has_type(known: &ColumnDefinition, logged: &Type, code: u8) -> bool {
+    let Some(family) = known.family.as_deref() else { return true };
+    match logged {
+        Type::Integer { bytes, unsigned } => {
+            *unsigned == known.is_unsigned
+                && matches!(
+                    (bytes, family),
+                    (1, "tinyint") | (2, "smallint") | (3, "mediumint") | (4, "int") | (8, "bigint")
+                )
+        }
+        Type::Text(charset) if known.charset != Some(canonical_charset(charset)) => false,
+        Type::Binary(_) if known.charset.as_deref() != Some("binary") => false,
+        // The server turns a VARCHAR that outgrows its limit into a TEXT.
+        Type::Text(_) | Type::Binary(_) => matches!(
+            (code, family),
+            (code::STRING, "char" | "uuid" | "inet4" | "inet6")
+                | (code::VARCHAR, "varchar" | "vector")
+                | (code::BLOB, "text" | "varchar")
+        ),
+        Type::Float => family == "float",
+        Type::Double => family == "double",
+        Type::Decimal { .. } => family == "decimal",
+        Type::Bit(_) => family == "bit",
+        Type::Enum(_) => family == "enum",
+        Type::Set(_) => family == "set",
+        Type::Year => family == "year",
+        Type::Date => family == "date",
+        Type::Time => family == "time",
+        Type::DateTime(_) => family == "datetime",
+        Type::Timestamp => family == "timestamp",
+        Type::Json => family == "json",
+        Type::Point => family == "point",
+        Type::Geometry => family == "geometry",
+        Type::Vector => family == "vector",
+        Type::Uuid | Type::Inet(_) => false,
     }
 }

@@ -10,6 +10,7 @@ use crate::common::cdc::config::{SnapshotMode, key, patterns};
 use crate::common::cdc::heartbeat::{self, Heartbeat};
 use crate::common::cdc::include_exclude::Selection;
 use crate::common::cdc::signal;
+use crate::common::cdc::transaction_metadata::{self, TransactionMetadata};
 use crate::common::cdc::types::Decimals;
 use crate::common::config_keys::joined;
 use crate::common::jdbc_url::{Address, Login};
@@ -17,7 +18,8 @@ use crate::common::jdbc_url::{Address, Login};
 const POSTGRES: &str = "Postgres";
 const EVENTS: &str = "Events";
 
-pub(super) const KEYS: &[ConfigKey] = joined!(OWN_KEYS, signal::KEYS, heartbeat::KEYS);
+pub(super) const KEYS: &[ConfigKey] =
+    joined!(OWN_KEYS, signal::KEYS, heartbeat::KEYS, transaction_metadata::KEYS);
 
 const OWN_KEYS: &[ConfigKey] = &[
     key("database.hostname", Type::String, "Host name of the database server.").shown(POSTGRES, 1, Width::Medium, "Hostname"),
@@ -130,6 +132,7 @@ pub(super) struct Settings {
     pub(super) tolerates_gap: bool,
     pub(super) selection: Selection,
     pub(super) heartbeat: Heartbeat,
+    pub(super) transactions: TransactionMetadata,
 }
 
 impl Settings {
@@ -187,6 +190,7 @@ impl Settings {
             tolerates_gap: config.boolean("slot.drop.on.stop")
                 || matches!(&*word("snapshot.mode"), "when_needed" | "always"),
             heartbeat: Heartbeat::of(config, &selection.prefix),
+            transactions: TransactionMetadata::of(config, &selection.prefix),
             selection,
         })
     }

@@ -12,6 +12,7 @@ use super::catalog_and_publication::Session;
 use super::config::Settings;
 use super::snapshot::Snapshot;
 use super::stream::Stream;
+use super::wal_identity::WalIdentity;
 use super::{config, stream};
 use crate::common::cdc::config::SnapshotMode;
 use crate::common::cdc::include_exclude;
@@ -66,6 +67,7 @@ struct CaptureTask {
     resume: Option<OffsetMap>,
     /// The last position that the worker has stored.
     stored: u64,
+    identity: WalIdentity,
 }
 
 /// The phase of the task.
@@ -98,6 +100,10 @@ impl CaptureTask {
         }
         session.publish().await?;
         let slot = stream::Slot::open(settings, &mut session, self.resume.as_ref()).await?;
+        self.identity = slot.identity.clone();
+        if !slot.resumes {
+            self.stored = 0;
+        }
         let needs_snapshot = match settings.snapshot {
             SnapshotMode::Never => false,
             SnapshotMode::Always if is_start => true,
@@ -123,8 +129,9 @@ impl CaptureTask {
             Phase::Stream(stream) => {
                 let records = stream.next().await?;
                 if records.is_empty()
-                    && let Some(offset) = stream.idle_offset()
+                    && let Some(mut offset) = stream.idle_offset()
                 {
+                    self.identity.add_to(&mut offset);
                     self.context.advance(Arc::new(partition(settings)), offset.clone());
                     self.resume = Some(offset);
                 }
@@ -167,8 +174,10 @@ impl SourceTask for CaptureTask {
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         let settings = self.settings.clone().ok_or_else(|| Error::fatal("the task was not started"))?;
-        let records = self.next(&settings).await.inspect_err(|_| self.phase = Phase::Disconnected)?;
-        if let Some(offset) = records.iter().rev().find_map(|record| record.source_offset.as_ref()) {
+        let mut records = self.next(&settings).await.inspect_err(|_| self.phase = Phase::Disconnected)?;
+        // The worker stores only a poll's last offset.
+        if let Some(offset) = records.iter_mut().rev().find_map(|record| record.source_offset.as_mut()) {
+            self.identity.add_to(offset);
             self.resume = Some(offset.clone());
         }
         Ok(records)

@@ -14,9 +14,11 @@ use super::replication_connection::{Event, Log, Reader};
 use super::snapshot::Snapshot;
 use super::source_info::{self, Origin};
 use super::table::{Cell, Table};
+use super::wal_identity::{WalIdentity, parse_lsn};
 use crate::common::cdc::envelope;
 use crate::common::cdc::heartbeat::Heartbeat;
 use crate::common::cdc::signal::{COMMIT_WAIT, Request};
+use crate::common::cdc::transaction_metadata::TransactionMetadata;
 use crate::common::postgres::failed as postgres_failed;
 
 /// An existing replication slot, with a connection that is ready to stream from it.
@@ -27,6 +29,7 @@ pub(super) struct Slot {
     pub(super) position: u64,
     /// The slot's `confirmed_flush_lsn`.
     confirmed: u64,
+    pub(super) identity: WalIdentity,
     /// Whether `position` continues an earlier offset without a gap.
     pub(super) resumes: bool,
     /// The snapshot that was exported when the slot was created. It is valid until streaming starts.
@@ -58,6 +61,18 @@ impl Slot {
         session: &mut Session,
         resume: Option<&OffsetMap>,
     ) -> Result<Self> {
+        let mut log = Log::open(settings).await?;
+        let identity = WalIdentity::read(&mut log).await?;
+        let mismatch = match resume {
+            Some(offset) => identity.mismatch(offset, &mut log).await?,
+            None => None,
+        };
+        if let Some(reason) = mismatch.as_ref().filter(|_| !settings.tolerates_gap) {
+            return Err(Error::fatal(format!(
+                "{reason}. Delete the connector's offsets or set snapshot.mode=when_needed to take a new snapshot"
+            )));
+        }
+        let resume = resume.filter(|_| mismatch.is_none());
         let position = resume.and_then(super::source::position_of);
         let sql = "SELECT plugin::text, COALESCE(pg_wal_lsn_diff(confirmed_flush_lsn, '0/0'), 0)::int8, database::text FROM pg_replication_slots WHERE slot_name = $1";
         let what = format!("open the replication slot {}", settings.slot);
@@ -96,14 +111,8 @@ impl Slot {
         }
         let resumes = position.is_some() && known.is_some() && !is_ahead;
         let position = position.unwrap_or(0).max(confirmed);
-        let mut slot = Self {
-            log: Log::open(settings).await?,
-            settings: settings.clone(),
-            position,
-            confirmed,
-            resumes,
-            snapshot: None,
-        };
+        let mut slot =
+            Self { log, identity, settings: settings.clone(), position, confirmed, resumes, snapshot: None };
         if known.is_none() {
             slot.create().await?;
         }
@@ -114,11 +123,7 @@ impl Slot {
         let sql = format!("CREATE_REPLICATION_SLOT {} LOGICAL pgoutput EXPORT_SNAPSHOT", self.settings.slot);
         let rows = self.log.command(&sql).await?;
         let cell = |index: usize| rows.first()?.get(index)?.clone();
-        // `16/B374D848`
-        let position = cell(1).and_then(|text| {
-            let (high, low) = text.split_once('/')?;
-            Some(u64::from_str_radix(high, 16).ok()? << 32 | u64::from_str_radix(low, 16).ok()?)
-        });
+        let position = cell(1).as_deref().and_then(parse_lsn);
         self.position = position.ok_or_else(|| {
             Error::fatal(format!("{sql}: the server returned no consistent point for the slot"))
         })?;
@@ -167,6 +172,7 @@ pub(super) struct Stream {
     /// The earliest time for the next offset without a record.
     idle_due: Instant,
     heartbeat: Heartbeat,
+    transactions: TransactionMetadata,
     /// The signals of the last transaction, and the snapshot for the first of them.
     requests: VecDeque<Arc<Request>>,
     snapshot: Option<Box<Snapshot>>,
@@ -187,6 +193,7 @@ impl Stream {
             log,
             session,
             heartbeat: settings.heartbeat.clone(),
+            transactions: settings.transactions.clone(),
             requests: VecDeque::new(),
             snapshot: None,
             settings,
@@ -275,6 +282,11 @@ impl Stream {
         Ok(())
     }
 
+    fn hold(&mut self, record: ConnectRecord, records: &mut Vec<SourceRecord>) {
+        let record = SourceRecord { record, source_partition: self.partition.clone(), source_offset: None };
+        records.extend(self.held.replace(record));
+    }
+
     async fn take(&mut self, event: Event, records: &mut Vec<SourceRecord>) -> Result<()> {
         match event {
             Event::Begin { transaction, micros } => {
@@ -285,15 +297,13 @@ impl Stream {
             Event::Change { lsn, data } => {
                 self.origin.lsn = lsn;
                 for record in self.change(pgoutput::read(&data)?).await? {
-                    let record = SourceRecord {
-                        record,
-                        source_partition: self.partition.clone(),
-                        source_offset: None,
-                    };
-                    records.extend(self.held.replace(record));
+                    self.hold(record, records);
                 }
             }
             Event::Commit { end } => {
+                if let Some(record) = self.transactions.end(self.origin.micros)? {
+                    self.hold(record, records);
+                }
                 self.in_transaction = false;
                 self.origin.last_commit = Some(end);
                 if let Some(mut last) = self.held.take() {
@@ -392,6 +402,9 @@ impl Stream {
             self.settings.selection.tombstones,
             &mut records,
         )?;
+        let Origin { transaction, lsn, micros, .. } = self.origin;
+        self.transactions
+            .add(&table.layout, &mut records, 0, micros, || format!("{}:{lsn}", transaction.unwrap_or(0)))?;
         Ok(records)
     }
 }

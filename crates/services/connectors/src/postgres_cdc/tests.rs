@@ -232,3 +232,48 @@ async fn heartbeats_run_their_query() {
         ["__debezium-heartbeat.shop {serverName=shop} - - -", "shop.public.beats {id=1} c null {id=1}"]
     );
 }
+
+#[tokio::test]
+async fn a_chosen_key_column_may_be_null() {
+    let Some(database) = Database::new().await else { return };
+    database.run("CREATE TABLE t (id int PRIMARY KEY, shop text); INSERT INTO t VALUES (1, NULL)").await;
+    let mut task = database
+        .task(&StoredOffsets::default(), &[("message.key.columns", "public.t:id,shop")])
+        .await
+        .unwrap();
+    let key = crate::common::testing::polled(&mut *task, 1).await.unwrap().remove(0).record.key;
+    let json = connect::converter::make("JsonConverter", &Properties::new())
+        .unwrap()
+        .write("", &key)
+        .unwrap()
+        .unwrap();
+    assert!(json.ends_with(br#"{"id":1,"shop":null}}"#));
+}
+
+#[tokio::test]
+async fn transactions_have_boundaries_and_offsets_name_their_log() {
+    let (Some(database), offsets) = (Database::new().await, StoredOffsets::default()) else { return };
+    database.run("CREATE TABLE t (id int PRIMARY KEY)").await;
+    let mut task = database
+        .task(&offsets, &[("provide.transaction.metadata", "true"), ("snapshot.mode", "no_data")])
+        .await
+        .unwrap();
+    database.run("INSERT INTO t VALUES (1), (2)").await;
+    let shown = changes(&mut *task, &offsets, 4).await;
+    assert_eq!(
+        shown.iter().map(|record| record.starts_with("shop.transaction")).collect::<Vec<_>>(),
+        [true, false, false, true]
+    );
+    task.stop().await;
+    let (partition, stored) = offsets.all().remove(0);
+    for (field, value, cause) in [
+        ("ottla.system_id", "1".into(), "belongs to the database system"),
+        ("ottla.timeline", 2.into(), "end of timeline 2"),
+        ("lsn_commit", (1_u64 << 50).into(), "end of timeline 1"),
+    ] {
+        let mut offset = stored.clone();
+        offset[field] = value;
+        offsets.set(partition.clone(), Some(offset));
+        assert!(database.task(&offsets, &[]).await.err().unwrap().to_string().contains(cause));
+    }
+}

@@ -143,6 +143,10 @@ impl TemplateSinkTask {
 
 #[async_trait]
 impl SinkTask for TemplateSinkTask {
+    fn identifies_output_by_offsets(&self) -> bool {
+        true
+    }
+
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
         let config = &config::parse(config.originals())?;
         self.0 = Some(Running {

@@ -28,7 +28,7 @@ pub(crate) fn common_source_fields() -> [(&'static str, Schema); 9] {
     ]
 }
 
-static TRANSACTION: LazyLock<SchemaRef> = LazyLock::new(|| {
+pub(super) static TRANSACTION: LazyLock<SchemaRef> = LazyLock::new(|| {
     let fields = [
         ("id", Schema::string()),
         ("total_order", Schema::int64()),
@@ -72,7 +72,7 @@ pub(crate) fn record(
         before.map(|row| row.value).into(),
         after.map(|row| row.value).into(),
         Value::Struct(source),
-        // `transaction` is always null. The transaction id is in `source`.
+        // `transaction`, which `TransactionMetadata` sets.
         Value::Null,
         Value::from(operation),
         Value::Int64(now / 1000),

@@ -92,7 +92,10 @@ impl Layout {
                 )));
             }
         }
-        let key_fields = key.iter().map(|index| (&*names[*index], fields[*index].schema.clone()));
+        let key_fields = key.iter().map(|index| {
+            let Field { schema, required, key, .. } = &fields[*index];
+            (&*names[*index], Schema { optional: !required && key.is_none(), ..(*schema).clone() })
+        });
         let value_fields = value.iter().map(|(index, mask)| {
             let Field { schema, required, default, .. } = &fields[*index];
             // A nullable column gets no default, because converters would substitute it for a real NULL.

@@ -1,6 +1,8 @@
 //! Debezium column types that the CDC connectors share.
 
-use connect::{Schema, SchemaRef};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use connect::{Schema, SchemaRef, Value};
 
 /// `decimal.handling.mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,3 +25,25 @@ pub(crate) static POINT: std::sync::LazyLock<SchemaRef> = std::sync::LazyLock::n
     ];
     named(Schema::structure(fields), "io.debezium.data.geometry.Point").doc("Geometry (POINT)").into()
 });
+
+/// Whether change capture sent this in place of an unchanged TOAST value.
+pub(crate) fn is_placeholder(value: &Value, placeholder: &str) -> bool {
+    match value {
+        _ if placeholder.is_empty() => false,
+        // Schemaless JSON has bytes in Base64.
+        Value::String(text) => {
+            text == placeholder
+                || text.len() == placeholder.len().div_ceil(3) * 4 && *text == STANDARD.encode(placeholder)
+        }
+        Value::Bytes(bytes) => bytes == placeholder,
+        Value::Array(items) if items.len() == 1 => is_placeholder(&items[0], placeholder),
+        Value::Array(items) => {
+            items.len() == placeholder.len()
+                && items
+                    .iter()
+                    .zip(placeholder.bytes())
+                    .all(|(item, byte)| item.to_string().parse() == Ok(f64::from(byte)))
+        }
+        _ => false,
+    }
+}

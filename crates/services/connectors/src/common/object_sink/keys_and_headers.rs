@@ -8,7 +8,7 @@ use connect::data::Headers;
 use connect::{Config, ConnectRecord, Result, Value};
 
 use crate::common::avro_file::{self, Codec, put_bytes, put_long};
-use crate::common::object_formats::{Entry, Format};
+use crate::common::object_formats::{Entry, Format, nullable_avro};
 
 /// The format of each companion that is enabled.
 #[derive(Default)]
@@ -55,11 +55,6 @@ pub(super) struct Companions {
     bytes: usize,
 }
 
-/// An Avro value of a union with null.
-fn nullable(value: Option<&[u8]>) -> Vec<u8> {
-    value.map_or_else(|| vec![0], |value| [&[2], value].concat())
-}
-
 impl Companions {
     pub(super) fn memory_bytes(&self) -> usize {
         self.bytes
@@ -82,7 +77,7 @@ impl Companions {
                 Some(bytes)
             }
             Some(Entry::Line(bytes)) => Some(bytes),
-            Some(Entry::Row(_)) | None => None,
+            Some(Entry::Row(_) | Entry::AvroNull) | None => None,
         };
         if formats.keys.is_some() {
             self.bytes += size_of::<Bytes>() + key.as_ref().map_or(0, Bytes::len);
@@ -100,7 +95,8 @@ impl Companions {
     /// Returns the extension and the content of each.
     pub(super) fn encode(&self, formats: &Formats) -> Result<Vec<(&'static str, Vec<u8>)>> {
         let keys = formats.keys.map(|format| match format {
-            Format::Avro(_) => self.avro_keys().map(|file| (".keys.avro", file)),
+            Format::Avro(_) => nullable_avro(self.encoder.as_deref(), Codec::Null, &self.keys)
+                .map(|file| (".keys.avro", file)),
             _ => Ok((
                 ".keys.json",
                 self.keys
@@ -121,15 +117,6 @@ impl Companions {
             )),
         });
         keys.into_iter().chain(headers).collect()
-    }
-
-    fn avro_keys(&self) -> Result<Vec<u8>> {
-        let schema = format!(
-            r#"["null",{}]"#,
-            self.encoder.as_ref().map_or(r#""string""#, |encoder| encoder.definition())
-        );
-        let keys: Vec<_> = self.keys.iter().map(|key| nullable(key.as_deref()).into()).collect();
-        avro_file::write(&[("avro.schema", &schema)], Codec::Null, &keys)
     }
 
     /// The values are bytes if the header converter returns bytes, and otherwise text.

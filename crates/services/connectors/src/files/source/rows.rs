@@ -75,7 +75,11 @@ impl Columns {
         let declared = first.first().and_then(|line| tables::declared_separator(line));
         let skipped = usize::from(declared.is_some()).max(format.skipped_lines.unwrap_or(0));
         let Some(first) = first.get(skipped..) else { return Ok(None) };
-        let separator = format.separator.or(declared).unwrap_or_else(|| tables::separator(&first.join("\n")));
+        let separator = format
+            .separator
+            .or(declared)
+            .map_or_else(|| tables::unambiguous_separator(&first.join("\n")), Ok);
+        let separator = separator.map_err(|error| Error::data(format!("{error}; set csv.separator")))?;
         if !format.header.is_empty() {
             return Ok(Some((Self::new(separator, format.header.clone()), skipped)));
         }
@@ -125,6 +129,7 @@ impl Columns {
         if text.trim().is_empty() {
             return Ok(None);
         }
+        tables::check_quotes(text, self.separator).map_err(|(_, error)| Error::data(error.to_string()))?;
         let mut cells = split(text, self.separator);
         // Spreadsheets omit trailing cells, and some programs end each row with a separator.
         while cells.len() > self.names.len() && cells.last().is_some_and(String::is_empty) {

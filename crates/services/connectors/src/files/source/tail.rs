@@ -193,8 +193,13 @@ impl Tail {
     }
 
     fn set_begin(&mut self, begin: Vec<u8>) {
+        // The start of a growing file can show UTF-16, but cannot tell UTF-8 from a legacy encoding.
+        let has_wide_letters = begin.iter().take(8).filter(|byte| **byte == 0).count() == 4;
+        let detected = tables::encoding(&begin, false)
+            .ok()
+            .filter(|encoding| has_wide_letters && !encoding.is_ascii_compatible());
         self.cutter = Cutter::new(
-            mark(&begin).map(|(encoding, _)| encoding).or(self.format.encoding),
+            mark(&begin).map(|(encoding, _)| encoding).or(self.format.encoding).or(detected),
             self.cutter.quoted,
         );
         self.begin = begin;

@@ -37,7 +37,8 @@ impl Csv {
         Ok(Self {
             separator: code("csv.separator.char")
                 .or(named)
-                .unwrap_or_else(|| tables::separator(text.sample())),
+                .map_or_else(|| tables::unambiguous_separator(text.sample()), Ok)
+                .map_err(|error| Error::data(format!("{error}; set csv.separator.char")))?,
             quote: code("csv.quote.char").filter(|_| !config.boolean("csv.ignore.quotations")),
             escape: code("csv.escape.char").filter(|escape| {
                 !config.boolean("csv.rfc.4180.parser.enabled") && Some(*escape) != code("csv.quote.char")
@@ -49,12 +50,12 @@ impl Csv {
         })
     }
 
-    /// Returns the next row that is not blank, with the number of its first line.
+    /// Returns the next row that is not a blank line, with the number of its first line.
     pub(super) fn next(&mut self) -> Result<Option<(usize, Cells)>> {
         while self.text.peek()?.is_some() {
             let line = self.lines + 1;
             let cells = self.row().map_err(|error| error.within(format!("line {line}")))?;
-            if cells.iter().flatten().any(|cell| !cell.trim().is_empty()) {
+            if cells.len() > 1 || cells.iter().flatten().any(|cell| !cell.trim().is_empty()) {
                 return Ok(Some((line, cells)));
             }
         }
@@ -94,6 +95,11 @@ impl Csv {
                 }
                 cell.clear();
                 was_quoted = false;
+            } else if was_quoted && !is_open && byte != b' ' {
+                return Err(Error::data(format!(
+                    "{}, unless csv.escape.char or csv.ignore.quotations is set",
+                    tables::CsvError::TextAfterQuote
+                )));
             } else {
                 cell.push(byte);
             }

@@ -12,6 +12,9 @@ use crate::common::avro_reader::AvroReader;
 use crate::common::file_decoding::{Input, Text};
 use crate::common::json::JsonValues;
 
+/// The limit for consecutive rows of empty cells within a table.
+const EMPTY_ROWS_MAX: usize = 100_000;
+
 pub(super) struct Item {
     /// Counts [`Items::unit`].
     pub(super) number: usize,
@@ -28,6 +31,10 @@ pub(super) enum Content {
 }
 
 impl Item {
+    fn is_empty_row(&self) -> bool {
+        matches!(&self.content, Content::Cells(cells) if cells.iter().flatten().all(|cell| cell.trim().is_empty()))
+    }
+
     pub(super) fn size(&self) -> usize {
         match &self.content {
             Content::Cells(cells) => cells.iter().map(|cell| cell.as_ref().map_or(0, String::len) + 32).sum(),
@@ -72,12 +79,14 @@ impl Items {
         let in_memory = |contents: Vec<Content>| {
             (1..).zip(contents).map(|(number, content)| Item { number, content }).collect()
         };
+        let setting = if settings.kind == Kind::Csv { "csv.file.charset" } else { "file.charset" };
+        let text = |input: Input| input.text(settings.encoding, Some(setting));
         let is_workbook = settings.kind == Kind::Csv && tables::workbook::is_workbook(&input.start);
         let (ready, source, unit) = match settings.kind {
             Kind::Binary => {
                 (in_memory(vec![Content::Bytes(input.whole()?.into())]), Source::Memory, "record")
             }
-            Kind::Lines => (VecDeque::new(), Source::Lines(input.text(settings.encoding)?), "line"),
+            Kind::Lines => (VecDeque::new(), Source::Lines(text(input)?), "line"),
             Kind::Csv if is_workbook => {
                 let mut rows = tables::workbook::rows(&input.whole()?, config.optional("excel.sheet"))
                     .map_err(Error::data)?;
@@ -97,17 +106,15 @@ impl Items {
                     "row",
                 )
             }
-            Kind::Csv => {
-                (VecDeque::new(), Source::Csv(Csv::new(input.text(settings.encoding)?, config)?), "line")
-            }
+            Kind::Csv => (VecDeque::new(), Source::Csv(Csv::new(text(input)?, config)?), "line"),
             Kind::Json | Kind::SchemalessJson => {
-                let values = JsonValues::new(input.text(settings.encoding)?, settings.kind == Kind::Json)?;
+                let values = JsonValues::new(text(input)?, settings.kind == Kind::Json)?;
                 (VecDeque::new(), Source::Json(values), "value")
             }
             Kind::Avro => {
                 (VecDeque::new(), Source::Avro(Box::new(AvroReader::new(input.bytes())?)), "record")
             }
-            Kind::Elf => (VecDeque::new(), Source::Elf(Elf::new(input.text(settings.encoding)?)), "line"),
+            Kind::Elf => (VecDeque::new(), Source::Elf(Elf::new(text(input)?)), "line"),
         };
         let mut items = Self { ready, source, unit, count: 0, columns: Vec::new() };
         if settings.kind == Kind::Csv {
@@ -129,7 +136,7 @@ impl Items {
         while self.ready.len() < tables::SAMPLE
             && let Some(item) = self.read()?
         {
-            self.ready.push_back(item);
+            self.ready.extend((!self.ready.is_empty() || !item.is_empty_row()).then_some(item));
         }
         let texts = |item: &Item| -> Vec<String> {
             match &item.content {
@@ -150,6 +157,7 @@ impl Items {
             .ready
             .iter()
             .take(tables::SAMPLE)
+            .filter(|item| !item.is_empty_row())
             .map(|item| (item.number, tables::without_empty_end(texts(item))))
             .collect();
         let index = if settings.config.originals().contains_key("csv.skip.lines") {
@@ -170,6 +178,7 @@ impl Items {
         if index > 0 {
             tracing::info!("the header is {} {number}; the text above it is skipped", self.unit);
         }
+        let index = self.ready.partition_point(|item| item.number < *number);
         // Empty cells at the end of the header count if their columns have data.
         let (mut names, widest) =
             (names.clone(), sample.iter().map(|(_, cells)| cells.len()).max().unwrap_or(0));
@@ -197,8 +206,28 @@ impl Items {
         self.unit
     }
 
+    /// A row of empty cells is a record, except at the end of the file, where spreadsheets pad the table with them.
     pub(super) fn next(&mut self) -> Result<Option<Item>> {
-        self.ready.pop_front().map_or_else(|| self.read(), |item| Ok(Some(item)))
+        if self.ready.front().is_none_or(Item::is_empty_row)
+            && self.ready.iter().rev().all(Item::is_empty_row)
+        {
+            loop {
+                let Some(item) = self.read()? else { return Ok(None) };
+                let is_empty = item.is_empty_row();
+                if self.ready.len() < EMPTY_ROWS_MAX {
+                    self.ready.push_back(item);
+                } else if !is_empty {
+                    return Err(Error::data(format!(
+                        "{} {} follows {EMPTY_ROWS_MAX} or more empty rows",
+                        self.unit, item.number
+                    )));
+                }
+                if !is_empty {
+                    break;
+                }
+            }
+        }
+        Ok(self.ready.pop_front())
     }
 
     fn read(&mut self) -> Result<Option<Item>> {

@@ -281,3 +281,31 @@ async fn extended_logs_follow_their_fields_directives() {
         assert!(error.contains(cause), "{error}");
     }
 }
+
+async fn refusal(bytes: &[u8]) -> String {
+    read(&CSV, "f", bytes, &[("schema.generation.enabled", "true")]).await.unwrap_err().to_string()
+}
+
+#[tokio::test]
+async fn damaged_utf_8_is_not_read_as_another_encoding() {
+    let error = refusal(&["id,name\n1,Köln\n2,Zürich\n3,".as_bytes(), b"\xc3"].concat()).await;
+    assert!(error.contains("byte 29 is not valid UTF-8") && error.contains("csv.file.charset"), "{error}");
+}
+
+#[tokio::test]
+async fn two_separators_that_fit_are_an_error() {
+    assert!(refusal(b"1,a|b|c\n2,d|e|f\n").await.contains("fit as the separator; set csv.separator.char"));
+}
+
+#[tokio::test]
+async fn text_after_a_closing_quote_is_an_error() {
+    assert!(refusal(br#"1,"say \"hi\" ok""#).await.contains("csv.escape.char"));
+}
+
+#[tokio::test]
+async fn a_row_of_empty_cells_within_a_table_is_a_record() {
+    assert_eq!(
+        read(&CSV, "f", b"a,b\n1,2\n,\n\n3,4\n,\n", &HEADER).await.unwrap(),
+        ["{a=1,b=2}", "{a=,b=}", "{a=3,b=4}"]
+    );
+}

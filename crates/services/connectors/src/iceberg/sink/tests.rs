@@ -1,15 +1,18 @@
 //! Against a catalog in memory that can fail. `tests/connectors/lake.py` uses a real one, and independent readers.
 
+mod conversions;
+mod files;
+mod offsets;
+
 use std::sync::{Arc, Mutex};
 
-use apache_avro::types::Value as Avro;
 use connect::{ConnectRecord, SchemaAndValue, Value};
+use iceberg::spec::{DataFile, FormatVersion, Manifest, ManifestFile, ManifestList};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::common::testing::{http_server, properties};
-use crate::iceberg::table;
 
 #[derive(Default)]
 struct State {
@@ -26,27 +29,36 @@ impl State {
             "POST /v1/namespaces/db/tables" => {
                 *metadata = json!({
                     "format-version": 2, "table-uuid": "u", "location": location, "last-sequence-number": 0, "last-column-id": 10, "current-schema-id": 0,
-                    "schemas": [body["schema"]], "default-spec-id": 0, "partition-specs": [body["partition-spec"]], "snapshots": [], "properties": {},
+                    "schemas": [body["schema"]], "default-spec-id": 0, "partition-specs": [body["partition-spec"]], "snapshots": [], "properties": body["properties"],
                 });
             }
             "POST /v1/namespaces/db/tables/t" => {
-                let (requirement, updates) = (&body["requirements"][1], &body["updates"]);
-                if let Some(schema) = updates[0].get("schema") {
-                    (metadata["current-schema-id"], metadata["last-column-id"]) =
-                        (schema["schema-id"].clone(), updates[0]["last-column-id"].clone());
-                    metadata["schemas"].as_array_mut().unwrap().push(schema.clone());
-                } else if requirement["snapshot-id"] != metadata["current-snapshot-id"] {
+                let requirement = &body["requirements"][1];
+                if requirement.get("snapshot-id").is_some_and(|id| *id != metadata["current-snapshot-id"]) {
                     return 409;
-                } else {
-                    (metadata["current-snapshot-id"], metadata["last-sequence-number"]) = (
-                        updates[1]["snapshot-id"].clone(),
-                        updates[0]["snapshot"]["sequence-number"].clone(),
-                    );
-                    metadata["snapshots"].as_array_mut().unwrap().push(updates[0]["snapshot"].clone());
-                    metadata["properties"]
-                        .as_object_mut()
-                        .unwrap()
-                        .extend(updates[2]["updates"].as_object().unwrap().clone());
+                }
+                for update in body["updates"].as_array().unwrap() {
+                    let mut push = |list: &str, field: &str| {
+                        metadata[list].as_array_mut().unwrap().push(update[field].clone())
+                    };
+                    match update["action"].as_str().unwrap() {
+                        "add-spec" => push("partition-specs", "spec"),
+                        "add-schema" => {
+                            push("schemas", "schema");
+                            (metadata["current-schema-id"], metadata["last-column-id"]) =
+                                (update["schema"]["schema-id"].clone(), update["last-column-id"].clone());
+                        }
+                        "add-snapshot" => {
+                            push("snapshots", "snapshot");
+                            metadata["last-sequence-number"] = update["snapshot"]["sequence-number"].clone();
+                        }
+                        "set-snapshot-ref" => metadata["current-snapshot-id"] = update["snapshot-id"].clone(),
+                        "set-properties" => metadata["properties"]
+                            .as_object_mut()
+                            .unwrap()
+                            .extend(update["updates"].as_object().unwrap().clone()),
+                        _ => {}
+                    }
                 }
                 return if std::mem::take(&mut self.loses_response) { 504 } else { 200 };
             }
@@ -76,7 +88,7 @@ impl Lake {
         Self { url: http_server(respond).await.0, folder, state }
     }
 
-    async fn task(&self, interval: &str) -> IcebergTask {
+    fn settings(&self, more: &[(&str, &str)]) -> Properties {
         let settings = properties(&[
             ("name", "out"),
             ("iceberg.catalog.uri", &self.url),
@@ -85,41 +97,73 @@ impl Lake {
             ("iceberg.tables.auto-create-enabled", "true"),
             ("iceberg.tables.evolve-schema-enabled", "true"),
             ("iceberg.tables.default-partition-by", "truncate(id, 2)"),
-            ("iceberg.control.commit.interval-ms", interval),
+            ("iceberg.control.commit.interval-ms", "0"),
         ]);
-        let mut task = IcebergTask::default();
-        task.start(SinkTaskContext::default(), &Config::parse(&[KEYS], &settings).unwrap()).await.unwrap();
-        task
+        settings.into_iter().chain(properties(more)).collect()
     }
 
-    /// The rows of the current snapshot, sorted.
-    fn rows(&self) -> Vec<String> {
-        fn field(record: &Avro, name: &str) -> Avro {
-            let Avro::Record(fields) = record else { panic!("{record:?}") };
-            fields.iter().find(|(own, _)| own == name).unwrap().1.clone()
-        }
-        let open = |path: Avro| {
-            if let Avro::String(path) = path {
-                std::fs::File::open(path).unwrap()
-            } else {
-                panic!("{path:?}")
-            }
-        };
-        let entries = |path: Avro| apache_avro::Reader::new(open(path)).unwrap().map(|entry| entry.unwrap());
-        let list = self.state.lock().unwrap().metadata["snapshots"].as_array().unwrap().last().unwrap()["manifest-list"].as_str().unwrap().to_owned();
-        let files =
-            entries(Avro::String(list)).flat_map(|manifest| entries(field(&manifest, "manifest_path")));
-        let readers = files.map(|file| {
-            SerializedFileReader::new(open(field(&field(&file, "data_file"), "file_path"))).unwrap()
-        });
-        let mut rows: Vec<_> = readers
-            .flat_map(|reader| {
-                reader.get_row_iter(None).unwrap().map(|row| row.unwrap().to_string()).collect::<Vec<_>>()
+    async fn start(&self, topic_id: &str, more: &[(&str, &str)]) -> Result<IcebergTask> {
+        let (mut task, context) = (IcebergTask::default(), SinkTaskContext::default());
+        context.set_topic_identity("t", topic_id.into());
+        task.start(context, &Config::parse(&[KEYS], &self.settings(more))?).await.map(|()| task)
+    }
+
+    async fn task(&self, interval: &str) -> IcebergTask {
+        self.start("c/1", &[("iceberg.control.commit.interval-ms", interval)]).await.unwrap()
+    }
+
+    fn edit<T>(&self, edit: impl FnOnce(&mut Json) -> T) -> T {
+        edit(&mut self.state.lock().unwrap().metadata)
+    }
+
+    fn manifests(&self) -> Vec<ManifestFile> {
+        let metadata = self.edit(|metadata| metadata.clone());
+        let current = metadata["snapshots"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|one| one["snapshot-id"] == metadata["current-snapshot-id"]);
+        let list = std::fs::read(current.unwrap()["manifest-list"].as_str().unwrap()).unwrap();
+        ManifestList::parse_with_version(&list, FormatVersion::V2).unwrap().entries().to_vec()
+    }
+
+    /// The files of the current snapshot, with their sequence numbers.
+    fn files(&self) -> Vec<(i64, DataFile)> {
+        let entries = |listed: ManifestFile| {
+            let (entries, _) =
+                Manifest::parse_avro(&std::fs::read(&listed.manifest_path).unwrap()).unwrap().into_parts();
+            entries.into_iter().map(move |entry| {
+                (entry.sequence_number.unwrap_or(listed.sequence_number), entry.data_file.clone())
             })
-            .collect();
+        };
+        self.manifests().into_iter().flat_map(entries).collect()
+    }
+
+    /// The rows of the current snapshot that no delete applies to, sorted.
+    fn rows(&self) -> Vec<String> {
+        let read = |file: &DataFile| parquet(file).into_iter().map(|row| row.unwrap());
+        let (deletes, data): (Vec<_>, Vec<_>) =
+            self.files().into_iter().partition(|(_, file)| file.equality_ids().is_some());
+        let mut rows = Vec::new();
+        for (sequence, file) in &data {
+            let applies = |(own, delete): &&(i64, DataFile)| {
+                own > sequence
+                    && (delete.partition().fields().is_empty() || delete.partition() == file.partition())
+            };
+            let ids: Vec<_> = deletes.iter().filter(applies).flat_map(|(_, delete)| read(delete)).collect();
+            let kept = read(file).filter(|row| {
+                !ids.iter()
+                    .any(|id| id.get_column_iter().all(|part| row.get_column_iter().any(|own| own == part)))
+            });
+            rows.extend(kept.map(|row| row.to_string()));
+        }
         rows.sort();
         rows
     }
+}
+
+fn parquet(file: &DataFile) -> SerializedFileReader<std::fs::File> {
+    SerializedFileReader::new(std::fs::File::open(file.file_path()).unwrap()).unwrap()
 }
 
 fn record(offset: i64, more: &[(&str, Value)]) -> SinkRecord {
@@ -155,10 +199,14 @@ async fn no_row_is_repeated_after_a_lost_response_or_by_a_task_that_was_replaced
     new.put(&records[3..]).await.unwrap();
     assert_eq!(lake.rows(), [0, 1, 2, 3, 4].map(|id| format!("{{id: {id}}}")));
 
+    // Format 1 has no topic id, so a record's timestamp is the only evidence.
+    lake.state.lock().unwrap().metadata["properties"] = json!({"ottla.offsets.out.t.0": "5@4"});
+    lake.task("0").await.put(&records).await.unwrap();
+    assert_eq!(lake.rows().len(), 5);
     let mut recreated = record(0, &[]);
     recreated.record.timestamp = Some(5);
     let error = lake.task("0").await.put(&[recreated]).await.unwrap_err().to_string();
-    assert!(error.ends_with("remove the table property ottla.offsets.out.t.0"), "{error}");
+    assert!(error.ends_with("reset the connector's offsets"), "{error}");
 }
 
 #[tokio::test]

@@ -90,7 +90,7 @@ impl Structure {
         };
         let new = |known: &[TableColumn]| -> Vec<NewColumn<'_>> {
             let of_form = form.columns.iter().enumerate();
-            let missing = of_form.filter(|(_, column)| find(known, &column.name, writing.quoted).is_none());
+            let missing = of_form.filter(|(_, column)| find(known, &column.name, writing).is_none());
             missing
                 .filter_map(|(index, column)| {
                     Some(NewColumn {
@@ -158,7 +158,7 @@ impl Structure {
             }
         }
         if let Some(key) =
-            form.columns[..form.keys].iter().find(|key| find(&columns, &key.name, writing.quoted).is_none())
+            form.columns[..form.keys].iter().find(|key| find(&columns, &key.name, writing).is_none())
         {
             return Err(Error::data(format!("the key field {} is null", key.name)));
         }
@@ -168,20 +168,29 @@ impl Structure {
             nullable: column.nullable,
             unchanged: false,
         };
-        let targets = form
-            .columns
-            .iter()
-            .map(|column| find(&columns, &column.name, writing.quoted).map(target))
-            .collect();
+        let targets: Vec<_> =
+            form.columns.iter().map(|column| find(&columns, &column.name, writing).map(target)).collect();
+        let mut used = HashSet::new();
+        if let Some(twice) = targets.iter().flatten().find(|target| !used.insert(&target.name)) {
+            return Err(Error::data(format!(
+                "two fields that differ in letter case match the column {}",
+                twice.name
+            )));
+        }
         self.tables.insert(table.clone(), columns);
         Ok((name, targets))
     }
 }
 
-/// Finds a column by name. Unquoted names are case-insensitive.
-fn find<'a>(columns: &'a [TableColumn], name: &str, quoted: bool) -> Option<&'a TableColumn> {
+/// Finds a column by name. Letter case matters only for quoted names in PostgreSQL.
+fn find<'a>(columns: &'a [TableColumn], name: &str, writing: Writing) -> Option<&'a TableColumn> {
     let exact = columns.iter().find(|column| column.name == name);
-    exact.or_else(|| columns.iter().find(|column| !quoted && column.name.eq_ignore_ascii_case(name)))
+    let is_alike = |column: &&TableColumn| match writing.dialect {
+        Dialect::PostgreSql if writing.quoted => false,
+        Dialect::MySql => column.name.to_lowercase() == name.to_lowercase(),
+        _ => column.name.eq_ignore_ascii_case(name),
+    };
+    exact.or_else(|| columns.iter().find(is_alike))
 }
 
 /// The quoted names of nullable BIGINT columns for which a schemaless record has another kind of number. JSON has one number
@@ -197,7 +206,7 @@ fn too_narrow(form: &Form, columns: &[TableColumn], writing: Writing) -> Vec<Str
                 schema.kind == Kind::Float64 || matches!(schema.logical(), Some(Logical::Decimal(_)))
             })
         })
-        .filter_map(|field| find(columns, &field.name, writing.quoted))
+        .filter_map(|field| find(columns, &field.name, writing))
         .filter(|column| column.nullable && matches!(column.kind.as_str(), "bigint" | "bigint(20)"))
         .map(|column| writing.name(&column.name))
         .collect()

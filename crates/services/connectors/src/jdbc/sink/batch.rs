@@ -11,6 +11,7 @@ use connect::{Result, SinkRecord, Value};
 use super::auto_create_evolve::Structure;
 use super::fields_and_primary_key::{Columns, Form};
 use super::rounding_check::Digits;
+use crate::common::cdc::types::is_placeholder;
 use crate::jdbc::database::{Changes, Database, InsertMode, Target};
 use crate::jdbc::dialect::{Dialect, Writing};
 
@@ -108,6 +109,12 @@ impl Mapping {
                 && settings.mode != InsertMode::Insert
                 && is_placeholder(&value, &settings.placeholder)
             {
+                if record.record.headers.last("__debezium.oldkey").is_some() {
+                    return Err(connect::Error::data(format!(
+                        "the row's key has changed, and the event lacks the large value of {}; give the source table REPLICA IDENTITY FULL",
+                        target.name
+                    )));
+                }
                 unchanged.push(index);
                 // An upsert still needs a valid value, in case the row is new.
                 match settings.mode {
@@ -140,23 +147,5 @@ impl Mapping {
         });
         let columns = columns.filter(|column| !(column.unchanged && mode == InsertMode::Update)).collect();
         Changes { table: self.table.clone(), mode, keys: self.form.keys, columns, ..Changes::default() }
-    }
-}
-
-/// Whether change capture sent this in place of an unchanged TOAST value.
-fn is_placeholder(value: &Value, placeholder: &str) -> bool {
-    match value {
-        _ if placeholder.is_empty() => false,
-        Value::String(text) => text == placeholder,
-        Value::Bytes(bytes) => bytes == placeholder,
-        Value::Array(items) if items.len() == 1 => is_placeholder(&items[0], placeholder),
-        Value::Array(items) => {
-            items.len() == placeholder.len()
-                && items
-                    .iter()
-                    .zip(placeholder.bytes())
-                    .all(|(item, byte)| item.to_string().parse() == Ok(f64::from(byte)))
-        }
-        _ => false,
     }
 }

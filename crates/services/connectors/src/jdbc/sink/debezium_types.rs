@@ -1,7 +1,7 @@
 //! Debezium's semantic types, recognized by schema name, so that a captured timestamp is written as a
 //! timestamp and not as a number.
 
-use connect::data::Decimal;
+use connect::data::{Decimal, Kind};
 use connect::{Schema, SchemaRef, Value};
 
 use super::rounding_check::Digits;
@@ -22,7 +22,11 @@ pub(super) enum Meaning {
 }
 
 impl Meaning {
+    /// An array has the meaning of its elements.
     pub(super) fn of(schema: &Schema) -> Option<Self> {
+        if let Kind::Array(element) = &schema.kind {
+            return Self::of(element);
+        }
         Some(match schema.name.as_deref()? {
             "io.debezium.time.Date" => Self::Day,
             "io.debezium.time.Time" => Self::Time(1000),
@@ -38,6 +42,8 @@ impl Meaning {
 
     /// Whether to convert for a column of this type. A count stays a count in an integer column.
     pub(super) fn suits(self, kind: &str, digits: Option<Digits>) -> bool {
+        let (kind, digits) =
+            kind.strip_suffix("[]").map_or((kind, digits), |element| (element, Digits::of(element)));
         match self {
             Self::Duration => kind == "interval",
             Self::VariableScale => true,
@@ -48,6 +54,7 @@ impl Meaning {
     /// Returns the schema from which its column is created.
     pub(super) fn schema(self, given: &Schema) -> SchemaRef {
         let schema = match self {
+            _ if let Kind::Array(element) = &given.kind => Schema::array(self.schema(element)),
             Self::Day => Schema::date(),
             Self::Time(_) => Schema::time(),
             Self::Moment(_) | Self::ZonedMoment => Schema::timestamp(),
@@ -64,15 +71,15 @@ impl Meaning {
 
     /// Converts a value in place. A value of an unexpected type is left unchanged.
     pub(super) fn apply(self, value: &mut Value, writing: &Writing) {
+        if let Value::Array(elements) = value {
+            return elements.iter_mut().for_each(|element| self.apply(element, writing));
+        }
         let sqlite = writing.dialect == Dialect::Sqlite;
+        let is_instant = writing.dialect == Dialect::PostgreSql;
         let moment = |micros: i64| match writing.dialect {
             Dialect::Sqlite => Value::Timestamp(sql_datetime::to_ms(micros)),
             // Columns without a time zone ignore the offset.
-            dialect => Value::String(sql_datetime::write_timestamp(
-                micros,
-                writing.zone,
-                dialect == Dialect::PostgreSql,
-            )),
+            _ => Value::String(sql_datetime::write_timestamp(micros, writing.zone, is_instant)),
         };
         let meant = match (self, &*value) {
             (Self::Duration, Value::Int64(micros)) => Value::String(sql_datetime::write_time(*micros)),
@@ -85,7 +92,17 @@ impl Meaning {
             (Self::Time(unit), Value::Int32(_) | Value::Int64(_)) => {
                 Value::String(sql_datetime::write_time(value.as_i64().unwrap_or(0).saturating_mul(unit)))
             }
-            (Self::Moment(unit), Value::Int64(count)) => moment(count.saturating_mul(unit)),
+            (Self::Moment(unit), Value::Int64(count)) if sqlite => moment(count.saturating_mul(unit)),
+            // A captured timestamp without a time zone keeps its clock time.
+            (Self::Moment(unit), Value::Int64(count)) => {
+                sql_datetime::write_timestamp(count.saturating_mul(unit), Zone::default(), false).into()
+            }
+            (Self::ZonedMoment, _)
+                if writing.dialect == Dialect::MySql
+                    && value.as_str().is_some_and(|text| text.ends_with('Z')) =>
+            {
+                return;
+            }
             (Self::ZonedMoment, Value::String(text)) => {
                 sql_datetime::read_timestamp(text, Zone::default()).map_or_else(|| value.clone(), moment)
             }

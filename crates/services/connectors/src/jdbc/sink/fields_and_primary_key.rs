@@ -25,7 +25,7 @@ pub(super) struct Columns {
     pub(super) deletes: bool,
     pub(super) placeholder: String,
     defaults: bool,
-    key_mode: KeyMode,
+    pub(super) key_mode: KeyMode,
     key_fields: Vec<String>,
     value_fields: Vec<String>,
 }

@@ -33,6 +33,7 @@ struct Position {
 const INCREMENTING: &str = "incrementing";
 const TIMESTAMP: &str = "timestamp";
 const NANOS: &str = "timestamp_nanos";
+const TABLE_ID: &str = "ottla.table_id";
 
 pub(super) const LIMIT_LOSES_ROWS: &str = "With mode=timestamp, a row limit in query.suffix skips rows that share a timestamp: use mode=timestamp+incrementing";
 
@@ -58,6 +59,9 @@ pub(super) struct Querier {
     delay_ms: i64,
     source_partition: Arc<OffsetMap>,
     position: Position,
+    /// The table whose ids alone are the position, and its identity once that is known.
+    table: Option<TableId>,
+    identity: Option<String>,
     /// When to read next.
     pub(super) due: Instant,
     reading: Option<Open>,
@@ -123,6 +127,7 @@ impl Querier {
         if database.compares_in_utc(&base, &moments).await? {
             writing.zone = crate::common::sql_datetime::Zone::default();
         }
+        let identity = stored.as_ref().and_then(|offset| Some(offset.get(TABLE_ID)?.as_str()?.to_owned()));
         let position = match stored.filter(|offset| !offset.is_empty()) {
             Some(stored) => Position::read(&stored),
             None => first_position(config, by_id, by_moment, database).await?,
@@ -144,6 +149,11 @@ impl Querier {
             writing,
             delay_ms: config.int("timestamp.delay.interval.ms"),
             source_partition: Arc::new(partition),
+            identity,
+            table: match what {
+                What::Table(table) if by_id && !by_moment => Some(table),
+                _ => None,
+            },
             position,
             due: Instant::now(),
             reading: None,
@@ -198,7 +208,11 @@ impl Querier {
             if last_of_moment {
                 position = self.position_after(position, &row, open.id)?;
             }
-            let source_offset = position.write().filter(|_| last_of_moment);
+            let mut source_offset = position.write().filter(|_| last_of_moment);
+            // The worker stores only a poll's last offset.
+            if let (Some(offset), Some(identity), None) = (&mut source_offset, &self.identity, rows.peek()) {
+                offset.insert(TABLE_ID.to_owned(), identity.as_str().into());
+            }
             let error = row.error.take();
             let value = SchemaAndValue::from(Struct::of(open.rows.schema.clone(), row.values)?);
             let record = ConnectRecord::new(self.topic.clone(), value);
@@ -227,6 +241,14 @@ impl Querier {
     }
 
     async fn ask(&mut self, database: &mut dyn Database) -> Result<Open> {
+        if let Some(table) = &self.table
+            && let Some(current) = database.table_identity(table).await?
+            && *self.identity.get_or_insert_with(|| current.clone()) != current
+        {
+            return Err(Error::fatal(format!(
+                "{table} is not the table that the offset belongs to: it was recreated or restored. Stop the connector, and set the offset to continue there, or reset it to read all rows"
+            )));
+        }
         let now = if self.moments.is_empty() { 0 } else { database.now().await? };
         self.query.sql = self.sql(now.saturating_sub(self.delay_ms.saturating_mul(1000)));
         let mut rows = database.select(self.query.clone()).await?;

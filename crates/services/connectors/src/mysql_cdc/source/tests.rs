@@ -12,7 +12,10 @@ use super::*;
 use crate::common::cdc::testing::{SIGNAL_TABLES, SIGNALS, show};
 use crate::common::testing::DEADLINE;
 
+mod generated;
 mod history;
+mod offsets;
+mod statements;
 
 struct Database {
     connection: Connection,

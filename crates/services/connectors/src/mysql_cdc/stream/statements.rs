@@ -4,19 +4,20 @@ use connect::Result;
 
 use super::{Open, Stream, malformed};
 use crate::common::cdc::envelope;
-use crate::mysql_cdc::cursor::Cursor;
-use crate::mysql_cdc::ddl;
+use crate::mysql_cdc::binlog::Event;
 use crate::mysql_cdc::query_event::QueryEvent;
-use crate::mysql_cdc::statement::{Name, Statement, classify};
+use crate::mysql_cdc::statement::{Name, Statement};
 use crate::mysql_cdc::table::Table;
+use crate::mysql_cdc::xa::find_prepared;
 
 impl Stream {
     /// Drops the records of the open transaction that follow a savepoint, or all of them.
-    fn roll_back(&mut self, savepoint: Option<&str>) -> Result<()> {
+    pub(super) fn roll_back(&mut self, savepoint: Option<&str>) -> Result<()> {
         let Open { count, savepoints, .. } = &mut self.open;
-        let kept = savepoint
-            .and_then(|name| savepoints.iter().rfind(|(known, _)| known == name))
-            .map_or(0, |(_, count)| *count);
+        let found = savepoint.and_then(|name| savepoints.iter().rfind(|(known, ..)| known == name));
+        let (kept, transactions) =
+            found.map_or((0, &self.settings.transactions), |(_, count, state)| (*count, state));
+        self.transactions = transactions.clone();
         let (undone, held) =
             (count.saturating_sub(kept), self.records.len() - self.committed_records.unwrap_or(0));
         self.records.truncate(self.records.len() - undone.min(held));
@@ -35,18 +36,47 @@ impl Stream {
         )
     }
 
-    pub(super) async fn query(&mut self, body: Cursor<'_>) -> Result<()> {
-        let event = QueryEvent::read(body, &self.charsets).ok_or_else(malformed)?;
-        let (database, sql) = (&event.database, &event.sql);
+    async fn commit_xa(&mut self, id: &str, commit: &Event) -> Result<()> {
+        let events = match self.xa.take(id) {
+            None => find_prepared(id, &self.binlog.end, &self.settings).await?,
+            events => events,
+        };
+        let Some(events) = events else {
+            let what = format!("the XA transaction {id}");
+            return self.reject(
+                what.clone(),
+                format!("cannot capture {what}: it was prepared in a binlog file that was purged"),
+            );
+        };
+        self.replay(events, commit);
+        Ok(())
+    }
+
+    fn reject_statement(&self, verb: &str, Name { database, table }: &Name) -> Result<()> {
+        let what = format!("a {verb} of {database}.{table} that was logged as a statement");
+        self.reject(
+            what.clone(),
+            format!("cannot capture {what}: its session did not have binlog_format=ROW"),
+        )
+    }
+
+    pub(super) async fn query(&mut self, raw: &Event) -> Result<()> {
+        let event = QueryEvent::read(raw, &self.charsets, self.binlog.is_mariadb()).ok_or_else(malformed)?;
+        let ((statement, change), sql) = (event.parse(), &event.sql.to_string());
         self.origin.thread = Some(event.thread as i64);
         let settings = self.settings.clone();
         let is_captured = |name: &Name| settings.takes_table(&name.database, &name.table);
-        let statement = if sql == "BEGIN" { Statement::Begin } else { classify(sql, database) };
-        if let (Statement::Ddl(name), Some(history)) = (&statement, &mut self.history) {
+        if change.is_some() {
+            // Defaults can change without a change of the table map.
+            self.definitions.clear();
+        }
+        if let (Some(change), Some(history)) = (change, &mut self.history) {
             let definitions = history.edit();
-            ddl::apply(definitions, &event.escaped_sql(), database);
+            change.apply(definitions);
+            definitions.charsets.retain(|database, _| settings.tracks_database(database));
             definitions.tables.retain(|(database, _), _| settings.tracks_database(database));
-            if is_captured(name)
+            if let Statement::Ddl(name) = &statement
+                && is_captured(name)
                 && definitions.tables.get(&(name.database.clone(), name.table.clone())) == Some(&None)
             {
                 tracing::warn!(
@@ -59,21 +89,27 @@ impl Stream {
         match statement {
             Statement::Begin => self.in_transaction = true,
             Statement::Commit => self.in_transaction = false,
-            Statement::Savepoint(name) => self.open.savepoints.push((name, self.open.count)),
+            Statement::Savepoint(name) => {
+                self.open.savepoints.push((name, self.open.count, self.transactions.clone()))
+            }
             Statement::Rollback(savepoint) => self.roll_back(savepoint.as_deref())?,
-            Statement::XaRollback => tracing::warn!(
-                "{sql} at {}:{} undoes changes that may have been captured",
-                self.origin.file,
-                self.origin.offset
-            ),
+            Statement::XaCommit(id) => Box::pin(self.commit_xa(&id, raw)).await?,
+            Statement::XaRollback(id) => {
+                self.xa.take(&id);
+                self.in_transaction = false;
+            }
             Statement::Change(names) => {
-                if let Some(Name { database, table }) = names.into_iter().find(is_captured) {
-                    let what = format!("a change of {database}.{table} that was logged as a statement");
-                    self.reject(
-                        what.clone(),
-                        format!("cannot capture {what}: its session did not have binlog_format=ROW"),
-                    )?;
-                }
+                names
+                    .into_iter()
+                    .find(is_captured)
+                    .map(|name| self.reject_statement("change", &name))
+                    .transpose()?;
+            }
+            Statement::CreateAsSelect(name) if is_captured(&name) => {
+                self.reject_statement("change", &name)?
+            }
+            Statement::FunctionCall(name) if settings.takes_database(&name.database) => {
+                self.reject_statement("call", &name)?
             }
             Statement::Truncate(name) if is_captured(&name) && !settings.selection.skips("t") => {
                 let table = Table::new(
@@ -85,9 +121,9 @@ impl Stream {
                 let source = self.origin.source(&settings, &name.database, Some(&name.table))?;
                 self.records.push(envelope::record(&table.layout, "t", None, None, source)?);
             }
-            Statement::Ddl(Name { database, table }) | Statement::Truncate(Name { database, table }) => {
-                // Defaults can change without a change of the table map.
-                self.definitions.clear();
+            Statement::Ddl(Name { database, table })
+            | Statement::Truncate(Name { database, table })
+            | Statement::CreateAsSelect(Name { database, table }) => {
                 if settings.schema_changes && settings.takes_database(&database) {
                     self.records.push(self.origin.schema_change(
                         &settings,
@@ -97,10 +133,10 @@ impl Stream {
                     )?);
                 }
             }
-            Statement::Other => {}
+            Statement::FunctionCall(_) | Statement::Other | Statement::Unknown => {}
         }
         if !self.in_transaction {
-            self.commit();
+            self.commit()?;
         }
         Ok(())
     }

@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
-use connect::{Error, Result};
+use connect::Result;
 
 use super::{Stream, malformed};
+use crate::mysql_cdc::binlog::Coordinates;
+use crate::mysql_cdc::catalog;
 use crate::mysql_cdc::code_page::CodePage;
 use crate::mysql_cdc::columns::{Column, Type};
 use crate::mysql_cdc::connection::Connection;
+use crate::mysql_cdc::position::Position;
 use crate::mysql_cdc::row_values::Encoding;
-use crate::mysql_cdc::schema_history::{History, TableDefinition};
+use crate::mysql_cdc::schema_history::TableDefinition;
 use crate::mysql_cdc::table::Table;
 use crate::mysql_cdc::table_map::{HASH_COLUMN, TableMap};
-use crate::mysql_cdc::{catalog, schema_recovery};
 
 /// A captured table, as the binlog described it last.
 pub(super) struct Mapped {
@@ -28,12 +30,13 @@ impl Stream {
     pub(super) async fn map_table(&mut self, body: &[u8]) -> Result<()> {
         let map = TableMap::read(body).ok_or_else(malformed)?;
         let mapped = match self.definitions.get(map.definition) {
-            Some(known) => known.clone(),
-            None => {
+            // Any DDL gives the table a new id, even if it is not logged.
+            Some((id, known)) if *id == map.id || map.has_names() => known.clone(),
+            _ => {
                 let is_captured = self.settings.takes_table(map.database, map.name);
                 let mapped =
-                    if is_captured { Some(Arc::new(Box::pin(self.describe(&map)).await?)) } else { None };
-                self.definitions.insert(map.definition.into(), mapped.clone());
+                    if is_captured { Box::pin(self.describe(&map)).await?.map(Arc::new) } else { None };
+                self.definitions.insert(map.definition.into(), (map.id, mapped.clone()));
                 mapped
             }
         };
@@ -42,49 +45,77 @@ impl Stream {
         Ok(())
     }
 
-    /// Returns the definition of a table whose event has no column names.
-    async fn definition(&mut self, map: &TableMap<'_>) -> Result<Arc<TableDefinition>> {
-        let (history, is_mariadb) = (self.history.get_or_insert_default(), self.connection.is_mariadb);
-        let fitting = |history: &History| {
-            history.table(map.database, map.name).filter(|table| map.fits(table, is_mariadb))
-        };
-        if fitting(history).is_none() {
-            history.edit().tables.insert((map.database.to_owned(), map.name.to_owned()), None);
-            schema_recovery::complete(history, &self.committed, &self.settings).await?;
+    /// Returns the definition of a table whose event has no column names. `current` is the catalog's, as of the binlog position `end`.
+    async fn definition(
+        &mut self,
+        map: &TableMap<'_>,
+        current: Option<TableDefinition>,
+        end: &Coordinates,
+    ) -> Result<Arc<TableDefinition>> {
+        let (name, is_mariadb, charsets) =
+            ((map.database.to_owned(), map.name.to_owned()), self.binlog.is_mariadb(), &self.charsets);
+        let fits = |table: &TableDefinition| map.fits(table, charsets, is_mariadb);
+        let history = self.history.get_or_insert_default();
+        let stored = history.table(map.database, map.name);
+        if let (Some(stored), Some(current)) = (&stored, &current)
+            && stored.reads_like(current)
+            && fits(stored)
+        {
+            return Ok(stored.clone());
         }
-        fitting(history).ok_or_else(|| {
-            Error::fatal(format!(
-                "the columns that {}.{} had here are unknown, because it has changed since. Set binlog_row_metadata=FULL on the server, \
-                 and reset the connector's offsets to take a new snapshot",
-                map.database, map.name
-            ))
-        })
+        self.pending_ddl.scan(&self.committed, end, charsets, &self.settings).await?;
+        self.pending_ddl.advance(&self.binlog.end);
+        let definition = self.pending_ddl.reconcile(&name, stored.clone(), current, fits)?;
+        if stored.as_ref() != Some(&definition) {
+            history.edit().tables.insert(name, Some(definition.clone()));
+        }
+        Ok(definition)
     }
 
-    /// The catalog may be newer than the event, so it only adds what the binlog lacks: defaults, and the types that it logs as bytes.
-    async fn describe(&mut self, map: &TableMap<'_>) -> Result<Mapped> {
-        let known = if map.has_names() { Arc::default() } else { self.definition(map).await? };
-        let (mut columns, encodings) =
-            map.columns(&known.columns, &self.charsets, self.connection.is_mariadb)?;
-        // MariaDB appends hidden columns for long unique keys.
-        while self.connection.is_mariadb
-            && columns.pop_if(|column| column.name.starts_with(HASH_COLUMN)).is_some()
-        {}
-        if known.has_unique_keys && !known.has_primary_key {
-            // Which unique key stands in for the primary key is not tracked.
-            catalog::add_key(
-                &mut Connection::open(&self.settings).await?,
-                map.database,
-                map.name,
-                &mut columns,
-            )
-            .await?;
+    /// Returns `None` for a sequence. The catalog may be newer than the event, so it only adds what the binlog and the history lack.
+    async fn describe(&mut self, map: &TableMap<'_>) -> Result<Option<Mapped>> {
+        let (mut connection, is_mariadb) =
+            (Connection::open(&self.settings).await?, self.binlog.is_mariadb());
+        let (mut current_columns, mut current) = (Vec::new(), None);
+        if catalog::lock_definition(&mut connection, map.database, map.name).await? {
+            current_columns = catalog::columns(&mut connection, map.database, map.name).await?;
+            if !map.has_names() {
+                current = catalog::definition(&mut connection, map.database, map.name).await?;
+                catalog::add_key(&mut connection, map.database, map.name, &mut current_columns).await?;
+            }
         }
-        for current in self.current_columns(map.database, map.name).await? {
+        let end = Position::newest(&mut connection).await?;
+        connection.close().await;
+        let known =
+            if map.has_names() { Arc::default() } else { self.definition(map, current, &end).await? };
+        if !map.has_names() && known.columns.is_empty() {
+            return Ok(None);
+        }
+        let (mut columns, encodings) = map.columns(&known.columns, &self.charsets, is_mariadb)?;
+        if is_mariadb && map.may_be_sequence() && columns[0].name == "next_not_cached_value" {
+            return Ok(None);
+        }
+        // MariaDB appends hidden columns for long unique keys.
+        while is_mariadb && columns.pop_if(|column| column.name.starts_with(HASH_COLUMN)).is_some() {}
+        if !map.has_names() && !known.has_primary_key() {
+            use_unique_key(&mut columns, &known, &current_columns);
+        }
+        for (column, known) in columns.iter_mut().zip(&known.columns) {
+            column.kind = match known.family.as_deref() {
+                Some("uuid") => Type::Uuid,
+                Some("inet4") => Type::Inet(4),
+                Some("inet6") => Type::Inet(16),
+                Some("vector") => Type::Vector,
+                _ => continue,
+            };
+        }
+        let knows_types = !map.has_names() && known.has_types();
+        for current in current_columns {
             let Some(column) = columns.iter_mut().find(|column| column.name == current.name) else {
                 continue;
             };
             match (&column.kind, &current.kind) {
+                _ if knows_types => {}
                 (Type::Binary(16), Type::Uuid) | (Type::Binary(0), Type::Vector) => {
                     column.kind = current.kind
                 }
@@ -104,7 +135,7 @@ impl Stream {
         }
         let mut table = Table::new(map.database, map.name, columns, &self.settings)?;
         table.code_pages = code_pages;
-        Ok(Mapped { table, encodings })
+        Ok(Some(Mapped { table, encodings }))
     }
 
     async fn code_page(&mut self, kind: &Type) -> Result<Option<Arc<CodePage>>> {
@@ -114,5 +145,29 @@ impl Stream {
             self.code_pages.insert(charset.clone(), page.into());
         }
         Ok(self.code_pages.get(charset).cloned())
+    }
+}
+
+/// Lets a unique key of NOT NULL columns stand in for the primary key. It prefers the one that the server uses now, as a snapshot does.
+fn use_unique_key(columns: &mut [Column], known: &TableDefinition, current: &[Column]) {
+    let mut preferred: Vec<_> = current.iter().filter(|column| column.key.is_some()).collect();
+    preferred.sort_by_key(|column| column.key);
+    let preferred: Vec<_> = preferred.into_iter().map(|column| column.name.clone()).collect();
+    // MariaDB indexes a long column by its hash.
+    let is_usable = |name: &String| {
+        columns.iter().zip(&known.columns).any(|(column, known)| {
+            column.name == *name && column.required && known.family.as_deref() != Some("text")
+        })
+    };
+    let keys = known
+        .unique_keys
+        .iter()
+        .filter(|key| !key.is_partial)
+        .map(|key| if key.columns.is_empty() { &preferred } else { &key.columns });
+    let Some(key) = keys.filter(|key| key.iter().all(is_usable)).min_by_key(|key| **key != preferred) else {
+        return;
+    };
+    for column in columns {
+        column.key = key.iter().position(|name| *name == column.name).map(|index| index as i32);
     }
 }

@@ -319,3 +319,39 @@ async fn an_upload_names_its_bucket_and_has_a_checksum() {
     let starts: Vec<_> = requests.iter().filter_map(|(line, _)| line.split("/topics/t/").next()).collect();
     assert_eq!(starts, ["PUT http://lake.localhost:19000", "PUT http://localhost:19000/lake"]);
 }
+
+#[tokio::test]
+async fn older_records_take_the_newer_schema() {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", folder.path().display());
+    let versioned = |offset: i64| {
+        let (version, fields) =
+            (2 - offset % 2, [("a", Schema::int64()), ("b", Schema::string().optional())]);
+        let schema =
+            Schema::structure(fields.into_iter().take(version as usize)).named("n").version(version as i32);
+        SinkRecord::new(
+            ConnectRecord::new("t", Struct::new(schema).with("a", offset).unwrap().into()),
+            partition(),
+            offset,
+        )
+    };
+    let settings = [
+        ("store.url", &*url),
+        ("flush.size", "4"),
+        ("format.class", "ParquetFormat"),
+        ("schema.compatibility", "BACKWARD"),
+    ];
+    task(&settings).await.put(&[0, 1, 2, 3].map(versioned)).await.unwrap();
+    let rows = |file: Vec<u8>| {
+        SerializedFileReader::new(Bytes::from(file))
+            .unwrap()
+            .get_row_iter(None)
+            .unwrap()
+            .map(|row| row.unwrap().to_string())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        files(folder.path()).into_values().map(rows).collect::<Vec<_>>(),
+        [[0, 1, 2, 3].map(|a| format!("{{a: {a}, b: null}}"))]
+    );
+}

@@ -58,10 +58,10 @@ impl Downloaded<'_> {
             self.file.try_clone().and_then(|mut file| file.rewind().map(|()| file)).map_err(read_failed)?;
         let input = Input::of(file, Path::new(self.name))?;
         Ok(match self.format {
-            Format::Json => Values::Json(JsonValues::new(input.text(None)?, self.splits_array)?),
+            Format::Json => Values::Json(JsonValues::new(input.text(None, None)?, self.splits_array)?),
             Format::Avro => Values::Avro(Box::new(AvroReader::new(input.bytes())?)),
             Format::Bytes => Values::Bytes(input.bytes(), self.separator.to_vec(), Schema::bytes().into()),
-            Format::Text => Values::Text(input.text(None)?, Schema::string().into()),
+            Format::Text => Values::Text(input.text(None, None)?, Schema::string().into()),
         })
     }
 

@@ -214,3 +214,29 @@ async fn keys_that_cannot_be_addressed_do_not_keep_others_from_being_read() {
     let read: Vec<_> = requests[1..].iter().map(|(line, _)| line.as_str()).collect();
     assert_eq!(read, ["GET /lake/in/a%26b.json", "GET /lake/in/z.json"]);
 }
+
+#[tokio::test]
+async fn tombstones_are_restored_in_their_place() {
+    for format in ["JsonFormat", "AvroFormat"] {
+        let bucket = Bucket::new();
+        let settings = [
+            ("store.url", &*bucket.url),
+            ("format.class", format),
+            ("flush.size", "2"),
+            ("store.kafka.keys", "true"),
+            ("behavior.on.null.values", "write"),
+        ];
+        let record = |offset: i64| {
+            let value =
+                if offset == 1 { SchemaAndValue::NULL } else { SchemaAndValue::new(Schema::int64(), offset) };
+            SinkRecord::new(
+                ConnectRecord { key: SchemaAndValue::schemaless("k"), ..ConnectRecord::new("t", value) },
+                TopicPartition::new("t", 0),
+                offset,
+            )
+        };
+        sink(&crate::s3::SINK, &settings).await.unwrap().put(&[0, 1, 2, 3].map(record)).await.unwrap();
+        let restored = bucket.take(&mut *bucket.task(&[("format.class", format)]).await, 4).await.unwrap();
+        assert_eq!(restored, ["0", "null", "2", "3"].map(|value| format!("t Some(0) k {value}")));
+    }
+}

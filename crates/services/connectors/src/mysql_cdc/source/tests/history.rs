@@ -1,8 +1,14 @@
 //! Servers whose binlogs have no column names.
 
 use super::*;
+use crate::mysql_cdc::catalog;
+use crate::mysql_cdc::ddl::SchemaChange;
+use crate::mysql_cdc::lexer::Dialect;
 use crate::mysql_cdc::schema_history::History;
-use crate::mysql_cdc::{catalog, ddl};
+
+fn apply(history: &mut History, sql: &str, database: &str) {
+    SchemaChange::parse(sql, database, Dialect::default(), None).apply(history.edit());
+}
 
 /// Each statement is followed by a comparison with the server's catalog.
 const STATEMENTS: &[&str] = &[
@@ -31,10 +37,10 @@ const STATEMENTS: &[&str] = &[
 async fn ddl_statements_give_the_definitions_of_the_catalog() {
     for mut database in Database::both().await {
         let mut history = History::default();
-        ddl::apply(history.edit(), "CREATE DATABASE d CHARACTER SET utf8mb4", &database.name);
+        apply(&mut history, &format!("CREATE DATABASE {} CHARACTER SET utf8mb4", database.name), "");
         for sql in STATEMENTS {
             database.run(sql).await;
-            ddl::apply(history.edit(), sql, &database.name);
+            apply(&mut history, sql, &database.name);
             history = History::decode(history.encode().unwrap()).unwrap();
             for table in ["t", "v", "_t_new", "_t_old"] {
                 let actual =
@@ -56,16 +62,18 @@ fn a_statement_that_is_not_understood_makes_the_table_unknown() {
         "ALTER TABLE t DROP absent",
         "ALTER TABLE t ADD (",
         "ALTER TABLE T ADD b INT",
-        "ALTER TABLE t /*M!100100 ADD b INT */",
+        "ALTER TABLE t ADD b INT SOMETHING NEW",
+        "ALTER TABLE t ADD b NEWTYPE",
+        "ALTER TABLE t ENGINE=InnoDB NEW",
         "ALTER TABLE t ADD \u{fffd} INT",
         "ALTER TABLE t ADD b ENUM(0x61)",
         "RENAME TABLE unlisted TO t",
     ] {
         let mut history = History::default();
-        ddl::apply(history.edit(), "CREATE TABLE t (a INT PRIMARY KEY) CHARSET ascii", "d");
+        apply(&mut history, "CREATE TABLE t (a INT PRIMARY KEY) CHARSET ascii", "d");
         assert!(history.table("d", "t").is_some());
-        ddl::apply(history.edit(), sql, "d");
-        ddl::apply(history.edit(), "CREATE TABLE IF NOT EXISTS t (c INT) CHARSET ascii", "d");
+        apply(&mut history, sql, "d");
+        apply(&mut history, "CREATE TABLE IF NOT EXISTS t (c INT) CHARSET ascii", "d");
         assert_eq!(history.table("d", "t"), None, "{sql}");
     }
 }
@@ -75,8 +83,8 @@ fn truncated_statements_do_not_panic() {
     for sql in STATEMENTS {
         for (end, _) in sql.char_indices() {
             let mut history = History::default();
-            ddl::apply(history.edit(), STATEMENTS[0], "d");
-            ddl::apply(history.edit(), &sql[..end], "d");
+            apply(&mut history, STATEMENTS[0], "d");
+            apply(&mut history, &sql[..end], "d");
             assert!(history.encode().is_some());
         }
     }

@@ -1,0 +1,136 @@
+//! An offset is used only in the log that it belongs to.
+
+use client::admin::{NewTopic, TopicName};
+use client::{Admin, ClientOptions, Producer, Record, TopicPartition};
+use serde_json::{Value, json};
+use testkit::eventually_async;
+
+use super::{PATIENCE, Worker};
+use crate::first_light::read_topic;
+use crate::node::{Node, free_port};
+
+struct Rig {
+    worker: Worker,
+    admin: Admin,
+    node: Node,
+    folder: tempfile::TempDir,
+}
+
+impl Rig {
+    async fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let node = Node::start(&folder.path().join("data"), free_port(), &[]);
+        let offsets = folder.path().join("offsets").display().to_string();
+        let settings = [
+            ("offset.storage.file.filename", &*offsets),
+            ("key.converter", "ByteArrayConverter"),
+            ("value.converter", "ByteArrayConverter"),
+            ("offset.flush.interval.ms", "100"),
+        ];
+        let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &settings, &[]);
+        Self { worker, admin: Admin::connect(ClientOptions::new(&node.address)).await.unwrap(), node, folder }
+    }
+
+    /// The fourth record is stamped half an hour ahead.
+    async fn produce(&self, count: i64) {
+        let producer = Producer::builder(&self.node.address).build().await.unwrap();
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+        for number in 0..count {
+            let record = Record::new("t")
+                .value(number.to_string())
+                .timestamp(now + if number == 3 { 1_800_000 } else { 600_000 + number });
+            producer.send(record).await.unwrap().await.unwrap();
+        }
+    }
+
+    async fn recreate(&self, count: i64) {
+        self.admin.delete_topics(&[TopicName::Name("t".into())]).await.unwrap().remove(0).unwrap();
+        self.produce(count).await;
+    }
+
+    fn put(&self, name: &str, mut config: Value) {
+        config["task.restart.delay.ms"] = 100.into();
+        let (status, body) =
+            self.worker.ask("PUT", &format!("/connectors/{name}/config"), &config.to_string());
+        assert_eq!(status, 201, "{body}");
+    }
+
+    fn mirror(&self, kind: &str, alias: &str) {
+        let config = json!({
+            "connector.class": format!("Mirror{kind}Connector"), "source.cluster.alias": alias, "topics": "t|private",
+            "source.cluster.bootstrap.servers": self.node.address, "target.cluster.bootstrap.servers": self.node.address,
+            "sync.group.offsets.enabled": "true", "sync.group.offsets.interval.seconds": "1", "topics.blacklist": "priv.*",
+        });
+        self.put(&format!("{kind}-{alias}"), config);
+    }
+
+    fn await_text(&self, name: &str, resource: &str, text: &str) {
+        self.worker
+            .ask_until("GET", &format!("/connectors/{name}/{resource}"), "", |body| body.contains(text));
+    }
+
+    fn stop(&self, name: &str) {
+        self.worker.ask("PUT", &format!("/connectors/{name}/stop"), "");
+        self.await_text(name, "status", r#""tasks":[]"#);
+    }
+
+    fn reset(&self, name: &str) {
+        self.stop(name);
+        self.worker.ask_until("DELETE", &format!("/connectors/{name}/offsets"), "", |body| {
+            body.contains("successfully")
+        });
+        self.worker.ask("PUT", &format!("/connectors/{name}/resume"), "");
+    }
+}
+
+#[tokio::test]
+async fn group_offsets_are_translated_whatever_the_timestamps() {
+    let (rig, source) = (Rig::start().await, TopicPartition::new("t", 0));
+    let topics =
+        [NewTopic::new("a.t").config("message.timestamp.type", "LogAppendTime"), NewTopic::new("private")];
+    rig.admin.create_topics(&topics, false).await.unwrap();
+    rig.produce(100).await;
+    rig.admin.delete_records(&[(source.clone(), 2.into())].into()).await.unwrap();
+    rig.admin.alter_consumer_group_offsets("g", &[(source, 10.into())].into()).await.unwrap();
+    for alias in ["a", "b"] {
+        rig.mirror("Source", alias);
+        rig.await_text(&format!("Source-{alias}"), "offsets", r#"{"offset":99}"#);
+        rig.mirror("Checkpoint", alias);
+    }
+    let committed =
+        async || rig.admin.list_consumer_group_offsets(&["g"]).await.remove("g").unwrap().unwrap();
+    eventually_async("both copies are at 8", PATIENCE, committed, |all| {
+        all.iter().filter(|(_, one)| one.offset.0 == 8).count() == 2
+    })
+    .await;
+    assert!(!rig.admin.list_topics(false).await.unwrap().contains(&"a.private".into()));
+}
+
+#[tokio::test]
+async fn a_mirror_stops_at_a_recreated_topic_and_at_deleted_records() {
+    let rig = Rig::start().await;
+    rig.produce(5).await;
+    rig.mirror("Source", "a");
+    rig.await_text("Source-a", "offsets", r#"{"offset":4}"#);
+    rig.recreate(10).await;
+    rig.await_text("Source-a", "status", "the id of the source topic t has changed");
+    rig.reset("Source-a");
+    assert_eq!(read_topic(&rig.node.address, "a.t", 15).await.concat(), "012340123456789");
+    rig.stop("Source-a");
+    rig.produce(5).await;
+    rig.admin.delete_records(&[(TopicPartition::new("t", 0), 11.into())].into()).await.unwrap();
+    rig.worker.ask("PUT", "/connectors/Source-a/resume", "");
+    rig.await_text("Source-a", "status", "has deleted records that were not copied");
+}
+
+#[tokio::test]
+async fn a_recreated_topic_overwrites_no_object_until_the_offsets_are_reset() {
+    let rig = Rig::start().await;
+    rig.produce(2).await;
+    rig.put("out", json!({"connector.class": "S3SinkConnector", "topics": "t", "flush.size": 1, "store.url": format!("file://{}", rig.folder.path().display())}));
+    rig.await_text("out", "offsets", r#""kafka_offset":2"#);
+    rig.recreate(3).await;
+    rig.await_text("out", "status", "would collide");
+    rig.reset("out");
+    rig.await_text("out", "offsets", r#""kafka_offset":3"#);
+}

@@ -1,0 +1,107 @@
+//! Builds Arrow arrays from values that already have the types of their columns.
+
+use std::sync::Arc;
+
+use connect::{Result, Value};
+use iceberg_arrow_array::{
+    ArrayRef, BooleanArray, Date32Array, Decimal128Array, FixedSizeBinaryArray, Float32Array, Float64Array,
+    Int32Array, Int64Array, LargeBinaryArray, ListArray, MapArray, RecordBatch, StringArray, StructArray,
+    Time64MicrosecondArray, TimestampMicrosecondArray,
+};
+use iceberg_arrow_buffer::{NullBuffer, OffsetBuffer};
+use iceberg_arrow_schema::{ArrowError, DataType, Fields, SchemaRef, TimeUnit};
+
+use super::failed;
+
+/// Each row is a struct with the fields of the schema.
+pub(super) fn batch(schema: &SchemaRef, rows: &[&Value]) -> Result<RecordBatch> {
+    columns(schema.fields(), rows)
+        .and_then(|columns| RecordBatch::try_new(schema.clone(), columns))
+        .map_err(failed)
+}
+
+/// Iterates over the contents of one variant, with `None` for nulls.
+macro_rules! contents {
+    ($values:expr, $variant:ident) => {
+        $values.iter().map(|value| match value {
+            Value::$variant(content) => Some(content),
+            Value::Null => None,
+            other => unreachable!("a {} was not converted to its column's type", other.kind()),
+        })
+    };
+}
+
+fn columns(fields: &Fields, rows: &[&Value]) -> std::result::Result<Vec<ArrayRef>, ArrowError> {
+    let column = |index: usize| {
+        let values: Vec<_> =
+            contents!(rows, Struct).map(|row| row.map_or(&Value::Null, |row| &row.values()[index])).collect();
+        array(fields[index].data_type(), &values)
+    };
+    (0..fields.len()).map(column).collect()
+}
+
+fn array(kind: &DataType, values: &[&Value]) -> std::result::Result<ArrayRef, ArrowError> {
+    let nulls = || Some(NullBuffer::from_iter(values.iter().map(|value| !value.is_null())));
+    let longs = || contents!(values, Int64).map(Option::<&_>::copied);
+    Ok(match kind {
+        DataType::Boolean => {
+            Arc::new(BooleanArray::from_iter(contents!(values, Boolean).map(Option::<&_>::copied)))
+        }
+        DataType::Int32 => {
+            Arc::new(Int32Array::from_iter(contents!(values, Int32).map(Option::<&_>::copied)))
+        }
+        DataType::Date32 => {
+            Arc::new(Date32Array::from_iter(contents!(values, Date).map(Option::<&_>::copied)))
+        }
+        DataType::Float32 => {
+            Arc::new(Float32Array::from_iter(contents!(values, Float32).map(Option::<&_>::copied)))
+        }
+        DataType::Float64 => {
+            Arc::new(Float64Array::from_iter(contents!(values, Float64).map(Option::<&_>::copied)))
+        }
+        DataType::Int64 => Arc::new(Int64Array::from_iter(longs())),
+        DataType::Time64(TimeUnit::Microsecond) => Arc::new(Time64MicrosecondArray::from_iter(longs())),
+        DataType::Timestamp(TimeUnit::Microsecond, zone) => {
+            Arc::new(TimestampMicrosecondArray::from_iter(longs()).with_timezone_opt(zone.clone()))
+        }
+        DataType::Utf8 => Arc::new(StringArray::from_iter(contents!(values, String))),
+        DataType::LargeBinary => Arc::new(LargeBinaryArray::from_iter(contents!(values, Bytes))),
+        DataType::FixedSizeBinary(length) => {
+            Arc::new(FixedSizeBinaryArray::try_from_sparse_iter_with_size(contents!(values, Bytes), *length)?)
+        }
+        DataType::Decimal128(precision, scale) => {
+            let numbers = contents!(values, Decimal)
+                .map(|number| Some(i128::try_from(&number?.unscaled).expect("it has at most 38 digits")));
+            Arc::new(Decimal128Array::from_iter(numbers).with_precision_and_scale(*precision, *scale)?)
+        }
+        DataType::Struct(fields) => {
+            Arc::new(StructArray::try_new(fields.clone(), columns(fields, values)?, nulls())?)
+        }
+        DataType::List(element) => {
+            let offsets =
+                OffsetBuffer::from_lengths(contents!(values, Array).map(|list| list.map_or(0, Vec::len)));
+            let elements: Vec<_> = contents!(values, Array).flatten().flatten().collect();
+            Arc::new(ListArray::try_new(
+                element.clone(),
+                offsets,
+                array(element.data_type(), &elements)?,
+                nulls(),
+            )?)
+        }
+        DataType::Map(entry, is_sorted) if let DataType::Struct(fields) = entry.data_type() => {
+            let offsets =
+                OffsetBuffer::from_lengths(contents!(values, Map).map(|map| map.map_or(0, |map| map.len())));
+            let (keys, items): (Vec<_>, Vec<_>) =
+                contents!(values, Map).flatten().flat_map(|map| map.iter()).unzip();
+            let entries = vec![array(fields[0].data_type(), &keys)?, array(fields[1].data_type(), &items)?];
+            Arc::new(MapArray::try_new(
+                entry.clone(),
+                offsets,
+                StructArray::try_new(fields.clone(), entries, None)?,
+                nulls(),
+                *is_sorted,
+            )?)
+        }
+        other => return Err(ArrowError::NotYetImplemented(format!("a column of type {other}"))),
+    })
+}

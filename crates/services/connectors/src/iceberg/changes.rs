@@ -1,0 +1,202 @@
+//! Upserts and deletes: what a record does to a table, and which columns identify its row.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use connect::{Config, ConnectRecord, Error, Result, Schema, SchemaRef, Struct, Value};
+use iceberg::spec;
+
+use super::metadata::Layout;
+use super::rows::Converter;
+use super::{failed, types};
+
+/// What PostgreSQL's CDC sends for a large value that an update has not changed.
+const PLACEHOLDER: &str = "__debezium_unavailable_value";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operation {
+    Append,
+    Upsert,
+    Delete,
+}
+
+/// Returns a value by its dotted path, unless it is null.
+pub(super) fn field_at<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
+    path.split('.').try_fold(value, |value, name| value.field(name)).filter(|value| !value.is_null())
+}
+
+#[derive(Default)]
+pub(super) struct WriteMode {
+    upserts: bool,
+    cdc_field: Option<String>,
+}
+
+impl WriteMode {
+    pub(super) fn of(config: &Config) -> Self {
+        let cdc_field =
+            config.optional("iceberg.tables.cdc-field").filter(|field| !field.is_empty()).map(str::to_owned);
+        Self { upserts: config.boolean("iceberg.tables.upsert-mode-enabled"), cdc_field }
+    }
+
+    /// Returns `None` for a tombstone of a table that is only appended to. An insert replaces any row with its id, because a source can repeat it.
+    pub(super) fn operation(&self, value: &Value) -> Result<Option<Operation>> {
+        let operation = match &self.cdc_field {
+            None if !self.upserts => return Ok((!value.is_null()).then_some(Operation::Append)),
+            _ if value.is_null() => Operation::Delete,
+            None => Operation::Upsert,
+            Some(field) => {
+                match &*field_at(value, field).unwrap_or(&Value::Null).to_string().to_ascii_lowercase() {
+                    "i" | "insert" | "u" | "update" | "c" | "r" | "false" => Operation::Upsert,
+                    "d" | "delete" | "true" => Operation::Delete,
+                    other => {
+                        return Err(Error::data(format!(
+                            "the cdc-field {field} is '{other:.40}', and not I, U or D"
+                        )));
+                    }
+                }
+            }
+        };
+        if operation == Operation::Upsert && has_placeholder(value) {
+            return Err(Error::data(
+                "the update lacks an unchanged large value; give the source table REPLICA IDENTITY FULL",
+            ));
+        }
+        Ok(Some(operation))
+    }
+}
+
+fn has_placeholder(row: &Value) -> bool {
+    let is_placeholder = |value| crate::common::cdc::types::is_placeholder(value, PLACEHOLDER);
+    match row {
+        Value::Struct(row) => row.values().iter().any(is_placeholder),
+        Value::Map(row) => row.values().any(is_placeholder),
+        _ => false,
+    }
+}
+
+/// The columns that identify a row.
+pub(super) struct IdColumns {
+    indexes: Vec<usize>,
+    columns: SchemaRef,
+    pub(super) schema: spec::SchemaRef,
+    /// The names of the key's fields, if they have chosen the columns.
+    key_fields: Option<Vec<String>>,
+    /// Whether a plain key has differed from its row's id.
+    has_other_keys: AtomicBool,
+}
+
+fn field_names(key: &Value) -> Vec<String> {
+    let mut names: Vec<_> = types::members(key).into_iter().map(|(name, ..)| name).collect();
+    names.sort();
+    names
+}
+
+impl IdColumns {
+    /// Takes the configured columns, or else the table's identifier fields, or else the fields of the record's key.
+    pub(super) fn new(
+        configured: &[String],
+        layout: &Layout,
+        key: &Value,
+        converter: &Converter<'_>,
+    ) -> Result<Self> {
+        let declared: Vec<_> = layout
+            .schema
+            .identifier_field_ids()
+            .filter_map(|id| layout.schema.name_by_field_id(id))
+            .map(str::to_owned)
+            .collect();
+        let key_fields = (configured.is_empty() && declared.is_empty()).then(|| field_names(key));
+        let names =
+            key_fields.as_deref().unwrap_or(if configured.is_empty() { &declared } else { configured });
+        if names.is_empty() {
+            return Err(Error::data(
+                "the record's key has no fields that identify its row; set iceberg.tables.default-id-columns",
+            ));
+        }
+        let fields = layout.schema.as_struct().fields();
+        let index = |name: &String| {
+            let is_comparable = |index: &usize| {
+                fields[*index].field_type.is_primitive() && !fields[*index].field_type.is_floating_type()
+            };
+            let index = converter.column_index(name, &layout.columns).filter(is_comparable);
+            index.ok_or_else(|| {
+                Error::data(format!("the id column {name} is missing, nested, or of a floating-point type"))
+            })
+        };
+        let mut indexes: Vec<_> = names.iter().map(index).collect::<Result<_>>()?;
+        indexes.sort_unstable();
+        indexes.dedup();
+        let columns = layout.columns.fields().iter().enumerate().filter(|(index, _)| indexes.contains(index));
+        let columns =
+            Schema::structure(columns.map(|(_, (name, column))| (name.clone(), column.clone()))).into();
+        let schema = spec::Schema::builder()
+            .with_fields(indexes.iter().map(|index| fields[*index].clone()))
+            .build()
+            .map_err(failed)?;
+        Ok(Self { indexes, columns, schema: Arc::new(schema), key_fields, has_other_keys: false.into() })
+    }
+
+    /// Returns the id of the row that a record changes. `row` is the converted value of an upsert.
+    pub(super) fn id(
+        &self,
+        record: &ConnectRecord,
+        row: Option<&Value>,
+        converter: &mut Converter<'_>,
+    ) -> Result<Value> {
+        let (key, value) = (&record.key, &record.value);
+        if self.key_fields.as_ref().is_some_and(|known| *known != field_names(&key.value)) {
+            return Err(Error::data(
+                "the record's key has other fields than earlier ones; set iceberg.tables.default-id-columns",
+            ));
+        }
+        let only = self.columns.fields().iter().next().filter(|_| self.indexes.len() == 1);
+        let id = match (row, &key.value, only) {
+            (Some(Value::Struct(row)), ..) => Struct::of(
+                self.columns.clone(),
+                self.indexes.iter().map(|index| row.values()[*index].clone()).collect(),
+            )?
+            .into(),
+            _ if !value.value.is_null() && self.key_fields.is_none() => {
+                converter.convert(&value.value, None, &self.columns)?
+            }
+            (_, Value::Struct(_) | Value::Map(_), _) | (.., None) => {
+                converter.convert(&key.value, None, &self.columns)?
+            }
+            (_, plain, _)
+                if self.has_other_keys.load(Relaxed)
+                    || plain
+                        .as_str()
+                        .is_some_and(|text| text.starts_with(['{', '"']) || text.starts_with("Struct{")) =>
+            {
+                return Err(Error::data(
+                    "the tombstone's key is not the id of its row; is key.converter right?",
+                ));
+            }
+            (_, plain, Some((_, column))) => Struct::of(
+                self.columns.clone(),
+                vec![converter.convert(plain, key.schema.as_deref(), column)?],
+            )?
+            .into(),
+        };
+        if let Value::Struct(id) = &id
+            && let Some((name, _)) = id.iter().find(|(_, value)| value.is_null())
+        {
+            return Err(Error::data(format!("the id column {name} has no value")));
+        }
+        if let (Some(_), Some((name, column))) = (row, only)
+            && !matches!(key.value, Value::Null | Value::Struct(_) | Value::Map(_))
+            && converter.convert(&key.value, key.schema.as_deref(), column).ok().as_ref() != id.field(name)
+        {
+            self.has_other_keys.store(true, Relaxed);
+        }
+        Ok(id)
+    }
+
+    /// Returns the ids of the columns, if the key has chosen them.
+    pub(super) fn chosen_by_key(&self) -> Option<Vec<i32>> {
+        self.key_fields
+            .as_ref()
+            .map(|_| self.schema.as_struct().fields().iter().map(|field| field.id).collect())
+    }
+}

@@ -1,0 +1,223 @@
+//! How far a connector has written each Kafka partition to a table.
+//!
+//! The table property `ottla.offsets.CONNECTOR` has the offsets, and the snapshot that they describe:
+//! `{"snapshot": 7, "sequence": 2, "offsets": {"TOPIC:PARTITION": [NEXT, "CLUSTER_ID/TOPIC_ID"]}}`. Properties survive the expiry of snapshots,
+//! but they do not roll back, so each snapshot's summary has its offsets too.
+//!
+//! Format 1 has a property `ottla.offsets.CONNECTOR.TOPIC.PARTITION` for each partition, with `NEXT@NEWEST_TIMESTAMP`. It applies to the
+//! partitions that the newer property lacks.
+
+use std::collections::BTreeMap;
+
+use client::TopicPartition;
+use connect::{Error, Result, TopicIdentity};
+use serde_json::{Value as Json, json};
+
+use super::catalog::Catalog;
+use super::metadata::lineage;
+use super::snapshot::unchanged;
+
+/// The identity is missing if a user has set the offset.
+type Entries = BTreeMap<String, (i64, Option<String>)>;
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Written {
+    pub(super) next: i64,
+    /// The newest timestamp so far, in format 1. A newer record below `next` shows that its topic was recreated.
+    pub(super) newest: Option<i64>,
+}
+
+pub(super) struct Offsets {
+    property: String,
+    entries: Entries,
+    older: BTreeMap<String, Written>,
+    /// Whether the table no longer has the snapshot that `entries` describe.
+    is_rolled_back: bool,
+    /// If so, the offsets of its current content, if they are known.
+    restored: Option<Entries>,
+    /// Whether nothing was committed since the offsets were adjusted to a rollback. A repeated reset must not write the table's records again.
+    is_recovering: bool,
+    /// The field ids of the columns that the records' keys had.
+    key_columns: Option<Vec<i32>>,
+}
+
+fn key(partition: &TopicPartition) -> String {
+    format!("{}:{}", partition.topic, partition.partition)
+}
+
+impl Offsets {
+    pub(super) fn read(metadata: &Json, connector: &str) -> Result<Self> {
+        let property = format!("ottla.offsets.{connector}");
+        let invalid = |name: &str| Error::fatal(format!("the table property {name} is malformed"));
+        let mut older = BTreeMap::new();
+        for (name, value) in metadata["properties"].as_object().into_iter().flatten() {
+            let partition =
+                name.strip_prefix(&property).and_then(|rest| rest.strip_prefix('.')?.rsplit_once('.'));
+            let Some(((topic, index), text)) =
+                partition.zip(value.as_str().filter(|text| !text.starts_with('{')))
+            else {
+                continue;
+            };
+            let written = text.split_once('@').and_then(|(next, newest)| {
+                Some(Written { next: next.parse().ok()?, newest: Some(newest.parse().ok()?) })
+            });
+            older.insert(format!("{topic}:{index}"), written.ok_or_else(|| invalid(name))?);
+        }
+        let stored = metadata["properties"][&property].as_str().unwrap_or(r#"{"offsets": {}}"#);
+        let stored: Json = serde_json::from_str(stored).map_err(|_| invalid(&property))?;
+        let entries = serde_json::from_value(stored["offsets"].clone()).map_err(|_| invalid(&property))?;
+        let lineage = lineage(metadata)?;
+        // Some tools clear the parent's id when they expire it, so only a table's first snapshot is certainly a root.
+        let oldest = lineage.last().and_then(|oldest| oldest["sequence-number"].as_i64()).unwrap_or(0);
+        let is_it = |snapshot: &Json| snapshot["snapshot-id"] == stored["snapshot"];
+        let has_expired = stored["sequence"].as_i64() < Some(oldest);
+        let is_rolled_back = !has_expired && !lineage.iter().copied().any(is_it);
+        let restored = match lineage.iter().find_map(|snapshot| snapshot["summary"][&property].as_str()) {
+            Some(text) => serde_json::from_str(text).ok(),
+            None => (oldest <= 1 && older.is_empty()).then(Entries::new),
+        };
+        Ok(Self {
+            property,
+            entries,
+            older,
+            is_rolled_back,
+            restored,
+            is_recovering: stored["recovering"] == true,
+            key_columns: serde_json::from_value(stored["key"].clone()).ok(),
+        })
+    }
+
+    /// Fails if the table has lost records that the connector has written.
+    pub(super) fn check(&self) -> Result<()> {
+        if !self.is_rolled_back {
+            return Ok(());
+        }
+        let advice = match self.restored {
+            Some(_) => {
+                "reset its offsets: it then writes only what the table lacks. To continue without those records, set the offsets instead"
+            }
+            None => "set its offsets to the first records that the table lacks",
+        };
+        Err(Error::fatal(format!(
+            "the table was rolled back, and has lost records of {:.500}. Stop the connector and {advice}",
+            self.lost().join(", ")
+        )))
+    }
+
+    fn lost(&self) -> Vec<&str> {
+        let is_kept = |key: &String, next: i64| {
+            self.restored.as_ref().is_some_and(|all| all.get(key).map_or(0, |(own, _)| *own) == next)
+        };
+        self.entries
+            .iter()
+            .filter(|(key, (next, _))| !is_kept(key, *next))
+            .map(|(key, _)| key.as_str())
+            .collect()
+    }
+
+    /// The table has no record of a topic with another identity.
+    pub(super) fn written(&self, partition: &TopicPartition, identity: &TopicIdentity) -> Written {
+        match self.entries.get(&key(partition)) {
+            Some((_, Some(other))) if !identity.is_same_log(&other.as_str().into()) => Written::default(),
+            Some((next, _)) => Written { next: *next, newest: None },
+            None => self.older.get(&key(partition)).copied().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn advance(&mut self, partition: &TopicPartition, identity: &TopicIdentity, next: i64) {
+        self.entries.insert(key(partition), (next, Some(identity.to_string())));
+        self.is_recovering = false;
+    }
+
+    /// Fails if the key has other columns than before, because its deletes would miss the older rows.
+    pub(super) fn keep_key_columns(&mut self, mut columns: Option<Vec<i32>>) -> Result<()> {
+        columns.iter_mut().for_each(|ids| ids.sort_unstable());
+        if columns.is_some() && self.key_columns.is_some() && columns != self.key_columns {
+            return Err(Error::fatal(
+                "the records' key has other fields than before; set iceberg.tables.default-id-columns to columns that identify the older rows too",
+            ));
+        }
+        self.key_columns = columns;
+        Ok(())
+    }
+
+    /// Returns the entry for a snapshot's summary.
+    pub(super) fn summary(&self) -> (String, String) {
+        (self.property.clone(), json!(self.entries).to_string())
+    }
+
+    /// Returns the update that stores the offsets as those of this snapshot.
+    pub(super) fn update(&self, snapshot: &Json) -> Json {
+        let value = json!({"snapshot": snapshot["snapshot-id"], "sequence": snapshot["sequence-number"], "offsets": self.entries,
+            "recovering": self.is_recovering, "key": self.key_columns});
+        json!({"action": "set-properties", "updates": {&self.property: value.to_string()}})
+    }
+
+    /// Applies a user's changes, or a reset for `None`.
+    fn alter(&mut self, changes: Option<&BTreeMap<TopicPartition, Option<i64>>>) -> Result<()> {
+        let changed: Entries = match changes {
+            Some(changes) => {
+                changes.iter().map(|(partition, next)| (key(partition), (next.unwrap_or(0), None))).collect()
+            }
+            None => {
+                self.entries.keys().chain(self.older.keys()).map(|key| (key.clone(), (0, None))).collect()
+            }
+        };
+        if let Some(missing) =
+            self.lost().into_iter().find(|key| self.is_rolled_back && !changed.contains_key(*key))
+        {
+            return Err(Error::fatal(format!(
+                "the rollback has also removed records of {missing}; set its offset too, or reset all"
+            )));
+        }
+        if let Some(restored) = self.restored.take().filter(|_| self.is_rolled_back) {
+            (self.entries, self.is_recovering) = (restored, true);
+            return Ok(());
+        }
+        if self.is_recovering && !self.is_rolled_back {
+            return Ok(());
+        }
+        // An offset stays if it moves forward, because it still marks what the table has.
+        for (key, entry) in changed {
+            let current = self
+                .entries
+                .get(&key)
+                .map(|(next, _)| *next)
+                .or(self.older.get(&key).map(|written| written.next));
+            if Some(entry.0) < current {
+                self.entries.insert(key, entry);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Makes the tables agree with offsets that a user sets, or resets for `None`. After a rollback, the tables that were not rolled back keep theirs.
+pub(super) async fn alter(
+    catalog: &mut Catalog,
+    tables: &[String],
+    connector: &str,
+    changes: Option<&BTreeMap<TopicPartition, Option<i64>>>,
+) -> Result<()> {
+    let mut found = Vec::new();
+    for name in tables {
+        let Some(loaded) = catalog.load_any_version(name).await? else { continue };
+        let offsets = Offsets::read(&loaded.metadata, connector)?;
+        if !offsets.entries.is_empty() || !offsets.older.is_empty() {
+            found.push((name, loaded.metadata, offsets));
+        }
+    }
+    let is_affected = |offsets: &Offsets| offsets.is_rolled_back || offsets.is_recovering;
+    let has_rollback = found.iter().any(|(.., offsets)| is_affected(offsets));
+    found.retain(|(.., offsets)| is_affected(offsets) == has_rollback);
+    found
+        .iter_mut()
+        .try_for_each(|(name, _, offsets)| offsets.alter(changes).map_err(|error| error.within(name)))?;
+    for (name, metadata, offsets) in found {
+        let current = lineage(&metadata)?.first().copied().unwrap_or(&Json::Null);
+        if !catalog.commit(name, unchanged(&metadata, current), json!([offsets.update(current)])).await? {
+            return Err(Error::retriable(format!("{name} has just changed; repeat the request")));
+        }
+    }
+    Ok(())
+}

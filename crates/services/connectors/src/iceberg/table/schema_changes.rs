@@ -1,0 +1,98 @@
+//! Creates a table, and changes its schema for new records.
+
+use connect::{Config, Error, Result, SchemaAndValue};
+use serde_json::{Value as Json, json};
+
+use super::{CONFLICTS_MAX, Table, back_off};
+use crate::iceberg::catalog::Catalog;
+use crate::iceberg::metadata::{elements, typed_schema, typed_spec};
+use crate::iceberg::partition;
+use crate::iceberg::types::{self, Aliases, Evolution, NameMatcher};
+
+/// Creates a table for its first value.
+pub(in crate::iceberg) async fn create(
+    name: &str,
+    first: &SchemaAndValue,
+    catalog: &mut Catalog,
+    config: &Config,
+) -> Result<()> {
+    let names = NameMatcher { ignores_case: false, aliases: &Aliases::new() };
+    let mut evolution = Evolution {
+        last_id: 0,
+        keeps_required: !config.boolean("iceberg.tables.schema-force-optional"),
+        names,
+    };
+    let inferred =
+        evolution.infer(first.schema.as_deref(), &first.value).filter(|kind| kind["type"] == "struct");
+    let mut definition = inferred.ok_or_else(|| {
+        Error::data(format!("a {} has no fields that could be columns", first.value.kind()))
+    })?;
+    definition["schema-id"] = 0.into();
+    let terms = config.originals().get(&format!("iceberg.table.{name}.partition-by"));
+    let terms = terms.map_or(config.string("iceberg.tables.default-partition-by"), String::as_str);
+    let spec = partition::define(terms, &types::schema(&definition))?;
+    typed_spec(&spec, &*typed_schema(&definition)?)?;
+    let mut properties = config.with_prefix("iceberg.tables.auto-create-props.");
+    properties.entry("format-version".to_owned()).or_insert("2".to_owned());
+    catalog
+        .create(name, json!({"schema": definition, "partition-spec": spec, "properties": properties}))
+        .await
+}
+
+impl Table {
+    /// Returns the evolved schema that a value needs, with its highest field id, or `None` if it is unchanged.
+    fn extended(&self, data: &SchemaAndValue) -> Result<Option<(Json, i64)>> {
+        let last_id = self.loaded.metadata["last-column-id"].as_i64().unwrap_or(0);
+        let mut evolution = Evolution { last_id, keeps_required: false, names: self.converter().names };
+        let mut definition = self.layout.definition.clone();
+        evolution.extend(&mut definition, data.schema.as_deref(), &data.value);
+        if definition == self.layout.definition {
+            return Ok(None);
+        }
+        // A record that would fail anyway must not change the table.
+        typed_schema(&definition)?;
+        self.converter().convert(&data.value, None, &types::schema(&definition).into())?;
+        Ok(Some((definition, evolution.last_id)))
+    }
+
+    pub(super) async fn evolve(&mut self, data: &SchemaAndValue, catalog: &mut Catalog) -> Result<()> {
+        if self.extended(data)?.is_none() {
+            return Ok(());
+        }
+        self.commit(catalog).await?;
+        for attempt in 0..CONFLICTS_MAX {
+            self.reload(catalog).await?;
+            let Some((mut definition, last_id)) = self.extended(data)? else { return Ok(()) };
+            let metadata = &self.loaded.metadata;
+            definition["schema-id"] = next_id(&metadata["schemas"], "schema-id").into();
+            let requirements = json!([
+                {"type": "assert-table-uuid", "uuid": metadata["table-uuid"]},
+                {"type": "assert-current-schema-id", "current-schema-id": metadata["current-schema-id"]},
+                {"type": "assert-last-assigned-field-id", "last-assigned-field-id": metadata["last-column-id"]},
+            ]);
+            let updates = json!([
+                {"action": "add-schema", "schema": definition, "last-column-id": last_id},
+                {"action": "set-current-schema", "schema-id": -1},
+            ]);
+            if !catalog.commit(&self.name, requirements, updates).await? {
+                back_off(attempt).await;
+            }
+        }
+        Err(Error::retriable("other writers keep changing the table's schema"))
+    }
+
+    /// Adds a partition spec without fields, which deletes need to apply to all partitions. It does not become the default.
+    pub(super) async fn add_unpartitioned_spec(&self, catalog: &mut Catalog) -> Result<()> {
+        let metadata = &self.loaded.metadata;
+        let requirements = json!([{"type": "assert-table-uuid", "uuid": metadata["table-uuid"]}]);
+        let spec = json!({"spec-id": next_id(&metadata["partition-specs"], "spec-id"), "fields": []});
+        catalog
+            .commit(&self.name, requirements, json!([{"action": "add-spec", "spec": spec}]))
+            .await
+            .map(drop)
+    }
+}
+
+fn next_id(list: &Json, field: &str) -> i64 {
+    elements(list).filter_map(|element| element[field].as_i64()).max().unwrap_or(0) + 1
+}

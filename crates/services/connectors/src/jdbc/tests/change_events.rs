@@ -1,0 +1,102 @@
+//! The sinks as partners of change data capture.
+
+use connect::{Schema, Struct};
+
+use super::*;
+
+fn typed(schema: Schema, value: Value) -> SinkRecord {
+    let mut record = record(0, "1", "null");
+    record.record.value = Struct::new(Schema::structure([("v", schema)])).with("v", value).unwrap().into();
+    record
+}
+
+#[tokio::test]
+async fn the_repeated_hour_keeps_its_offset() {
+    let Some(place) = Place::postgres().await else { return };
+    place.run("CREATE TABLE orders (v timestamptz)").await;
+    let records = [1_730_611_800_000, 1_730_615_400_000]
+        .map(|millis| typed(Schema::timestamp(), Value::Timestamp(millis)));
+    place.sink(&[("db.timezone", "America/New_York")]).await.unwrap().put(&records).await.unwrap();
+    assert_eq!(
+        place.rows("SELECT to_char(v AT TIME ZONE 'UTC', 'HH24:MI') FROM orders").await,
+        ["05:30", "06:30"]
+    );
+}
+
+#[tokio::test]
+async fn an_array_of_captured_timestamps_keeps_its_clock_times() {
+    let Some(place) = Place::postgres().await else { return };
+    place.run("CREATE TABLE orders (v timestamp[])").await;
+    let schema = Schema::array(Schema::int64().named("io.debezium.time.MicroTimestamp").optional());
+    let record = typed(schema, Value::Array(vec![1_i64.into(), Value::Null]));
+    place.sink(&[("db.timezone", "America/New_York")]).await.unwrap().put(&[record]).await.unwrap();
+    assert_eq!(place.rows("SELECT v::text FROM orders").await, [r#"{"1970-01-01 00:00:00.000001",NULL}"#]);
+}
+
+#[tokio::test]
+async fn column_names_ignore_case_where_the_database_does() {
+    for place in Place::all().await.into_iter().filter(|place| !place.url.contains("postgres")) {
+        place.run("CREATE TABLE orders (userid INT)").await;
+        let mut sink = place.sink(&[("auto.evolve", "true")]).await.unwrap();
+        sink.put(&[record(0, "1", r#"{"userId": 7}"#)]).await.unwrap();
+        assert!(sink.put(&[record(1, "1", r#"{"userId": 7, "USERID": 8}"#)]).await.is_err());
+        assert_eq!(place.rows("SELECT * FROM orders").await, ["7"]);
+    }
+}
+
+#[tokio::test]
+async fn a_recreated_table_stops_an_incrementing_source() {
+    let (Some(place), offsets) = (Place::postgres().await, StoredOffsets::default()) else { return };
+    let create = "DROP TABLE IF EXISTS t;\nCREATE TABLE t (id serial);\nINSERT INTO t DEFAULT VALUES";
+    let start = async || place.source(&offsets, &[("mode", "incrementing")]).await.unwrap();
+    place.run(create).await;
+    assert_eq!(start().await.texts().await, ["1"]);
+    place.run(create).await;
+    assert!(start().await.read().await.unwrap_err().to_string().contains("it was recreated"));
+}
+
+#[tokio::test]
+async fn debeziums_sink_applies_change_events() {
+    let row = Schema::structure([
+        ("id", Schema::int32()),
+        ("note", Schema::string()),
+        ("secret", Schema::string()),
+    ])
+    .optional();
+    let fields = [
+        ("before", row.clone()),
+        ("after", row.clone()),
+        ("source", Schema::string().optional()),
+        ("op", Schema::string()),
+    ];
+    let event = |(operation, id): (&str, i32)| {
+        let after = Struct::of(row.clone().into(), vec![id.into(), operation.into(), "x".into()])
+            .ok()
+            .filter(|_| operation != "d");
+        let envelope = Struct::new(Schema::structure(fields.clone()).named("shop.t.Envelope"))
+            .with("after", after)
+            .unwrap()
+            .with("op", operation)
+            .unwrap();
+        let mut event = record(0, &format!(r#"{{"id": {id}}}"#), "null");
+        (event.record.topic, event.record.value) = ("shop.t".into(), envelope.into());
+        event
+    };
+    let plugin =
+        connect::find_plugin(crate::PLUGINS, "io.debezium.connector.jdbc.JdbcSinkConnector").unwrap();
+    for place in Place::all().await {
+        let settings = [
+            ("connection.url", &*place.url),
+            ("connection.username", "tester"),
+            ("connection.password", PASSWORD),
+            ("insert.mode", "upsert"),
+            ("primary.key.mode", "record_key"),
+            ("delete.enabled", "true"),
+            ("schema.evolution", "basic"),
+            ("field.exclude.list", "shop.t:secret,other:note"),
+        ];
+        let mut sink = crate::common::testing::sink(plugin, &settings).await.unwrap();
+        sink.put(&[("r", 1), ("c", 2), ("u", 1), ("d", 2)].map(event)).await.unwrap();
+        assert_eq!(place.rows("SELECT * FROM shop_t").await, ["1|u"]);
+    }
+}

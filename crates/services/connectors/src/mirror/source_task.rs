@@ -1,0 +1,257 @@
+//! The task of `MirrorSourceConnector`.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use client::{AutoOffsetReset, Consumer, ConsumerOptions, ConsumerRecord, RecordMetadata, TopicPartition};
+use connect::{
+    Config, ConnectRecord, DeliveryListener, Error, OffsetMap, Result, Schema, SchemaAndValue, SchemaRef,
+    SourceRecord, SourceTask, SourceTaskContext, TopicIdentity, Value, async_trait,
+};
+
+use super::admin;
+use super::offset_syncs::{OffsetSync, SyncReader, SyncWriter};
+use super::replication_policy::Policy;
+use crate::common::client_options::apply;
+
+/// The fields of its offsets: `{"cluster": "a", "partition": 0, "topic": "t"}` → `{"offset": 7}`, the last record that was copied.
+pub(super) const CLUSTER: &str = "cluster";
+pub(super) const TOPIC: &str = "topic";
+pub(super) const PARTITION: &str = "partition";
+pub(super) const OFFSET: &str = "offset";
+const TOPIC_ID: &str = "ottla.topic_id";
+
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+struct Mirrored {
+    copy: Arc<str>,
+    source_partition: Arc<OffsetMap>,
+    identity: TopicIdentity,
+    /// The position that the worker was last given.
+    next: Option<i64>,
+}
+
+impl Mirrored {
+    fn check(&self, topic: &str, other: Option<TopicIdentity>) -> Result<()> {
+        let Some(other) = other.filter(|other| !other.is_same_log(&self.identity)) else { return Ok(()) };
+        Err(Error::fatal(format!(
+            "the id of the source topic {topic} has changed ({other} and {}): it was recreated, or this is another cluster. \
+             To copy it from its start, stop the connector and delete the offsets of its partitions",
+            self.identity
+        )))
+    }
+
+    fn advance(&mut self, next: i64) -> OffsetMap {
+        self.next = Some(next);
+        OffsetMap::from_iter([
+            (OFFSET.to_owned(), (next - 1).into()),
+            (TOPIC_ID.to_owned(), self.identity.to_string().into()),
+        ])
+    }
+
+    fn copy(&self, record: &ConsumerRecord) -> SourceRecord {
+        static BYTES: LazyLock<SchemaRef> = LazyLock::new(|| Schema::bytes().optional().into());
+        let data = |bytes: Option<bytes::Bytes>| {
+            SchemaAndValue::new(BYTES.clone(), bytes.map_or(Value::Null, Value::Bytes))
+        };
+        let mut copied = ConnectRecord {
+            partition: Some(record.partition.0),
+            key: data(record.key.clone()),
+            timestamp: (record.timestamp >= 0).then_some(record.timestamp),
+            ..ConnectRecord::new(self.copy.clone(), data(record.value.clone()))
+        };
+        for header in record.headers.iter() {
+            copied.headers.add(String::from_utf8_lossy(&header.key), data(header.value));
+        }
+        let offset = OffsetMap::from_iter([(OFFSET.to_owned(), record.offset.0.into())]);
+        SourceRecord {
+            record: copied,
+            source_partition: self.source_partition.clone(),
+            source_offset: Some(offset),
+        }
+    }
+}
+
+struct Tracked {
+    source: TopicPartition,
+    sync: OffsetSync,
+    is_changed: bool,
+}
+
+/// The offsets of the copies, by their partition.
+#[derive(Default)]
+struct Deliveries(Mutex<HashMap<TopicPartition, Tracked>>);
+
+impl DeliveryListener for Deliveries {
+    fn delivered(&self, partition: &OffsetMap, offset: &OffsetMap, metadata: &RecordMetadata) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // A transform may have sent the record elsewhere, and acks=0 gives no offset.
+        if let Some(tracked) = all.get_mut(&metadata.partition)
+            && partition[TOPIC] == *tracked.source.topic
+            && partition[PARTITION] == tracked.source.partition.0
+            && let Some(upstream) = offset[OFFSET].as_i64().filter(|_| metadata.offset.0 >= 0)
+        {
+            tracked.sync.mapping.add(upstream, metadata.offset.0);
+            tracked.is_changed = true;
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct MirrorTask {
+    context: SourceTaskContext,
+    consumer: Option<Consumer>,
+    poll_timeout: Duration,
+    partitions: BTreeMap<TopicPartition, Mirrored>,
+    syncs: Option<(SyncWriter, Arc<Deliveries>)>,
+    synced_at: Option<Instant>,
+}
+
+fn assigned(config: &Config) -> Result<Vec<TopicPartition>> {
+    let parse = |text: &str| {
+        let partition = text
+            .rsplit_once(':')
+            .and_then(|(topic, index)| Some(TopicPartition::new(topic, index.parse::<i32>().ok()?)));
+        partition.ok_or_else(|| Error::fatal(format!("{text} is not topic:partition")))
+    };
+    config.string("task.assigned.partitions").split(',').filter(|text| !text.is_empty()).map(parse).collect()
+}
+
+impl MirrorTask {
+    async fn load_syncs(&self, config: &Config) -> Result<Deliveries> {
+        let (mut reader, target, mut all) =
+            (SyncReader::open(config).await?, admin(config, "target.cluster.").await?, HashMap::new());
+        reader.catch_up().await?;
+        for (source, mirrored) in &self.partitions {
+            let identities =
+                [mirrored.identity.clone(), TopicIdentity::fetch(target.cluster(), &mirrored.copy).await?];
+            let stored = reader.syncs.remove(source).filter(|sync| sync.applies_to(&identities));
+            let sync = OffsetSync { identities: Some(identities), ..stored.unwrap_or_default() };
+            let copy = TopicPartition { topic: mirrored.copy.clone(), partition: source.partition };
+            all.insert(copy, Tracked { source: source.clone(), sync, is_changed: false });
+        }
+        Ok(Deliveries(all.into()))
+    }
+
+    async fn write_syncs(&self) -> Result<()> {
+        let Some((writer, deliveries)) = &self.syncs else { return Ok(()) };
+        let take = |tracked: &mut Tracked| {
+            std::mem::take(&mut tracked.is_changed).then(|| (tracked.source.clone(), tracked.sync.clone()))
+        };
+        let changed: Vec<_> = deliveries
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .values_mut()
+            .filter_map(take)
+            .collect();
+        writer.write(&changed).await
+    }
+
+    /// Stores the positions after trailing transaction markers, so that their expiry does not look like a loss of records.
+    async fn advance_positions(&mut self) -> Result<()> {
+        let Some(consumer) = &self.consumer else { return Ok(()) };
+        for (name, mirrored) in &mut self.partitions {
+            let position = tokio::time::timeout(Duration::ZERO, consumer.position(name)).await;
+            mirrored.check(&name.topic, TopicIdentity::of(consumer.cluster(), &name.topic))?;
+            if let Ok(Ok(position)) = position
+                && position.0 > mirrored.next.unwrap_or(0)
+            {
+                self.context.advance(mirrored.source_partition.clone(), mirrored.advance(position.0));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl SourceTask for MirrorTask {
+    async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
+        let (policy, names) = (Policy::of(config)?, assigned(config)?);
+        let mut options =
+            client::Secured::from(ConsumerOptions::new("").auto_offset_reset(AutoOffsetReset::None));
+        options.set("allow.auto.create.topics", "false")?;
+        apply(config, &["source.cluster.", "source.consumer."], |name, value| options.set(name, value))?;
+        options.group.group_id = None;
+        let is_strict = options.auto_offset_reset == AutoOffsetReset::None;
+        let mut consumer = options.build().await?;
+        consumer.assign(names.clone())?;
+        let starts = consumer.beginning_offsets(&names).await?;
+        for name in names {
+            let fields = [
+                (CLUSTER, config.string("source.cluster.alias").into()),
+                (PARTITION, name.partition.0.into()),
+                (TOPIC, (*name.topic).into()),
+            ];
+            let source_partition =
+                Arc::new(OffsetMap::from_iter(fields.map(|(name, value)| (name.to_owned(), value))));
+            let stored = context.offset(&source_partition).unwrap_or_default();
+            let next = stored.get(OFFSET).and_then(|last| last.as_i64()?.checked_add(1));
+            let stored_identity = stored.get(TOPIC_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
+            let identity = TopicIdentity::fetch(consumer.cluster(), &name.topic).await?;
+            // Offsets without an id do not cover the marker that ends the last copied transaction.
+            let after_marker = starts
+                .get(&name)
+                .map(|start| start.0)
+                .filter(|start| stored_identity.is_none() && Some(start - 1) == next);
+            match after_marker.or(next) {
+                Some(next) => consumer.seek(&name, next.into())?,
+                None if is_strict => consumer.seek_to_beginning(std::slice::from_ref(&name))?,
+                None => {}
+            }
+            let next = next.filter(|_| stored_identity.is_some());
+            let mirrored =
+                Mirrored { copy: policy.copy(&name.topic).into(), source_partition, identity, next };
+            mirrored.check(&name.topic, stored_identity)?;
+            self.partitions.insert(name, mirrored);
+        }
+        if config.boolean("emit.offset-syncs.enabled") && !context.is_preview() {
+            self.syncs = Some((SyncWriter::open(config).await?, self.load_syncs(config).await?.into()));
+        }
+        (self.context, self.consumer, self.poll_timeout) =
+            (context, Some(consumer), config.millis("consumer.poll.timeout.ms"));
+        Ok(())
+    }
+
+    async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
+        if self.synced_at.is_none_or(|time| time.elapsed() >= SYNC_INTERVAL) {
+            self.write_syncs().await?;
+            self.advance_positions().await?;
+            self.synced_at = Some(Instant::now());
+            return Ok(Vec::new());
+        }
+        let consumer = self.consumer.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+        let polled = consumer.poll(self.poll_timeout).await.map_err(|error| match error.code() {
+            Some(client::ErrorCode::OFFSET_OUT_OF_RANGE) => Error::fatal(format!(
+                "{error}. The source has deleted records that were not copied, or was truncated. To continue without them, set \
+                 source.consumer.auto.offset.reset=earliest"
+            )),
+            _ => error.into(),
+        })?;
+        let mut records = Vec::with_capacity(polled.len());
+        for chunk in polled.chunk_by(|one, next| one.partition == next.partition && one.topic == next.topic) {
+            let Some((last, others)) = chunk.split_last() else { continue };
+            let name = TopicPartition { topic: last.topic.clone(), partition: last.partition };
+            let Some(mirrored) = self.partitions.get_mut(&name) else { continue };
+            mirrored.check(&name.topic, TopicIdentity::of(consumer.cluster(), &name.topic))?;
+            records.extend(others.iter().map(|record| mirrored.copy(record)));
+            // The worker stores only a poll's last offset of each partition.
+            records.push(SourceRecord {
+                source_offset: Some(mirrored.advance(last.offset.0 + 1)),
+                ..mirrored.copy(last)
+            });
+        }
+        Ok(records)
+    }
+
+    fn delivery_listener(&self) -> Option<Arc<dyn DeliveryListener>> {
+        Some(self.syncs.as_ref()?.1.clone())
+    }
+
+    async fn stop(&mut self) {
+        if !matches!(tokio::time::timeout(SYNC_INTERVAL, self.write_syncs()).await, Ok(Ok(()))) {
+            tracing::warn!("the last offset syncs were not written");
+        }
+    }
+}
