@@ -156,6 +156,22 @@ fn checked(name: &str, kernel: Kernel, operands: [Expr; 2]) -> Expr {
         .call(operands.into())
 }
 
+/// Multiplies doubles, and fails if finite ones overflow.
+fn multiply_doubles(a: &dyn Datum, b: &dyn Datum) -> Result<ArrayRef, ArrowError> {
+    let products = numeric::mul(a, b)?;
+    let is_finite = |operand: &dyn Datum, row| {
+        let (numbers, is_scalar) = operand.get();
+        numbers.as_primitive::<Float64Type>().value(if is_scalar { 0 } else { row }).is_finite()
+    };
+    let mut rows = products.as_primitive::<Float64Type>().values().iter().enumerate();
+    if rows.any(|(row, product)| {
+        product.is_infinite() && products.is_valid(row) && is_finite(a, row) && is_finite(b, row)
+    }) {
+        return Err(ArrowError::ArithmeticOverflow("double precision".to_owned()));
+    }
+    Ok(products)
+}
+
 fn round_ties_even() -> ScalarUDF {
     columnar(
         "round_ties_even",
@@ -190,6 +206,11 @@ fn rewrite(expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             if is_double(&left) && is_double(&right) =>
         {
             divide().call(vec![*left, *right])
+        }
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Multiply, right })
+            if is_double(&left) && is_double(&right) =>
+        {
+            checked("multiply_doubles", multiply_doubles, [*left, *right])
         }
         Expr::Negative(operand) if is_integer(&operand) => checked(
             "subtract",

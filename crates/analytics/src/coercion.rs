@@ -9,7 +9,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::binary::binary_numeric_coercion;
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Projection, Union, cast};
+use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, cast};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 use formats::data::decimal::Decimal;
@@ -172,8 +172,18 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
     Ok(Transformed::yes(expression))
 }
 
+/// Arrow would tell `1 day` from `24 hours`.
+fn check_group_keys(schema: &DFSchema, count: usize) -> Result<()> {
+    if schema.fields().iter().take(count).any(|field| matches!(field.data_type(), DataType::Interval(_))) {
+        return Err(Error::unsupported("grouping by an interval, instead of its EXTRACT(EPOCH …),").into());
+    }
+    Ok(())
+}
+
 fn rewrite_operator(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     match &mut plan {
+        LogicalPlan::Aggregate(own) => check_group_keys(&own.schema, own.group_expr_len()?)?,
+        LogicalPlan::Distinct(Distinct::All(rows)) => check_group_keys(rows.schema(), usize::MAX)?,
         LogicalPlan::Union(union) => return unify_union(union.clone()),
         LogicalPlan::Sort(sort) => {
             for key in sort.expr.iter_mut().map(|key| &mut key.expr) {

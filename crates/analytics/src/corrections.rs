@@ -49,6 +49,23 @@ fn positive(number: Expr) -> Expr {
     checked.call(vec![number])
 }
 
+/// Fails for a result that has overflowed, or whose argument is outside the function's domain.
+fn finite(number: Expr) -> Expr {
+    let checked = columnar(
+        "finite",
+        1,
+        |kinds| kinds[0].clone(),
+        |mut call| {
+            let numbers = cast(&call.args[0].to_array(1)?, &DataType::Float64)?;
+            if numbers.as_primitive::<Float64Type>().iter().flatten().any(|number| !number.is_finite()) {
+                return Err(Error::out_of_range("double precision").into());
+            }
+            Ok(call.args.swap_remove(0))
+        },
+    );
+    checked.call(vec![number])
+}
+
 /// A double or timestamp as PostgreSQL writes it.
 fn to_text(value: Expr) -> Expr {
     let convert = columnar(
@@ -162,6 +179,19 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
                 crate::sliding_frames::without_subtraction(own);
             }
         }
+        Expr::ScalarFunction(own) if ["exp", "power", "acos", "asin"].contains(&own.name()) => {
+            wrap(&mut expression, finite)
+        }
+        // `a # a` would become 0.
+        Expr::BinaryExpr(own) if own.op == Operator::BitwiseXor => wrap(&mut own.right, opaque),
+        // Arrow puts null elements first.
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq,
+            ..
+        }) if matches!(left.get_type(schema), Ok(DataType::List(_))) => {
+            return Err(Error::unsupported("comparing the order of arrays").into());
+        }
         // This would become IS NOT NULL.
         Expr::BinaryExpr(own) if own.op.to_string().contains('~') && *own.right == lit(".*") => {
             *own.right = lit(".?")
@@ -181,6 +211,9 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
             }
             (DataType::List(item), to) if to.is_string() && !item.data_type().is_nested() => {
                 wrap(&mut own.expr, crate::text_forms::array_to_text)
+            }
+            (DataType::Interval(_) | DataType::Duration(_), to) if to.is_string() => {
+                return Err(Error::unsupported("a cast of an interval to text").into());
             }
             // In a comparison, the cast would move to the other side.
             (from, to) if scale(&from) > scale(to) || to.is_string() && !from.is_string() => {

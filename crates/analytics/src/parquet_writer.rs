@@ -25,8 +25,16 @@ pub struct ParquetWriter {
 
 impl ParquetWriter {
     /// The type in which a column's values are passed. Times are ISO 8601 text, which can have microseconds.
-    pub fn input_type(kind: &SqlType) -> &SqlType {
-        if matches!(kind, SqlType::Time | SqlType::Timestamp) { &SqlType::String } else { kind }
+    pub fn input_type(kind: &SqlType) -> SqlType {
+        match kind {
+            SqlType::Time | SqlType::Timestamp => SqlType::String,
+            SqlType::Array(item) => SqlType::array(Self::input_type(item)),
+            SqlType::Map(key, value) => SqlType::map(Self::input_type(key), Self::input_type(value)),
+            SqlType::Struct(fields) => SqlType::structure(
+                fields.iter().map(|field| (field.name.clone(), Self::input_type(&field.kind))),
+            ),
+            _ => kind.clone(),
+        }
     }
 
     /// Starts a file with these columns.
@@ -38,10 +46,8 @@ impl ParquetWriter {
         if let Some(Field { name, .. }) = columns.iter().find(|column| !names.insert(&column.name)) {
             return Err(io::Error::other(format!("two columns are named {name}: rename one with AS")));
         }
-        let input = |column: &Field| Field {
-            name: column.name.clone(),
-            kind: Self::input_type(&column.kind).clone(),
-        };
+        let input =
+            |column: &Field| Field { name: column.name.clone(), kind: Self::input_type(&column.kind) };
         let (schema, properties) =
             (arrow_schema(columns), WriterProperties::builder().set_compression(Compression::SNAPPY));
         Ok(Self {

@@ -7,6 +7,7 @@ use datafusion::arrow::datatypes::{
     Time64MicrosecondType, TimestampMicrosecondType,
 };
 use formats::data::decimal::Decimal;
+use formats::data::time::show_timestamp;
 use formats::data::types::SqlType;
 use formats::data::value::Value;
 
@@ -21,6 +22,8 @@ pub(crate) enum Times {
     Exact,
     /// As in sources. An interval is text.
     Millis,
+    /// Inside `json`: like `Millis`, but a time with microseconds is text.
+    Nested,
 }
 
 /// Fails for a value that the type cannot hold.
@@ -45,6 +48,10 @@ fn interval(months: i32, days: i32, micros: i64) -> Value {
 
 pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
     let is_exact = times == Times::Exact;
+    let nested = if is_exact { Times::Nested } else { times };
+    let is_text = |micros: i64| times == Times::Nested && micros % 1000 != 0;
+    let text =
+        |micros: i64| format!("{}{:03}", show_timestamp(micros.div_euclid(1000)), micros.rem_euclid(1000));
     let each = |value: &dyn Fn(usize) -> Result<Value>| {
         (0..array.len()).map(|row| if array.is_null(row) { Ok(Value::Null) } else { value(row) }).collect()
     };
@@ -54,16 +61,16 @@ pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
             values(&cast(array, &DataType::List(item.clone()))?, times)
         }
         (DataType::List(item), _) => {
-            let times = if item.data_type().is_nested() { Times::Millis } else { times };
+            let times = if item.data_type().is_nested() { nested } else { times };
             each(&|row| Ok(Value::Array(values(&array.as_list::<i32>().value(row), times)?.into())))
         }
         (DataType::Map(..), _) => each(&|row| {
             let entries = array.as_map().value(row);
-            let [keys, items] = [0, 1].map(|index| values(entries.column(index), Times::Millis));
+            let [keys, items] = [0, 1].map(|index| values(entries.column(index), nested));
             Ok(Value::Map(keys?.into_iter().zip(items?).collect()))
         }),
         (DataType::Struct(_), _) => {
-            let columns = array.as_struct().columns().iter().map(|column| values(column, Times::Millis));
+            let columns = array.as_struct().columns().iter().map(|column| values(column, nested));
             let columns = columns.collect::<Result<Vec<_>>>()?;
             each(&|row| Ok(Value::Struct(columns.iter().map(|column| column[row].clone()).collect())))
         }
@@ -94,10 +101,22 @@ pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
         (_, SqlType::Double) => primitives::<Float64Type>(array, Value::Double),
         (_, SqlType::Date) => primitives::<Date32Type>(array, Value::Date),
         (_, SqlType::Time) => primitives::<Time64MicrosecondType>(array, |micros| {
-            if is_exact { Value::Bigint(micros) } else { Value::Time((micros / 1000) as i32) }
+            if is_exact {
+                Value::Bigint(micros)
+            } else if is_text(micros) {
+                Value::text(text(micros).rsplit('T').next().unwrap_or_default())
+            } else {
+                Value::Time((micros / 1000) as i32)
+            }
         }),
         (_, SqlType::Timestamp) => primitives::<TimestampMicrosecondType>(array, |micros| {
-            if is_exact { Value::Bigint(micros) } else { Value::Timestamp(micros.div_euclid(1000)) }
+            if is_exact {
+                Value::Bigint(micros)
+            } else if is_text(micros) {
+                Value::text(text(micros))
+            } else {
+                Value::Timestamp(micros.div_euclid(1000))
+            }
         }),
         (_, SqlType::Bytes) => Ok(collect(cast(array, &DataType::Binary)?.as_binary::<i32>(), |bytes| {
             Value::Bytes(bytes::Bytes::copy_from_slice(bytes))

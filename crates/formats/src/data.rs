@@ -3,6 +3,7 @@
 pub mod calendar;
 pub mod cast;
 pub mod decimal;
+pub mod loss;
 pub mod time;
 pub mod types;
 pub mod value;

@@ -18,6 +18,9 @@ const DEPTH_MAX: usize = 16;
 /// A longer integer is text.
 const DIGITS_MAX: usize = 38;
 
+/// A double holds every integer of this length.
+const DOUBLE_DIGITS: usize = 15;
+
 /// The inferred type of the values at one JSON path.
 #[derive(Default, PartialEq)]
 enum Guess {
@@ -141,17 +144,19 @@ pub(crate) fn columns(values: &[&Bytes]) -> Vec<Field> {
     }
 }
 
-/// Says why a JSON object would be skipped or lose a fraction under the guessed columns. `is_unreadable` is what decoding found.
+/// Says why a JSON object would be skipped or have a number changed under the guessed columns. `is_unreadable` is what decoding found.
 pub(crate) fn misfit(source: &Source, value: &[u8], is_unreadable: bool) -> Option<String> {
-    // A fraction or an exponent follows a digit.
-    let may_have_fraction =
-        || value.windows(2).any(|pair| pair[0].is_ascii_digit() && matches!(pair[1], b'.' | b'e' | b'E'));
+    // A fraction, an exponent, a padded number in quotes, or a long integer.
+    let may_change = || {
+        value.windows(2).any(|pair| matches!(pair, [b'0'..=b'9', b'.' | b'e' | b'E'] | [b'"', b'0' | b'+']))
+            || value.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > DOUBLE_DIGITS)
+    };
     if is_unreadable {
         return read_fields(object_text(value)?, &source.schema.values()).err();
     }
-    let text = may_have_fraction().then(|| std::str::from_utf8(value).ok())??;
+    let text = may_change().then(|| std::str::from_utf8(value).ok())??;
     let columns = source.schema.0.iter().filter(|column| column.role == crate::schema::Role::Value);
-    fraction_in(text.trim_start_matches('\u{feff}'), columns.map(|column| (&*column.name, &column.kind)))
+    changed_member(text.trim_start_matches('\u{feff}'), columns.map(|column| (&*column.name, &column.kind)))
 }
 
 /// Finds the fields of records that a query would show, if the sample had had them.
@@ -208,25 +213,45 @@ fn omitted_part(raw: &str, kind: &SqlType) -> Option<String> {
     }
 }
 
-fn fraction_in<'a>(object: &str, mut fields: impl Iterator<Item = (&'a str, &'a SqlType)>) -> Option<String> {
+fn changed_member<'a>(
+    object: &str,
+    mut fields: impl Iterator<Item = (&'a str, &'a SqlType)>,
+) -> Option<String> {
     let all: Vec<(Cow<'_, str>, &RawValue)> = members(object).ok()?;
     fields.find_map(|(name, kind)| {
         let (_, value) = (all.iter().rfind(|(own, _)| own == name))
             .or_else(|| all.iter().rfind(|(own, _)| own.eq_ignore_ascii_case(name)))?;
-        fraction(value.get(), kind).map(|reason| format!("the field {name}: {reason}"))
+        changed_number(value.get(), kind).map(|reason| format!("the field {name}: {reason}"))
     })
 }
 
-fn fraction(raw: &str, kind: &SqlType) -> Option<String> {
+/// Whether a JSON value is text or a long integer.
+#[inline]
+pub(crate) fn may_change_as_double(raw: &str) -> bool {
+    raw.starts_with('"') || raw.len() > DOUBLE_DIGITS && !raw.contains(['.', 'e', 'E'])
+}
+
+fn changed_number(raw: &str, kind: &SqlType) -> Option<String> {
     match kind {
+        SqlType::Bigint | SqlType::Decimal { .. } | SqlType::Double
+            if matches!(raw.as_bytes(), [b'"', b'+', ..] | [b'"', b'0', b'0'..=b'9', ..]) =>
+        {
+            Some(format!("{raw} is not a valid {kind}"))
+        }
+        SqlType::Double if may_change_as_double(raw) => {
+            let integer: i128 = raw.trim_matches('"').parse().ok()?;
+            (integer as f64 as i128 != integer).then(|| format!("{raw} has too many digits for {kind}"))
+        }
         SqlType::Bigint | SqlType::Decimal { .. } if !is_integer(raw) => raw
             .trim_matches('"')
             .parse::<f64>()
             .ok()
             .filter(|number| number.fract() != 0.0)
             .map(|_| format!("{raw} is not a valid {kind}")),
-        SqlType::Array(item) => items(raw).into_iter().find_map(|one| fraction(one.get(), item)),
-        SqlType::Struct(fields) => fraction_in(raw, fields.iter().map(|field| (&*field.name, &field.kind))),
+        SqlType::Array(item) => items(raw).into_iter().find_map(|one| changed_number(one.get(), item)),
+        SqlType::Struct(fields) => {
+            changed_member(raw, fields.iter().map(|field| (&*field.name, &field.kind)))
+        }
         _ => None,
     }
 }

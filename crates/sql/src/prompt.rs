@@ -58,8 +58,9 @@ ottla sql [URL]                    open an interactive prompt; if no server is r
 ottla sql --execute 'STATEMENTS'   run the statements and exit
 ottla sql --file FILE              run the statements in a file and exit
     --dialect ksql | standard      the language of queries: ksqlDB's (default), or standard SQL
-    --output FORMAT                TABULAR (default) or JSON; CSV or PARQUET for the rows of one query
+    --output FORMAT                TABULAR (default) or JSON; CSV, RAW-CSV or PARQUET for the rows of one query
     --user NAME --password TEXT    log in to the server at URL
+    --profile NAME, --sql-url URL  choose the server as other commands do
     --define NAME=VALUE            set a variable, ${NAME} in statements";
 
 impl Arguments {
@@ -81,8 +82,8 @@ impl Arguments {
                 "-u" | "--user" => login[0] = Some(value()?),
                 "-p" | "--password" => login[1] = Some(value()?),
                 "--output" => {
-                    parsed.output =
-                        Output::parse(&value()?).ok_or("--output is TABULAR, JSON, CSV or PARQUET")?
+                    parsed.output = Output::parse(&value()?)
+                        .ok_or("--output is TABULAR, JSON, CSV, RAW-CSV or PARQUET")?
                 }
                 "--dialect" => parsed.dialect = value()?.parse().map_err(|error: Error| error.message)?,
                 "-d" | "--define" => {

@@ -87,6 +87,13 @@ fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
         DataType::Char(None) | DataType::Character(None) => {
             template("left(CAST(_ AS TEXT), 1)", [take(value)])
         }
+        DataType::Timestamp(Some(digits @ ..6), zone) => {
+            let (step, exact) = (10_u32.pow(6 - *digits as u32), DataType::Timestamp(None, *zone));
+            let time = rewrite_cast(value, &exact)?.unwrap_or_else(|| cast(take(value), exact.clone()));
+            let rounded =
+                format!("date_bin(INTERVAL '{step} microseconds', _ + INTERVAL '{} microseconds')", step / 2);
+            cast(template(&rounded, [time]), exact)
+        }
         _ if let Some(text) = as_string(value) => literal(text, kind)?,
         DataType::Uuid => template(&format!("{}(_)", crate::text_forms::UUID), [take(value)]),
         DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None) => {
@@ -180,6 +187,10 @@ fn check_call(call: &Function, name: &str) -> Result<()> {
     }))
 }
 
+fn may_skip_group(pattern: &str) -> bool {
+    pattern.matches('(').count() > 1 && [")?", ")*", "){0", "|"].iter().any(|part| pattern.contains(part))
+}
+
 fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
     let name = last_name(&call.name);
     check_call(call, &name)?;
@@ -245,6 +256,10 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             wrap(replacement, r"replace(replace(replace(_, '$', '$$'), '\\', '\${none}'), '\&', '${0}')");
             None
         }
+        // DataFusion leaves out a group that has not matched, which shifts the others.
+        ("regexp_match", [_, pattern, ..]) if as_string(pattern).is_none_or(may_skip_group) => {
+            return Err(Error::unsupported("regexp_match with a group that may be optional"));
+        }
         ("mod", [a, b]) => return Ok(Some(template("(_ % _)", [take(a), take(b)]))),
         ("array_length", _) => {
             return Ok(Some(template("nullif(_::INT, 0::INT)", [Expr::Function(call.clone())])));
@@ -286,6 +301,9 @@ impl Rewriter<'_> {
         use BinaryOperator::*;
         match operator {
             Plus | Minus | Multiply | Divide | Modulo => [left, right].into_iter().for_each(narrow),
+            // No array contains a null.
+            AtArrow => wrap(left, "array_compact(_)"),
+            ArrowAt => wrap(right, "array_compact(_)"),
             PGExp => {
                 return Some(template(
                     "power(CAST(_ AS FLOAT8), CAST(_ AS FLOAT8))",

@@ -1,6 +1,7 @@
 //! Converts values between a schema's type and the type of a reader or writer.
 
 use crate::data::cast::cast;
+use crate::data::loss::Loss;
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 
@@ -67,6 +68,7 @@ pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, Strin
         return Ok(value.clone());
     }
     if let (Some(units), Value::Bigint(time)) = (units_per_milli(from), value) {
+        Loss::Fraction.note_if(matches!(to, SqlType::Timestamp | SqlType::Time) && time % units != 0);
         return match to {
             SqlType::Timestamp => Ok(Value::Timestamp(time.div_euclid(units))),
             SqlType::Time => Ok(Value::Time((time / units).rem_euclid(86_400_000) as i32)),

@@ -15,6 +15,7 @@ use prost_reflect::{
 use super::expansion_limit::Expansion;
 use crate::codec::Nulls;
 use crate::data::decimal::Decimal;
+use crate::data::loss::{Loss, signed};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 
@@ -27,7 +28,7 @@ pub fn message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescr
 }
 
 /// Writes a zigzag varint.
-fn put_varint(out: &mut Vec<u8>, number: usize) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, number: usize) {
     let mut rest = (number as u64) << 1;
     while rest >= 0x80 {
         out.push(rest as u8 | 0x80);
@@ -179,6 +180,7 @@ pub(super) fn number(message: &DynamicMessage, field: &str) -> i64 {
 pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, String> {
     let descriptor = message.descriptor();
     if let Some(kind) = known(&descriptor) {
+        Loss::Fraction.note_if(number(message, "nanos") % 1_000_000 != 0);
         return Ok(match (kind, descriptor.name()) {
             (_, "Timestamp") => {
                 let millis = number(message, "seconds")
@@ -243,7 +245,7 @@ fn from_key(key: &MapKey, kind: &Kind) -> Value {
         MapKey::I32(number) => Value::Integer(*number),
         MapKey::I64(number) => Value::Bigint(*number),
         MapKey::U32(number) => Value::Bigint(i64::from(*number)),
-        MapKey::U64(number) => Value::Bigint(*number as i64),
+        MapKey::U64(number) => Value::Bigint(signed(*number)),
         MapKey::String(text) => {
             debug_assert_eq!(*kind, Kind::String, "a text is the key of a map of texts");
             Value::text(text)
@@ -257,7 +259,7 @@ pub(super) fn from_proto(value: &Proto, kind: &Kind) -> Result<Value, String> {
         Proto::I32(number) => Value::Integer(*number),
         Proto::I64(number) => Value::Bigint(*number),
         Proto::U32(number) => Value::Bigint(i64::from(*number)),
-        Proto::U64(number) => Value::Bigint(*number as i64),
+        Proto::U64(number) => Value::Bigint(signed(*number)),
         Proto::F32(number) => Value::Double(f64::from(*number)),
         Proto::F64(number) => Value::Double(*number),
         Proto::String(text) => Value::text(text),
@@ -277,7 +279,7 @@ pub fn write(out: &mut Vec<u8>, value: &Value, message: &MessageDescriptor) -> R
     to_message(value, message)?.encode(out).map_err(|error| error.to_string())
 }
 
-fn to_message(value: &Value, descriptor: &MessageDescriptor) -> Result<DynamicMessage, String> {
+pub(super) fn to_message(value: &Value, descriptor: &MessageDescriptor) -> Result<DynamicMessage, String> {
     let mut message = DynamicMessage::new(descriptor.clone());
     // A schema may define its own message under a well-known name.
     let mut mismatch = None;

@@ -16,7 +16,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 pub use found::Found;
-pub use iso::{date, show_date, show_time, show_timestamp, time_of_day, timestamp};
+pub use iso::{date, nanos_of_milli, show_date, show_time, show_timestamp, time_of_day, timestamp};
 pub use simple::{PatternError, SimplePattern};
 use syntax::{Dialect, FieldReader, Part};
 

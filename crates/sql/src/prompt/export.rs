@@ -12,6 +12,8 @@ pub(super) enum Output {
     Tabular,
     Json,
     Csv,
+    /// CSV for programs, without the protection of spreadsheets against formulas.
+    RawCsv,
     Parquet,
 }
 
@@ -21,6 +23,7 @@ impl Output {
             ("tabular", Self::Tabular),
             ("json", Self::Json),
             ("csv", Self::Csv),
+            ("raw-csv", Self::RawCsv),
             ("parquet", Self::Parquet),
         ];
         all.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, output)| output)
@@ -28,12 +31,14 @@ impl Output {
 
     /// Whether standard output has only the rows of a query.
     pub(super) fn is_file(self) -> bool {
-        matches!(self, Self::Csv | Self::Parquet)
+        matches!(self, Self::Csv | Self::RawCsv | Self::Parquet)
     }
 }
 
 pub(super) enum Export {
-    Csv,
+    Csv {
+        is_raw: bool,
+    },
     #[cfg(feature = "analytics")]
     Parquet(Box<analytics::ParquetWriter>, Vec<crate::Field>),
 }
@@ -47,19 +52,26 @@ fn texts(list: &Json) -> impl Iterator<Item = &str> {
 }
 
 /// An empty string has quotes, unlike a null. Text that a spreadsheet would evaluate gets an apostrophe.
-fn csv_text(text: &str) -> String {
-    let is_formula = (text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r']))
+fn csv_text(text: &str, is_raw: bool) -> String {
+    let is_formula = !is_raw
+        && (text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r']))
         && !(text.starts_with('-') && text.parse::<f64>().is_ok());
+    if is_formula {
+        static NOTICE: std::sync::Once = std::sync::Once::new();
+        NOTICE.call_once(|| {
+            eprintln!("Text that looks like a formula got a leading '. --output RAW-CSV leaves it unchanged.")
+        });
+    }
     match is_formula || text.is_empty() || text.contains([',', ';', '\t', '"', '\r', '\n']) {
         true => format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\"")),
         false => text.to_owned(),
     }
 }
 
-fn csv_cell(raw: &RawValue) -> String {
+fn csv_cell(raw: &RawValue, is_raw: bool) -> String {
     match serde_json::from_str::<Option<String>>(raw.get()) {
-        Ok(text) => text.as_deref().map(csv_text).unwrap_or_default(),
-        Err(_) => csv_text(raw.get()),
+        Ok(text) => text.as_deref().map(|text| csv_text(text, is_raw)).unwrap_or_default(),
+        Err(_) => csv_text(raw.get(), is_raw),
     }
 }
 
@@ -68,8 +80,12 @@ impl Export {
         if output == Output::Parquet {
             return Self::parquet(header);
         }
-        outln!("{}", texts(&header["columnNames"]).map(csv_text).collect::<Vec<_>>().join(","));
-        Ok(Self::Csv)
+        let is_raw = output == Output::RawCsv;
+        outln!(
+            "{}",
+            texts(&header["columnNames"]).map(|text| csv_text(text, is_raw)).collect::<Vec<_>>().join(",")
+        );
+        Ok(Self::Csv { is_raw })
     }
 
     #[cfg(feature = "analytics")]
@@ -94,14 +110,17 @@ impl Export {
     pub(super) fn row(&mut self, line: &str) -> Result<()> {
         let cells: Vec<&RawValue> = serde_json::from_str(line).map_err(failed)?;
         match self {
-            Self::Csv => outln!("{}", cells.into_iter().map(csv_cell).collect::<Vec<_>>().join(",")),
+            Self::Csv { is_raw } => outln!(
+                "{}",
+                cells.into_iter().map(|cell| csv_cell(cell, *is_raw)).collect::<Vec<_>>().join(",")
+            ),
             #[cfg(feature = "analytics")]
             Self::Parquet(writer, columns) => {
                 let kinds = columns.iter().map(|column| analytics::ParquetWriter::input_type(&column.kind));
                 let values = cells
                     .iter()
                     .zip(kinds)
-                    .map(|(cell, kind)| crate::formats::json::read_value(cell.get(), kind));
+                    .map(|(cell, kind)| crate::formats::json::read_value(cell.get(), &kind));
                 writer
                     .write(&values.collect::<Result<Vec<_>, _>>().map_err(failed)?, line.len())
                     .map_err(failed)?;
@@ -112,7 +131,7 @@ impl Export {
 
     pub(super) fn finish(self) -> Result<()> {
         match self {
-            Self::Csv => Ok(()),
+            Self::Csv { .. } => Ok(()),
             #[cfg(feature = "analytics")]
             Self::Parquet(writer, _) => writer.finish().map_err(failed),
         }

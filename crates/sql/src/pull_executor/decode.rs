@@ -4,6 +4,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use formats::data::loss::Loss;
 use streams::{BoxError, SerdeRef};
 
 use super::RawRecord;
@@ -16,6 +17,15 @@ use crate::processing_errors::Problems;
 use crate::pull_plan::Scan;
 use crate::schema::Role;
 use crate::streaming_query::{Columns, Part, Place, TimeOf, key_serde};
+
+/// Adds a warning to the query.
+#[inline]
+pub(super) fn report_loss(loss: Option<Loss>, topic: &str, record: &RawRecord<'_>) {
+    if let Some(loss) = loss {
+        let Place { partition, offset, .. } = record.place;
+        crate::expression::problem(format!("{loss} at {topic}-{partition} offset {offset}"));
+    }
+}
 
 /// A codec, the columns to build, and the buffer for them.
 struct Half(Box<dyn Codec>, Vec<bool>, Vec<Value>);
@@ -79,7 +89,8 @@ impl Decoder {
     /// Returns the row, or where and why the record is unreadable.
     #[inline]
     pub(super) fn try_decode(&mut self, record: &RawRecord<'_>) -> Result<Result<&[Value], String>> {
-        let read = self.read(record);
+        let (read, loss) = Loss::during(|| self.read(record));
+        report_loss(loss, &self.source.topic, record);
         let Place { partition, offset, .. } = record.place;
         let topic = &self.source.topic;
         if self.source.is_sampled

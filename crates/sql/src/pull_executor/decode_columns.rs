@@ -7,16 +7,17 @@ use std::ops::Range;
 
 use analytics::BatchBuilder;
 use formats::data::calendar::Date;
+use formats::data::loss::Loss;
 
 use super::RawRecord;
-use super::decode::Decoder;
+use super::decode::{Decoder, report_loss};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::formats::column_scan::{Cell, ColumnScanner};
 use crate::formats::json_scan::{self, Match, Members, Name, Token};
 use crate::formats::{Codec, Format};
-use crate::json_column_inference::{Omissions, is_nested};
+use crate::json_column_inference::{Omissions, is_nested, may_change_as_double};
 use crate::processing_errors::Problems;
 use crate::pull_plan::Scan;
 use crate::schema::Role;
@@ -92,6 +93,9 @@ impl Members for Cells {
             }
             (_, SqlType::Integer | SqlType::Date) if let Some(number) = token.unscaled(0) => {
                 Cell::Integer(i32::try_from(number).ok()?.into())
+            }
+            (_, SqlType::Double) if self.is_sampled && may_change_as_double(&text[range.clone()]) => {
+                return None;
             }
             (_, SqlType::Double) if let Some(number) = token.double() => Cell::Double(number),
             (_, SqlType::Decimal { precision: precision @ ..=38, scale })
@@ -225,12 +229,14 @@ impl<'a> ColumnDecoder<'a> {
     }
 
     pub(crate) fn append(&mut self, record: &RawRecord<'_>, rows: &mut BatchBuilder) -> Result<()> {
-        if !self.scan.timestamps.contains(&record.place.timestamp)
-            || self
-                .direct
-                .as_mut()
-                .is_some_and(|direct| direct.append(record, &self.scan.used, self.slots, rows).is_some())
+        if !self.scan.timestamps.contains(&record.place.timestamp) {
+            return Ok(());
+        }
+        if let Some(direct) = &mut self.direct
+            && let (Some(()), loss) =
+                Loss::during(|| direct.append(record, &self.scan.used, self.slots, rows))
         {
+            report_loss(loss, &self.scan.source.topic, record);
             return Ok(());
         }
         match (self.rows.try_decode(record)?, self.skipped) {

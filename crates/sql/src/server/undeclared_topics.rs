@@ -224,10 +224,14 @@ pub(super) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
         None if inferred.is_empty() => (Format::Kafka, vec![plain("ROWVAL", &values)]),
         None => (Format::Json, inferred),
     };
-    let (key_format, key) = match registered(true, &keys) {
-        _ if keys.is_empty() || columns.iter().any(|column| column.name == "ROWKEY") => (Format::None, None),
+    let mut key_name = "ROWKEY".to_owned();
+    while columns.iter().any(|column| column.name == key_name) {
+        key_name.push('_');
+    }
+    let (key_format, key) = match registered(true, &keys).filter(|_| key_name == "ROWKEY") {
+        _ if keys.is_empty() => (Format::None, None),
         Some(format) => (format, None),
-        None => (Format::Kafka, Some(plain("ROWKEY", &keys))),
+        None => (Format::Kafka, Some(plain(&key_name, &keys))),
     };
     let element =
         |Field { name, kind }, constraint| Element { name, kind, constraint, at: Default::default() };

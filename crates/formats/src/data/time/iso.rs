@@ -2,6 +2,7 @@
 
 use super::{DAY, Found};
 use crate::data::calendar::{Date, clock};
+use crate::data::loss::Loss;
 use crate::data::zone::{UTC, Zone};
 
 /// Parses `2018-01-01T00:00:00.000+0100`, or a prefix with at least the year. The default zone is UTC.
@@ -53,10 +54,18 @@ pub fn time_of_day(text: &str) -> Result<i32, String> {
         *[&mut found.hour, &mut found.minute, &mut found.second][index] = number;
     }
     if !fraction.is_empty() {
+        Loss::Fraction.note_if(fraction.trim_end_matches('0').len() > 3);
         let padded = format!("{fraction:0<9}");
         found.nanos = Some(padded.get(..9).and_then(|digits| digits.parse().ok()).ok_or_else(wrong)?);
     }
     found.time().map_err(|_| wrong())
+}
+
+/// Returns the nanoseconds of an ISO 8601 time that are below its milliseconds, or `None` if it has even more digits.
+pub fn nanos_of_milli(text: &str) -> Option<i64> {
+    let fraction = text.split_once('.').map_or("", |(_, rest)| rest);
+    let digits = fraction.split(|letter: char| !letter.is_ascii_digit()).next()?.trim_end_matches('0');
+    format!("{digits:0<9}")[3..].parse().ok().filter(|_| digits.len() <= 9)
 }
 
 /// Formats a date as `1970-01-01`, or as its number if it is out of range.

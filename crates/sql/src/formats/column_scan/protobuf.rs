@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use formats::codec::protobuf;
+use formats::data::loss::signed;
 use prost_reflect::prost::encoding::{WireType, decode_key};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
@@ -58,13 +59,13 @@ impl Field {
             (Kind::Int32, Encoded::Varint(number)) => Cell::Integer((number as i32).into()),
             (Kind::Uint32, Encoded::Varint(number)) => Cell::Integer((number as u32).into()),
             (Kind::Sint32, Encoded::Varint(number)) => Cell::Integer(from_zigzag((number as u32).into())),
-            (Kind::Int64 | Kind::Uint64, Encoded::Varint(number)) => Cell::Integer(number as i64),
+            (Kind::Uint64, Encoded::Varint(number)) => Cell::Integer(signed(number)),
+            (Kind::Int64, Encoded::Varint(number)) => Cell::Integer(number as i64),
             (Kind::Sint64, Encoded::Varint(number)) => Cell::Integer(from_zigzag(number)),
             (Kind::Fixed32, Encoded::Four(bytes)) => Cell::Integer(u32::from_le_bytes(bytes).into()),
             (Kind::Sfixed32, Encoded::Four(bytes)) => Cell::Integer(i32::from_le_bytes(bytes).into()),
-            (Kind::Fixed64 | Kind::Sfixed64, Encoded::Eight(bytes)) => {
-                Cell::Integer(i64::from_le_bytes(bytes))
-            }
+            (Kind::Fixed64, Encoded::Eight(bytes)) => Cell::Integer(signed(u64::from_le_bytes(bytes))),
+            (Kind::Sfixed64, Encoded::Eight(bytes)) => Cell::Integer(i64::from_le_bytes(bytes)),
             (Kind::Float, Encoded::Four(bytes)) => Cell::Double(f32::from_le_bytes(bytes).into()),
             (Kind::Double, Encoded::Eight(bytes)) => Cell::Double(f64::from_le_bytes(bytes)),
             (Kind::String, Encoded::Delimited(bytes)) => row.add_text(utf8(bytes)?),

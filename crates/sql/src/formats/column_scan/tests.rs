@@ -103,11 +103,11 @@ fn protobuf_agrees_with_the_general_reader_or_declines() {
     let newer = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto";
         message R { optional string s = 2; int64 n = 1; sint32 z = 3; float f = 4; fixed32 x = 5; oneof o { int32 a = 6; uint32 c = 7; }
           repeated int32 r = 8; map<string, I> m = 9; E e = 10; google.protobuf.Timestamp ts = 11; bool b = 12; int64 narrow = 13;
-          bytes y = 14; int32 i = 15; message I { string t = 1; } enum E { X = 0; Y = 1; } }"#;
+          bytes y = 14; int32 i = 15; repeated sint64 u = 16 [packed = false]; message I { string t = 1; } enum E { X = 0; Y = 1; } }"#;
     let older = r#"syntax = "proto3"; message R { int32 old = 1; int32 e = 10; double unread = 20; }"#;
     let row = r#"{"n": -3, "s": "é!", "z": -70, "f": 1.5, "x": 4000000000, "a": 1, "r": [1, 300], "m": {"k": {"t": "v"}}, "e": "Y",
-                  "ts": 1234567, "b": true, "narrow": 9, "y": "YWI=", "i": -1}"#;
+                  "ts": 1234567, "b": true, "narrow": 9, "y": "YWI=", "i": -1, "u": [5, -6, 7]}"#;
     let columns = "N BIGINT, S STRING, Z INT, F DOUBLE, X BIGINT, A INT, C BIGINT, R ARRAY<INT>, M MAP<STRING, STRUCT<T STRING>>,
-                   E STRING, TS TIMESTAMP, B BOOLEAN, NARROW INT, Y BYTES, I INT";
+                   E STRING, TS TIMESTAMP, B BOOLEAN, NARROW INT, Y BYTES, I INT, U ARRAY<BIGINT>";
     check(Format::Protobuf, columns, &[(newer, row), (older, r#"{"old": 5, "e": 1, "unread": 2}"#)]);
 }
