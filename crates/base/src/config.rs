@@ -91,6 +91,8 @@ pub mod health_keys {
     pub const NOTICES: &str = "ottla.health.notices";
     /// The reassignments to this broker that make no progress. They are among the broker's problems too.
     pub const MOVES: &str = "ottla.health.moves";
+    /// The time of the newest backup in milliseconds, or nothing.
+    pub const BACKUP: &str = "ottla.health.backup";
     /// Followed by `TOPIC-PARTITION`: the state of this broker's replica of a tiered partition, as JSON.
     pub const TIERS: &str = "ottla.health.tiers.";
     /// `super.users`, which Kafka does not describe.

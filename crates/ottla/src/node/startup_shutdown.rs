@@ -104,6 +104,9 @@ impl Node {
         let node::Node { broker, dirs, metadata } =
             node::start(&config, registered(&config, &bound), &mut machine)?;
         broker.access().set_host(security.clone());
+        if settings.by_itself {
+            broker.wait_for_created_topics();
+        }
         runtime.spawn(security.clone().watch(broker.clone()));
         let threads = |error: io::Error| format!("cannot spawn the log directory threads: {error}");
         let movers = MoverThreads::start(&broker, clock).map_err(threads)?;

@@ -3,16 +3,21 @@
 //! At most one CreateTopics request per topic is in flight: `AutoCreation::create` drops the others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use base::config::remote::{METADATA_TOPIC, MetadataTopic};
 use base::config::{BrokerConfig, Layers};
 use base::error_code::ErrorCode;
 use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use metadata::image::Image;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreateTopicsResponse;
 
 use crate::broker::Broker;
+use crate::response_queue::Expire;
+
+/// A Metadata response, and the topics that it waits for.
+type Waiting = (Weak<dyn Expire>, BTreeSet<String>);
 
 /// Topic creations that the broker starts.
 #[derive(Clone, Default)]
@@ -21,6 +26,8 @@ pub(crate) struct AutoCreation {
     /// The last error of each topic that could not be created. It is logged once, because clients retry many
     /// times a second.
     failures: Arc<Mutex<BTreeMap<String, String>>>,
+    /// Set if Metadata responses wait for the topics that they create.
+    waiting: Arc<OnceLock<Mutex<Vec<Waiting>>>>,
 }
 
 /// Distinct failures remembered before all are logged again.
@@ -51,6 +58,35 @@ impl AutoCreation {
             validate_only: false,
         };
         broker.controller().submit(request(ControllerVerb::CreateTopics(topics)), on_reply);
+    }
+
+    pub(crate) fn enable_waiting(&self) {
+        self.waiting.get_or_init(Mutex::default);
+    }
+
+    /// Whether a Metadata response should wait for these new topics.
+    pub(crate) fn is_awaited(&self, names: &BTreeSet<String>) -> bool {
+        self.waiting.get().is_some()
+            && !names.is_empty()
+            && names.iter().all(|name| self.failure(name).is_none())
+    }
+
+    /// Registers a response for [`Self::release`].
+    pub(crate) fn hold(&self, response: &Arc<dyn Expire>, names: BTreeSet<String>) {
+        if let Some(waiting) = self.waiting.get() {
+            waiting.lock().unwrap_or_else(PoisonError::into_inner).push((Arc::downgrade(response), names));
+        }
+    }
+
+    /// Sends the responses whose topics are all in the published image.
+    pub(crate) fn release(&self, image: &Image) {
+        let Some(waiting) = self.waiting.get() else { return };
+        let is_over = |(response, names): &mut Waiting| {
+            response.strong_count() == 0 || names.iter().all(|name| image.topic_by_name(name).is_some())
+        };
+        let released: Vec<_> =
+            waiting.lock().unwrap_or_else(PoisonError::into_inner).extract_if(.., is_over).collect();
+        released.iter().filter_map(|(response, _)| response.upgrade()).for_each(|response| response.expire());
     }
 
     /// Returns why the last attempt to create a topic failed.

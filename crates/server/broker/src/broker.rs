@@ -299,6 +299,11 @@ impl Broker {
         self.auto_creation.create(self, vec![topic], ControllerRequest::internal);
     }
 
+    /// Makes Metadata wait for the topics that it creates, for clients that do not retry UNKNOWN_TOPIC_OR_PARTITION.
+    pub fn wait_for_created_topics(&self) {
+        self.auto_creation.enable_waiting();
+    }
+
     pub(crate) fn auto_creation(&self) -> &AutoCreation {
         &self.auto_creation
     }

@@ -122,6 +122,10 @@ impl HealthState {
         lock(&self.backup).saved_at = saved_at;
     }
 
+    pub(crate) fn backup_time(&self) -> Option<WallTime> {
+        lock(&self.backup).saved_at
+    }
+
     /// Returns the age of the backup, or `None` if none is expected.
     pub fn backup_age_ms(&self, now: Now) -> Option<i64> {
         lock(&self.backup).age_ms(now)

@@ -267,6 +267,7 @@ impl Hosting {
             self.record_remote_deletion(&before, topic);
         }
         held.iter().for_each(|response| response.expire());
+        self.broker.auto_creation().release(&image);
         self.broker.groups().on_metadata_update(&self.broker, delta);
         TransactionCoordinators::on_metadata_update(&self.broker, delta);
         if let Some(shares) = self.broker.shares() {

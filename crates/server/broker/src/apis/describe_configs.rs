@@ -153,6 +153,7 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
         health_keys::CLUSTER,
         health_keys::NOTICES,
         health_keys::MOVES,
+        health_keys::BACKUP,
     ];
     let requested = all.into_iter().filter(|name| keys.unwrap_or_default().iter().any(|key| key == name));
     let found = std::cell::LazyCell::new(|| health::findings(broker, now));
@@ -160,6 +161,9 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
         let findings = match name {
             health_keys::BROKER => health::texts(found.to_vec(), &[Scope::Node, Scope::Replica]),
             health_keys::CLUSTER => health::texts(found.to_vec(), &[Scope::Cluster]),
+            health_keys::BACKUP => {
+                broker.health().backup_time().iter().map(|time| time.0.to_string()).collect()
+            }
             health_keys::MOVES => health::stuck_moves(broker),
             health_keys::SUPER_USERS => {
                 broker.access().policy().iter().flat_map(|policy| policy.super_users.clone()).collect()

@@ -27,6 +27,9 @@ pub const TOPIC_OPERATIONS: i32 = operations(&[3, 4, 5, 6, 7, 8, 10, 11]);
 /// cluster action, describe configs, alter configs and idempotent write.
 pub const CLUSTER_OPERATIONS: i32 = operations(&[5, 7, 8, 9, 10, 11, 12]);
 
+/// The longest that a response waits for the topics that its request creates.
+const CREATION_WAIT_MS: i64 = 3000;
+
 const fn operations(bits: &[u32]) -> i32 {
     let mut set = 0;
     let mut index = 0;
@@ -45,25 +48,41 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let rights = call.rights();
     let is_librdkafka = call.gathered.software.as_deref().is_some_and(is_librdkafka);
-    let response = describe(call.broker, &call.context, &rights, &request, is_librdkafka, call.now);
+    let (response, missing) =
+        describe(call.broker, &call.context, &rights, &request, is_librdkafka, call.now);
+    let awaits_topics = call.broker.auto_creation().is_awaited(&missing);
+    if !missing.is_empty() {
+        call.broker.create_missing_topics(missing.clone());
+    }
     let leaders = response
         .topics
         .iter()
         .flat_map(|topic| &topic.partitions)
         .map(|partition| NodeId(partition.leader_id));
-    let Some(until) = call.broker.failover().suspected_until(leaders, call.now) else {
+    let until = if awaits_topics {
+        Some(call.now.mono.plus_ms(CREATION_WAIT_MS))
+    } else {
+        call.broker.failover().suspected_until(leaders, call.now)
+    };
+    let Some(until) = until else {
         return call.answer(&response);
     };
     let (broker, context, now) = (call.broker.clone(), call.context.clone(), call.now);
     let respond =
-        call.answer_later(move |()| describe(&broker, &context, &rights, &request, is_librdkafka, now));
+        call.answer_later(move |()| describe(&broker, &context, &rights, &request, is_librdkafka, now).0);
     let delayed: Arc<dyn Expire> = Arc::new(DelayedResponse(Mutex::new(Some(respond))));
-    call.broker.failover().hold(&delayed);
-    call.tickets.expire_at(call.ticket, until, delayed);
+    call.tickets.expire_at(call.ticket, until, delayed.clone());
+    if awaits_topics {
+        call.broker.auto_creation().hold(&delayed, missing);
+        // They may exist by now.
+        call.broker.auto_creation().release(&call.broker.image());
+    } else {
+        call.broker.failover().hold(&delayed);
+    }
     Ok(())
 }
 
-/// A response that waits for a failover; see [`crate::delayed_metadata_response`].
+/// A response that waits for new topics or a failover; see [`crate::delayed_metadata_response`].
 struct DelayedResponse<F>(Mutex<Option<F>>);
 
 impl<F: FnOnce(()) + Send> Expire for DelayedResponse<F> {
@@ -73,6 +92,7 @@ impl<F: FnOnce(()) + Send> Expire for DelayedResponse<F> {
     }
 }
 
+/// Also returns the topics to create.
 fn describe(
     broker: &Broker,
     context: &RequestContext,
@@ -80,13 +100,11 @@ fn describe(
     request: &MetadataRequest,
     is_librdkafka: bool,
     now: Now,
-) -> MetadataResponse {
+) -> (MetadataResponse, BTreeSet<String>) {
     let (image, version) = (broker.image(), context.header.api_version);
     let mut missing = BTreeSet::new();
     let topics = topics(broker, &image, rights, request, version, &mut missing);
-    if !missing.is_empty() {
-        broker.create_missing_topics(missing);
-    }
+
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let may_hang = is_librdkafka && image.topic_by_name("__transaction_state").is_some();
     let is_still_listed = |id: NodeId| {
@@ -112,7 +130,7 @@ fn describe(
     if request.include_cluster_authorized_operations && (8..=10).contains(&version) {
         response.cluster_authorized_operations = rights.cluster_operations();
     }
-    response
+    (response, missing)
 }
 
 /// Returns whether a client's software name or version is that of librdkafka or one of its bindings.
