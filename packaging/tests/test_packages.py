@@ -91,9 +91,19 @@ def test_round_trip(ottla_node):
         assert other.bootstrap_servers != ottla_node.bootstrap_servers
         assert "WARN" not in other.log()
 
+def test_services():
+    with ottla.Node({"ottla.services": "registry"}) as node:
+        assert node.connect_url is None and not node.schema_registry_url.endswith(":8081")
+        subprocess.run([ottla.executable(), "schema", "list", "--registry-url", node.schema_registry_url], check=True)
+
 def test_invalid_config():
     with pytest.raises(RuntimeError, match="num.partitions"):
         ottla.Node({"num.partitions": "many"})
 """)
-    assert "2 passed" in run(*as_user("nobody"), "env", "KAFKA_LISTENERS=wrong", python, "-m", "pytest", cwd=home)
+    assert "3 passed" in run(*as_user("nobody"), "env", "KAFKA_LISTENERS=wrong", python, "-m", "pytest", cwd=home)
     assert run(home / "venv/bin/ottla", "--version").startswith("ottla ")
+
+
+def test_wheel_in_a_target_directory(home):
+    run("python3", "-m", "pip", "install", "--no-index", "--target", home / "site", artifact("*.whl"))
+    assert run("python3", "-c", "import ottla; print(ottla.executable())", cwd=home / "site").strip() == str(home / "site/bin/ottla")
