@@ -182,13 +182,21 @@ const onKafka = {
     await admin.createTopics({ timeout: 60000, topics: ["copy", "again"].map((topic) => ({ topic, numPartitions: 3 })) });
     await user.open(`/topic?${new URLSearchParams({ name: "orders", filter: "ROWKEY <> 'large'" })}`);
     const buffer = await user.download(user.page.getByRole("link", { name: "Export all" }));
-    await user.submit("Replay", { target: "again" }, "Replay");
+    await user.preview("Replay", { target: "again" });
+    await user.sees("Send 123 records to again?");
+    await user.audit("replay");
+    assert.equal(await size("again"), 0);
+    await user.click("Replay");
+    await user.sees("Sent 123 records again.");
     await user.open(`/topic?${new URLSearchParams({ name: "orders", filter: "amount < 0" })}`);
-    await user.submit("Replay", { target: "again" }, "Replay");
+    await user.preview("Replay", { target: "again" });
     await user.sees("Records that could not be tested: 3.");
     await user.open("/topic?name=copy");
     await user.click("Import");
     await user.page.locator("[name=file]").setInputFiles({ name: "orders.jsonl", mimeType: "text/plain", buffer });
+    await user.audit("import");
+    await user.click("Preview");
+    await user.sees("Import 123 records?");
     await user.click("Import");
     await user.sees("Imported 123 records");
     const [orders, copy, again] = await Promise.all(["orders", "copy", "again"].map(read));
@@ -353,7 +361,7 @@ const onServices = {
 
   async "overview, in the dark theme"(user) {
     await user.open("/");
-    await user.sees("Healthy.");
+    await user.sees("Needs attention");
     await user.click("Dark theme");
     await user.audit("overview");
     await user.click("Light theme");

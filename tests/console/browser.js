@@ -46,6 +46,25 @@ function userOf(page) {
       await user.click(verb);
       await page.locator("dialog[open]").waitFor({ state: "detached" });
     },
+    /** Opens a dialog, fills it in, and waits for the preview of its effect. */
+    async preview(opener, values) {
+      await user.click(opener);
+      await user.fill(values);
+      await user.click("Preview");
+      await page.locator("dialog[open]").nth(1).waitFor();
+    },
+    follow: (name) => page.getByRole("link", { name, exact: true }).first().click(),
+    /** Does a job from the overview, in at most five clicks and without loading another address. */
+    async job(steps) {
+      await user.open("/");
+      await page.evaluate(() => {
+        globalThis.clicks = 0;
+        globalThis.addEventListener("pointerdown", () => globalThis.clicks++, true);
+      });
+      await steps();
+      const clicks = await page.evaluate(() => globalThis.clicks);
+      assert.ok(clicks <= 5, `${clicks} clicks`);
+    },
     async download(control) {
       const [file] = await Promise.all([page.waitForEvent("download"), control.click()]);
       return require("node:fs").readFileSync(await file.path());

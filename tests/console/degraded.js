@@ -3,7 +3,7 @@
 const assert = require("node:assert/strict");
 const { kafka, run } = require("./browser.js");
 
-const CHANGES = /Create|Delete|Produce|Import|Replay|Send again|Reset|Register|Edit|Set quota|Add partitions|Abort/;
+const CHANGES = /Create|Delete|Produce|Import|Replay|Send again|Reset|Register|Edit|Set quota|Add partitions|Abort|Empty|Move|Allow/;
 
 run({
   async "read-only pages offer no change"(user) {
@@ -29,6 +29,6 @@ run({
     }
     await user.page.locator("svg text", { hasText: "billing" }).first().waitFor();
     await user.open("/");
-    await user.sees("Healthy.");
+    await user.sees(/The brokers are in order. Not checked\s+Connectors: Kafka Connect does not respond/);
   },
 });

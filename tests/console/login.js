@@ -37,6 +37,17 @@ run({
     await until(() => adminOf("bob", "scram-sha-512").listTopics(), []);
     await user.sees("SCRAM-SHA-512");
     await user.audit("users");
+    await user.job(async () => {
+      for (const name of ["Access", "bob"]) await user.follow(name);
+      await user.submit("Allow to consume", { topic: "target", group: "bob-*" }, "Allow");
+    });
+    await user.sees("PREFIXED");
+    await user.audit("user");
+    const [consumer, values] = [kafka({ sasl: { mechanism: "scram-sha-512", username: "bob", password: PASSWORD } }).consumer({ groupId: "bob-1", maxWaitTimeInMs: 100 }), []];
+    await consumer.subscribe({ topic: "target", fromBeginning: true });
+    await consumer.run({ eachMessage: async ({ message }) => values.push(message.value) });
+    await until(async () => values.length, 1);
+    await consumer.disconnect();
     await user.open("/access?tab=quotas");
     await user.submit("Set quota", { user: "bob", value: "1000000" }, "Save");
     await user.sees("1,000,000");

@@ -67,6 +67,10 @@ def main(home):
         last = call("records.scan", topic="orders", filter="amount > 990 AND city = 'Kiel'", count=True)
         assert (last["scanned"], last["matched"]) == (RECORDS, 2000), last
 
+    def search_text():
+        last = call("records.scan", topic="orders", filter="customer-9972", count=True)
+        assert (last["scanned"], last["matched"], last["is_text_search"]) == (RECORDS, RECORDS // 9973, True), last
+
     def listed(operation, total):
         assert call(operation, limit=50)["total"] == total
 
@@ -76,6 +80,7 @@ def main(home):
     ottla("produce", "orders", text="".join(order.format(n, n % 9973, cities[n % 4], n % 1000) for n in range(RECORDS)))
     median("ottla topic list, whole process", time.monotonic, lambda: ottla("topic", "list"))
     median(f"search in {RECORDS:,} records, CPU time of console and broker", cpu, search)
+    median(f"text search in {RECORDS:,} records, CPU time of console and broker", cpu, search_text)
     for number in range(GROUPS):
         call("groups.reset", name=f"group-{number}", plan=[{"topic": "orders", "partition": index, "new_offset": number} for index in range(4)])
     median(f"list of {GROUPS:,} groups", time.monotonic, lambda: listed("groups.list", GROUPS))
@@ -83,6 +88,8 @@ def main(home):
         create_topics([f"topic-{number}" for number in range(first, min(first + 1000, TOPICS))])
     until("all topics", lambda: all(row["records_estimate"] is not None for row in call("topics.list")["rows"]), 120, 1)
     median(f"list of {TOPICS:,} topics", time.monotonic, lambda: listed("topics.list", TOPICS))
+    median(f"list of {TOPICS:,} topics by size", time.monotonic, lambda: call("topics.list", limit=50, sort="size"))
+    median(f"ottla topic list with {TOPICS:,} topics, whole process", time.monotonic, lambda: ottla("topic", "list"))
 
 
 with tempfile.TemporaryDirectory() as folder:

@@ -1,5 +1,6 @@
 //! A client of any schema registry that has Confluent's REST API.
 
+pub(crate) mod portable;
 mod transport;
 
 use std::collections::{BTreeMap, HashMap};
@@ -7,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use net::http::{Method, encode_segment};
-use schema::{Definition, Schema};
+use schema::{Definition, Reference, Schema};
 use serde_json::{Value as Json, json};
 
 use crate::codec::wire_format::Prepared;
@@ -27,6 +28,21 @@ pub struct RegisteredSchema {
     pub references: Vec<(String, String)>,
     #[doc(hidden)]
     pub codec: Prepared,
+}
+
+impl RegisteredSchema {
+    /// The id of a schema that is known by its GUID or from a file.
+    pub(crate) const NO_ID: i32 = -1;
+
+    pub(crate) fn parse(
+        id: i32,
+        definition: Definition,
+        references: Vec<(String, String)>,
+    ) -> Result<Arc<Self>, String> {
+        let parsed = Schema::parse(definition.kind, &definition.schema, &references)
+            .map_err(|error| error.to_string())?;
+        Ok(Arc::new(Self { id, definition, references, codec: Prepared::new(Arc::new(parsed)) }))
+    }
 }
 
 /// Selects the schema that a serializer writes with.
@@ -126,14 +142,23 @@ impl RegistryClient {
         if let Some(known) = cache().get(&id) {
             return Ok(known.clone());
         }
-        let (definition, mut references) = (self.definition(&format!("/schemas/ids/{id}"))?, Vec::new());
-        self.fetch_references(&definition, &mut Vec::new(), &mut references)?;
-        let parsed = Schema::parse(definition.kind, &definition.schema, &references)
-            .map_err(|error| format!("schema id {id}: {error}"))?;
-        let schema =
-            Arc::new(RegisteredSchema { id, definition, references, codec: Prepared::new(Arc::new(parsed)) });
+        let schema = self.load(id, &format!("/schemas/ids/{id}"))?;
         cache().insert(id, schema.clone());
         Ok(schema)
+    }
+
+    /// Returns the schema with this GUID, without its id. It is not cached.
+    #[doc(hidden)]
+    pub fn schema_by_guid(&self, guid: &str) -> Result<Arc<RegisteredSchema>> {
+        self.load(RegisteredSchema::NO_ID, &format!("/schemas/guids/{}", encode_segment(guid)))
+    }
+
+    fn load(&self, id: i32, path: &str) -> Result<Arc<RegisteredSchema>> {
+        let (definition, mut referenced) = (self.definition(path)?, Vec::new());
+        self.fetch_references(&definition, &mut Vec::new(), &mut referenced)?;
+        let texts = referenced.into_iter().map(|(reference, inner)| (reference.name, inner.schema)).collect();
+        Ok(RegisteredSchema::parse(id, definition, texts)
+            .map_err(|error| format!("schema id {id}: {error}"))?)
     }
 
     /// Returns the schema to write a subject's records with.
@@ -194,7 +219,7 @@ impl RegistryClient {
         &self,
         definition: &Definition,
         seen: &mut Vec<String>,
-        texts: &mut Vec<(String, String)>,
+        found: &mut Vec<(Reference, Definition)>,
     ) -> Result<()> {
         for reference in &definition.references {
             if seen.contains(&reference.name) {
@@ -209,8 +234,8 @@ impl RegistryClient {
                 encode_segment(&reference.subject),
                 reference.version
             ))?;
-            self.fetch_references(&inner, seen, texts)?;
-            texts.push((reference.name.clone(), inner.schema));
+            self.fetch_references(&inner, seen, found)?;
+            found.push((reference.clone(), inner));
         }
         Ok(())
     }

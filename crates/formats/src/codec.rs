@@ -3,12 +3,14 @@
 pub mod adapt;
 pub mod avro;
 pub(crate) mod avro_json;
+pub(crate) mod avro_plain;
 mod expansion_limit;
 pub mod json;
 pub mod json_schema;
 pub(crate) mod json_validation;
 pub mod protobuf;
 pub(crate) mod protobuf_json;
+pub(crate) mod protobuf_plain;
 pub mod resolution;
 pub mod wire_format;
 

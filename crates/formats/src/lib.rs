@@ -9,6 +9,8 @@ pub mod codec;
 #[doc(hidden)]
 pub mod data;
 mod error;
+#[doc(hidden)]
+pub mod plain;
 pub mod regex;
 mod schema_serde;
 #[doc(hidden)]

@@ -95,7 +95,7 @@ impl SchemaSerde {
 }
 
 /// Refuses a field or a fraction that the schema would drop. `text` is valid JSON.
-fn check_lossless(text: &str, kind: &SqlType) -> Result<(), String> {
+pub(crate) fn check_lossless(text: &str, kind: &SqlType) -> Result<(), String> {
     let (members, bare) = (|| json::members(text).unwrap_or_default(), text.trim_matches('"'));
     let fits = match kind {
         SqlType::Struct(fields) => {

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use crate::codec::json_validation::Validator;
 use crate::codec::wire_format::prefix;
-use crate::codec::{avro, avro_json, json, protobuf, protobuf_json};
+use crate::codec::{avro, avro_json, protobuf};
 use crate::{RegisteredSchema, Result};
 
 /// Returns a whole record.
@@ -58,24 +58,7 @@ pub fn decode(schema: &RegisteredSchema, mut bytes: Bytes) -> Result<String> {
 }
 
 /// Decodes what follows the schema id into plain JSON: no wrappers for optional values, dates as text, decimals as numbers.
-/// A type that has no such form, such as a recursive Avro record, is decoded as by [`decode`].
-pub fn decode_plain(schema: &RegisteredSchema, bytes: Bytes) -> Result<String> {
-    let codec = &schema.codec;
-    let plain = match &*codec.schema {
-        Schema::Json(..) => None,
-        Schema::Protobuf(file) => {
-            let mut data = bytes.clone();
-            let message = DynamicMessage::decode(protobuf::take_indexes(&mut data, file)?, data)
-                .map_err(|error| error.to_string())?;
-            return protobuf_json::plain(&message).or_else(|_| decode(schema, bytes));
-        }
-        _ => codec
-            .read(bytes.clone(), None)
-            .ok()
-            .filter(|(_, kind)| crate::codec::adapt::check_finite(kind).is_ok()),
-    };
-    let Some((value, kind)) = plain else { return decode(schema, bytes) };
-    let mut text = String::new();
-    json::write_value(&mut text, &value, &kind, true);
-    Ok(text)
+pub fn decode_plain(schema: &RegisteredSchema, mut bytes: Bytes) -> Result<String> {
+    let message = schema.codec.message(&mut bytes)?;
+    crate::plain::print(schema, message.as_ref(), bytes)
 }

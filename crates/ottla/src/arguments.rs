@@ -53,10 +53,20 @@ pub const USAGE: &str = concat!(
                "  ottla security init | explain          create certificates and an admin user; show which ACL decides\n",
                "  ottla kafka-topics ...                 run a Kafka command-line tool; `ottla tools` lists them\n",
                "  ottla install-aliases DIR              create links in DIR named like Kafka's scripts, with and without .sh\n",
-    by_feature!("  ottla demo meters | invoices | rides | orders | spam | pipeline | shop | jobs\n"),
+    by_feature!("  ottla demo meters | invoices | rides | orders | spam | pipeline | shop | jobs | logs | metrics\n"),
     by_feature!("                                         run an example that verifies its results, also across kill -9\n"),
-               "  ottla --version | --help",
+               "  ottla help COMMAND | --version",
 );
+
+const SERVER_USAGE: &str = "\
+Usage: ottla server [FILE] [OPTIONS]
+
+Starts a node. FILE is a server.properties; without it, the KAFKA_* variables configure the node.
+The setting ottla.services adds the registry, connect, sql, proxy and console, or all.
+
+Options:
+  --override NAME=VALUE  set a config; may be repeated
+  --print-config         print the configuration, passwords included, and exit";
 
 const REGISTRY_USAGE: &str = "\
 Usage: ottla registry [FILE | HOST:PORT] [OPTIONS]
@@ -209,9 +219,14 @@ impl Command {
             return Ok(Self::Server(ServerArguments::default()));
         };
         match first.as_str() {
+            "help" if rest.first().is_some_and(|word| !word.starts_with('-') && word != "help") => {
+                Self::parse(&[&arguments[..1], rest, &["--help".to_owned()]].concat())
+            }
             "-h" | "--help" | "help" => Ok(Self::Help),
             "-V" | "--version" | "version" => Ok(Self::Version),
-            "server" if rest.iter().any(|flag| flag == "--help" || flag == "-h") => Ok(Self::Help),
+            "server" if rest.iter().any(|flag| flag == "--help" || flag == "-h") => {
+                Ok(Self::Usage(SERVER_USAGE))
+            }
             "server" if rest.iter().any(|flag| flag == PRINT_CONFIG) => {
                 let rest: Vec<_> = rest.iter().filter(|flag| *flag != PRINT_CONFIG).cloned().collect();
                 server(&rest, Launcher::Server).map(Self::PrintConfig)
@@ -331,7 +346,7 @@ fn server(arguments: &[String], launcher: Launcher) -> Result<ServerArguments, S
                 server.overrides.push(flag["--override=".len()..].to_owned());
             }
             flag if flag.starts_with('-') => {
-                return Err(format!("unknown option '{flag}' of ottla server\n\n{USAGE}"));
+                return Err(format!("unknown option '{flag}' of ottla server\n\n{SERVER_USAGE}"));
             }
             file if server.file.is_none() => server.file = Some(file.to_owned()),
             extra => {

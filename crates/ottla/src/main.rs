@@ -52,7 +52,12 @@ fn main() -> ExitCode {
         Ok(command) => run(command),
         Err(usage) => {
             eprintln!("{usage}");
-            ExitCode::FAILURE
+            // Kafka's scripts exit with 1.
+            ExitCode::from(if arguments.iter().take(2).any(|word| word.contains("kafka-server-")) {
+                1
+            } else {
+                2
+            })
         }
     }
 }

@@ -65,6 +65,10 @@ pub struct Settings {
 /// Runs a node until it receives a shutdown signal.
 pub fn run(arguments: &ServerArguments) -> ExitCode {
     logging::start();
+    // Plain `ottla` shares its terminal with the user's next commands.
+    if *arguments == ServerArguments::default() && std::env::var_os("OTTLA_LOG").is_none() {
+        logging::set_filter("warn".to_owned());
+    }
     let outcome = Settings::of(arguments).and_then(|settings| {
         let (banner, node_id) = (settings.by_itself, settings.config.node_id);
         let (node, services) = start_with_services(settings)?;
@@ -198,12 +202,13 @@ pub fn read(path: &Path) -> Result<Properties, String> {
 
 fn welcome(node: &Node) -> String {
     let address = node.address();
+    let flag = if address == "127.0.0.1:9092" { String::new() } else { format!(" -b {address}") };
     format!(
         "Ottla {version}, Apache Kafka in one binary, on {address}; data in {data}
 
-  ottla kafka-topics --bootstrap-server {address} --create --topic hello --partitions 3
-  ottla kafka-console-producer --bootstrap-server {address} --topic hello
-  ottla kafka-console-consumer --bootstrap-server {address} --topic hello --from-beginning
+  ottla topic create hello --partitions 3{flag}
+  ottla produce hello 'my first record'{flag}
+  ottla consume hello{flag}
 ",
         version = env!("CARGO_PKG_VERSION"),
         data = node.data(),

@@ -350,6 +350,11 @@ impl Services {
         };
         if plan.services.is_empty() {
             plan.limits.warn_of_no_effect();
+            if cfg!(feature = "services") {
+                tracing::info!(
+                    "no console, schema registry, Connect or SQL runs here; ottla.services=all starts them"
+                );
+            }
             return Ok(services);
         }
         let directory_lock =

@@ -102,8 +102,10 @@ pub fn shop(arguments: &[String]) -> ExitCode {
 }
 
 fn ask(arguments: &[String]) -> Result<bool, String> {
-    let arguments = Arguments::parse(arguments)?;
-    let server = arguments.server.clone();
+    let mut arguments = arguments.to_vec();
+    let connection = commands::SqlConnection::take(&mut arguments);
+    let arguments = Arguments::parse(&arguments)?;
+    let server = connection.server(arguments.server.clone()).map_err(|error| error.message)?;
     with_server(server, false, async |server: &str| prompt::run(arguments, server).await)
 }
 

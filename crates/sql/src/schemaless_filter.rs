@@ -3,6 +3,8 @@
 //! Columns are the fields of a JSON value, so their types can differ from record to record. The condition is compiled once for each
 //! combination of types that occurs.
 
+mod readings;
+
 use std::borrow::Cow;
 
 use ::formats::codec::json::{members, read_value};
@@ -55,6 +57,8 @@ enum Column {
     Partition,
     Offset,
     Time,
+    /// An earlier column, converted.
+    Converted(usize, readings::Reading),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -92,6 +96,7 @@ impl Predicate {
         }
         let mut columns = Vec::new();
         let condition = resolve(&crate::syntax::parser::expression(&text)?, &[], &mut columns)?;
+        let condition = readings::add(&condition, &mut columns)?;
         Ok(Self {
             condition,
             seen: vec![false; columns.len()],
@@ -100,6 +105,43 @@ impl Predicate {
             shapes: Vec::new(),
             row: Vec::new(),
         })
+    }
+
+    /// Whether the text of a search is meant as a condition, even an invalid one, and not as words to look for.
+    pub fn is_condition(text: &str) -> bool {
+        fn has_test(part: &Expression) -> bool {
+            use Expression::{And, Between, Call, Compare, In, IsNull, Like, Not, Or};
+            match part {
+                And(..) | Or(..) | Not(_) => part.parts().into_iter().any(has_test),
+                _ => {
+                    matches!(part, Compare(..) | Between(..) | In(..) | Like { .. } | IsNull(_) | Call { .. })
+                }
+            }
+        }
+        let is_operator =
+            |word| ["=", "==", "<>", "!=", "<", "<=", ">", ">=", "LIKE", "ILIKE"].contains(&word);
+        Self::parse(text)
+            .map_or_else(|_| text.split_whitespace().any(is_operator), |parsed| has_test(&parsed.condition))
+    }
+
+    /// A column as the user has written it.
+    fn name(&self, slot: usize) -> String {
+        let step = |step: &Step| match step {
+            Step::Field(name) => format!("->{name}"),
+            Step::Index(index) => format!("[{index}]"),
+        };
+        match &self.columns[slot] {
+            Column::Key(path) if path.is_empty() => "ROWKEY".to_owned(),
+            Column::Key(path) | Column::Value(path) => {
+                path.iter().map(step).collect::<String>().trim_start_matches("->").to_owned()
+            }
+            Column::ValueText => "ROWVALUE".to_owned(),
+            Column::Header(name) => format!("HEADERS['{name}']"),
+            Column::Partition => "ROWPARTITION".to_owned(),
+            Column::Offset => "ROWOFFSET".to_owned(),
+            Column::Time => "ROWTIME".to_owned(),
+            Column::Converted(inner, _) => self.name(*inner),
+        }
     }
 
     /// Whether the condition uses the key, and whether it uses the value.
@@ -113,16 +155,8 @@ impl Predicate {
 
     /// A field of the condition that no tested record has had.
     pub fn unseen_field(&self) -> Option<String> {
-        self.columns.iter().zip(&self.seen).find_map(|(column, seen)| match column {
-            Column::Key(path) | Column::Value(path) if !seen && !path.is_empty() => {
-                let step = |step: &Step| match step {
-                    Step::Field(name) => format!("->{name}"),
-                    Step::Index(index) => format!("[{index}]"),
-                };
-                Some(path.iter().map(step).collect::<String>().trim_start_matches("->").to_owned())
-            }
-            _ => None,
-        })
+        let is_field = |slot: &usize| matches!(&self.columns[*slot], Column::Key(path) | Column::Value(path) if !path.is_empty());
+        (0..self.columns.len()).filter(is_field).find(|slot| !self.seen[*slot]).map(|slot| self.name(slot))
     }
 
     /// Tests a record. A missing field is null.
@@ -164,6 +198,7 @@ impl Predicate {
                 Column::Partition => number(partition.into()),
                 Column::Offset => number(offset),
                 Column::Time => number(time),
+                Column::Converted(slot, reading) => reading.apply(self.shapes[*slot], &self.row[*slot])?,
             };
             self.shapes.push(shape);
             self.row.push(value);
@@ -196,7 +231,15 @@ impl Predicate {
             Ok(matches!(part, Expression::Slot(slot) if self.shapes[*slot] == (Scalar::Null, false))
                 .then_some(Expression::Null))
         })?;
-        let compiled = compile(&condition, &self.shapes.iter().copied().map(kind).collect::<Vec<_>>())?;
+        let compiled = compile(&condition, &self.shapes.iter().copied().map(kind).collect::<Vec<_>>())
+            .map_err(|error| {
+                let slots = (0..self.columns.len()).rev();
+                Error::statement(
+                    slots.fold(error.message, |text, slot| {
+                        text.replace(&format!("${slot}"), &self.name(slot))
+                    }),
+                )
+            })?;
         match &compiled.kind {
             None | Some(SqlType::Boolean) => Ok(compiled),
             Some(kind) => Err(Error::statement(format!("the filter is of type {kind}, not a condition"))),

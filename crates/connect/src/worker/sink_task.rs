@@ -252,11 +252,11 @@ impl Core {
         let key = task
             .key
             .read_with_headers(topic, record.key.as_ref(), &record.headers)
-            .map_err(|error| (Stage::KeyConverter, error))?;
+            .map_err(|error| (Stage::KeyConverter, unreadable(error, "key", record.key.as_deref())))?;
         let value = task
             .value
             .read_with_headers(topic, record.value.as_ref(), &record.headers)
-            .map_err(|error| (Stage::ValueConverter, error))?;
+            .map_err(|error| (Stage::ValueConverter, unreadable(error, "value", record.value.as_deref())))?;
         let mut headers = Headers::default();
         for header in record.headers.iter() {
             let value = task.header.read(topic, header.value.as_ref());
@@ -479,4 +479,16 @@ impl ErrantRecordReporter for Reporter {
         let bytes = || record.original.as_deref().map_or_else(|| as_text(&record.record), letter);
         self.errors.skip(Stage::TaskPut, error.clone(), origin, bytes, &self.metrics).await
     }
+}
+
+/// Adds to a converter's error which setting chose the converter, and what the bytes look like.
+fn unreadable(error: Error, part: &str, bytes: Option<&[u8]>) -> Error {
+    let mut what = format!("{part}.converter cannot read the {part}");
+    if let Some([0, 0, a, b, c, data @ ..]) = bytes
+        && let id @ 1.. = u32::from_be_bytes([0, *a, *b, *c])
+    {
+        let format = if data.starts_with(b"{\"") { "JSON Schema" } else { "Avro or Protobuf" };
+        what += &format!(", which looks like {format} with the schema id {id}");
+    }
+    error.within(what)
 }

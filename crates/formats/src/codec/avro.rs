@@ -43,7 +43,7 @@ pub(super) fn target<'a>(schema: &'a Schema, names: &'a Names) -> Result<&'a Sch
 }
 
 /// A map with non-string keys is an array of key-value records.
-fn entry<'a>(schema: &'a Schema, names: &'a Names) -> Option<(&'a Schema, &'a Schema)> {
+pub(super) fn entry<'a>(schema: &'a Schema, names: &'a Names) -> Option<(&'a Schema, &'a Schema)> {
     let Schema::Record(record) = target(schema, names).ok()? else { return None };
     let is_entry = record.name.name().ends_with("MapEntry");
     match &record.fields[..] {

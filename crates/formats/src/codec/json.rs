@@ -169,7 +169,50 @@ fn whole(text: &str) -> Option<i64> {
     })
 }
 
-fn write_text(out: &mut String, text: &str) {
+/// Returns the text of a string, number or boolean. An object or array is never taken for text.
+pub(super) fn scalar_text(raw: &str) -> Result<Cow<'_, str>, String> {
+    if raw.starts_with(['{', '[']) { Err(format!("{raw:.60} is not a single value")) } else { plain(raw) }
+}
+
+/// Returns the text of an array's items.
+pub(super) fn items(raw: &str) -> Result<impl Iterator<Item = &str>, String> {
+    let items: Vec<&RawValue> =
+        serde_json::from_str(raw).map_err(|_| format!("{raw:.60} is not an array"))?;
+    Ok(items.into_iter().map(RawValue::get))
+}
+
+/// Returns the text of the member for each of `names`, and refuses other members. Letter case and underscores matter only
+/// where they tell names apart.
+pub(super) fn members_named<'a>(raw: &'a str, names: &[&str]) -> Result<Vec<Option<&'a str>>, String> {
+    let (mut found, fold) =
+        (vec![None; names.len()], |name: &str| name.replace('_', "").to_ascii_lowercase());
+    for (position, (name, value)) in
+        members(raw).map_err(|_| format!("{raw:.60} is not an object"))?.into_iter().enumerate()
+    {
+        let exact =
+            [position].into_iter().chain(0..names.len()).find(|place| names.get(*place) == Some(&&*name));
+        let place = exact.or_else(|| {
+            let mut similar = (0..names.len()).filter(|place| fold(names[*place]) == fold(&name));
+            similar.next().filter(|_| similar.next().is_none())
+        });
+        if found[place.ok_or_else(|| format!("the schema has no field {name}"))?]
+            .replace(value.get())
+            .is_some()
+        {
+            return Err(format!("the field {name} is given twice"));
+        }
+    }
+    Ok(found)
+}
+
+/// Like [`read_value`] for a scalar, but refuses what it would round.
+pub(super) fn read_exactly(raw: &str, kind: &SqlType) -> Result<Value, String> {
+    scalar_text(raw)?;
+    crate::schema_serde::check_lossless(raw, kind)?;
+    read_value(raw, kind)
+}
+
+pub(super) fn write_text(out: &mut String, text: &str) {
     if has_escapes(text) {
         return out.push_str(&serde_json::to_string(text).expect("text is JSON"));
     }

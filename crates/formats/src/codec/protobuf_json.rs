@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use prost_reflect::prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{DynamicMessage, FieldDescriptor, MapKey, ReflectMessage as _, Value as Proto};
 use serde_json::Value as Json;
 
@@ -11,22 +12,23 @@ use crate::data::cast;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 
-pub(crate) fn plain(message: &DynamicMessage) -> Result<String, String> {
+/// `encoded` has the bytes of the message, for the order of its maps.
+pub(crate) fn plain(message: &DynamicMessage, encoded: &[u8]) -> Result<String, String> {
     let mut out = String::new();
-    write_message(&mut out, message)?;
+    write_message(&mut out, message, encoded)?;
     Ok(out)
 }
 
 /// Only arrays, maps and structs need their type to be written.
-fn write_scalar(out: &mut String, value: &Value) {
+pub(super) fn write_scalar(out: &mut String, value: &Value) {
     write_value(out, value, &SqlType::String, true);
 }
 
-fn write_all<T>(
+pub(super) fn write_all<T>(
     out: &mut String,
     [open, close]: [char; 2],
     items: impl IntoIterator<Item = T>,
-    write: impl Fn(&mut String, T) -> Result<(), String>,
+    mut write: impl FnMut(&mut String, T) -> Result<(), String>,
 ) -> Result<(), String> {
     out.push(open);
     for (index, item) in items.into_iter().enumerate() {
@@ -37,16 +39,44 @@ fn write_all<T>(
     Ok(())
 }
 
-fn write_message(out: &mut String, message: &DynamicMessage) -> Result<(), String> {
+/// Returns the contents of a length-delimited field, each time that it occurs.
+fn occurrences(mut encoded: &[u8], field: u32) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        while !encoded.is_empty() {
+            let (number, wire_type) = decode_key(&mut encoded).ok()?;
+            if (number, wire_type) == (field, WireType::LengthDelimited) {
+                let length = decode_varint(&mut encoded).ok()?.try_into().ok()?;
+                return encoded.split_off(..length);
+            }
+            skip_field(wire_type, number, &mut encoded, DecodeContext::default()).ok()?;
+        }
+        None
+    })
+}
+
+/// Whether a well-known message can be written as a single value, from which it is encoded alike.
+fn is_single_value(message: &DynamicMessage) -> bool {
+    match message.descriptor().name() {
+        "Timestamp" => {
+            (-62_135_596_800..253_402_300_800).contains(&number(message, "seconds"))
+                && (0..1_000_000_000).contains(&number(message, "nanos"))
+        }
+        "TimeOfDay" => number(message, "nanos") % 1_000_000 == 0,
+        _ => from_message(message).is_ok(),
+    }
+}
+
+fn write_message(out: &mut String, message: &DynamicMessage, encoded: &[u8]) -> Result<(), String> {
     let descriptor = message.descriptor();
-    match known(&descriptor) {
+
+    match known(&descriptor).filter(|_| is_single_value(message)) {
         None => write_all(out, ['{', '}'], descriptor.fields(), |out, field| {
             let _ = write!(out, "{}:", Json::from(field.name()));
             if field.supports_presence() && !message.has_field(&field) {
                 out.push_str("null");
                 return Ok(());
             }
-            write_field(out, &message.get_field(&field), &field)
+            write_field(out, &message.get_field(&field), &field, &mut occurrences(encoded, field.number()))
         })?,
         Some(SqlType::Timestamp) if number(message, "nanos") % 1_000_000 > 0 => {
             let _ = write!(
@@ -64,20 +94,35 @@ fn write_message(out: &mut String, message: &DynamicMessage) -> Result<(), Strin
     Ok(())
 }
 
-fn write_field(out: &mut String, value: &Proto, field: &FieldDescriptor) -> Result<(), String> {
+fn write_field(
+    out: &mut String,
+    value: &Proto,
+    field: &FieldDescriptor,
+    encoded: &mut dyn Iterator<Item = &[u8]>,
+) -> Result<(), String> {
     match (value, entry(field)) {
         (Proto::U64(number), _) => out.push_str(&number.to_string()),
         (Proto::F32(number), _) if number.is_finite() => out.push_str(&format!("{number:?}")),
-        (Proto::Message(message), _) => write_message(out, message)?,
+        (Proto::Message(message), _) => write_message(out, message, encoded.next().unwrap_or_default())?,
         (Proto::List(items), _) => {
-            write_all(out, ['[', ']'], items, |out, item| write_field(out, item, field))?
+            write_all(out, ['[', ']'], items, |out, item| write_field(out, item, field, encoded))?
         }
         (Proto::Map(entries), Some((_, inner))) => {
             let mut entries: Vec<_> = entries.iter().collect();
-            entries.sort_by_key(|(key, _)| *key);
+            let places = encoded.enumerate().filter_map(|(place, pair)| {
+                let decoded = DynamicMessage::decode(inner.parent_message().clone(), pair).ok()?;
+                Some((decoded.get_field_by_number(1)?.into_owned().into_map_key()?, (place, pair)))
+            });
+            let places: std::collections::HashMap<_, _> = places.collect();
+            entries.sort_by_key(|(key, _)| (places.get(*key).map(|(place, _)| *place), *key));
             write_all(out, ['{', '}'], entries, |out, (key, value)| {
                 let _ = write!(out, "{}:", Json::from(key_text(key)));
-                write_field(out, value, &inner)
+                write_field(
+                    out,
+                    value,
+                    &inner,
+                    &mut occurrences(places.get(key).map_or(&[], |(_, pair)| pair), 2),
+                )
             })?;
         }
         _ => write_scalar(out, &from_proto(value, &field.kind())?),

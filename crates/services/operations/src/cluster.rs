@@ -1,6 +1,7 @@
 //! The cluster as a whole: health, brokers, quorum, disks and transactions.
 
 use client::admin::Health;
+use client::{NodeId, TopicPartition};
 use serde_json::{Value as Json, json};
 
 use crate::{Error, ErrorKind, Result, Session, time};
@@ -38,6 +39,7 @@ pub async fn overview(session: &Session) -> Result<Json> {
     Ok(json!({
         "cluster_id": admin.cluster().metadata().cluster_id, "troubles": troubles, "notices": health.notices,
         "topics": health.topics.iter().filter(|topic| !topic.name.starts_with('_')).count(), "partitions": health.partitions().count(),
+        "internal_partitions": health.topics.iter().filter(|topic| topic.name.starts_with('_')).map(|topic| topic.partitions.len()).sum::<usize>(),
         "brokers": brokers.collect::<Json>(), "quorum": quorum.collect::<Json>(),
         "mirrors": mirrors.iter().map(crate::mirrors::Status::summary).collect::<Json>(),
     }))
@@ -57,6 +59,37 @@ pub async fn disks(session: &Session) -> Result<Vec<Json>> {
         }
     }
     Ok(rows)
+}
+
+/// Lists the partitions whose replicas are being moved.
+///
+/// # Errors
+/// The principal may not describe the cluster.
+pub async fn moves(session: &Session) -> Result<Vec<Json>> {
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Json>();
+    let rows = session.admin().await?.list_reassignments().await?.into_iter().map(|(partition, one)| {
+        json!({"topic": &*partition.topic, "partition": partition.partition.0, "replicas": ids(&one.replicas), "adding": ids(&one.adding), "removing": ids(&one.removing)})
+    });
+    Ok(rows.collect())
+}
+
+/// Starts to move a partition to these brokers, the preferred leader first. Without brokers, it cancels the move.
+///
+/// # Errors
+/// The cluster's reason to refuse it.
+pub async fn move_partition(
+    session: &Session,
+    partition: TopicPartition,
+    brokers: Option<Vec<i32>>,
+) -> Result<()> {
+    let target = [(partition, brokers.map(|ids| ids.into_iter().map(NodeId).collect()))].into();
+    Ok(session
+        .admin()
+        .await?
+        .alter_reassignments(&target, true)
+        .await?
+        .into_iter()
+        .try_for_each(|(_, result)| result)?)
 }
 
 /// Lists the transactions that are open or being completed.

@@ -1,5 +1,8 @@
 //! The connectors of a Kafka Connect cluster.
 
+mod secrets;
+
+pub use secrets::hide_secrets;
 use serde_json::{Value as Json, json};
 use service::http::Method;
 
@@ -62,6 +65,30 @@ pub async fn describe(session: &Session, name: &str) -> Result<Json> {
     (found["config"], found["task_details"], found["topics"]) =
         (config, items(&status["tasks"]).into(), topics(session, name).await.unwrap_or_default().into());
     Ok(found)
+}
+
+/// Lists a connector's offsets, each with its `partition`.
+///
+/// # Errors
+/// An unknown connector, or an unavailable worker.
+pub async fn offsets(session: &Session, name: &str) -> Result<Vec<Json>> {
+    Ok(items(&session.get(Connect, &format!("/connectors/{}/offsets", segment(name)?)).await?["offsets"])
+        .to_vec())
+}
+
+/// Changes these offsets of a stopped connector, or else removes all, so that it starts over.
+///
+/// # Errors
+/// A connector that is not stopped, an invalid offset, or an unavailable worker.
+pub async fn set_offsets(session: &Session, name: &str, offsets: Option<&[Json]>) -> Result<()> {
+    let (method, body) = (
+        if offsets.is_some() { Method::PATCH } else { Method::DELETE },
+        offsets.map(|all| json!({"offsets": all})),
+    );
+    session
+        .call(Connect, method, &format!("/connectors/{}/offsets", segment(name)?), body.as_ref())
+        .await
+        .map(drop)
 }
 
 /// Returns the topics that a connector has used.

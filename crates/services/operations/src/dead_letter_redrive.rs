@@ -10,7 +10,7 @@ use client::admin::ResourceType;
 use client::{Admin, ConsumerRecord, LeaderEpoch, OffsetAndMetadata, OffsetSpec, Record, TopicPartition};
 use serde_json::{Value as Json, json};
 
-use crate::records::{Query, Scan, Span, Writer};
+use crate::records::{Format, Query, Scan, Span, Writer};
 use crate::snapshot::{self, Topic};
 use crate::{Error, ErrorKind, Result, Session};
 
@@ -70,9 +70,11 @@ pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool)
         if is_intact { next.offset.0 } else { 0 }
     };
     let spans = partitions.map(|index| Span::new(index, from(index), i64::MAX)).collect();
-    let mut scan =
-        Scan::open(session, Query { topic: topic.to_owned(), resume: Some(spans), ..Query::default() })
-            .await?;
+    let mut scan = Scan::open(
+        session,
+        Query { topic: topic.to_owned(), resume: Some(spans), formats: [Format::Hex; 2], ..Query::default() },
+    )
+    .await?;
     let mut counts = BTreeMap::<String, u64>::new();
     while let Some(mut letters) = scan.next().await? {
         letters.retain(|letter| !is_seen(&offsets, letter));
@@ -285,7 +287,12 @@ async fn read_originals(
         let spans = near
             .map(|near| Span::new(near[0].0.partition.0, near[0].1, near[near.len() - 1].1 + 1))
             .collect();
-        let query = Query { topic: of_topic[0].0.topic.to_string(), resume: Some(spans), ..Query::default() };
+        let query = Query {
+            topic: of_topic[0].0.topic.to_string(),
+            resume: Some(spans),
+            formats: [Format::Hex; 2],
+            ..Query::default()
+        };
         let mut scan = Scan::open(session, query).await?;
         while let Some(records) = scan.next().await? {
             let keyed = records.into_iter().map(|record| {

@@ -8,7 +8,7 @@ use client::admin::{GroupState, GroupType, MemberDescription};
 use client::{Admin, Offset, OffsetSpec, TopicPartition};
 use serde_json::{Value as Json, json};
 
-use crate::snapshot::{self, Group, Topics};
+use crate::snapshot::{self, Backlog, Group, Topics};
 use crate::{Error, ErrorKind, Result, Session, records, time};
 
 /// Lists the groups.
@@ -17,17 +17,42 @@ use crate::{Error, ErrorKind, Result, Session, records, time};
 /// An unreachable cluster.
 pub async fn list(session: &Session) -> Result<Vec<Json>> {
     let admin = session.admin().await?;
-    let groups = snapshot::groups(admin, None).await?;
-    let (members, topics) = tokio::join!(
-        members(admin, &groups),
-        topics_of(admin, groups.iter().flat_map(|group| group.offsets.keys()).collect())
-    );
-    let topics = topics?;
+    let mut groups = snapshot::groups(admin, None).await?;
+    let members = add_members(admin, &mut groups).await;
+    let topics = topics_of(
+        admin,
+        groups.iter().flat_map(|group| group.offsets.keys().chain(&group.assigned)).collect(),
+    )
+    .await?;
     Ok(groups.iter().map(|group| summary(group, members.get(&group.listing.group_id), &topics)).collect())
 }
 
+/// Returns all groups with the partitions of their members.
+pub(crate) async fn with_assignments(admin: &Admin) -> Result<Vec<Group>> {
+    let mut groups = snapshot::groups(admin, None).await?;
+    add_members(admin, &mut groups).await;
+    Ok(groups)
+}
+
+async fn add_members(admin: &Admin, groups: &mut [Group]) -> HashMap<String, Vec<MemberDescription>> {
+    let mut all = members(admin, groups).await;
+    for group in groups {
+        if is_empty(group) {
+            all.insert(group.listing.group_id.clone(), Vec::new());
+        }
+        let own = all.get(&group.listing.group_id).into_iter().flatten();
+        group.assigned = own.flat_map(|member| member.assignment.iter().cloned()).collect();
+    }
+    all
+}
+
+pub(crate) fn is_empty(group: &Group) -> bool {
+    group.listing.state == Some(GroupState::Empty)
+}
+
 fn summary(group: &Group, members: Option<&Vec<MemberDescription>>, topics: &Topics) -> Json {
-    let (listing, lags) = (&group.listing, group.lag_by_topic(topics));
+    let (listing, lags) = (&group.listing, group.backlogs(topics));
+    let total = (!lags.is_empty()).then(|| lags.values().copied().sum::<Backlog>());
     json!({
         "name": listing.group_id,
         "type": listing.group_type.unwrap_or(GroupType::Classic).to_string().to_lowercase(),
@@ -35,13 +60,16 @@ fn summary(group: &Group, members: Option<&Vec<MemberDescription>>, topics: &Top
         "state": listing.state.unwrap_or(GroupState::Unknown).to_string(),
         "members": members.map(Vec::len),
         "topics": lags.keys().map(|name| &**name).collect::<Vec<_>>(),
-        "lag": lags.values().copied().reduce(i64::saturating_add),
+        "lag": total.map(|total| total.lag),
+        "lag_at_most": total.and_then(|total| total.at_most()),
+        "deleted_unread": total.map(|total| total.deleted),
+        "warnings": total.unwrap_or_default().warnings(),
     })
 }
 
 async fn members(admin: &Admin, groups: &[Group]) -> HashMap<String, Vec<MemberDescription>> {
     let ids = |test: fn(Option<GroupType>) -> bool| {
-        let chosen = groups.iter().filter(|group| test(group.listing.group_type));
+        let chosen = groups.iter().filter(|group| test(group.listing.group_type) && !is_empty(group));
         chosen.map(|group| group.listing.group_id.as_str()).collect::<Vec<_>>()
     };
     let consumers = admin
@@ -53,10 +81,11 @@ async fn members(admin: &Admin, groups: &[Group]) -> HashMap<String, Vec<MemberD
     consumers.chain(share).chain(streams).filter_map(|(id, members)| Some((id, members.ok()?))).collect()
 }
 
-/// Returns the topics of these partitions, with their high watermarks.
-async fn topics_of(admin: &Admin, partitions: Vec<&TopicPartition>) -> Result<Topics> {
+/// Returns the topics of these partitions, with the offsets of both ends.
+pub(crate) async fn topics_of(admin: &Admin, partitions: Vec<&TopicPartition>) -> Result<Topics> {
     let names: BTreeSet<Arc<str>> = partitions.iter().map(|partition| partition.topic.clone()).collect();
     let mut topics = snapshot::layout(admin, Some(&Vec::from_iter(names))).await?;
+    snapshot::add_starts(admin, &mut topics).await?;
     snapshot::add_ends(admin, &mut topics).await?;
     Ok(topics)
 }
@@ -67,11 +96,12 @@ async fn topics_of(admin: &Admin, partitions: Vec<&TopicPartition>) -> Result<To
 /// The group does not exist, or the principal may not describe it.
 pub async fn describe(session: &Session, name: &str) -> Result<Json> {
     let admin = session.admin().await?;
-    let groups = snapshot::groups(admin, Some(name)).await?;
+    let mut groups = snapshot::groups(admin, Some(name)).await?;
+    let members = add_members(admin, &mut groups).await.remove(name);
     let group = groups.first().ok_or_else(|| {
         Error::new(ErrorKind::NotFound, format!("Group '{name}' does not exist, or you may not describe it."))
     })?;
-    let members = members(admin, &groups).await.remove(name);
+
     let owners: BTreeMap<_, _> = members
         .iter()
         .flatten()
@@ -96,6 +126,7 @@ pub async fn describe(session: &Session, name: &str) -> Result<Json> {
     let offsets = partitions.iter().map(|partition| {
         json!({
             "topic": &*partition.topic, "partition": partition.partition.0, "offset": group.offsets.get(partition),
+            "start": snapshot::find(&topics, partition).and_then(|found| found.start),
             "end": snapshot::find(&topics, partition).and_then(|found| found.end), "lag": group.lag(&topics, partition),
             "lag_ms": lag_ms(partition), "client_id": owners.get(partition).map(|member| &member.client_id),
         })
@@ -187,8 +218,7 @@ pub async fn plan_reset(session: &Session, name: &str, scope: &[String], to: Pos
     if partitions.is_empty() {
         return Err(Error::invalid(format!("Group '{name}' has no offsets. Name a topic.")));
     }
-    let mut topics = topics_of(admin, partitions.iter().collect()).await?;
-    snapshot::add_starts(admin, &mut topics).await?;
+    let topics = topics_of(admin, partitions.iter().collect()).await?;
     if let Position::Offset(offset) = to {
         records::check_offset(
             offset,

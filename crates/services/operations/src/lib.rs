@@ -5,8 +5,11 @@
 //! Invariant: an operation uses only the [`Session`] that it is given, so the cluster's ACLs for that session's principal apply to it.
 
 pub mod access;
+#[cfg(feature = "services")]
+pub mod attention;
 pub mod balance;
 pub mod cluster;
+pub mod configs;
 #[cfg(feature = "services")]
 pub mod connectors;
 pub mod dead_letter_redrive;

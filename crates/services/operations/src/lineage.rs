@@ -38,10 +38,7 @@ impl Graph {
     fn owner(&self, group: &Group) -> Option<String> {
         let id = &group.listing.group_id;
         let connector = id.strip_prefix("connect-").map(|name| format!("connector:{name}"));
-        let query = id
-            .strip_prefix("_confluent-ksql-")
-            .and_then(|rest| rest.split_once("query_"))
-            .map(|(_, name)| format!("query:{name}"));
+        let query = queries::query_of_group(id).map(|name| format!("query:{name}"));
         connector.or(query).filter(|id| self.nodes.contains_key(id))
     }
 

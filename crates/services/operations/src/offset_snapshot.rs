@@ -1,12 +1,13 @@
 //! The offsets of topics and groups at one moment, from a constant number of requests to each broker.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
 use client::admin::{GroupListing, GroupType};
 use client::{Admin, OffsetSpec, TopicPartition};
+use protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 
 use crate::{Error, ErrorKind, Result};
 
@@ -51,8 +52,53 @@ pub struct Group {
     pub listing: GroupListing,
     /// Its committed offsets.
     pub offsets: BTreeMap<TopicPartition, i64>,
+    /// The partitions of its members, if they have been requested.
+    pub assigned: BTreeSet<TopicPartition>,
     /// The lag that the broker reports for a share group, which acknowledges out of order.
     share_lag: HashMap<TopicPartition, i64>,
+}
+
+/// What a group has yet to read in some partitions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Backlog {
+    /// The offsets after its commits.
+    pub lag: i64,
+    /// The offsets of partitions without a commit. It may have read any of them.
+    pub uncommitted: i64,
+    /// The offsets after its commits that have been deleted.
+    pub deleted: i64,
+    /// The partitions whose end is unknown.
+    pub offline: usize,
+}
+
+impl Backlog {
+    /// The upper bound of the lag.
+    pub fn at_most(&self) -> Option<i64> {
+        (self.offline == 0).then_some(self.lag.saturating_add(self.uncommitted))
+    }
+
+    /// Why `lag` is not the whole truth.
+    pub fn warnings(&self) -> Vec<String> {
+        let Self { uncommitted, deleted, offline, .. } = *self;
+        let all = [
+            (uncommitted > 0).then(|| format!("The lag is incomplete: partitions without a committed offset have up to {uncommitted} more records.")),
+            (offline > 0).then(|| format!("The lag is incomplete: it is unknown in {offline} partitions without a leader.")),
+            (deleted > 0).then(|| format!("{deleted} records were deleted before the group committed them.")),
+        ];
+        all.into_iter().flatten().collect()
+    }
+}
+
+impl std::iter::Sum for Backlog {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |a, b| Self {
+            lag: a.lag.saturating_add(b.lag),
+            uncommitted: a.uncommitted.saturating_add(b.uncommitted),
+            deleted: a.deleted.saturating_add(b.deleted),
+            offline: a.offline + b.offline,
+        })
+    }
 }
 
 impl Topic {
@@ -67,20 +113,45 @@ impl Topic {
 impl Group {
     /// Returns the number of offsets that the group has yet to read in a partition.
     pub fn lag(&self, topics: &Topics, partition: &TopicPartition) -> Option<i64> {
-        self.share_lag
-            .get(partition)
-            .copied()
-            .or_else(|| Some((find(topics, partition)?.end? - self.offsets.get(partition)?).max(0)))
+        let (log, offset) = (find(topics, partition)?, *self.offsets.get(partition)?);
+        let stored = (log.end? - offset.max(log.start.unwrap_or(0))).max(0);
+        Some(self.share_lag.get(partition).map_or(stored, |lag| stored.min(*lag)))
     }
 
-    /// Returns its lag in each topic that it reads.
+    /// The topics in which it has offsets or members.
+    pub fn topic_names(&self) -> BTreeSet<&Arc<str>> {
+        self.offsets.keys().chain(&self.assigned).map(|partition| &partition.topic).collect()
+    }
+
+    /// Returns its backlog in each topic that it reads.
+    pub fn backlogs(&self, topics: &Topics) -> BTreeMap<Arc<str>, Backlog> {
+        let of_partition = |partition: TopicPartition, log: &Partition| {
+            let (start, none) = (log.start.unwrap_or(0), Backlog::default());
+            match (log.end, self.offsets.get(&partition)) {
+                (None, _) => Backlog { offline: 1, ..none },
+                (Some(end), None) => Backlog { uncommitted: (end - start).max(0), ..none },
+                (_, Some(offset)) => Backlog {
+                    lag: self.lag(topics, &partition).unwrap_or(0),
+                    deleted: (start - offset).max(0),
+                    ..none
+                },
+            }
+        };
+        let of_topic = |name: &Arc<str>| {
+            let partitions = topics.get(name)?.partitions.iter();
+            Some((
+                name.clone(),
+                partitions
+                    .map(|(index, log)| of_partition(TopicPartition::new(name.clone(), *index), log))
+                    .sum(),
+            ))
+        };
+        self.topic_names().into_iter().filter_map(of_topic).collect()
+    }
+
+    /// Returns the lag of its commits in each topic that it reads.
     pub fn lag_by_topic(&self, topics: &Topics) -> BTreeMap<Arc<str>, i64> {
-        let mut lags = BTreeMap::<_, i64>::new();
-        for partition in self.offsets.keys().filter(|partition| topics.contains_key(&partition.topic)) {
-            let sum = lags.entry(partition.topic.clone()).or_default();
-            *sum = sum.saturating_add(self.lag(topics, partition).unwrap_or(0));
-        }
-        lags
+        self.backlogs(topics).into_iter().map(|(name, backlog)| (name, backlog.lag)).collect()
     }
 }
 
@@ -201,23 +272,46 @@ pub async fn add_starts(admin: &Admin, topics: &mut Topics) -> Result<()> {
     Ok(())
 }
 
+/// Fills in the offsets of both ends, and the sizes.
+pub(crate) async fn add_figures(admin: &Admin, topics: &mut Topics) -> Result<()> {
+    add_starts(admin, topics).await?;
+    add_ends(admin, topics).await?;
+    add_sizes(admin, topics).await;
+    Ok(())
+}
+
 /// Fills in the sizes, if the principal may describe the cluster.
 pub async fn add_sizes(admin: &Admin, topics: &mut Topics) {
-    let leaders: std::collections::BTreeSet<i32> = topics
+    let leaders: BTreeSet<i32> = topics
         .values()
         .flat_map(|topic| topic.partitions.values())
         .filter_map(|partition| partition.leader)
         .collect();
     let mut requests = tokio::task::JoinSet::new();
     for leader in leaders {
-        let admin = admin.clone();
-        requests.spawn(
-            async move { (leader, admin.describe_log_dirs(NodeId(leader)).await.unwrap_or_default()) },
-        );
+        let wanted = topics.iter().map(|(name, topic)| DescribableLogDirTopic {
+            topic: name.to_string(),
+            partitions: topic
+                .partitions
+                .iter()
+                .filter(|(_, one)| one.leader == Some(leader))
+                .map(|(index, _)| *index)
+                .collect(),
+        });
+        let request = DescribeLogDirsRequest {
+            topics: Some(wanted.filter(|one| !one.partitions.is_empty()).collect()),
+        };
+        let cluster = admin.cluster().clone();
+        requests.spawn(async move { (leader, cluster.call(NodeId(leader), &request).await) });
     }
-    for (leader, dirs) in requests.join_all().await {
-        let replicas = dirs.into_iter().flat_map(|dir| dir.partitions).filter(|replica| !replica.is_future);
-        fill(topics, replicas.map(|replica| (replica.partition, replica.size)), |partition, size| {
+    for (leader, response) in requests.join_all().await {
+        let sizes =
+            response.iter().flat_map(|all| &all.results).flat_map(|dir| &dir.topics).flat_map(|topic| {
+                let current = topic.partitions.iter().filter(|one| !one.is_future_key);
+                current
+                    .map(|one| (TopicPartition::new(&*topic.name, one.partition_index), one.partition_size))
+            });
+        fill(topics, sizes, |partition, size| {
             if partition.leader == Some(leader) {
                 partition.size = Some(size);
             }
@@ -249,6 +343,7 @@ pub async fn groups(admin: &Admin, only: Option<&str>) -> Result<Vec<Group>> {
             .filter(|(_, offset)| *offset >= 0);
         Group {
             listing,
+            assigned: BTreeSet::new(),
             offsets: committed
                 .chain(shared.iter().map(|(partition, start, _)| (partition.clone(), start.0)))
                 .collect(),
@@ -258,12 +353,13 @@ pub async fn groups(admin: &Admin, only: Option<&str>) -> Result<Vec<Group>> {
     Ok(groups.collect())
 }
 
-/// Returns all groups, and all topics with their high watermarks.
+/// Returns all groups, and all topics with the offsets of both ends.
 ///
 /// # Errors
 /// An unreachable cluster.
 pub async fn take(admin: &Admin) -> Result<(Topics, Vec<Group>)> {
-    let (mut topics, groups) = tokio::try_join!(layout(admin, None), groups(admin, None))?;
+    let (mut topics, groups) = tokio::try_join!(layout(admin, None), crate::groups::with_assignments(admin))?;
+    add_starts(admin, &mut topics).await?;
     add_ends(admin, &mut topics).await?;
     Ok((topics, groups))
 }

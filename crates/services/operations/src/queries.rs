@@ -61,3 +61,52 @@ pub async fn catalog(session: &Session) -> Result<Json> {
     });
     Ok(json!({"sources": sources.collect::<Json>(), "functions": sql::script::function_names()}))
 }
+
+/// Lists the persistent queries with their state and last error.
+pub(crate) async fn persistent(session: &Session) -> Result<Vec<Json>> {
+    let all = show(session, "SHOW QUERIES EXTENDED;", "queryDescriptions").await?;
+    let rows = all.iter().filter(|query| query["queryType"] != "PUSH").map(|query| {
+        let error = &query["queryErrors"][0]["errorMessage"];
+        let is_failing = query["state"] == "ERROR" || query["pauseReason"].is_string() || query["state"] != "PAUSED" && error.is_string();
+        json!({
+            "name": query["id"], "state": query["state"], "statement": query["statementText"], "sources": query["sources"], "sinks": query["sinks"],
+            "error": error, "is_failing": is_failing, "left_out": query["recordsSetAside"], "owner": query["owner"],
+        })
+    });
+    Ok(rows.collect())
+}
+
+/// Lists the persistent queries, each with its group and lag.
+///
+/// # Errors
+/// An unavailable server or cluster.
+pub async fn list(session: &Session) -> Result<Vec<Json>> {
+    let (mut rows, groups) = tokio::try_join!(persistent(session), crate::groups::list(session))?;
+    for row in &mut rows {
+        if let Some(group) = groups
+            .iter()
+            .find(|group| group["name"].as_str().and_then(query_of_group) == row["name"].as_str())
+        {
+            [row["group"], row["lag"], row["lag_at_most"]] =
+                ["name", "lag", "lag_at_most"].map(|field| group[field].clone());
+        }
+    }
+    Ok(rows)
+}
+
+/// Returns the id of the query that consumes in a group.
+pub(crate) fn query_of_group(group: &str) -> Option<&str> {
+    Some(group.strip_prefix("_confluent-ksql-")?.split_once("query_")?.1)
+}
+
+/// Applies `pause`, `resume` or `terminate` to a persistent query.
+///
+/// # Errors
+/// An unknown query or action, or an unavailable server.
+pub async fn control(session: &Session, id: &str, action: &str) -> Result<()> {
+    if !["pause", "resume", "terminate"].contains(&action) {
+        return Err(Error::invalid(format!("'{action}' is not an action of a query.")));
+    }
+    let statement = format!("{action} `{}`;", id.replace('`', "``"));
+    session.call(Sql, Method::POST, "/ksql", Some(&json!({"ksql": statement}))).await.map(drop)
+}

@@ -1,17 +1,29 @@
 //! Reading, searching and writing records.
 
 mod decode;
+mod destination;
 mod encode;
+pub mod envelope;
 pub mod export;
 #[cfg(feature = "services")]
 pub mod files;
 #[cfg(feature = "services")]
 mod filter;
+mod format;
+mod frame;
+mod internal;
+mod limits;
+mod partitioning;
+#[cfg(feature = "services")]
+mod portable_schemas;
 mod reader;
 #[cfg(feature = "services")]
 mod registry;
+mod replay;
+mod sample;
 mod scan;
 mod search;
+mod text_search;
 mod watch;
 #[cfg(not(feature = "services"))]
 mod without_services;
@@ -21,14 +33,19 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use client::TopicPartition;
-pub use decode::{Decoded, Decoder, Format};
-pub use encode::Encoder;
+pub use decode::{Decoded, Decoder};
+pub use destination::{Destination, Timestamps, WriteOptions};
+pub use encode::{Choice, ProtoFile};
+pub use format::Format;
+pub use frame::Parts;
+pub use partitioning::Partitioner;
 pub(crate) use reader::Reader;
 pub use reader::Span;
+pub use replay::Replay;
 pub use scan::{Query, Scan, Start};
 #[cfg(not(feature = "services"))]
-use without_services::{filter, registry};
-pub use write::{Writer, replay};
+use without_services::{filter, portable_schemas, registry};
+pub use write::Writer;
 
 use crate::offset_snapshot::Topic;
 use crate::{Error, ErrorKind, Result, Session};

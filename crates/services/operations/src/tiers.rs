@@ -33,6 +33,7 @@ pub use restore::Restore;
 pub use store::ObjectStorage;
 pub use takeover::{claim, claim_on};
 
+use crate::configs::value;
 use crate::{Error, ErrorKind, Result};
 
 /// Partitions in one request for their state.
@@ -133,8 +134,14 @@ async fn configs(admin: &Admin, kind: ResourceType, names: &[&str]) -> Result<Ve
     Ok(all)
 }
 
-fn value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
-    configs.iter().find(|entry| entry.name == name)?.value.as_deref()
+/// The time of the newest backup in the store, if a broker knows of one.
+///
+/// # Errors
+/// The request is denied.
+pub async fn last_backup(admin: &Admin) -> Result<Option<i64>> {
+    let Some(broker) = admin.describe_cluster().await?.brokers.pop() else { return Ok(None) };
+    let entries = admin.describe_broker_configs(broker.id, &[health_keys::BACKUP]).await?;
+    Ok(value(&entries, health_keys::BACKUP).and_then(|time| time.parse().ok()))
 }
 
 /// What tells this cluster from an earlier one with the same cluster id: the id of its metadata topic.

@@ -22,7 +22,12 @@ pub fn format(ms: i64) -> String {
 pub fn parse(text: &str) -> Result<i64> {
     let text = text.trim().replacen(' ', "T", 1);
     let age = [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)].into_iter().find_map(
-        |(unit, ms)| now_ms().checked_sub(i64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * ms),
+        |(unit, ms)| {
+            now_ms().checked_sub(
+                i64::from(text.strip_prefix('-').unwrap_or(&text).strip_suffix(unit)?.parse::<u32>().ok()?)
+                    * ms,
+            )
+        },
     );
     let local = || {
         let time = ["%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%dT%H:%M"]

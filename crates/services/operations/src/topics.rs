@@ -4,42 +4,43 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::admin::{ConfigChange, ConfigSource, NewTopic, ResourceType, TopicName};
+use client::admin::{NewTopic, ResourceType, TopicName};
+use client::{Offset, TopicPartition};
 use serde_json::{Value as Json, json};
 
-use crate::snapshot::{self, Topic, Topics};
-use crate::{ErrorKind, Result, Session};
+use crate::snapshot::{self, Backlog, Topic, Topics};
+use crate::{Error, ErrorKind, Result, Session, configs, groups, records};
 
 /// Lists the topics. `records_estimate` is the span of offsets, which also counts compacted records and transaction markers.
 ///
 /// # Errors
 /// An unreachable cluster.
 pub async fn list(session: &Session, with_internal: bool) -> Result<Vec<Json>> {
+    list_some(session, |topics| topics.retain(|_, topic| with_internal || !topic.is_internal)).await
+}
+
+/// Like [`list`], for the topics that `choose` leaves. Offsets and sizes are requested for these only.
+///
+/// # Errors
+/// An unreachable cluster.
+pub async fn list_some(session: &Session, choose: impl FnOnce(&mut Topics)) -> Result<Vec<Json>> {
     let admin = session.admin().await?;
     let (mut topics, groups) =
-        tokio::try_join!(snapshot::layout(admin, None), snapshot::groups(admin, None))?;
-    topics.retain(|_, topic| with_internal || !topic.is_internal);
-    add_figures(session, &mut topics).await?;
-    let mut readers = HashMap::<Arc<str>, (usize, i64)>::new();
-    for (name, lag) in groups.iter().flat_map(|group| group.lag_by_topic(&topics)) {
-        let (count, largest) = readers.entry(name).or_default();
-        (*count, *largest) = (*count + 1, lag.max(*largest));
+        tokio::try_join!(snapshot::layout(admin, None), groups::with_assignments(admin))?;
+    choose(&mut topics);
+    snapshot::add_figures(admin, &mut topics).await?;
+    let mut readers = HashMap::<Arc<str>, Vec<Backlog>>::new();
+    for (name, backlog) in groups.iter().flat_map(|group| group.backlogs(&topics)) {
+        readers.entry(name).or_default().push(backlog);
     }
     let row = |(name, topic): (&Arc<str>, &Topic)| {
-        let (mut row, readers) = (summary(name, topic), readers.get(name));
-        row["groups"] = readers.map_or(0, |readers| readers.0).into();
-        row["lag"] = readers.map(|readers| readers.1).into();
+        let (mut row, readers) = (summary(name, topic), readers.get(name).map_or(&[][..], Vec::as_slice));
+        row["groups"] = readers.len().into();
+        row["lag"] = readers.iter().map(|backlog| backlog.lag).max().into();
+        row["lag_at_most"] = readers.iter().filter_map(Backlog::at_most).max().into();
         row
     };
     Ok(topics.iter().map(row).collect())
-}
-
-async fn add_figures(session: &Session, topics: &mut Topics) -> Result<()> {
-    let admin = session.admin().await?;
-    snapshot::add_starts(admin, topics).await?;
-    snapshot::add_ends(admin, topics).await?;
-    snapshot::add_sizes(admin, topics).await;
-    Ok(())
 }
 
 fn summary(name: &str, topic: &Topic) -> Json {
@@ -61,16 +62,18 @@ fn summary(name: &str, topic: &Topic) -> Json {
 /// The topic does not exist, or the principal may not describe it.
 pub async fn describe(session: &Session, name: &str) -> Result<Json> {
     let admin = session.admin().await?;
-    let (topic, groups) = tokio::try_join!(snapshot::layout_of(admin, name), snapshot::groups(admin, None))?;
+    let (topic, groups) =
+        tokio::try_join!(snapshot::layout_of(admin, name), groups::with_assignments(admin))?;
     let mut topics = Topics::from([(name.into(), topic)]);
-    add_figures(session, &mut topics).await?;
+    snapshot::add_figures(admin, &mut topics).await?;
     let mut found = summary(name, &topics[name]);
     let partitions = topics[name].partitions.iter().map(|(index, one)| {
         json!({"partition": index, "leader": one.leader, "replicas": one.replicas, "isr": one.isr, "start": one.start, "end": one.end, "size": one.size})
     });
     found["partition_details"] = partitions.collect();
     let readers = groups.iter().filter_map(|group| {
-        Some(json!({"name": group.listing.group_id, "lag": group.lag_by_topic(&topics).get(name)?}))
+        let backlog = group.backlogs(&topics).remove(name)?;
+        Some(json!({"name": group.listing.group_id, "lag": backlog.lag, "lag_at_most": backlog.at_most()}))
     });
     found["groups"] = readers.collect();
     Ok(found)
@@ -81,17 +84,7 @@ pub async fn describe(session: &Session, name: &str) -> Result<Json> {
 /// # Errors
 /// The topic does not exist, or the principal may not describe its configuration.
 pub async fn configs(session: &Session, name: &str) -> Result<Vec<Json>> {
-    let mut entries = session.admin().await?.describe_config(ResourceType::Topic, name, false).await?;
-    entries.sort_by_key(|entry| (entry.source != ConfigSource::DynamicTopic, entry.name.clone()));
-    let source = |source| match source {
-        ConfigSource::DynamicTopic => "topic",
-        ConfigSource::Default => "default",
-        _ => "broker",
-    };
-    Ok(entries
-        .into_iter()
-        .map(|entry| json!({"name": entry.name, "value": entry.value, "source": source(entry.source)}))
-        .collect())
+    configs::list(session, ResourceType::Topic, name).await
 }
 
 /// Creates a topic. Counts that are not given are the cluster's defaults.
@@ -106,6 +99,10 @@ pub async fn create(
     configs: BTreeMap<String, String>,
 ) -> Result<Json> {
     let admin = session.admin().await?;
+    let configs = configs
+        .iter()
+        .map(|(name, text)| Ok((name.clone(), configs::without_unit(name, text)?)))
+        .collect::<Result<_>>()?;
     let topic = NewTopic { partitions, replication_factor, configs, ..NewTopic::new(name) };
     let created = admin.create_topics(&[topic], false).await?.remove(0)?;
     // The controller responds before every broker has the topic, and the caller's next request is likely to need it.
@@ -131,11 +128,47 @@ pub async fn configure(
     name: &str,
     changes: BTreeMap<String, Option<String>>,
 ) -> Result<()> {
-    let changes: Vec<_> = changes
-        .into_iter()
-        .map(|(name, value)| (name, value.map_or(ConfigChange::Delete, ConfigChange::Set)))
-        .collect();
-    Ok(session.admin().await?.alter_config(ResourceType::Topic, name, &changes).await?)
+    configs::set(session, ResourceType::Topic, name, &changes).await
+}
+
+/// Returns the `records` that these partitions, or all, have now, and the `ends` for [`truncate`].
+///
+/// # Errors
+/// An unknown topic or partition, or a partition without a leader.
+pub async fn plan_truncation(session: &Session, name: &str, partitions: &[i32]) -> Result<Json> {
+    let admin = session.admin().await?;
+    let mut topics = Topics::from([(name.into(), snapshot::layout_of(admin, name).await?)]);
+    snapshot::add_figures(admin, &mut topics).await?;
+    let (mut count, mut ends) = (0, Vec::new());
+    for index in records::choose_partitions(name, &topics[name], partitions)? {
+        let log = &topics[name].partitions[&index];
+        let (start, end) = log
+            .start
+            .zip(log.end)
+            .ok_or_else(|| Error::new(ErrorKind::Unavailable, format!("Partition {index} has no leader.")))?;
+        count += end - start;
+        ends.push((index, end));
+    }
+    Ok(json!({"name": name, "records": count, "ends": ends}))
+}
+
+/// Deletes the records that [`plan_truncation`] has counted, and no newer ones.
+///
+/// # Errors
+/// The cluster's reason to refuse it.
+pub async fn truncate(session: &Session, name: &str, ends: &Json) -> Result<()> {
+    let ends: Vec<(i32, i64)> =
+        serde_json::from_value(ends.clone()).map_err(|_| Error::invalid("The plan is invalid."))?;
+    let before =
+        ends.into_iter().map(|(index, end)| (TopicPartition::new(name, index), Offset(end))).collect();
+    session.admin().await?.delete_records(&before).await?.into_iter().try_for_each(|(partition, result)| {
+        match result {
+            Err(error) if error.code() == Some(client::ErrorCode::POLICY_VIOLATION) => {
+                Err(Error::from(error).at("Only a topic whose cleanup.policy includes delete can be emptied"))
+            }
+            result => result.map(drop).map_err(|error| Error::from(error).at(partition)),
+        }
+    })
 }
 
 /// Increases the number of partitions to `count`.

@@ -86,10 +86,20 @@ pub fn router(options: Options) -> Router {
         .route("/v3/clusters/{cluster}", get(produce_v3::cluster))
         .route("/v3/clusters/{cluster}/topics/{topic}/records", post(produce_v3::records))
         .route("/v3/clusters/{cluster}/topics/{topic}/records:batch", post(produce_v3::batch))
-        .fallback(async || Error::new(404, "HTTP 404 Not Found"))
+        .fallback(not_found)
         .layer(from_fn_with_state(users.clone(), end_with_login))
         .with_state(users);
     ignore_trailing_slash(routes)
+}
+
+async fn not_found(request: Request) -> Error {
+    let message = match request.uri().path().starts_with("/v3/") {
+        true => {
+            "The administrative endpoints of version 3 are not implemented. Use the command line or an admin client."
+        }
+        false => "HTTP 404 Not Found",
+    };
+    Error::new(404, message)
 }
 
 /// A body can take long to arrive, and a poll can wait for minutes.

@@ -3,27 +3,32 @@
 import { call, session } from "./lib/api.js";
 import { badge, card, empty, fill, go, h, heading, leaveView, notice, params } from "./lib/dom.js";
 import { button, field, form } from "./lib/forms.js";
-import { access } from "./pages/access.js";
+import { access, user } from "./pages/access.js";
+import { broker, brokers } from "./pages/brokers.js";
 import { connectorForm } from "./pages/connector-form.js";
 import { connector, connectors } from "./pages/connectors.js";
 import { group, groups, transactions } from "./pages/groups.js";
 import { lineage } from "./pages/lineage.js";
 import { overview } from "./pages/overview.js";
+import { queries } from "./pages/queries.js";
 import { schema, schemas } from "./pages/schemas.js";
+import { openSearch } from "./pages/search.js";
 import { sql } from "./pages/sql.js";
 import { topic, topics } from "./pages/topics.js";
 
 /** The navigation. The first view of a section is its own. */
 const SECTIONS = {
   Overview: { "/": overview },
+  Brokers: { "/brokers": brokers, "/broker": broker },
   Topics: { "/topics": topics, "/topic": topic },
   Groups: { "/groups": groups, "/group": group },
   Transactions: { "/transactions": transactions },
   Schemas: { "/schemas": schemas, "/schema": schema },
   Connectors: { "/connectors": connectors, "/connector": connector, "/connector-form": connectorForm },
   SQL: { "/sql": sql },
+  Queries: { "/queries": queries },
   Lineage: { "/lineage": lineage },
-  Access: { "/access": access },
+  Access: { "/access": access, "/user": user },
 };
 
 const brand = () => h("a.brand", { href: "/" }, h("img", { src: "/assets/icon.svg", alt: "", width: 26, height: 26 }), "Ottla");
@@ -77,7 +82,13 @@ function frame() {
     go(target.getAttribute("href"));
     scrollTo(0, 0);
   });
+  const find = () => document.querySelector("dialog") || openSearch(Object.entries(SECTIONS).map(([name, views]) => ({ kind: "page", name, url: Object.keys(views)[0] })));
+  const finder = h("button.finder", { type: "button", onclick: find, "aria-keyshortcuts": "Control+K Meta+K" }, "Find…", h("kbd", {}, "Ctrl K"));
   addEventListener("keydown", (event) => {
+    if (event.key === "k" && (event.ctrlKey || event.metaKey)) {
+      event.preventDefault();
+      find();
+    }
     const search = main.querySelector("input[type=search]");
     if (event.key !== "/" || !search || /** @type {Element} */ (event.target).closest("input, textarea, select, dialog, .editor")) return;
     event.preventDefault();
@@ -87,7 +98,7 @@ function frame() {
   const account = h("div.account", {}, session.read_only && badge("Read-only", "warn"), h("span.muted", {}, session.cluster), logOut, themeButton());
   const skip = h("a.unseen", { href: "#main", onclick: (event) => (event.preventDefault(), main.querySelector("h1").focus()) }, "Skip to the content");
   draw();
-  return [h("div.frame", {}, h("aside.side", {}, skip, brand(), navigation, account), main), h("div.toasts.stack", { role: "status" })];
+  return [h("div.frame", {}, h("aside.side", {}, skip, brand(), finder, navigation, account), main), h("div.toasts.stack", { role: "status" })];
 }
 
 if (localStorage.getItem("theme")) document.documentElement.dataset.theme = localStorage.getItem("theme");

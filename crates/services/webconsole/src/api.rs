@@ -3,16 +3,19 @@
 //! Invariant: only [`change`] changes the cluster, and a read-only console never calls it. SQL statements are checked one by one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use client::{Record, RecordHeader};
-use operations::records::{self, Encoder, Writer, files};
+use client::TopicPartition;
+use client::admin::ResourceType;
+use operations::balance::{Goal, Plan};
+use operations::records::{Destination, parse_partitions};
 use operations::{
-    Error, ErrorKind, Result, Service, Session, access, cluster, connectors, groups, lineage, queries,
-    schemas, topics,
+    Error, ErrorKind, Result, Service, Session, access, attention, cluster, configs, connectors, groups,
+    lineage, queries, schemas, tiers, topics,
 };
 use serde_json::{Value as Json, json};
 use service::http::{BodyError, RequestBody, Reservation, abort_when};
@@ -20,8 +23,8 @@ use service::topic_log::check_not_internal;
 
 use crate::logins::{self, User};
 use crate::params::Params;
-use crate::upload::{self, UPLOAD_MAX};
-use crate::{Console, paging, streamed_responses};
+use crate::upload::UPLOAD_MAX;
+use crate::{Console, paging, streamed_responses, writes};
 
 const PARAMS_MAX: usize = 32 << 20;
 /// Too small to need any of the memory that requests share.
@@ -149,7 +152,7 @@ pub(crate) fn body_error(error: BodyError) -> Error {
 }
 
 /// Returns the name of a topic that the console may change.
-fn ordinary(topic: &str) -> Result<&str> {
+pub(crate) fn ordinary(topic: &str) -> Result<&str> {
     check_not_internal(topic)
         .map(|()| topic)
         .map_err(|error| Error::new(ErrorKind::Denied, error.to_string()))
@@ -161,6 +164,7 @@ fn session(console: &Console, user: &User, can_log_out: bool) -> Json {
     json!({
         "user": user.name, "can_log_out": can_log_out, "read_only": options.read_only, "export": options.export, "upload_max": UPLOAD_MAX, "version": env!("CARGO_PKG_VERSION"),
         "cluster": target.kafka().bootstrap_servers.join(", "), "services": {"registry": registry, "connect": connect, "sql": sql},
+        "registry_url": target.url(Service::Registry).filter(|url| !url.contains('@')),
     })
 }
 
@@ -184,11 +188,21 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
                 .for_each(add_rate);
             graph
         }
-        "topics.list" => {
-            let mut rows = topics::list(session, params.flag("internal")).await?;
-            rows.iter_mut().for_each(add_rate);
-            paging::page(rows, params)?
+        "attention" => without_secrets(attention::list(session).await),
+        "moves.list" => cluster::moves(session).await?.into(),
+        "moves.plan" => Plan::new(session.admin().await?, &Goal::Balance, Duration::ZERO).await?.to_json(),
+        "tiers.list" => tiers::status(session.admin().await?, &[]).await?.into(),
+        "tiers.backup" => tiers::last_backup(session.admin().await?).await?.into(),
+        "brokers.configs" => configs::list(session, ResourceType::Broker, name()?).await?.into(),
+        "brokers.config_effect" => {
+            configs::effect(session, ResourceType::Broker, name()?, &params.map("configs")).await?
         }
+        "topics.config_effect" => {
+            configs::effect(session, ResourceType::Topic, name()?, &params.map("configs")).await?
+        }
+        "topics.list" => paging::topics(session, params, add_rate).await?,
+        "topics.encoding" => Destination::open(session, name()?, Default::default()).await?.describe(),
+        "topics.plan_truncation" => topics::plan_truncation(session, name()?, &[]).await?,
         "topics.describe" => topics::describe(session, name()?).await?,
         "topics.configs" => topics::configs(session, name()?).await?.into(),
         "records.get" => streamed_responses::one(session, params).await?,
@@ -211,8 +225,14 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
         )
         .await?
         .into(),
-        "connectors.list" => connectors::list(session).await?.into(),
-        "connectors.describe" => connectors::describe(session, name()?).await?,
+        "connectors.list" => without_secrets(connectors::list(session).await?),
+        "connectors.describe" => without_secrets(connectors::describe(session, name()?).await?),
+        // As text, because JavaScript would round their numbers.
+        "connectors.offsets" => {
+            let as_text = |row: &Json| json!({"partition": row["partition"].to_string(), "offset": row["offset"].to_string()});
+            connectors::offsets(session, name()?).await?.iter().map(as_text).collect()
+        }
+        "queries.list" => queries::list(session).await?.into(),
         "connectors.plugins" => connectors::plugins(session).await?.into(),
         "sql.catalog" => queries::catalog(session).await?,
         "sql.split" => {
@@ -258,12 +278,24 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
                 .into()
         }
         "topics.delete" => topics::delete(session, ordinary(name()?)?).await?.into(),
-        "records.produce" => produce(session, params).await?,
-        "records.import" => import(session, params, body).await?,
-        "records.replay" => {
-            records::replay(session, params.query()?, params.optional("target").map(ordinary).transpose()?)
-                .await?
+        "topics.truncate" => topics::truncate(session, ordinary(name()?)?, &params.0["ends"]).await?.into(),
+        "brokers.configure" => {
+            configs::set(session, ResourceType::Broker, name()?, &params.map("configs")).await?.into()
         }
+        "moves.set" => {
+            let brokers = params
+                .optional("brokers")
+                .map(parse_partitions)
+                .transpose()
+                .map_err(|_| Error::invalid("Separate the ids of brokers by commas."))?;
+            let partition =
+                TopicPartition::new(params.text("topic")?, params.number("partition")?.unwrap_or(-1));
+            cluster::move_partition(session, partition, brokers).await?.into()
+        }
+        "records.produce" => writes::produce(session, params).await?,
+        "records.import" => writes::import(session, params, body).await?,
+        "records.replay" => writes::replay(session, params).await?,
+        "queries.control" => queries::control(session, name()?, params.text("action")?).await?.into(),
         "groups.reset" => groups::reset(session, name()?, params.list("plan")).await?.into(),
         "groups.delete" => groups::delete(session, name()?).await?.into(),
         "transactions.abort" => cluster::abort_transaction(session, name()?).await?.into(),
@@ -286,6 +318,17 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
         "connectors.preview" => connectors::preview(session, config).await?.into(),
         "connectors.save" => connectors::save(session, name()?, config, params.flag("replace")).await?.into(),
         "connectors.control" => connectors::control(session, name()?, params.text("action")?).await?.into(),
+        // Only the form that changes a connector gets its secrets.
+        "connectors.config" => connectors::describe(session, name()?).await?["config"].take(),
+        "connectors.reset_offsets" => connectors::set_offsets(session, name()?, None).await?.into(),
+        "connectors.set_offset" => {
+            let parse = |name| {
+                serde_json::from_str::<Json>(params.text(name)?)
+                    .map_err(|error| Error::invalid(format!("The {name} is not JSON: {error}")))
+            };
+            let offsets = [json!({"partition": parse("partition")?, "offset": parse("offset")?})];
+            connectors::set_offsets(session, name()?, Some(&offsets)).await?.into()
+        }
         "users.set_password" => {
             access::set_password(session, name()?, params.text("password")?).await?.into()
         }
@@ -297,49 +340,8 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
     })
 }
 
-async fn produce(session: &Session, params: &Params) -> Result<Json> {
-    let (topic, formats) = (ordinary(params.text("topic")?)?, params.formats()?);
-    let encode = |field: &'static str, format| {
-        let encoded = params.0[field]
-            .as_str()
-            .map(|text| Encoder::new(session, topic, format, field == "key")?.encode(text));
-        encoded.transpose().map_err(|error| error.at(format!("The {field}")))
-    };
-    let headers = params
-        .list("headers")
-        .iter()
-        .filter_map(|pair| Some(RecordHeader::new(pair[0].as_str()?, pair[1].as_str()?.to_owned())));
-    let mut record = Record {
-        key: encode("key", formats[0])?,
-        value: encode("value", formats[1])?,
-        headers: headers.collect(),
-        ..Record::new(topic)
-    };
-    if let Some(partition) = params.number("partition")? {
-        record = record.partition(partition);
-    }
-    let mut writer = Writer::new(session).await?;
-    writer.send(record).await?;
-    Ok(writer
-        .finish()
-        .await?
-        .1
-        .map(|at| json!({"partition": at.partition.partition.0, "offset": at.offset.0}))
-        .into())
-}
-
-async fn import(session: &Session, params: &Params, body: Body) -> Result<Json> {
-    let (file, _decoded) = upload::read(body).await?;
-    let mut options = files::Options::default();
-    options.name = params.text("file")?.to_owned();
-    options.file_type = params.parsed("file_type")?;
-    options.sheet = params.optional("sheet").map(str::to_owned);
-    options.encoding = params.optional("encoding").map(str::to_owned);
-    options.key_field = params.optional("key_field").map(str::to_owned);
-    let (records, notes) = files::records(session, ordinary(params.text("topic")?)?, &file, &options).await?;
-    let mut writer = Writer::new(session).await?;
-    for record in records {
-        writer.send(record).await?;
-    }
-    Ok(json!({"records": writer.finish().await?.0, "notes": notes}))
+fn without_secrets(found: impl Into<Json>) -> Json {
+    let mut found = found.into();
+    connectors::hide_secrets(&mut found);
+    found
 }

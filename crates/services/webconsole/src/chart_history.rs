@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use client::{OffsetSpec, TopicPartition};
-use operations::snapshot::{self, Topics};
+use operations::snapshot::{self, Backlog, Topics};
 use operations::{Result, Session, time};
 use serde_json::{Value as Json, json};
 
@@ -46,10 +46,56 @@ pub(crate) struct Samples {
     ends: HashMap<Arc<str>, Series>,
     /// The records written to topics that are not internal.
     written: Series,
+    lag: Lags,
+    /// With all records of the partitions in which a group has not committed.
+    lag_at_most: Lags,
+}
+
+#[derive(Default)]
+struct Lags {
     group_lag: HashMap<String, Series>,
     /// The largest lag of any group in each topic.
     topic_lag: HashMap<Arc<str>, Series>,
     total_lag: Series,
+}
+
+impl Lags {
+    fn record(
+        &mut self,
+        time: i64,
+        topics: &Topics,
+        groups: &[snapshot::Group],
+        figure: fn(&Backlog) -> i64,
+    ) {
+        let (mut known, mut largest, mut total) =
+            (std::mem::take(&mut self.group_lag), HashMap::<Arc<str>, i64>::new(), 0_i64);
+        for group in groups {
+            let (id, backlogs) = (&group.listing.group_id, group.backlogs(topics));
+            let sum = figure(&backlogs.values().copied().sum());
+            self.group_lag
+                .entry(id.clone())
+                .or_insert_with(|| known.remove(id).unwrap_or_default())
+                .record(time, sum);
+            total = total.saturating_add(sum);
+            for (topic, backlog) in backlogs {
+                let known = largest.entry(topic).or_default();
+                *known = figure(&backlog).max(*known);
+            }
+        }
+        self.topic_lag.retain(|topic, _| largest.contains_key(topic));
+        largest
+            .into_iter()
+            .for_each(|(topic, lag)| self.topic_lag.entry(topic).or_default().record(time, lag));
+        self.total_lag.record(time, total);
+    }
+
+    fn series(&self, topic: Option<&str>, group: Option<&str>) -> Option<&Series> {
+        match (topic, group) {
+            (_, Some(group)) => self.group_lag.get(group),
+            (Some(topic), _) => self.topic_lag.get(topic),
+            _ => Some(&self.total_lag),
+        }
+    }
 }
 
 impl Samples {
@@ -77,28 +123,6 @@ impl Samples {
         self.times.retain(|sampled| *sampled >= time - SPAN_MS);
     }
 
-    fn record_lag(&mut self, time: i64, topics: &Topics, groups: &[snapshot::Group]) {
-        let (mut known, mut largest, mut total) =
-            (std::mem::take(&mut self.group_lag), HashMap::<Arc<str>, i64>::new(), 0_i64);
-        for group in groups {
-            let (id, lags) = (&group.listing.group_id, group.lag_by_topic(topics));
-            let sum = lags.values().copied().fold(0, i64::saturating_add);
-            self.group_lag
-                .entry(id.clone())
-                .or_insert_with(|| known.remove(id).unwrap_or_default())
-                .record(time, sum);
-            total = total.saturating_add(sum);
-            for (topic, lag) in lags {
-                largest.entry(topic).and_modify(|known| *known = lag.max(*known)).or_insert(lag);
-            }
-        }
-        self.topic_lag.retain(|topic, _| largest.contains_key(topic));
-        largest
-            .into_iter()
-            .for_each(|(topic, lag)| self.topic_lag.entry(topic).or_default().record(time, lag));
-        self.total_lag.record(time, total);
-    }
-
     /// A topic's records per second between the last two samples.
     pub(crate) fn rate(&self, topic: &str) -> Option<f64> {
         let last = self.times.len().checked_sub(2)?;
@@ -107,17 +131,18 @@ impl Samples {
 
     /// The series of a topic, of a group, or of the cluster.
     pub(crate) fn chart(&self, topic: Option<&str>, group: Option<&str>) -> Json {
-        let (written, lag) = match (topic, group) {
-            (_, Some(group)) => (None, self.group_lag.get(group)),
-            (Some(topic), _) => (self.ends.get(topic), self.topic_lag.get(topic)),
-            _ => (Some(&self.written), Some(&self.total_lag)),
+        let written =
+            topic.map_or(Some(&self.written), |topic| self.ends.get(topic)).filter(|_| group.is_none());
+        let values = |lags: &Lags| {
+            self.times.iter().map(|time| lags.series(topic, group)?.at(*time)).collect::<Json>()
         };
         let rates = (0..self.times.len())
             .map(|index| written?.rate(self.times[index.checked_sub(1)?], self.times[index]));
         json!({
             "times": self.times.iter().copied().collect::<Json>(),
             "rate": rates.collect::<Json>(),
-            "lag": self.times.iter().map(|time| lag?.at(*time)).collect::<Json>(),
+            "lag": values(&self.lag),
+            "lag_at_most": values(&self.lag_at_most),
         })
     }
 }
@@ -144,14 +169,12 @@ impl History {
 
     async fn sample(&self, session: &Session) -> Result<()> {
         let admin = session.admin().await?;
-        let ((mut topics, groups), now) = (snapshot::take(admin).await?, time::now_ms());
+        let ((topics, groups), now) = (snapshot::take(admin).await?, time::now_ms());
         let last = self.samples().times.back().copied();
         if last.is_some_and(|last| last >= now) {
             return Ok(());
         }
-        if last.is_some() && topics.keys().any(|name| !self.samples().ends.contains_key(name)) {
-            snapshot::add_starts(admin, &mut topics).await?;
-        }
+
         if last.is_none()
             && topics.values().map(|topic| topic.partitions.len()).sum::<usize>() <= BACKFILL_PARTITIONS_MAX
         {
@@ -171,7 +194,10 @@ impl History {
         }
         let mut samples = self.samples();
         samples.record_ends(now, &topics, |_, topic| topic.sum(|partition| partition.end));
-        samples.record_lag(now, &topics, &groups);
+        samples.lag.record(now, &topics, &groups, |backlog| backlog.lag);
+        samples
+            .lag_at_most
+            .record(now, &topics, &groups, |backlog| backlog.lag.saturating_add(backlog.uncommitted));
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ mod paging;
 mod params;
 mod streamed_responses;
 mod upload;
+mod writes;
 
 use std::sync::Arc;
 

@@ -2,7 +2,8 @@
 
 use std::cmp::Ordering;
 
-use operations::Result;
+use operations::snapshot::Topics;
+use operations::{Result, Session};
 use serde_json::{Value as Json, json};
 
 use crate::params::Params;
@@ -21,6 +22,29 @@ pub(crate) fn page(mut rows: Vec<Json>, params: &Params) -> Result<Json> {
     Ok(
         json!({"total": order.len(), "rows": order.into_iter().skip(skip).take(limit).map(|(_, row)| row.clone()).collect::<Json>()}),
     )
+}
+
+/// Like [`page`] for topics. In the order of names, only those of the page need their figures.
+pub(crate) async fn topics(session: &Session, params: &Params, complete: impl Fn(&mut Json)) -> Result<Json> {
+    let search = params.optional("search").unwrap_or_default().to_lowercase();
+    let is_by_name =
+        params.optional("sort").is_none_or(|column| column == "name") && !params.flag("descending");
+    let (skip, limit, mut total) =
+        (params.number("skip")?.unwrap_or(0), params.number("limit")?.unwrap_or(usize::MAX), 0);
+    let choose = |all: &mut Topics| {
+        let with_internal = params.flag("internal");
+        all.retain(|name, topic| {
+            (with_internal || !topic.is_internal)
+                && (search.is_empty() || name.to_lowercase().contains(&search))
+        });
+        total = all.len();
+        if is_by_name {
+            *all = std::mem::take(all).into_iter().skip(skip).take(limit).collect();
+        }
+    };
+    let mut rows = operations::topics::list_some(session, choose).await?;
+    rows.iter_mut().for_each(complete);
+    if is_by_name { Ok(json!({"total": total, "rows": rows})) } else { page(rows, params) }
 }
 
 fn compare(a: &Json, b: &Json) -> Ordering {

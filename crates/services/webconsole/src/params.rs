@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use operations::records::{Format, Query, Span, parse_partitions};
+use operations::records::{Format, ProtoFile, Query, Span, parse_partitions};
 use operations::{Error, Result};
 use serde_json::Value as Json;
 
@@ -57,6 +57,16 @@ impl Params {
         Ok([self.parsed("key_format")?.unwrap_or_default(), self.parsed("value_format")?.unwrap_or_default()])
     }
 
+    /// The `.proto` file of values, and its message.
+    pub(crate) fn proto(&self) -> (Option<ProtoFile>, Option<String>) {
+        let file = self.optional("proto").map(|text| {
+            let mut file = ProtoFile::default();
+            file.text = text.to_owned();
+            file
+        });
+        (file, self.optional("message").map(str::to_owned))
+    }
+
     /// The records that the request is about.
     pub(crate) fn query(&self) -> Result<Query> {
         let span = |span: &Json| {
@@ -76,7 +86,8 @@ impl Params {
         query.start = self.parsed("from")?.unwrap_or_default();
         query.resume = spans.transpose()?;
         query.key = self.optional("key").map(str::to_owned);
-        query.filter = self.optional("filter").map(str::to_owned);
+        self.optional("filter").into_iter().for_each(|input| query.search_for(input));
+        (query.proto, query.message) = self.proto();
         query.formats = self.formats()?;
         query.uncommitted = self.flag("uncommitted");
         Ok(query)

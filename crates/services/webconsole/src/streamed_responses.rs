@@ -64,7 +64,7 @@ pub(crate) async fn scan(session: &Session, params: &Params) -> Result<Response>
     Ok((JSON_LINES, body).into_response())
 }
 
-async fn first(session: &Session, params: &Params) -> Result<(Scan, ConsumerRecord)> {
+pub(crate) async fn first(session: &Session, params: &Params) -> Result<(Scan, ConsumerRecord)> {
     let mut scan = Scan::open(session, params.query()?).await?;
     while let Some(records) = scan.next().await? {
         if let Some(record) = records.into_iter().next() {
@@ -110,14 +110,18 @@ pub(crate) async fn export(session: &Session, params: &Params) -> Result<Respons
         query.start = Start::Oldest;
     }
     let headers = download(&format!("{}.jsonl", query.topic));
+    let mut export = export::Export::new(session);
     let mut scan = Scan::open(session, query).await?;
     let body = streamed::body(async move |out| {
         loop {
             match scan.next().await {
                 Ok(Some(records)) if records.is_empty() => tokio::task::yield_now().await,
                 Ok(Some(records)) => {
-                    out.write(records.iter().map(|record| export::line(record) + "\n").collect::<String>())
-                        .await
+                    let lines = records.iter().map(|record| Ok(export.line(&mut scan, record)? + "\n"));
+                    match lines.collect::<Result<String>>() {
+                        Ok(text) => out.write(text).await,
+                        Err(error) => return out.fail(error.message).await,
+                    }
                 }
                 Ok(None) => return,
                 Err(error) => return out.fail(error.message).await,

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use operations::{Result, Session, access};
 use serde_json::{Value as Json, json};
 
-use crate::output::{Output, table};
+use crate::output::{DryRun, Output, table};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -18,7 +18,12 @@ pub(crate) enum Command {
     Create(Acls),
     /// Delete exactly the ACLs that `create` adds with the same arguments
     #[command(alias = "rm")]
-    Delete(Acls),
+    Delete {
+        #[command(flatten)]
+        acls: Acls,
+        #[command(flatten)]
+        dry_run: DryRun,
+    },
 }
 
 #[derive(Args)]
@@ -100,8 +105,11 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             access::create_acls(session, &acls.rows()).await?;
             output.rows(acls.rows(), COLUMNS)
         }
-        Command::Delete(acls) => {
-            output.confirm(&format!("\n{}Delete these ACLs?", table(&acls.rows().into(), COLUMNS)))?;
+        Command::Delete { acls, dry_run } => {
+            let rows = acls.rows().into();
+            if dry_run.stops(output, &rows, &table(&rows, COLUMNS), "Delete these ACLs")? {
+                return Ok(());
+            }
             let count = access::delete_acls(session, &acls.rows()).await?;
             output.done(json!({"deleted": count}), &format!("ACLs deleted: {count}."))
         }

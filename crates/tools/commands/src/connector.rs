@@ -6,7 +6,7 @@ use clap::Subcommand;
 use operations::{Error, Result, Session, connectors};
 use serde_json::{Value as Json, json};
 
-use crate::output::{Output, fields, printable, table};
+use crate::output::{DryRun, Output, fields, printable, table};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -30,6 +30,16 @@ pub(crate) enum Command {
     Preview { file: PathBuf },
     /// Pause a connector
     Pause { name: String },
+    /// Stop a connector and its tasks, so that its offsets can be reset
+    Stop { name: String },
+    /// Show a connector's offsets
+    Offsets { name: String },
+    /// Remove the offsets of a stopped connector, so that it starts over
+    Reset {
+        name: String,
+        #[command(flatten)]
+        dry_run: DryRun,
+    },
     /// Resume a connector
     Resume { name: String },
     /// Restart a connector and its tasks
@@ -42,7 +52,11 @@ pub(crate) enum Command {
     },
     /// Delete a connector
     #[command(alias = "rm")]
-    Delete { name: String },
+    Delete {
+        name: String,
+        #[command(flatten)]
+        dry_run: DryRun,
+    },
 }
 
 fn read(file: &Path) -> Result<(String, Json, Option<String>)> {
@@ -105,6 +119,23 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             )
         }
         Command::Pause { name } => control(&name, "pause", "Paused").await,
+        Command::Stop { name } => control(&name, "stop", "Stopped").await,
+        Command::Offsets { name } => {
+            output.rows(connectors::offsets(session, &name).await?, "partition offset")
+        }
+        Command::Reset { name, dry_run } => {
+            let offsets = connectors::offsets(session, &name).await?.into();
+            if dry_run.stops(
+                output,
+                &offsets,
+                &table(&offsets, "partition offset"),
+                &format!("Remove these offsets of {name}"),
+            )? {
+                return Ok(());
+            }
+            connectors::set_offsets(session, &name, None).await?;
+            output.done(json!({"name": name}), &format!("Reset the offsets of {name}."))
+        }
         Command::Resume { name } => control(&name, "resume", "Resumed").await,
         Command::Restart { name } => control(&name, "restart", "Restarted").await,
         Command::SetOwner { name, user } => {
@@ -112,8 +143,16 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             connectors::set_owner(session, &name, &owner).await?;
             output.done(json!({"name": name, "owner": owner}), &format!("{owner} owns {name}."))
         }
-        Command::Delete { name } => {
-            output.confirm(&format!("Delete the connector {name}?"))?;
+        Command::Delete { name, dry_run } => {
+            let details = fields(&connectors::describe(session, &name).await?, "name class state topics");
+            if dry_run.stops(
+                output,
+                &json!({"name": name}),
+                &details,
+                &format!("Delete the connector {name}"),
+            )? {
+                return Ok(());
+            }
             control(&name, "delete", "Deleted").await
         }
     }

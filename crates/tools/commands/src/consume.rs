@@ -1,35 +1,48 @@
 //! `ottla consume`. It joins no group and commits nothing.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::io::IsTerminal;
+use std::path::PathBuf;
 
 use clap::Args;
 use client::ConsumerRecord;
-use operations::records::{Decoder, Format, Query, Scan, Start, export};
+use operations::records::export::Export;
+use operations::records::{Decoder, Format, Query, Scan, Start, envelope};
 use operations::{Error, Result, Session};
 
 use crate::output::{self, Output};
 
 #[derive(Args)]
 pub(crate) struct Command {
-    topic: String,
-    /// oldest, end, an offset, a time (UTC unless it has a zone), @MILLISECONDS, or an age such as 15m
-    #[arg(long, value_name = "POSITION", default_value = "oldest")]
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// oldest, end, an offset, -N for N before each partition's end, a time (UTC unless it has a zone), @MILLISECONDS, or an age such as 15m
+    #[arg(
+        long,
+        alias = "offset",
+        value_name = "POSITION",
+        default_value = "oldest",
+        allow_hyphen_values = true
+    )]
     from: Start,
-    /// Read the newest COUNT records
+    /// Read the newest COUNT records of each topic
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["from", "count"])]
     last: Option<usize>,
     /// Stop after COUNT records
-    #[arg(short = 'n', long)]
+    #[arg(short = 'n', short_alias = 'c', long, alias = "num")]
     count: Option<usize>,
     /// Wait for new records instead of stopping at the end
     #[arg(short, long)]
     follow: bool,
     /// Only these partitions
-    #[arg(short, long, value_delimiter = ',')]
+    #[arg(short, long, alias = "partitions", value_delimiter = ',')]
     partition: Vec<i32>,
     /// Only records with this key
-    #[arg(short, long)]
+    #[arg(short, long, allow_negative_numbers = true)]
     key: Option<String>,
+    /// Only records whose key, value or headers contain this text, in any letter case
+    #[arg(long, value_name = "TEXT")]
+    grep: Option<String>,
     /// Only records that meet a SQL condition, such as "amount > 100"
     #[arg(short = 'w', long = "where", value_name = "CONDITION", hide = !crate::HAS_SERVICES)]
     filter: Option<String>,
@@ -39,64 +52,157 @@ pub(crate) struct Command {
     /// How keys are decoded; like --value-format
     #[arg(long, value_name = "FORMAT", default_value = "auto")]
     key_format: Format,
-    /// auto, text, json, registry, integer, hex or base64
+    /// auto, text, json, registry, integer, int16, int32, int64, float, double, hex or base64
     #[arg(long, value_name = "FORMAT", default_value = "auto")]
     value_format: Format,
-    /// Print the lossless format that `ottla produce --file` reads
+    /// A .proto file that decodes values without a schema id
+    #[arg(long, value_name = "FILE", conflicts_with = "value_format", hide = !crate::HAS_SERVICES)]
+    proto: Option<PathBuf>,
+    /// Its message, if it has several
+    #[arg(long, value_name = "NAME", requires = "proto", hide = !crate::HAS_SERVICES)]
+    message: Option<String>,
+    /// Print the key and this text before each value
+    #[arg(short = 'K', long, value_name = "TEXT", conflicts_with = "export", value_parser = crate::separator)]
+    key_separator: Option<String>,
+    /// Print the lossless format that `ottla produce --file` reads, with the records' schemas
     #[arg(long)]
     export: bool,
 }
 
-pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
-    if command.from == Start::Newest {
-        return Err(Error::invalid(
-            "Use --last COUNT for the newest records, or --from end for those that arrive from now on.",
-        ));
+impl Command {
+    fn query(&self, topic: &str) -> Result<Query> {
+        if self.from == Start::Newest {
+            return Err(Error::invalid(
+                "Use --last COUNT for the newest records, or --from end for those that arrive from now on.",
+            ));
+        }
+        let mut query = Query::default();
+        query.start = if self.last.is_some() { Start::Newest } else { self.from };
+        (query.limit, query.follow) = (self.last.or(self.count), self.follows());
+        (query.topic, query.partitions) = (topic.to_owned(), self.partition.clone());
+        (query.key, query.filter, query.text) = (self.key.clone(), self.filter.clone(), self.grep.clone());
+        (query.formats, query.uncommitted) = ([self.key_format, self.value_format], self.uncommitted);
+        (query.proto, query.message) =
+            (self.proto.as_deref().map(crate::proto_file::read).transpose()?, self.message.clone());
+        Ok(query)
     }
-    let mut query = Query::default();
-    query.start = if command.last.is_some() { Start::Newest } else { command.from };
-    (query.limit, query.follow) =
-        (command.last.or(command.count), command.follow || command.from == Start::End);
-    (query.topic, query.partitions, query.key, query.filter) =
-        (command.topic, command.partition, command.key, command.filter);
-    (query.formats, query.uncommitted) = ([command.key_format, command.value_format], command.uncommitted);
-    // A page is chosen by timestamp, so it is printed in that order.
-    let is_page = query.limit.is_some_and(|limit| limit <= 10_000 || command.last.is_some()) && !query.follow;
-    let (mut scan, mut pending, mut has_warned) = (Scan::open(session, query).await?, Vec::new(), false);
-    let is_terminal = std::io::stdout().is_terminal();
-    let mut trouble = None;
-    loop {
-        let is_over = scan.next().await?.map(|records| pending.extend(records)).is_none();
-        if std::mem::replace(&mut trouble, scan.trouble()) != trouble {
-            eprintln!("ottla: {}", trouble.as_deref().unwrap_or("The topic can be read again."));
-        }
-        if is_page && !is_over {
-            continue;
-        }
+
+    fn follows(&self) -> bool {
+        self.follow || self.from == Start::End
+    }
+
+    /// A page is chosen by timestamp, so it is printed in that order.
+    fn is_page(&self) -> bool {
+        (self.last.is_some() || self.count.is_some_and(|count| count <= 10_000)) && !self.follows()
+    }
+}
+
+struct Printer<'a> {
+    export: Option<Export>,
+    is_json: bool,
+    is_terminal: bool,
+    key_separator: Option<&'a str>,
+    /// How many more records may be printed.
+    left: usize,
+    warnings: BTreeSet<&'static str>,
+}
+
+impl Printer<'_> {
+    fn print(&mut self, scan: &mut Scan, records: &[ConsumerRecord]) -> Result<()> {
         let mut text = String::new();
-        for record in
-            if is_page { by_time(std::mem::take(&mut pending)) } else { std::mem::take(&mut pending) }
-        {
-            let line = match (command.export, output.is_json()) {
-                (true, _) => export::line(&record),
-                (_, true) => scan.decoder().json_line(&record),
-                _ => value(scan.decoder(), &record, &mut has_warned),
+        for record in records.iter().take(self.left) {
+            let line = match &mut self.export {
+                Some(export) => export.line(scan, record)?,
+                None if self.is_json => envelope::line(scan.decoder(), record),
+                None => self.plain_line(scan.decoder(), record),
             };
-            text += &if is_terminal { output::printable(&line, true) } else { line.as_str().into() };
+            text += &if self.is_terminal { output::printable(&line, true) } else { line.as_str().into() };
             text.push('\n');
         }
-        output::write(text.as_bytes())?;
-        if is_over {
-            let progress = scan.progress();
-            print_warnings(&progress);
-            let tested_none = progress["skipped"] != 0 && progress["skipped"] == progress["scanned"];
-            return if tested_none {
-                Err(Error::invalid("The condition could not be tested on any record."))
-            } else {
-                Ok(())
-            };
+        self.left = self.left.saturating_sub(records.len());
+        output::write(text.as_bytes())
+    }
+
+    fn plain_line(&mut self, decoder: &mut Decoder, record: &ConsumerRecord) -> String {
+        let (mut line, mut is_ambiguous) =
+            (self.text(decoder, record, false).unwrap_or_else(|| "null".to_owned()), false);
+        if let Some(separator) = self.key_separator {
+            let key = self.text(decoder, record, true);
+            line = format!("{}{separator}{line}", key.as_deref().unwrap_or_default());
+            is_ambiguous =
+                crate::produce::split_key(&line, separator).map(|(own, _)| own).filter(|own| !own.is_empty())
+                    != key.as_deref();
+        }
+        if !self.is_terminal && (is_ambiguous || line.is_empty() || line.contains(['\n', '\r'])) {
+            self.warn_once(
+                "some records cannot be read back from these lines",
+                record,
+                "use -o json or --export",
+            );
+        }
+        line
+    }
+
+    fn text(&mut self, decoder: &mut Decoder, record: &ConsumerRecord, is_key: bool) -> Option<String> {
+        let decoded = decoder.decode(record, is_key)?;
+        if let Some(error) = &decoded.error {
+            self.warn_once("values that cannot be decoded are printed in hexadecimal", record, error);
+        }
+        Some(decoded.text.into_owned())
+    }
+
+    fn warn_once(&mut self, what: &'static str, record: &ConsumerRecord, reason: &str) {
+        if self.warnings.insert(what) {
+            output::warn(format!(
+                "{what}; the first is at partition {}, offset {}: {reason}",
+                record.partition, record.offset
+            ));
         }
     }
+}
+
+/// Several topics are read one after the other, or in turns if they are followed.
+pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
+    if command.export && command.topics.len() > 1 {
+        return Err(Error::invalid("An export has the records of one topic."));
+    }
+    let mut scans = VecDeque::new();
+    for topic in &command.topics {
+        scans.push_back((Scan::open(session, command.query(topic)?).await?, None));
+    }
+    let mut printer = Printer {
+        export: command.export.then(|| Export::new(session)),
+        is_json: output.is_json(),
+        is_terminal: std::io::stdout().is_terminal(),
+        key_separator: command.key_separator.as_deref(),
+        left: command.count.unwrap_or(usize::MAX),
+        warnings: BTreeSet::new(),
+    };
+    let (mut page, mut outcome) = (Vec::new(), Ok(()));
+    while let Some((scan, trouble)) = scans.front_mut() {
+        let records = if printer.left > 0 { scan.next().await? } else { None };
+        if std::mem::replace(trouble, scan.trouble()) != *trouble {
+            output::warn(trouble.as_deref().unwrap_or("The topic can be read again."));
+        }
+        match records {
+            Some(records) if command.is_page() => page.extend(records),
+            Some(records) => {
+                printer.print(scan, &records)?;
+                scans.rotate_left(usize::from(command.follows()));
+            }
+            None => {
+                printer.print(scan, &by_time(std::mem::take(&mut page)))?;
+                let progress = scan.progress();
+                print_warnings(&progress);
+                if progress["skipped"] != 0 && progress["skipped"] == progress["scanned"] {
+                    outcome = Err(Error::invalid("The condition could not be tested on any record."));
+                }
+                scans.pop_front();
+            }
+        }
+    }
+    printer.export.and_then(|export| export.warning()).into_iter().for_each(output::warn);
+    outcome
 }
 
 /// Prints the warnings of a scan.
@@ -125,19 +231,4 @@ fn by_time(mut records: Vec<ConsumerRecord>) -> Vec<ConsumerRecord> {
         .collect();
     timed.sort_by_key(|(time, _)| *time);
     timed.into_iter().map(|(_, record)| record).collect()
-}
-
-fn value(decoder: &mut Decoder, record: &ConsumerRecord, has_warned: &mut bool) -> String {
-    let Some(decoded) = record.value.as_ref().map(|bytes| decoder.decode(bytes, false)) else {
-        return "null".to_owned();
-    };
-    if let Some(error) = decoded.error.filter(|_| !std::mem::replace(has_warned, true)) {
-        eprintln!(
-            "ottla: values that cannot be decoded are printed in hexadecimal; the first is at partition {}, offset {}: {}",
-            record.partition,
-            record.offset,
-            output::printable(&error, false)
-        );
-    }
-    decoded.text.into_owned()
 }

@@ -5,7 +5,7 @@ use operations::groups::{self, Position};
 use operations::{Result, Session};
 use serde_json::json;
 
-use crate::output::{Output, fields, table};
+use crate::output::{DryRun, Output, fields, table, warn_of_lag};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -29,15 +29,23 @@ pub(crate) enum Command {
     },
     /// Delete a group that has no members, with its offsets
     #[command(alias = "rm")]
-    Delete { name: String },
+    Delete {
+        name: String,
+        #[command(flatten)]
+        dry_run: DryRun,
+    },
 }
 
 const PLAN: &str = "topic partition offset new_offset new_lag";
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
-        Command::List => output.rows(groups::list(session).await?, "name type state members lag topics"),
+        Command::List => output.rows(
+            groups::list(session).await.inspect(|rows| warn_of_lag(rows))?,
+            "name type state members lag topics",
+        ),
         Command::Describe { name } => output.print(groups::describe(session, &name).await?, |group| {
+            warn_of_lag(std::slice::from_ref(group));
             let members = (!group["member_details"][0].is_null())
                 .then(|| table(&group["member_details"], "id client_id host assignment"));
             let parts = [
@@ -57,8 +65,17 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             }
             output.rows(plan, PLAN)
         }
-        Command::Delete { name } => {
-            output.confirm(&format!("Delete the group {name} with its offsets?"))?;
+        Command::Delete { name, dry_run } => {
+            let group = groups::describe(session, &name).await?;
+            let offsets = table(&group["offsets"], "topic partition offset lag");
+            if dry_run.stops(
+                output,
+                &group,
+                &offsets,
+                &format!("Delete the group {name} with its offsets"),
+            )? {
+                return Ok(());
+            }
             groups::delete(session, &name).await?;
             output.done(json!({"name": name}), &format!("Deleted {name}."))
         }

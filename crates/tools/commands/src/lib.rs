@@ -19,6 +19,7 @@ pub mod mirror;
 mod output;
 mod produce;
 mod profile;
+mod proto_file;
 mod queue;
 #[doc(hidden)]
 pub mod random;
@@ -39,6 +40,8 @@ use operations::{Error, Result, Session};
 
 use crate::output::Output;
 use crate::profile::Connection;
+#[cfg(feature = "services")]
+pub use crate::profile::SqlConnection;
 
 /// The first words of the commands.
 pub const NAMES: [&str; 15] = [
@@ -94,7 +97,7 @@ enum Command {
     #[command(subcommand)]
     Queue(queue::Command),
     /// Write records from standard input, an argument or a file
-    Produce(produce::Command),
+    Produce(Box<produce::Command>),
     /// Read, search, follow or export a topic
     Consume(consume::Command),
     /// Work with the schema registry
@@ -211,7 +214,7 @@ async fn on_cluster(command: Command, session: &Session, output: &Output) -> Res
         Command::Queue(command) => queue::run(command, session, output).await,
         Command::Cluster(command) => cluster::balance::run(command, session, output).await,
         Command::Restore(command) => restore::run(command, session, output).await,
-        Command::Produce(command) => produce::run(command, session, output).await,
+        Command::Produce(command) => produce::run(*command, session, output).await,
         Command::Consume(command) => consume::run(command, session, output).await,
         Command::User(command) => user::run(command, session, output).await,
         Command::Acl(command) => acl::run(command, session, output).await,
@@ -225,6 +228,11 @@ fn pair(text: &str) -> Result<(String, String), String> {
         .filter(|(name, _)| !name.is_empty())
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .ok_or_else(|| "expected NAME=VALUE".to_owned())
+}
+
+/// Parses the text between a key and a value. `\t` is a tab.
+fn separator(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() { Err("it is empty") } else { Ok(text.replace("\\t", "\t")) }
 }
 
 fn io_error(path: &std::path::Path) -> impl Fn(std::io::Error) -> Error {

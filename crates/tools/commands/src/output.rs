@@ -18,6 +18,34 @@ pub(crate) struct Output {
     yes: bool,
 }
 
+/// The flag of each command that destroys something or changes many things.
+#[derive(Args)]
+pub(crate) struct DryRun {
+    /// Only show the effect
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+impl DryRun {
+    /// Prints the effect if this is a dry run, and returns whether it is. `action` is an imperative without a full stop.
+    pub(crate) fn shows(&self, output: &Output, effect: &Json, details: &str, action: &str) -> Result<bool> {
+        if self.dry_run {
+            output.print(effect.clone(), |_| {
+                format!("{details}Dry run: {}. Nothing was changed.\n", printable(action, false))
+            })?;
+        }
+        Ok(self.dry_run)
+    }
+
+    /// Like [`Self::shows`], but otherwise it asks for confirmation.
+    pub(crate) fn stops(&self, output: &Output, effect: &Json, details: &str, action: &str) -> Result<bool> {
+        if !self.shows(output, effect, details, action)? {
+            output.confirm(&format!("{}{details}{action}?", if details.is_empty() { "" } else { "\n" }))?;
+        }
+        Ok(self.dry_run)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Format {
     Text,
@@ -86,6 +114,36 @@ pub(crate) fn fields(object: &Json, fields: &str) -> String {
     align(fields.split(' ').map(|field| vec![heading(field), cell(&object[field])]).collect())
 }
 
+/// Formats the first records of a preview.
+pub(crate) fn first_records(preview: &Json) -> String {
+    if preview["first"][0].is_null() {
+        String::new()
+    } else {
+        table(&preview["first"], "topic partition key_format key value_format value")
+    }
+}
+
+/// Prints a message to standard error.
+pub(crate) fn warn(text: impl AsRef<str>) {
+    eprintln!("ottla: {}", printable(text.as_ref(), false));
+}
+
+/// Warns of the rows whose lag is not the whole truth. The column itself stays a number for scripts.
+pub(crate) fn warn_of_lag(rows: &[Json]) {
+    for row in rows {
+        let name = cell(&row["name"]);
+        strings(&row["warnings"]).for_each(|warning| warn(format!("{name}: {warning}")));
+        if row["warnings"].is_null() && row["lag"] != row["lag_at_most"] {
+            warn(format!(
+                "{name}: The lag is incomplete, and {}.",
+                row["lag_at_most"]
+                    .as_i64()
+                    .map_or("its limit is unknown".to_owned(), |most| format!("at most {most}"))
+            ));
+        }
+    }
+}
+
 /// Formats the offsets `from..to` as an inclusive range.
 pub(crate) fn offsets(from: i64, to: i64) -> String {
     if from < to { format!("{from}-{}", to - 1) } else { "-".to_owned() }
@@ -97,6 +155,10 @@ pub(crate) fn strings(list: &Json) -> impl Iterator<Item = Cow<'_, str>> {
 }
 
 impl Output {
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.yes
+    }
+
     pub(crate) fn is_json(&self) -> bool {
         self.format == Format::Json
     }

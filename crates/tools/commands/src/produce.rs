@@ -7,102 +7,183 @@ mod file;
 mod file;
 
 use std::io::IsTerminal;
+use std::path::PathBuf;
 
 use clap::Args;
 use client::{Record, RecordHeader};
-use operations::records::{Encoder, Format, Writer};
+use operations::records::{Destination, Format, Partitioner, Timestamps, WriteOptions, Writer};
 use operations::{Error, Result, Session};
 use serde_json::json;
 use terminal::console::Console;
 
-use crate::output::Output;
+use crate::output::{DryRun, Output, first_records, warn};
 
 #[derive(Args)]
 pub(crate) struct Command {
     topic: String,
     /// The value of one record. Without it and --file, each line of standard input is a record
-    #[arg(conflicts_with_all = ["file", "tombstone"])]
+    #[arg(conflicts_with_all = ["file", "tombstone"], allow_negative_numbers = true)]
     value: Option<String>,
     /// The key of all records
-    #[arg(short, long, conflicts_with = "key_field")]
+    #[arg(short, long, conflicts_with = "key_field", allow_negative_numbers = true)]
     key: Option<String>,
+    /// Each line of standard input is a key, this text and a value
+    #[arg(short = 'K', long, value_name = "TEXT", conflicts_with_all = ["key", "value", "file"], value_parser = crate::separator)]
+    key_separator: Option<String>,
     /// Write one record with a null value, which deletes its key from a compacted topic
     #[arg(long, requires = "key", conflicts_with = "file")]
     tombstone: bool,
     /// A header of all records
-    #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = crate::pair)]
+    #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = header)]
     header: Vec<(String, String)>,
     /// The partition of all records
     #[arg(short, long)]
     partition: Option<i32>,
+    /// murmur2 (Java), crc32 (librdkafka) or fnv1a (Sarama) [default: that of the topic's keys]
+    #[arg(long, value_name = "HASH", conflicts_with = "partition")]
+    partitioner: Option<Partitioner>,
     #[command(flatten)]
     file: file::FileFlags,
-    /// How keys are encoded; like --value-format
-    #[arg(long, value_name = "FORMAT", default_value = "auto")]
-    key_format: Format,
-    /// text, json, registry, integer, hex or base64; auto is the topic's schema if it has one, or else text
-    #[arg(long, value_name = "FORMAT", default_value = "auto")]
-    value_format: Format,
+    /// For an export: keep, even if retention then deletes the records, or now
+    #[arg(long, value_name = "WHICH", requires = "file", hide = !crate::HAS_SERVICES)]
+    timestamps: Option<Timestamps>,
+    /// For an export: keep its schema ids, and accept another format than the topic has
+    #[arg(long, requires = "file", hide = !crate::HAS_SERVICES)]
+    raw: bool,
     #[command(flatten)]
     internal: crate::topic::Internal,
+    #[command(flatten)]
+    dry_run: DryRun,
+    #[command(flatten)]
+    encoding: EncodingFlags,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "Encoding (by default that of the topic's records and schemas)")]
+struct EncodingFlags {
+    /// text, json, registry, integer, int16, int32, int64, float, double, hex or base64
+    #[arg(long, value_name = "FORMAT", default_value = "auto")]
+    value_format: Format,
+    /// The subject whose latest schema encodes the values
+    #[arg(long, conflicts_with_all = ["schema_id", "proto"], hide = !crate::HAS_SERVICES)]
+    subject: Option<String>,
+    /// The schema that encodes the values
+    #[arg(long, value_name = "ID", conflicts_with = "proto", hide = !crate::HAS_SERVICES)]
+    schema_id: Option<i32>,
+    /// A .proto file that encodes the values, without a schema id
+    #[arg(long, value_name = "FILE", hide = !crate::HAS_SERVICES)]
+    proto: Option<PathBuf>,
+    /// The Protobuf message of the values
+    #[arg(long, value_name = "NAME", hide = !crate::HAS_SERVICES)]
+    message: Option<String>,
+    /// Like --value-format, for keys
+    #[arg(long, value_name = "FORMAT", default_value = "auto")]
+    key_format: Format,
+    /// Like --subject, for keys
+    #[arg(long, value_name = "SUBJECT", conflicts_with = "key_schema_id", hide = !crate::HAS_SERVICES)]
+    key_subject: Option<String>,
+    /// Like --schema-id, for keys
+    #[arg(long, value_name = "ID", hide = !crate::HAS_SERVICES)]
+    key_schema_id: Option<i32>,
+    /// Like --message, for keys
+    #[arg(long, value_name = "NAME", hide = !crate::HAS_SERVICES)]
+    key_message: Option<String>,
+}
+
+/// Parses `NAME=VALUE`, or `NAME:VALUE` as rpk has it.
+fn header(text: &str) -> Result<(String, String), String> {
+    crate::pair(text).or_else(|_| crate::pair(&text.replacen(':', "=", 1)))
+}
+
+impl Command {
+    fn options(&self) -> Result<WriteOptions> {
+        let (mut options, flags) = (WriteOptions::default(), &self.encoding);
+        let [keys, values] = &mut options.choices;
+        (keys.format, keys.schema_id) = (flags.key_format, flags.key_schema_id);
+        (keys.subject, keys.message) = (flags.key_subject.clone(), flags.key_message.clone());
+        (values.format, values.schema_id) = (flags.value_format, flags.schema_id);
+        (values.subject, values.message) = (flags.subject.clone(), flags.message.clone());
+        values.proto = flags.proto.as_deref().map(crate::proto_file::read).transpose()?;
+        options.deleted_key = self.key.clone().filter(|_| self.tombstone);
+        options.headers =
+            self.header.iter().map(|(name, value)| RecordHeader::new(name, value.clone())).collect();
+        (options.key, options.partition, options.partitioner) =
+            (self.key.clone(), self.partition, self.partitioner);
+        (options.timestamps, options.raw, options.is_dry_run) =
+            (self.timestamps, self.raw, self.dry_run.dry_run);
+        Ok(options)
+    }
+
+    /// Returns the records of standard input as they arrive. Blocking is harmless: the producer runs on the runtime's worker thread.
+    fn lines(&self, destination: &mut Destination<'_>) -> impl Iterator<Item = Result<Record>> {
+        if std::io::stdin().is_terminal() {
+            eprintln!("Each line is a record. Ctrl-D ends the input.");
+        }
+        let mut record = |line: std::io::Result<Vec<u8>>| {
+            let line = line.map_err(|error| Error::invalid(error.to_string()))?;
+            let line = String::from_utf8(line)
+                .map_err(|_| Error::invalid("it is not UTF-8; use --file - for other encodings"))?;
+            let Some(separator) = &self.key_separator else { return destination.line(None, &line) };
+            let (key, value) = split_key(&line, separator)
+                .ok_or_else(|| Error::invalid(format!("it has no '{separator}' after its key")))?;
+            destination.line(Some(key).filter(|key| !key.is_empty()), value)
+        };
+        let mut input = Console::standard();
+        let lines = (1..).zip(std::iter::from_fn(move || input.read_line().transpose()));
+        let lines = lines.filter(|(_, line)| !line.as_ref().is_ok_and(Vec::is_empty));
+        lines.map(move |(number, line)| record(line).map_err(|error| error.at(format!("line {number}"))))
+    }
+}
+
+/// Splits a line at the first separator that is not inside a key in JSON.
+pub(crate) fn split_key<'a>(line: &'a str, separator: &str) -> Option<(&'a str, &'a str)> {
+    let mut values = serde_json::Deserializer::from_str(line).into_iter::<serde_json::Value>();
+    let is_json = line.starts_with(['{', '[', '"']) && values.next().is_some_and(|first| first.is_ok());
+    let start = if is_json { values.byte_offset() } else { 0 };
+    let end = start + line[start..].find(separator)?;
+    Some((&line[..end], &line[end + separator.len()..]))
 }
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let topic = command.topic.as_str();
     command.internal.check(topic)?;
-    let key = command
-        .key
-        .as_ref()
-        .map(|key| Encoder::new(session, topic, command.key_format, true)?.encode(key))
-        .transpose()?;
-    let complete = |mut record: Record| {
-        record
-            .headers
-            .extend(command.header.iter().map(|(name, value)| RecordHeader::new(name, value.clone())));
-        Record {
-            key: key.clone().or(record.key),
-            partition: command.partition.map(Into::into).or(record.partition),
-            ..record
-        }
+    let mut destination = Destination::open(session, topic, command.options()?).await?;
+    let is_single = command.tombstone || command.value.is_some();
+    let checked = if is_single {
+        Some(vec![destination.record(None, command.value.as_deref())?])
+    } else {
+        command.file.records(&mut destination)?
     };
-    let mut writer = Writer::new(session).await?;
-    let formats = [command.key_format, command.value_format];
-    if let Some(records) = command.file.records(session, topic, formats).await? {
+    if command.dry_run.dry_run {
+        let records = checked.map_or_else(|| command.lines(&mut destination).collect(), Ok)?;
+        destination.notes().iter().for_each(warn);
+        let preview = destination.preview(&records);
+        return command
+            .dry_run
+            .shows(
+                output,
+                &preview,
+                &first_records(&preview),
+                &format!("Write {} records to {topic}", records.len()),
+            )
+            .map(drop);
+    }
+    destination.notes().iter().for_each(warn);
+    let (mut writer, told) = (Writer::new(session).await?, destination.notes().len());
+    if let Some(records) = checked {
         let bar = terminal::progress::bar(records.len() as u64, "records");
         for record in records {
-            writer.send(complete(record)).await?;
+            writer.send(record).await?;
             bar.inc(1);
         }
         bar.finish_and_clear();
-    } else if command.tombstone {
-        writer.send(complete(Record::new(topic))).await?;
     } else {
-        let encoder = Encoder::new(session, topic, command.value_format, false)?;
-        if let Some(value) = &command.value {
-            writer.send(complete(Record::new(topic).value(encoder.encode(value)?))).await?;
-        } else {
-            operations::snapshot::layout_of(session.admin().await?, topic).await?;
-            if std::io::stdin().is_terminal() {
-                eprintln!("Each line is a record. Ctrl-D ends the input.");
-            }
-            // Blocking here is harmless: the producer runs on the runtime's worker thread.
-            let mut input = Console::standard();
-            for (number, line) in (1..).zip(std::iter::from_fn(|| input.read_line().transpose())) {
-                let text = line.map_err(|error| error.to_string()).and_then(|line| {
-                    String::from_utf8(line)
-                        .map_err(|_| "it is not UTF-8; use --file - for other encodings".to_owned())
-                });
-                match text
-                    .map_err(Error::invalid)
-                    .and_then(|text| (!text.is_empty()).then(|| encoder.encode(&text)).transpose())
-                {
-                    Ok(Some(value)) => writer.send(complete(Record::new(topic).value(value))).await?,
-                    Ok(None) => {}
-                    Err(error) => return Err(writer.fail(error.at(format!("line {number}"))).await),
-                }
-            }
+        for record in command.lines(&mut destination) {
+            let record = writer.or_fail(record).await?;
+            writer.send(record).await?;
         }
     }
+    destination.notes()[told..].iter().for_each(warn);
     let (count, last) = writer.finish().await?;
     match last.filter(|_| count == 1) {
         Some(at) => output.done(

@@ -9,9 +9,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::config::{Properties, properties};
-use clap::{Args, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use operations::{Error, ErrorKind, Result, Service, Target};
 use serde_json::json;
+use terminal::console::Console;
+use terminal::failure::Failure;
+use terminal::flags::{Arguments, Flag, letter, value};
 
 use crate::io_error;
 use crate::output::Output;
@@ -21,11 +24,22 @@ const LOCAL_SERVERS: &str = "127.0.0.1:9092";
 const LOCAL_SERVICES: [(Service, u16); 3] =
     [(Service::Registry, 8081), (Service::Connect, 8083), (Service::Sql, 8088)];
 
+/// With `--bootstrap-server` and `--command-config`, the connection flags of the commands that use [`client_options`].
+pub(crate) const PROFILE: Flag = value("profile", "String: name", "A saved connection.");
+pub(crate) const SETTING: Flag = letter('X', value("set", "String: name=value", "One client config."));
+
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
     /// Brokers of the cluster [default: 127.0.0.1:9092]
-    #[arg(short, long, value_name = "HOST:PORT", global = true, env = "OTTLA_BOOTSTRAP_SERVER")]
+    #[arg(
+        short,
+        long,
+        alias = "brokers",
+        value_name = "HOST:PORT",
+        global = true,
+        env = "OTTLA_BOOTSTRAP_SERVER"
+    )]
     bootstrap_server: Option<String>,
     /// A saved connection
     #[arg(long, value_name = "NAME", global = true, env = "OTTLA_PROFILE")]
@@ -109,7 +123,93 @@ fn save(path: &Path, text: &str) -> Result<()> {
     write().map_err(io_error(path))
 }
 
+fn is_local(properties: &Properties) -> bool {
+    properties
+        .get(SERVERS)
+        .is_none_or(|servers| [LOCAL_SERVERS, "localhost:9092"].contains(&servers.as_str()))
+}
+
+/// Chooses the cluster of a command that parses its flags like Kafka's tools.
+pub(crate) fn client_options(
+    arguments: &Arguments,
+    console: &mut Console,
+) -> Result<client::Secured, Failure> {
+    let names = ["bootstrap-server", "command-config", "profile", "set"];
+    let flags =
+        names.into_iter().flat_map(|name| arguments.each(name).map(move |value| format!("--{name}={value}")));
+    let failure = |error: Error| Failure::Error(error.message);
+    let mut properties =
+        Connection::parse(flags).and_then(|connection| connection.properties()).map_err(failure)?;
+    let target = Target::take(&mut properties).map_err(failure)?;
+    // Most of a node's own file is not meant for a client.
+    let is_node_file = properties.contains_key("process.roles");
+    terminal::configuration::apply(&Vec::from_iter(properties), console, |_, _| Ok(is_node_file))?;
+    Ok(target.kafka().clone())
+}
+
+/// The connection flags of `ottla sql`.
+#[cfg(feature = "services")]
+pub struct SqlConnection(Vec<String>);
+
+#[cfg(feature = "services")]
+impl SqlConnection {
+    /// Takes them out of arguments in which each flag has a value.
+    pub fn take(arguments: &mut Vec<String>) -> Self {
+        const NAMES: [&str; 7] =
+            ["-b", "--bootstrap-server", "--profile", "--command-config", "--sql-url", "-X", "--set"];
+        let (mut rest, mut flags) = (std::mem::take(arguments).into_iter(), Vec::new());
+        while let Some(word) = rest.next() {
+            let value = (word.starts_with('-') && !word.contains('=')).then(|| rest.next()).flatten();
+            let is_own = word.split('=').next().is_some_and(|name| NAMES.contains(&name));
+            if is_own { &mut flags } else { &mut *arguments }.extend([word].into_iter().chain(value));
+        }
+        Self(flags)
+    }
+
+    /// Returns the URL of the chosen SQL server with its login, or `None` for the local node.
+    ///
+    /// # Errors
+    /// An invalid flag or profile, or another cluster whose SQL server is not named.
+    pub fn server(self, given: Option<String>) -> Result<Option<String>> {
+        if given.is_some() && self.0.is_empty() {
+            return Ok(given);
+        }
+        let properties = operations::resolve_providers(&Connection::parse(self.0)?.properties()?)?;
+        let Some(mut url) = given.or(properties.get(Service::Sql.setting()).cloned()) else {
+            let unnamed = || {
+                Error::invalid(format!(
+                    "The chosen cluster is {}. Name its SQL server with --sql-url, here or in the profile.",
+                    properties[SERVERS]
+                ))
+            };
+            return if is_local(&properties) { Ok(None) } else { Err(unnamed()) };
+        };
+        if let Some(login) = properties
+            .get("basic.auth.user.info")
+            .and_then(|info| info.split_once(':'))
+            .filter(|_| !url.contains('@'))
+        {
+            let [user, password] = <[_; 2]>::from(login).map(service::http::encode_segment);
+            url.insert_str(url.find("://").map_or(0, |at| at + 3), &format!("{user}:{password}@"));
+        }
+        Ok(Some(url))
+    }
+}
+
 impl Connection {
+    /// Parses only these flags, and the environment.
+    fn parse(flags: impl IntoIterator<Item = String>) -> Result<Self> {
+        #[derive(Parser)]
+        #[command(no_binary_name = true)]
+        struct Only {
+            #[command(flatten)]
+            connection: Connection,
+        }
+        Only::try_parse_from(flags)
+            .map(|only| only.connection)
+            .map_err(|error| Error::invalid(error.to_string()))
+    }
+
     /// The settings that the command line gives.
     fn given(&self) -> Result<Properties> {
         let mut properties = self.command_config.as_deref().map(read).transpose()?.unwrap_or_default();
@@ -123,6 +223,12 @@ impl Connection {
                 .filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))),
         );
         properties.extend(self.settings.clone());
+        if let Some(servers) = properties.get_mut(SERVERS) {
+            let lacks_port = |host: &str| !host.is_empty() && !host.contains(':') || host.ends_with(']');
+            let with_port =
+                |host: &str| if lacks_port(host) { format!("{host}:9092") } else { host.to_owned() };
+            *servers = servers.split(',').map(str::trim).map(with_port).collect::<Vec<_>>().join(",");
+        }
         Ok(properties)
     }
 
@@ -132,10 +238,7 @@ impl Connection {
         let profile = self.profile.clone().or_else(|| current().filter(|_| !given.contains_key(SERVERS)));
         let mut properties = profile.map(|name| read(&existing(&name)?)).transpose()?.unwrap_or_default();
         properties.extend(given);
-        if properties
-            .get(SERVERS)
-            .is_none_or(|servers| [LOCAL_SERVERS, "localhost:9092"].contains(&servers.as_str()))
-        {
+        if is_local(&properties) {
             for (service, port) in
                 LOCAL_SERVICES.into_iter().filter(|(_, port)| crate::HAS_SERVICES && is_taken(*port))
             {
@@ -176,7 +279,7 @@ fn is_taken(port: u16) -> bool {
         .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse)
 }
 
-/// Fails at once if every broker refuses connections. The client would retry until its timeout.
+/// Fails soon if every broker refuses connections. The client would retry until its timeout.
 pub(crate) async fn check_reachable(target: &Target) -> Result<()> {
     let servers = &target.kafka().bootstrap_servers;
     let refuses = |server: &String| {
@@ -186,6 +289,10 @@ pub(crate) async fn check_reachable(target: &Target) -> Result<()> {
                 .is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
         })
     };
+    // A local node may have been started by the line before.
+    for _ in (0..20).take_while(|_| *servers == [LOCAL_SERVERS] && servers.iter().all(refuses)) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     if servers.iter().all(refuses) {
         let message = format!(
             "{} refuses connections. Start a node with `ottla`, or choose a cluster with --bootstrap-server or --profile.",

@@ -7,7 +7,7 @@ use operations::{Error, Result, Session, schemas};
 use serde_json::{Value as Json, json};
 
 use crate::io_error;
-use crate::output::{Output, printable};
+use crate::output::{DryRun, Output, printable};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -34,6 +34,8 @@ pub(crate) enum Command {
         /// [default: all]
         #[arg(long)]
         version: Option<i32>,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
 }
 
@@ -112,10 +114,14 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             schemas::set_compatibility(session, &subject, &level).await?;
             output.done(json!({"name": subject}), &format!("Set the compatibility of {subject}."))
         }
-        Command::Delete { subject, version } => {
+        Command::Delete { subject, version, dry_run } => {
             let what =
                 version.map_or_else(|| subject.clone(), |version| format!("version {version} of {subject}"));
-            output.confirm(&format!("Delete {what}?"))?;
+            let found = schemas::get(session, &subject, version).await?;
+            let versions = crate::output::fields(&found, "name type versions");
+            if dry_run.stops(output, &found, &versions, &format!("Delete {what}"))? {
+                return Ok(());
+            }
             schemas::delete(session, &subject, version).await?;
             output.done(json!({"name": subject, "version": version}), &format!("Deleted {what}."))
         }

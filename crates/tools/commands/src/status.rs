@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::ids::NodeId;
 use client::admin::Health;
 use client::{Admin, TopicPartition};
-use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
+use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on};
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, usage};
 use terminal::flags::{Arguments, Flags, letter};
@@ -14,11 +14,13 @@ use terminal::reach::connect;
 use terminal::tool::{Tool, run_tool};
 use tokio::time::timeout;
 
+use crate::profile::{PROFILE, SETTING, client_options};
+
 /// `ottla status`. Its exit code is that of the cluster's health.
 const TOOL: Tool = Tool {
     name: "status",
     about: "Shows a one-screen cluster summary, health first; exits with 0 if the cluster is healthy.",
-    flags: Flags::asking_nothing(&[letter('b', BOOTSTRAP), COMMAND_CONFIG]),
+    flags: Flags::asking_nothing(&[letter('b', BOOTSTRAP), COMMAND_CONFIG, PROFILE, SETTING]),
     run: show,
 };
 

@@ -1,11 +1,12 @@
 //! `ottla topic`.
 
 use clap::{Args, Subcommand};
-use operations::records::{self, Query};
-use operations::{Error, Result, Session, topics};
+use client::admin::ResourceType;
+use operations::records::{Partitioner, Query, Replay, Start, WriteOptions};
+use operations::{Error, Result, Session, configs, topics};
 use serde_json::{Value as Json, json};
 
-use crate::output::{Output, fields, table};
+use crate::output::{DryRun, Output, fields, first_records, table, warn, warn_of_lag};
 
 #[derive(Args)]
 pub(crate) struct Internal {
@@ -44,10 +45,10 @@ pub(crate) enum Command {
         #[arg(short, long)]
         partitions: Option<i32>,
         /// The number of replicas [default: the cluster's]
-        #[arg(short, long)]
+        #[arg(short, long, alias = "replicas")]
         replication_factor: Option<i16>,
-        /// A config, such as cleanup.policy=compact
-        #[arg(short, long, value_name = "NAME=VALUE", value_parser = crate::pair)]
+        /// A config, such as cleanup.policy=compact or retention.ms=7d
+        #[arg(short, long, alias = "topic-config", value_name = "NAME=VALUE", value_parser = crate::pair)]
         config: Vec<(String, String)>,
     },
     /// Show all configs of a topic, or change some
@@ -61,6 +62,8 @@ pub(crate) enum Command {
         reset: Vec<String>,
         #[command(flatten)]
         internal: Internal,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
     /// Increase the number of partitions. Keys then go to other partitions
     Partitions {
@@ -68,19 +71,28 @@ pub(crate) enum Command {
         count: i32,
         #[command(flatten)]
         internal: Internal,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
     /// Send a topic's records again, with their bytes and headers unchanged
-    Replay {
+    Replay(ReplayFlags),
+    /// Delete the records of a topic, and keep the topic
+    Truncate {
         name: String,
-        /// The target topic [default: the one in each record's dead-letter header]
-        #[arg(long, value_name = "TOPIC")]
-        to: Option<String>,
-        /// A SQL condition that records must meet
-        #[arg(short, long = "where", value_name = "CONDITION", hide = !crate::HAS_SERVICES)]
-        r#where: Option<String>,
+        /// Only these partitions
+        #[arg(short, long, value_delimiter = ',')]
+        partition: Vec<i32>,
         #[command(flatten)]
         internal: Internal,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
+    /// The same as `ottla produce`
+    #[command(hide = true)]
+    Produce(Box<crate::produce::Command>),
+    /// The same as `ottla consume`
+    #[command(hide = true)]
+    Consume(Box<crate::consume::Command>),
     /// Delete topics with all their records
     #[command(alias = "rm")]
     Delete {
@@ -88,13 +100,87 @@ pub(crate) enum Command {
         names: Vec<String>,
         #[command(flatten)]
         internal: Internal,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
+}
+
+#[derive(Args)]
+pub(crate) struct ReplayFlags {
+    name: String,
+    /// The target topic [default: the one in each record's dead-letter header]
+    #[arg(long, value_name = "TOPIC")]
+    to: Option<String>,
+    /// Where to begin, as for `ottla consume`
+    #[arg(long, value_name = "POSITION", default_value = "oldest", allow_hyphen_values = true)]
+    from: Start,
+    /// A SQL condition that records must meet
+    #[arg(short, long = "where", value_name = "CONDITION", hide = !crate::HAS_SERVICES)]
+    r#where: Option<String>,
+    /// A text that records must contain
+    #[arg(long, value_name = "TEXT")]
+    grep: Option<String>,
+    /// murmur2, crc32 or fnv1a [default: that of the target's keys]
+    #[arg(long, value_name = "HASH")]
+    partitioner: Option<Partitioner>,
+    /// Send records even if those of the target have another format
+    #[arg(long)]
+    raw: bool,
+    #[command(flatten)]
+    internal: Internal,
+    #[command(flatten)]
+    dry_run: DryRun,
+}
+
+async fn replay(flags: ReplayFlags, session: &Session, output: &Output) -> Result<()> {
+    flags.to.iter().try_for_each(|target| flags.internal.check(target))?;
+    if flags.from == Start::Newest {
+        return Err(Error::invalid(
+            "For the newest records of each partition, use a position such as --from -10.",
+        ));
+    }
+    let (mut query, mut options) = (Query::default(), WriteOptions::default());
+    (query.topic, query.start, query.filter, query.text) =
+        (flags.name.clone(), flags.from, flags.r#where, flags.grep);
+    (options.partitioner, options.raw) = (flags.partitioner, flags.raw);
+    let (replay, effect) = Replay::plan(session, query, flags.to.as_deref(), options).await?;
+    crate::consume::print_warnings(&effect);
+    let action = format!("Send {} records of {} again", effect["records"], flags.name);
+    if flags.dry_run.stops(output, &effect, &first_records(&effect), &action)? {
+        return Ok(());
+    }
+    let result = replay.run().await?;
+    let message = format!("Records sent again: {}.", result["records"]);
+    output.done(result, &message)
+}
+
+/// Asks only if the change deletes records.
+async fn configure(
+    name: &str,
+    changes: configs::Changes,
+    dry_run: DryRun,
+    session: &Session,
+    output: &Output,
+) -> Result<()> {
+    let effect = configs::effect(session, ResourceType::Topic, name, &changes).await?;
+    let (action, deletes) =
+        (format!("Set {}", effect["changes"].as_str().unwrap_or_default()), effect["deletes"].as_str());
+    let is_dry_run = match deletes {
+        Some(deletes) => dry_run.stops(output, &effect, &format!("{deletes}\n"), &action)?,
+        None => dry_run.shows(output, &effect, "", &action)?,
+    };
+    if is_dry_run {
+        return Ok(());
+    }
+    topics::configure(session, name, changes).await?;
+    deletes.into_iter().for_each(warn);
+    output.done(effect, &format!("Configured {name}. {action}."))
 }
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
         Command::List { all } => output.rows(
-            topics::list(session, all).await?,
+            topics::list(session, all).await.inspect(|rows| warn_of_lag(rows))?,
             "name partitions replication_factor records_estimate size lag",
         ),
         Command::Describe { name } => {
@@ -105,9 +191,10 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                 .map(|all| all.into_iter().filter(|entry| entry["source"] == "topic").collect::<Json>())
                 .into();
             output.print(topic, |topic| {
+                warn_of_lag(topic["groups"].as_array().map_or(&[], Vec::as_slice));
                 let lists = [
                     ("partition_details", "partition leader replicas isr start end size"),
-                    ("configs", "name value"),
+                    ("configs", "name value meaning"),
                     ("groups", "name lag"),
                 ];
                 let lists = lists
@@ -139,39 +226,65 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.done(created, &format!("Created {}.", names.join(", ")))
         }
         Command::Config { name, changes, reset, .. } if changes.is_empty() && reset.is_empty() => {
-            output.rows(topics::configs(session, &name).await?, "name value source")
+            output.rows(topics::configs(session, &name).await?, "name value source meaning")
         }
-        Command::Config { name, changes, reset, internal } => {
+        Command::Config { name, changes, reset, internal, dry_run } => {
             internal.check(&name)?;
             let changes = changes
                 .into_iter()
                 .map(|(name, value)| (name, Some(value)))
                 .chain(reset.into_iter().map(|name| (name, None)));
-            topics::configure(session, &name, changes.collect()).await?;
-            output.done(json!({"name": name}), &format!("Configured {name}."))
+            configure(&name, changes.collect(), dry_run, session, output).await
         }
-        Command::Partitions { name, count, internal } => {
+        Command::Partitions { name, count, internal, dry_run } => {
             internal.check(&name)?;
+            let before =
+                operations::snapshot::layout_of(session.admin().await?, &name).await?.partitions.len();
+            let action = format!(
+                "Raise the partitions of {name} from {before} to {count}, which sends keys to other partitions"
+            );
+            if dry_run.shows(output, &json!({"name": name, "partitions": count}), "", &action)? {
+                return Ok(());
+            }
             topics::set_partitions(session, &name, count).await?;
             output
                 .done(json!({"name": name, "partitions": count}), &format!("{name} has {count} partitions."))
         }
-        Command::Replay { name, to, r#where, internal } => {
-            to.iter().try_for_each(|target| internal.check(target))?;
-            output.confirm(&format!("Send the records of {name} again?"))?;
-            let mut query = Query::default();
-            (query.topic, query.filter) = (name, r#where);
-            let result = records::replay(session, query, to.as_deref()).await?;
-            crate::consume::print_warnings(&result);
-            let message = format!("Records sent again: {}.", result["records"]);
-            output.done(result, &message)
+        Command::Replay(flags) => replay(flags, session, output).await,
+        Command::Produce(command) => crate::produce::run(*command, session, output).await,
+        Command::Consume(command) => crate::consume::run(*command, session, output).await,
+        Command::Truncate { name, partition, internal, dry_run } => {
+            internal.check(&name)?;
+            let plan = topics::plan_truncation(session, &name, &partition).await?;
+            let records = format!("about {} records of {name}", plan["records"]);
+            if dry_run.stops(output, &plan, "", &format!("Delete {records}"))? {
+                return Ok(());
+            }
+            topics::truncate(session, &name, &plan["ends"]).await?;
+            output.done(plan, &format!("Deleted {records}."))
         }
-        Command::Delete { names, internal } => {
+        Command::Delete { names, internal, dry_run } => {
             for name in &names {
                 internal.check(name)?;
                 operations::snapshot::layout_of(session.admin().await?, name).await?;
             }
-            output.confirm(&format!("Delete {} with all records?", names.join(", ")))?;
+            // A topic must stay deletable while its figures are unavailable.
+            if dry_run.dry_run || !output.is_confirmed() {
+                let rows = topics::list_some(session, |all| {
+                    all.retain(|name, _| names.iter().any(|own| *own == **name))
+                })
+                .await?
+                .into();
+                let details = table(&rows, "name partitions records_estimate size groups");
+                if dry_run.stops(
+                    output,
+                    &rows,
+                    &details,
+                    &format!("Delete {} with all records", names.join(", ")),
+                )? {
+                    return Ok(());
+                }
+            }
             for (index, name) in names.iter().enumerate() {
                 topics::delete(session, name).await.map_err(|error| match &names[..index] {
                     [] => error.at(name),

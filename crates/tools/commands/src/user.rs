@@ -6,7 +6,7 @@ use clap::Subcommand;
 use operations::{Error, Result, Session, access};
 use serde_json::json;
 
-use crate::output::Output;
+use crate::output::{DryRun, Output};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -18,7 +18,11 @@ pub(crate) enum Command {
     Set { name: String },
     /// Delete a user's passwords; the ACLs stay
     #[command(alias = "rm")]
-    Delete { name: String },
+    Delete {
+        name: String,
+        #[command(flatten)]
+        dry_run: DryRun,
+    },
 }
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
@@ -33,8 +37,10 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             .await?;
             output.done(json!({"name": name}), &format!("Set the password of {name}."))
         }
-        Command::Delete { name } => {
-            output.confirm(&format!("Delete the user {name}?"))?;
+        Command::Delete { name, dry_run } => {
+            if dry_run.stops(output, &json!({"name": name}), "", &format!("Delete the user {name}"))? {
+                return Ok(());
+            }
             access::delete_user(session, &name).await?;
             output.done(json!({"name": name}), &format!("Deleted {name}."))
         }

@@ -58,16 +58,15 @@ pub async fn connect_as_told(
 /// # Errors
 /// All servers refuse connections for five seconds, or no name resolves.
 pub async fn reach(options: &mut ClientOptions, console: &mut Console) -> Result<()> {
-    assume_server(options, console);
+    assume_server(options);
     let patience = PATIENCE.min(options.api_timeout);
     wait_for(&options.bootstrap_servers, patience, console).await
 }
 
-/// Uses the default server if none is given, and prints a notice.
-fn assume_server(options: &mut ClientOptions, console: &mut Console) {
+/// Uses the default server if none is given.
+fn assume_server(options: &mut ClientOptions) {
     if options.bootstrap_servers.is_empty() {
         options.bootstrap_servers.push(DEFAULT.to_owned());
-        console.error(format_args!("No --bootstrap-server given; using {DEFAULT}."));
     }
 }
 
@@ -178,16 +177,13 @@ mod tests {
 
     #[test]
     fn a_server_that_nobody_names_is_this_machine() {
-        let check = |given: &[&str], expect: &str, says: &str| {
-            let (mut options, said) = (ClientOptions::new(""), Said::default());
+        let check = |given: &[&str], expect: &str| {
+            let mut options = ClientOptions::new("");
             options.bootstrap_servers = given.iter().map(|&server| server.to_owned()).collect();
-            assume_server(&mut options, &mut said.console());
-            assert_eq!(
-                (options.bootstrap_servers.join(","), said.text()),
-                (expect.to_owned(), says.to_owned())
-            );
+            assume_server(&mut options);
+            assert_eq!(options.bootstrap_servers.join(","), expect);
         };
-        check(&[], "127.0.0.1:9092", "No --bootstrap-server given; using 127.0.0.1:9092.\n");
-        check(&["h:1"], "h:1", "");
+        check(&[], "127.0.0.1:9092");
+        check(&["h:1"], "h:1");
     }
 }

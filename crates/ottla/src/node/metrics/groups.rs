@@ -4,6 +4,7 @@
 //! deadline; a series that misses it is left out, never guessed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ pub(super) struct Coordinated {
     share_progress: Vec<ShareProgress>,
     shares: ShareStatistics,
     transactions: Vec<(&'static str, Option<WallTime>)>,
-    ends: HashMap<(Arc<str>, i32), Offset>,
+    ends: HashMap<(Arc<str>, i32), Range<Offset>>,
     timestamps: HashMap<Position, i64>,
 }
 
@@ -57,13 +58,14 @@ impl Leaders {
         &self,
         broker: &Broker,
         positions: &BTreeSet<Position>,
-    ) -> HashMap<(Arc<str>, i32), Offset> {
+    ) -> HashMap<(Arc<str>, i32), Range<Offset>> {
         let (image, mut ends, mut remote) = (broker.image(), HashMap::new(), BTreeSet::new());
         for (name, index, _) in positions {
             let Some(topic) = image.topic_by_name(name) else { continue };
             match broker.led(topic.id, PartitionIndex(*index)) {
                 Ok(handle) => {
-                    ends.insert((name.clone(), *index), handle.shared.reader().ends().high_watermark);
+                    let log = handle.shared.reader().ends();
+                    ends.insert((name.clone(), *index), log.log_start..log.high_watermark);
                 }
                 // The client would retry a partition without a leader until the deadline.
                 Err(_)
@@ -77,13 +79,18 @@ impl Leaders {
             }
         }
         if !remote.is_empty() {
-            let wanted: Vec<_> =
-                remote.iter().map(|(partition, ..)| (partition.clone(), OffsetSpec::Latest)).collect();
-            let listed =
-                timeout(STEP_TIMEOUT, async { self.admin().await?.list_offsets(&wanted).await.ok() }).await;
-            let mut listed = listed.ok().flatten().unwrap_or_default();
+            let list = |spec| {
+                let wanted: Vec<_> = remote.iter().map(|(partition, ..)| (partition.clone(), spec)).collect();
+                timeout(STEP_TIMEOUT, async move { self.admin().await?.list_offsets(&wanted).await.ok() })
+            };
+            let listed = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
+            let [mut starts, mut listed] =
+                <[_; 2]>::from(listed).map(|one| one.ok().flatten().unwrap_or_default());
             ends.extend(remote.into_iter().filter_map(|(partition, name, index)| {
-                Some(((name, index), listed.remove(&partition)?.ok()?.offset))
+                Some((
+                    (name, index),
+                    starts.remove(&partition)?.ok()?.offset..listed.remove(&partition)?.ok()?.offset,
+                ))
             }));
         }
         ends
@@ -191,7 +198,7 @@ impl Coordinated {
             .extend(share_progress.iter().map(|one| (one.topic.clone(), one.partition, one.start_offset)));
         let ends = leaders.ends(broker, &positions).await;
         positions.retain(|(topic, index, offset)| {
-            ends.get(&(topic.clone(), *index)).is_some_and(|end| offset < end)
+            ends.get(&(topic.clone(), *index)).is_some_and(|log| log.start.max(*offset) < log.end)
         });
         let timestamps = leaders.timestamps(broker, positions).await;
         Self {
@@ -245,10 +252,11 @@ impl Coordinated {
         for (group, topic, index, offset, complete) in
             committed.chain(shared).filter(|(_, _, _, offset, _)| offset.0 >= 0)
         {
-            let lag = self
-                .ends
-                .get(&(topic.clone(), index))
-                .map(|end| (end.0 - offset.0).saturating_sub(complete).max(0) as f64);
+            let log = self.ends.get(&(topic.clone(), index));
+            let lag = log.map(|log| {
+                (log.end.0 - offset.0).saturating_sub(complete).min(log.end.0 - log.start.0).max(0) as f64
+            });
+            let deleted = log.filter(|log| offset < log.start).map(|log| (log.start.0 - offset.0) as f64);
             let timestamp =
                 self.timestamps.get(&(topic.clone(), index, offset)).filter(|timestamp| **timestamp >= 0);
             let seconds = if lag == Some(0.0) {
@@ -256,12 +264,19 @@ impl Coordinated {
             } else {
                 timestamp.map(|timestamp| seconds_since(*timestamp, now))
             };
-            rows.push(([group, topic, index.to_string().into()], [Some(offset.0 as f64), lag, seconds]));
+            rows.push((
+                [group, topic, index.to_string().into()],
+                [Some(offset.0 as f64), lag, seconds, deleted],
+            ));
         }
         let families = [
             ("ottla_group_committed_offset", "Committed offset of a group"),
-            ("ottla_group_lag_records", "High watermark minus the committed offset"),
+            ("ottla_group_lag_records", "Offsets after the committed one that are still in the log"),
             ("ottla_group_lag_seconds", "Age of the first batch that the group has not committed"),
+            (
+                "ottla_group_deleted_unread_records",
+                "Offsets after the committed one that have been deleted, if any",
+            ),
         ];
         for (column, (name, help)) in families.into_iter().enumerate() {
             let family = page.gauge(name, help, &["group", "topic", "partition"]);

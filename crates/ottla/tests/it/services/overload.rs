@@ -123,7 +123,7 @@ async fn the_broker_keeps_to_its_memory_and_a_producer_loses_nothing() {
     platform
         .tool("topic create compacted -p 1 --config cleanup.policy=compact --config segment.ms=1", "")
         .unwrap();
-    platform.tool("produce compacted 1 --key k", "").unwrap();
+    platform.tool("produce compacted 1 --key k --value-format text", "").unwrap();
 
     let [kafka, registry, connect, sql] =
         [&platform.kafka, &platform.registry, &platform.connect, &platform.sql].map(String::clone);

@@ -184,7 +184,7 @@ async fn a_connector_that_keeps_ending_its_service_is_suspended_and_others_go_on
     until("1\n", async || platform.read("small")).await;
     assert_eq!(restarts(&node, "connect", "memory").await, 3);
 
-    platform.tool("produce huge 2", "").unwrap();
+    platform.tool("produce huge 2 --value-format text", "").unwrap();
     delete_first_record(&platform, "huge");
     let restart = format!("{}/connectors/huge/restart?includeTasks=true", platform.connect);
     assert_eq!(request("POST", &restart, &[], Value::Null).await.0, 202);

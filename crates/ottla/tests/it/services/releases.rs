@@ -122,7 +122,7 @@ async fn the_data_of_8c9d898_continues() {
     assert_eq!(consume(&platform, "events", 4), "0\n1\n2\n3\n");
 
     platform.tool("kafka-topics --create --topic copy --partitions 1", "").unwrap();
-    platform.tool("produce copy --file t.jsonl", "").unwrap();
+    platform.tool("produce copy --file t.jsonl --timestamps keep", "").unwrap();
     assert_eq!(consume(&platform, "copy", 3), "a\nb\nc\n");
 
     let mut profiles = Command::new(OTTLA);

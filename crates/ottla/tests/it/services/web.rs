@@ -33,6 +33,13 @@ async fn the_console_works_in_a_browser() {
 }
 
 #[tokio::test]
+async fn everyday_jobs_take_at_most_five_clicks() {
+    let (platform, console, _) = start().await;
+    let Some(output) = testkit::compat("console/run", &["jobs", &console, &platform.kafka]) else { return };
+    assert_eq!(output.matches(": ok").count(), 10, "{output}");
+}
+
+#[tokio::test]
 async fn a_read_only_console_works_without_its_services() {
     let [console, down] = [(); 2].map(|()| format!("http://127.0.0.1:{}", testkit::free_port()));
     let urls =

@@ -1,216 +1,234 @@
 //! Shows keys and values as text.
 
 use std::borrow::Cow;
-use std::fmt::Write;
-use std::str::FromStr;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use client::ConsumerRecord;
-use serde_json::value::RawValue;
+use client::{ConsumerRecord, RecordHeader};
+use protocol::coordinator_record::CoordinatorLog;
 use serde_json::{Value as Json, json};
 
-use super::registry::SchemaDecoder;
+use super::format::{check_json, hex, is_printable};
+use super::frame::{Frame, Parts};
+use super::registry::{SchemaDecoder, Typed};
+use super::sample::Sample;
+use super::{Format, internal};
 use crate::{Error, Result, Session};
 
-/// How bytes and text correspond.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Format {
-    /// Whichever fits.
-    #[default]
-    Auto,
-    /// UTF-8.
-    Text,
-    /// UTF-8 that is valid JSON.
-    Json,
-    /// Avro, Protobuf or JSON Schema in the registry's wire format, as JSON.
-    Registry,
-    /// A big-endian integer. Both 4 and 8 bytes are read; 8 are written.
-    Integer,
-    /// Two hexadecimal digits for each byte.
-    Hex,
-    /// Base64.
-    Base64,
-}
-
-impl FromStr for Format {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self> {
-        Ok(match &*text.to_lowercase() {
-            "auto" => Self::Auto,
-            "text" | "string" => Self::Text,
-            "json" => Self::Json,
-            "registry" | "avro" | "protobuf" | "json-schema" => Self::Registry,
-            "integer" | "long" => Self::Integer,
-            "hex" => Self::Hex,
-            "base64" => Self::Base64,
-            _ => {
-                return Err(Error::invalid(format!(
-                    "'{text}' is not one of auto, text, json, registry, integer, hex and base64."
-                )));
-            }
-        })
-    }
-}
+/// Spring writes partitions, offsets, times and attempts in these headers as binary numbers.
+const NUMERIC_HEADERS: [&str; 4] =
+    ["kafka_dlt-original-", "kafka_original-", "retry_topic-", "kafka_deliveryAttempt"];
 
 /// A key or value as text.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct Decoded<'a> {
     /// The decoder that was used, such as `avro`.
     pub decoder: &'static str,
+    /// The format in which the text is encoded to the same bytes.
+    pub format: Format,
     /// The result.
     pub text: Cow<'a, str>,
     /// The id of its schema.
     pub schema_id: Option<i32>,
     /// Why the chosen decoder failed. The text is hexadecimal then.
     pub error: Option<String>,
+    pub(super) schema: Option<Typed>,
 }
 
-impl Decoded<'_> {
+impl<'a> Decoded<'a> {
+    pub(super) fn new(format: Format, text: impl Into<Cow<'a, str>>) -> Self {
+        Self { decoder: format.name(), format, text: text.into(), schema_id: None, error: None, schema: None }
+    }
+
     /// Whether the text is a JSON value.
     pub fn is_json(&self) -> bool {
-        ["json", "integer"].contains(&self.decoder)
-            || self.schema_id.is_some() && serde_json::from_str::<&RawValue>(&self.text).is_ok()
+        self.format == Format::Json
+            || !matches!(self.format, Format::Text | Format::Hex | Format::Base64)
+                && check_json(&self.text).is_ok()
     }
 }
 
-/// Decodes the records of a topic.
+/// Decodes the records of a topic. Its pairs are for keys and for values.
 pub struct Decoder {
     schemas: SchemaDecoder,
-    /// For keys and for values.
     formats: [Format; 2],
+    /// The binary format that the topic's records have, although single ones may look like text or have a schema id.
+    usual: [Option<Format>; 2],
+    internal: Option<CoordinatorLog>,
+    /// The type of values that name no schema.
+    pub(super) message: Option<Typed>,
 }
 
 impl Decoder {
     /// Creates a decoder with the formats of keys and of values.
     pub fn new(session: &Session, topic: &str, formats: [Format; 2]) -> Self {
-        Self { schemas: SchemaDecoder::new(session, topic), formats }
+        Self {
+            schemas: SchemaDecoder::new(session),
+            formats,
+            usual: [None; 2],
+            internal: internal::log_of(topic),
+            message: None,
+        }
     }
 
-    /// Decodes a key or a value.
-    pub fn decode<'a>(&mut self, bytes: &'a Bytes, is_key: bool) -> Decoded<'a> {
-        self.decode_start(bytes, is_key, usize::MAX)
+    /// Takes the topic's other records into account from now on.
+    pub(super) fn learn(&mut self, sample: &Sample) {
+        self.usual = [true, false].map(|is_key| {
+            let (mut all, mut binary, mut unframed, mut widths) =
+                (0, 0, 0, std::collections::BTreeSet::new());
+            for (record, bytes) in sample.with(is_key) {
+                let is_binary =
+                    !is_printable(bytes) && self.decode_start(record, is_key, 0)?.schema.is_none();
+                all += 1;
+                binary += usize::from(is_binary);
+                unframed += usize::from(is_binary && Frame::of(record, is_key).is_none());
+                widths.insert(bytes.len());
+            }
+            match Vec::from_iter(widths)[..] {
+                [width @ (4 | 8)] if 2 * binary > all => Format::integer_of(width),
+                // Much else has two bytes, so this takes more evidence.
+                [2] if 2 * binary > all && all >= 4 => Some(Format::Int16),
+                [4, 8] => None,
+                _ => (2 * unframed > all).then_some(Format::Hex),
+            }
+        });
+    }
+
+    pub(super) fn usual(&self, is_key: bool) -> Option<Format> {
+        self.usual[usize::from(!is_key)]
+    }
+
+    /// Decodes the key or the value, unless it is null.
+    pub fn decode<'a>(&mut self, record: &'a dyn Parts, is_key: bool) -> Option<Decoded<'a>> {
+        self.decode_start(record, is_key, usize::MAX)
     }
 
     /// Like [`Self::decode`], but hexadecimal text may end soon after `length` bytes.
-    fn decode_start<'a>(&mut self, bytes: &'a Bytes, is_key: bool, length: usize) -> Decoded<'a> {
-        let plain = |decoder, text| Decoded { decoder, text, schema_id: None, error: None };
-        let hex = || plain("hex", hex(&bytes[..bytes.len().min(length)]).into());
-        let utf8 = || std::str::from_utf8(bytes).map_err(|_| "It is not UTF-8.".to_owned());
-        let json = || {
-            utf8().and_then(|text| {
-                serde_json::from_str::<&RawValue>(text)
-                    .map(|_| plain("json", text.into()))
-                    .map_err(|error| format!("It is not JSON: {error}."))
-            })
-        };
-        let integer = || {
-            integer(bytes)
-                .map(|number| plain("integer", number.to_string().into()))
-                .ok_or_else(|| "An integer has 4 or 8 bytes.".to_owned())
-        };
-        let format = self.formats[usize::from(!is_key)];
-        let decoded = match format {
-            Format::Auto
-                if bytes.len() >= 5 && bytes[0] == 0 && self.schemas.may_be_registered(bytes, is_key) =>
-            {
-                self.schemas.decode(bytes)
+    pub(super) fn decode_start<'a>(
+        &mut self,
+        record: &'a dyn Parts,
+        is_key: bool,
+        length: usize,
+    ) -> Option<Decoded<'a>> {
+        let (bytes, chosen) = (record.part(is_key)?, self.formats[usize::from(!is_key)]);
+        let hex = || Decoded::new(Format::Hex, hex(&bytes[..bytes.len().min(length)]));
+        let plain = |format: Format| {
+            if format == Format::Hex {
+                Ok(hex())
+            } else {
+                format.print(bytes).map(|text| Decoded::new(format, text))
             }
-            Format::Auto => match printable(bytes) {
-                Some(text) if text.trim_start().starts_with(['{', '[']) => {
-                    json().or(Ok(plain("text", text.into())))
-                }
-                Some(text) => Ok(plain("text", text.into())),
-                None => Ok(integer().unwrap_or_else(|_| hex())),
-            },
-            Format::Text => Ok(plain("text", String::from_utf8_lossy(bytes))),
-            Format::Json => json(),
-            Format::Registry => self.schemas.decode(bytes),
-            Format::Integer => integer(),
-            Format::Hex => Ok(hex()),
-            Format::Base64 => Ok(plain("base64", BASE64.encode(bytes).into())),
         };
-        decoded.unwrap_or_else(|error| Decoded { error: Some(error), ..hex() })
+        let decoded = match chosen {
+            Format::Auto | Format::Registry if let Some(decoded) = self.with_schema(record, is_key) => {
+                decoded
+            }
+            Format::Registry => Err(Error::invalid("It has no schema id.")),
+            Format::Auto => match (self.usual(is_key), Format::of(bytes)) {
+                (Some(usual), _) if usual.width() == Some(bytes.len()) => plain(usual),
+                (_, Format::Text) if matches!(bytes.trim_ascii_start(), [b'{' | b'[', ..]) => {
+                    plain(Format::Json).or_else(|_| plain(Format::Text))
+                }
+                (Some(Format::Hex), Format::Int32 | Format::Int64) => Ok(hex()),
+                (_, own) => plain(own),
+            },
+            Format::Integer | Format::Int64 => plain(Format::integer_of(bytes.len()).unwrap_or(chosen)),
+            _ => plain(chosen),
+        };
+        Some(decoded.unwrap_or_else(|error| Decoded { error: Some(error.message), ..hex() }))
+    }
+
+    /// Returns `None` for data that has no schema.
+    fn with_schema(&mut self, record: &dyn Parts, is_key: bool) -> Option<Result<Decoded<'static>>> {
+        let bytes = record.part(is_key)?;
+        if let Some(log) = self.internal {
+            let fields = internal::decode(log, record, is_key)
+                .ok_or_else(|| Error::invalid("Its type or version is unknown."));
+            return Some(fields.map(|fields| Decoded {
+                decoder: "kafka",
+                ..Decoded::new(Format::Auto, fields.to_string())
+            }));
+        }
+        let Some(frame) = Frame::of(record, is_key) else {
+            return Some(self.message.clone().filter(|_| !is_key)?.decode(bytes.clone()));
+        };
+        let is_certain = frame.is_in_header || self.formats[usize::from(!is_key)] == Format::Registry;
+        // Many 64-bit integers, and some other binary data, begin like a schema id.
+        match (self.usual(is_key), bytes.len()) {
+            (Some(Format::Int64), 8) if !is_certain => None,
+            (Some(Format::Hex), _) | (_, 8) if !is_certain => {
+                self.schemas.decode(frame, bytes, true).ok().map(Ok)
+            }
+            _ => Some(self.schemas.decode(frame, bytes, false)),
+        }
+    }
+
+    /// Whether the bytes of a key or value are evidently its text.
+    pub(super) fn is_verbatim(&self, record: &ConsumerRecord, is_key: bool) -> bool {
+        matches!(self.formats[usize::from(!is_key)], Format::Auto | Format::Json | Format::Text)
+            && record.part(is_key).is_some_and(|bytes| bytes.len() > 8 && bytes[0].is_ascii_graphic())
+            && self.usual(is_key).is_none()
+            && self.message.is_none()
+            && (record.headers.is_empty() || Frame::of(record, is_key).is_none())
     }
 
     /// Returns the text to search in. JSON is not validated.
-    pub(super) fn text<'a>(&mut self, bytes: &'a Bytes, is_key: bool) -> Result<Cow<'a, str>, String> {
-        if matches!(self.formats[usize::from(!is_key)], Format::Auto | Format::Json)
-            && bytes.first() == Some(&b'{')
-            && let Ok(text) = std::str::from_utf8(bytes)
+    pub(super) fn text<'a>(
+        &mut self,
+        record: &'a ConsumerRecord,
+        is_key: bool,
+    ) -> Result<Option<Cow<'a, str>>, String> {
+        if self.is_verbatim(record, is_key)
+            && let Some(Ok(text)) =
+                record.part(is_key).filter(|bytes| bytes[0] == b'{').map(|bytes| std::str::from_utf8(bytes))
         {
-            return Ok(text.into());
+            return Ok(Some(text.into()));
         }
-        let decoded = self.decode(bytes, is_key);
-        decoded.error.map_or(Ok(decoded.text), Err)
+        self.decode(record, is_key).map(|decoded| decoded.error.map_or(Ok(decoded.text), Err)).transpose()
     }
 
     /// Returns a record for display. Each of its texts is cut after `length` bytes, and marked as `truncated`.
     pub fn view(&mut self, record: &ConsumerRecord, length: usize) -> Json {
         let cut = |text: &str| text[..text.floor_char_boundary(length)].to_owned();
-        let mut part = |bytes: &Option<Bytes>, is_key| {
-            bytes.as_ref().map(|bytes| {
-                let found = self.decode_start(bytes, is_key, length);
+        let mut part = |is_key| {
+            self.decode_start(record, is_key, length).map(|found| {
                 json!({
                     "decoder": found.decoder, "text": cut(&found.text), "truncated": found.text.len() > length, "json": found.is_json(),
-                    "size": bytes.len(), "schema_id": found.schema_id, "error": found.error,
+                    "size": record.part(is_key).map(Bytes::len), "schema_id": found.schema_id, "error": found.error,
                 })
             })
         };
         let size: usize = record.key.iter().chain(&record.value).map(Bytes::len).sum();
-        let headers = record.headers.iter().take(length / 64).map(|header| json!({"key": cut(&header_text(&header.key)), "value": header.value.map(|value| cut(&header_text(&value)))}));
+        let headers = record.headers.iter().take(length / 64).map(|header| {
+            json!({"key": cut(&String::from_utf8_lossy(&header.key)), "value": header_value(&header).map(|(_, text)| cut(&text))})
+        });
         json!({
-            "partition": record.partition.0, "offset": record.offset.0, "timestamp": record.timestamp,
-            "size": size,
-            "key": part(&record.key, true), "value": part(&record.value, false),
-            "headers": headers.collect::<Json>(), "header_count": record.headers.len(),
+            "partition": record.partition.0, "offset": record.offset.0, "timestamp": record.timestamp, "size": size,
+            "key": part(true), "value": part(false), "headers": headers.collect::<Json>(), "header_count": record.headers.len(),
+            "origin": super::replay::origin(record).map(|(topic, partition)| json!({"topic": topic, "partition": partition})),
         })
     }
 
-    /// Returns a record as one line of JSON. A key or value that is JSON is embedded with all its digits.
-    pub fn json_line(&mut self, record: &ConsumerRecord) -> String {
-        let mut part =
-            |bytes: &Option<Bytes>, is_key| match bytes.as_ref().map(|bytes| self.decode(bytes, is_key)) {
-                None => "null".to_owned(),
-                // A line break in valid JSON is never inside a string.
-                Some(found) if found.is_json() => found.text.replace(['\n', '\r'], " "),
-                Some(found) => Json::from(found.text).to_string(),
-            };
-        let headers: Json = record.headers.iter().map(|header| json!({"key": header_text(&header.key), "value": header.value.as_deref().map(header_text)})).collect();
-        let (key, value) = (part(&record.key, true), part(&record.value, false));
-        let ConsumerRecord { partition, offset, timestamp, .. } = record;
-        format!(
-            r#"{{"topic":{},"partition":{partition},"offset":{offset},"timestamp":{timestamp},"key":{key},"value":{value},"headers":{headers}}}"#,
-            Json::from(&*record.topic)
-        )
+    /// Returns a row that shows the start of a record's key and value.
+    pub(super) fn summary(&mut self, record: &client::Record) -> Json {
+        const LENGTH: usize = 200;
+        let [key, value] = [true, false].map(|is_key| self.decode_start(record, is_key, LENGTH));
+        let text = |part: &Option<Decoded<'_>>| part.as_ref().map(|part| format!("{:.LENGTH$}", part.text));
+        json!({
+            "topic": &*record.topic, "partition": record.partition.map(|index| index.0), "key": text(&key), "value": text(&value),
+            "key_format": key.map(|key| key.decoder), "value_format": value.map(|value| value.decoder),
+        })
     }
 }
 
-fn printable(bytes: &[u8]) -> Option<&str> {
-    std::str::from_utf8(bytes)
-        .ok()
-        .filter(|_| !bytes.iter().any(|byte| byte.is_ascii_control() && !b"\t\n\r".contains(byte)))
-}
-
-fn header_text(bytes: &[u8]) -> Cow<'_, str> {
-    printable(bytes).map_or_else(|| format!("0x{}", hex(bytes)).into(), Cow::from)
-}
-
-fn integer(bytes: &[u8]) -> Option<i64> {
-    bytes
-        .try_into()
-        .map(i64::from_be_bytes)
-        .or_else(|_| bytes.try_into().map(|four| i32::from_be_bytes(four).into()))
-        .ok()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
+/// Returns the text of a header's value, and the format that encodes it again.
+pub(super) fn header_value(header: &RecordHeader) -> Option<(Format, Cow<'_, str>)> {
+    let bytes = header.value.as_ref()?;
+    let is_numeric = NUMERIC_HEADERS.iter().any(|prefix| header.key.starts_with(prefix.as_bytes()));
+    Some(match Format::of(bytes) {
+        format if format == Format::Text || is_numeric && format != Format::Hex => {
+            (format, format.print(bytes).ok()?)
+        }
+        _ => (Format::Hex, format!("0x{}", hex(bytes)).into()),
     })
 }

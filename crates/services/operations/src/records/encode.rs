@@ -1,72 +1,320 @@
-//! Turns text into keys and values.
+//! Turns text into keys and values, encoded like those that the topic has.
+//!
+//! Invariant: a text that the evidence allows to encode in several ways is refused, with the flag that decides.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use std::collections::{BTreeSet, HashMap};
+
 use bytes::Bytes;
-use serde_json::Value as Json;
-use serde_json::value::RawValue;
+use client::{Record, RecordHeader};
 
-use super::Format;
-use super::registry::SchemaEncoder;
-use crate::{Error, Result, Session};
+use super::format::looks_like_float;
+use super::frame::{Frame, Parts, header_name, part_name};
+use super::registry::{self, Typed};
+use super::sample::Sample;
+use super::{Decoder, Format};
+use crate::{Error, Result, Service, Session};
+
+/// A Protobuf schema that is in no registry.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ProtoFile {
+    /// Its text.
+    pub text: String,
+    /// The names and texts of the files that it imports, dependencies first.
+    pub imports: Vec<(String, String)>,
+}
+
+/// What the user has decided about the encoding of keys or of values.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Choice {
+    /// The format.
+    pub format: Format,
+    /// The subject whose latest schema is used.
+    pub subject: Option<String>,
+    /// The schema that is used.
+    pub schema_id: Option<i32>,
+    /// The Protobuf message.
+    pub message: Option<String>,
+    /// The schema of records that have no schema id.
+    pub proto: Option<ProtoFile>,
+}
+
+impl Choice {
+    pub(super) fn needs_schema(&self) -> bool {
+        self.format == Format::Registry
+            || self.subject.is_some()
+            || self.schema_id.is_some()
+            || self.message.is_some()
+            || self.proto.is_some()
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.format == Format::Auto && !self.needs_schema()
+    }
+}
+
+/// A key or value, and the header that names its schema.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Encoded {
+    pub(super) data: Bytes,
+    pub(super) header: Option<Bytes>,
+}
+
+impl Encoded {
+    pub(super) fn of(record: &dyn Parts, is_key: bool) -> Option<Self> {
+        Some(Self { data: record.part(is_key)?.clone(), header: record.last_header(header_name(is_key)) })
+    }
+
+    pub(super) fn put(self, record: &mut Record, is_key: bool) {
+        *(if is_key { &mut record.key } else { &mut record.value }) = Some(self.data);
+        let name = header_name(is_key);
+        match (record.headers.iter_mut().rfind(|header| header.key == name), self.header) {
+            (Some(header), Some(id)) => header.value = Some(id),
+            (None, Some(id)) => record.headers.push(RecordHeader::new(name, id)),
+            (_, None) => record.headers.retain(|header| header.key != name),
+        }
+    }
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Encoding {
+    Plain(Format),
+    Schema(Typed),
+}
+
+impl Encoding {
+    fn encode(&self, text: &str) -> Result<Encoded> {
+        match self {
+            Self::Plain(format) => Ok(Encoded { data: format.encode(text)?, header: None }),
+            Self::Schema(typed) => typed.encode(text),
+        }
+    }
+
+    pub(super) fn schema(&self) -> Option<&Typed> {
+        if let Self::Schema(typed) = self { Some(typed) } else { None }
+    }
+
+    pub(super) fn title(&self) -> String {
+        match self {
+            Self::Plain(format) => format.name().to_owned(),
+            Self::Schema(typed) => typed.title(),
+        }
+    }
+}
 
 /// Encodes the keys or the values of a topic.
-pub struct Encoder {
-    format: Format,
-    schema: Option<SchemaEncoder>,
+#[derive(Default)]
+pub(super) struct Encoder {
+    is_key: bool,
+    /// Not empty. The preferred version of a type comes first.
+    pub(super) candidates: Vec<Encoding>,
+    /// The keys of the sample.
+    existing: BTreeSet<Encoded>,
+    /// The texts of the sample that would be encoded to other bytes than they had.
+    irregular: HashMap<String, Encoded>,
+    /// The length of all binary keys.
+    width: Option<usize>,
+    /// Whether what is shown as integers may be floats or doubles.
+    may_be_floats: bool,
+    /// Whether these integers all begin like a schema id.
+    may_have_schema: bool,
+    lacks_registry: bool,
 }
 
 impl Encoder {
-    /// Creates an encoder. [`Format::Auto`] is the latest schema of the topic's subject if there is one, and text otherwise.
-    ///
-    /// # Errors
-    /// The registry is unavailable, or has no subject for [`Format::Registry`].
-    pub fn new(session: &Session, topic: &str, format: Format, is_key: bool) -> Result<Self> {
-        Ok(Self { format, schema: SchemaEncoder::find(session, topic, format, is_key)? })
+    /// `decoder` has learned from `sample`.
+    pub(super) fn new(
+        session: &Session,
+        topic: &str,
+        is_key: bool,
+        choice: &Choice,
+        sample: &Sample,
+        decoder: &mut Decoder,
+    ) -> Result<Self> {
+        let (part, mut encoder) = (part_name(is_key), Self { is_key, ..Self::default() });
+        let widths: BTreeSet<_> = sample.with(is_key).map(|(_, bytes)| bytes.len()).collect();
+        if is_key {
+            encoder.existing = sample.records.iter().filter_map(|record| Encoded::of(record, true)).collect();
+        }
+        encoder.candidates = match choice.format {
+            Format::Auto | Format::Registry => encoder.infer(session, topic, choice, sample, decoder)?,
+            format if choice.needs_schema() => {
+                return Err(Error::invalid(format!("--{part}-format {} uses no schema.", format.name())));
+            }
+            Format::Integer => {
+                let binary = sample.with(is_key).filter(|(_, bytes)| Format::of(bytes) != Format::Text);
+                let formats: BTreeSet<_> =
+                    binary.filter_map(|(_, bytes)| Format::integer_of(bytes.len())).collect();
+                if formats.is_empty() {
+                    vec![Encoding::Plain(Format::Int64)]
+                } else {
+                    formats.into_iter().map(Encoding::Plain).collect()
+                }
+            }
+            format => vec![Encoding::Plain(format)],
+        };
+        if choice.is_open()
+            && let Some(usual) = decoder.usual(is_key)
+        {
+            let numbers =
+                Vec::from_iter(sample.with(is_key).filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0)));
+            encoder.may_be_floats =
+                10 * numbers.iter().filter(|(_, bytes)| looks_like_float(bytes)).count() > 8 * numbers.len();
+            encoder.may_have_schema =
+                sample.with(is_key).all(|(record, _)| Frame::of(record, is_key).is_some());
+            encoder.lacks_registry = session.target().url(Service::Registry).is_none();
+            encoder.width =
+                widths.first().copied().filter(|_| is_key && widths.len() == 1 && usual == Format::Hex);
+        }
+        assert!(!encoder.candidates.is_empty());
+        Ok(encoder)
     }
 
-    /// Encodes one key or value.
-    ///
-    /// # Errors
-    /// The text does not fit the format.
-    pub fn encode(&self, text: &str) -> Result<Bytes> {
-        let is_json = || {
-            serde_json::from_str::<&RawValue>(text)
-                .map(drop)
-                .map_err(|error| Error::invalid(format!("invalid JSON: {error}")))
-        };
-        if let Some(schema) = &self.schema {
-            return match is_json() {
-                Ok(()) => schema.encode(text),
-                // For a schema that is a string, no quotes are needed.
-                Err(error) => schema.encode(&Json::from(text).to_string()).map_err(|_| error),
+    fn infer(
+        &mut self,
+        session: &Session,
+        topic: &str,
+        choice: &Choice,
+        sample: &Sample,
+        decoder: &mut Decoder,
+    ) -> Result<Vec<Encoding>> {
+        let (is_key, part) = (self.is_key, part_name(self.is_key));
+        let (mut seen, mut plain, mut undecodable, mut balance) = (Vec::new(), BTreeSet::new(), None, 0);
+        for record in &sample.records {
+            let Some((decoded, own)) = decoder.decode(record, is_key).zip(Encoded::of(record, is_key)) else {
+                continue;
             };
-        }
-        let invalid = |what| Error::invalid(format!("'{text:.60}' is not {what}"));
-        Ok(match self.format {
-            Format::Json => is_json().map(|()| text.to_owned().into())?,
-            Format::Integer => text
-                .trim()
-                .parse::<i64>()
-                .map_err(|_| invalid("a 64-bit integer"))?
-                .to_be_bytes()
-                .to_vec()
-                .into(),
-            Format::Base64 => BASE64.decode(text.trim()).map_err(|_| invalid("base64"))?.into(),
-            Format::Hex => {
-                let digits = text
-                    .trim()
-                    .trim_start_matches("0x")
-                    .chars()
-                    .filter(|digit| !digit.is_whitespace())
-                    .map(|digit| digit.to_digit(16));
-                let digits = digits
-                    .collect::<Option<Vec<_>>>()
-                    .filter(|digits| digits.len() % 2 == 0)
-                    .ok_or_else(|| invalid("hexadecimal bytes"))?;
-                digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect()
+            match (decoded.error, decoded.schema) {
+                (Some(error), _) => _ = undecodable.get_or_insert(error),
+                (_, Some(typed)) => {
+                    if choice.schema_id.is_none()
+                        && choice.subject.is_none()
+                        && typed.encode(&decoded.text).is_ok_and(|again| again != own)
+                    {
+                        self.irregular.insert(decoded.text.into_owned(), own);
+                    }
+                    if !seen.contains(&typed) {
+                        seen.push(typed);
+                    }
+                    balance += 1;
+                }
+                _ if own.data.is_empty() => {}
+                _ if decoded.format == Format::Auto => {
+                    return Err(Error::invalid(format!("Kafka's own records need --{part}-format hex.")));
+                }
+                _ => {
+                    plain.insert(if decoded.format == Format::Json { Format::Text } else { decoded.format });
+                    balance -= 1;
+                }
             }
-            _ => text.to_owned().into(),
-        })
+        }
+        if let Some(error) = undecodable.filter(|_| choice.is_open() && seen.is_empty()) {
+            return Err(Error::invalid(format!(
+                "The {part}s of {topic} have a schema id, but cannot be decoded. Name their registry with --registry-url, or choose a --{part}-format. {error}"
+            )));
+        }
+        let types = registry::writable_types(session, topic, is_key, choice, seen)?;
+        match (types.first(), plain.first()) {
+            (None, _) if choice.needs_schema() => Err(Error::invalid(format!(
+                "The {part}s of {topic} have no schema. Register one as {topic}-{part}, or name it with {}subject.",
+                self.prefix()
+            ))),
+            (None, None) => Ok(vec![Encoding::Plain(Format::Text)]),
+            (None, _) => Ok(plain.into_iter().map(Encoding::Plain).collect()),
+            // A few values without a schema are mistakes. Such keys still have to be addressed.
+            (Some(typed), Some(format)) if choice.is_open() && (balance < 0 || is_key) => {
+                Err(Error::invalid(format!(
+                    "{topic} has the {part} schema {}, but also {part}s that are {name}. Choose --{part}-format registry or {name}.",
+                    typed.title(),
+                    name = format.name()
+                )))
+            }
+            _ => Ok(types.into_iter().map(Encoding::Schema).collect()),
+        }
+    }
+
+    /// What the flags for its schema start with.
+    fn prefix(&self) -> &'static str {
+        if self.is_key { "--key-" } else { "--" }
+    }
+
+    /// Whether the topic's producers write some values with other bytes, such as unknown Protobuf fields.
+    pub(super) fn is_irregular(&self) -> bool {
+        !self.irregular.is_empty()
+    }
+
+    /// Encodes one key or value. `printed_with` is the id of the schema that its text came from.
+    pub(super) fn encode(&self, text: &str, printed_with: Option<i32>) -> Result<Encoded> {
+        if let Some(known) = self.irregular.get(text) {
+            return Ok(known.clone());
+        }
+        let part = part_name(self.is_key);
+        let encoded = self.choose(text, printed_with).map_err(|error| match self.may_have_schema {
+            true => Error::invalid(format!(
+                "{error} If the topic has a schema, name its registry with --registry-url."
+            )),
+            false => error,
+        })?;
+        let doubt = match &encoded.data[..] {
+            _ if self.existing.contains(&encoded) => return Ok(encoded),
+            _ if self.is_key && self.is_irregular() => "are encoded in a way that cannot be reproduced. Choose --key-format hex, or a --key-schema-id".to_owned(),
+            data if self.width.is_some_and(|width| width != data.len()) => "are binary and have another length. Choose a --key-format".to_owned(),
+            data if self.may_be_floats && !looks_like_float(data) && data.iter().any(|byte| *byte != 0) => {
+                format!("may be floating-point numbers. Choose --{part}-format float, double or integer")
+            }
+            [0, 0, 0, 0, 0, ..] if self.may_have_schema && self.lacks_registry => format!("may have a schema id. Name the --registry-url, or choose --{part}-format integer"),
+            _ => return Ok(encoded),
+        };
+        Err(Error::invalid(format!("The topic's {part}s {doubt}.")))
+    }
+
+    fn choose(&self, text: &str, printed_with: Option<i32>) -> Result<Encoded> {
+        let (mut fitting, mut errors) = (Vec::new(), Vec::new());
+        for candidate in &self.candidates {
+            match candidate.encode(text) {
+                Ok(encoded) => fitting.push((candidate, encoded)),
+                Err(error) => errors.push((candidate, error)),
+            }
+        }
+        let mut prefer = |test: &dyn Fn(&Encoding, &Encoded) -> bool| {
+            if fitting.len() > 1 && fitting.iter().any(|(encoding, encoded)| test(encoding, encoded)) {
+                fitting.retain(|(encoding, encoded)| test(encoding, encoded));
+            }
+        };
+        prefer(&|encoding, _| encoding.schema().is_none_or(|typed| typed.prints_as(text)));
+        prefer(&|encoding, _| {
+            printed_with.is_some() && encoding.schema().and_then(Typed::number) == printed_with
+        });
+        prefer(&|_, encoded| self.existing.contains(encoded));
+        let (part, prefix) = (part_name(self.is_key), self.prefix());
+        let Some(((first, encoded), others)) = fitting.split_first() else {
+            let reasons: Vec<_> = errors
+                .iter()
+                .take(3)
+                .map(|(encoding, error)| format!("{}: {error}", encoding.title()))
+                .collect();
+            return Err(Error::invalid(format!(
+                "The {part} does not fit {}. --{part}-format chooses another encoding.",
+                reasons.join("; nor ")
+            )));
+        };
+        // Versions of a value's type are equivalent.
+        let is_version = |other: &Encoding| {
+            !self.is_key && first.schema().zip(other.schema()).is_some_and(|(a, b)| a.name() == b.name())
+        };
+        let Some((other, _)) = others.iter().find(|(other, own)| own != encoded && !is_version(other)) else {
+            return Ok(encoded.clone());
+        };
+        let flag = match first.schema().zip(other.schema()) {
+            Some((a, b)) if a.number() == b.number() => format!("{prefix}message"),
+            Some(_) => format!("{prefix}subject or {prefix}schema-id"),
+            None => format!("--{part}-format"),
+        };
+        Err(Error::invalid(format!(
+            "The {part} could be {} or {}. Choose with {flag}.",
+            first.title(),
+            other.title()
+        )))
     }
 }

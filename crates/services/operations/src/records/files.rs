@@ -2,6 +2,8 @@
 //!
 //! Invariant: the whole file is checked before a record is returned, so a bad row never leaves half of it in a topic.
 
+mod column_types;
+mod copies;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -12,8 +14,9 @@ use client::Record;
 pub use formats::codec::json::compact;
 use serde_json::value::RawValue;
 
-use super::{Encoder, Format, export};
-use crate::{Error, Result, Session, snapshot};
+use super::{Destination, envelope, export};
+use crate::{Error, Result};
+pub use column_types::ColumnTypes;
 
 /// Larger files are refused, because their records are held in memory.
 pub const FILE_MAX: usize = 1 << 30;
@@ -58,10 +61,12 @@ pub struct Options {
     pub sheet: Option<String>,
     /// The encoding of text that is not Unicode, such as `windows-1251`.
     pub encoding: Option<String>,
+    /// The separator of CSV: one ASCII character, `tab` or `\t`.
+    pub separator: Option<String>,
     /// The column or field whose value is the key.
     pub key_field: Option<String>,
-    /// How keys and values are encoded. An export is written as it is.
-    pub formats: [Format; 2],
+    /// The types of a table's columns, where neither the topic's schema nor the cells should decide.
+    pub column_types: ColumnTypes,
 }
 
 /// The texts of a file's records.
@@ -75,59 +80,42 @@ struct Contents {
     notes: Vec<String>,
 }
 
-/// Returns the records of a file for a topic, and notes on how it was read.
+/// Returns the records of a file for a topic. The destination gets the notes on how it was read.
 ///
 /// # Errors
-/// What is wrong with the file and where, or an unknown topic.
-pub async fn records(
-    session: &Session,
-    topic: &str,
-    bytes: &[u8],
-    options: &Options,
-) -> Result<(Vec<Record>, Vec<String>)> {
-    let Contents { values, unit, mut notes } =
-        read(bytes, options).map_err(|error| error.at(&options.name))?;
-    let partitions = snapshot::layout_of(session.admin().await?, topic).await?.partitions.len();
-    let each = |convert: &dyn Fn(&str) -> Result<Record>| {
-        values
-            .iter()
-            .map(|(number, text)| {
-                convert(text).map_err(|error| error.at(format!("{}, {unit} {number}", options.name)))
-            })
-            .collect::<Result<Vec<_>>>()
-    };
-    if options.file_type != Some(FileType::Text)
-        && values.first().is_some_and(|(_, first)| export::is_line(first))
+/// What is wrong with the file and where.
+pub fn records(destination: &mut Destination<'_>, bytes: &[u8], mut options: Options) -> Result<Vec<Record>> {
+    options.column_types.add_schema(destination);
+    let Contents { values, unit, notes } = read(bytes, &options).map_err(|error| error.at(&options.name))?;
+    notes.iter().for_each(|note| destination.note(note));
+    let at = |index: usize, error: Error| error.at(format!("{}, {unit} {}", options.name, values[index].0));
+    let is_text = options.file_type == Some(FileType::Text);
+    match values
+        .first()
+        .map(|(_, first)| (export::is_line(first), envelope::is_line(first)))
+        .filter(|_| !is_text)
     {
-        let mut records = each(&|text| export::parse(topic, text))?;
-        if records.iter().any(|record| {
-            record
-                .partition
-                .is_some_and(|index| usize::try_from(index.0).is_ok_and(|index| index >= partitions))
-        }) {
-            notes.push(
-                "The topic has fewer partitions than the export, so the records are partitioned by key."
-                    .to_owned(),
-            );
-            records.iter_mut().for_each(|record| record.partition = None);
+        Some((true, _) | (_, true)) if options.key_field.is_some() => {
+            Err(Error::invalid("The file's records have their own keys, so --key-field does not apply."))
         }
-        return Ok((records, notes));
+        Some((true, _)) => copies::of_export(destination, &values, &at),
+        Some((_, true)) => copies::of_envelopes(destination, &values, &at),
+        _ => {
+            let mut record = |text: &str| {
+                let key = options.key_field.as_ref().map(|field| key(text, field)).transpose()?.flatten();
+                if is_text {
+                    destination.record(key.as_deref(), Some(text))
+                } else {
+                    destination.line(key.as_deref(), text)
+                }
+            };
+            values
+                .iter()
+                .enumerate()
+                .map(|(index, (_, text))| record(text).map_err(|error| at(index, error)))
+                .collect()
+        }
     }
-    let keys = options
-        .key_field
-        .as_ref()
-        .map(|field| Ok::<_, Error>((field, Encoder::new(session, topic, options.formats[0], true)?)))
-        .transpose()?;
-    let encoder = Encoder::new(session, topic, options.formats[1], false)?;
-    let records = each(&|text| {
-        let key = keys
-            .as_ref()
-            .map(|(field, keys)| key(text, field)?.map(|key| keys.encode(&key)).transpose())
-            .transpose()?
-            .flatten();
-        Ok(Record { key, value: Some(encoder.encode(text)?), ..Record::new(topic) })
-    })?;
-    Ok((records, notes))
 }
 
 /// Returns the text of a JSON object's field, or `None` if it is null.
@@ -151,11 +139,18 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
     if bytes.len() > FILE_MAX {
         return Err(Error::invalid(format!("the file is larger than {} MiB; split it", FILE_MAX >> 20)));
     }
+    if options.separator.is_some()
+        && (tables::workbook::is_workbook(bytes)
+            || options.file_type.is_some_and(|kind| kind != FileType::Csv))
+    {
+        return Err(Error::invalid("--separator applies only to CSV"));
+    }
     if tables::workbook::is_workbook(bytes) {
         return table::objects(
             tables::workbook::rows(bytes, options.sheet.as_deref()).map_err(Error::invalid)?,
             "row",
             false,
+            &options.column_types,
         );
     }
     if bytes.starts_with(&[0x1f, 0x8b]) {
@@ -165,7 +160,9 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
     if text.contains('\0') {
         return Err(Error::invalid("the file is neither text nor an Excel workbook"));
     }
+    let separator = options.separator.as_deref().map(parse_separator).transpose()?;
     let by_name = options.name.rsplit_once('.').and_then(|(_, extension)| extension.parse().ok());
+    let by_name = separator.map(|_| FileType::Csv).or(by_name);
     let by_content = || {
         if text.trim_start().starts_with(['{', '[']) && json(&text).is_ok() {
             FileType::Json
@@ -173,11 +170,18 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
             FileType::Text
         }
     };
-    let mut contents = match options.file_type.or(by_name).unwrap_or_else(by_content) {
+    let file_type = options.file_type.or(by_name).unwrap_or_else(by_content);
+    if options.file_type.or(by_name).is_none() && file_type == FileType::Text && looks_like_table(&text) {
+        return Err(Error::invalid("it may be a table or lines of text; choose --file-type csv or text"));
+    }
+    if matches!(file_type, FileType::Json | FileType::Text) {
+        options.column_types.check_names(&[])?;
+    }
+    let mut contents = match file_type {
         FileType::Excel if text.trim_start().starts_with('<') => {
             Err(Error::invalid("the file is HTML or XML, not a workbook; save it as .xlsx or .csv"))
         }
-        FileType::Csv | FileType::Excel => table::csv(&text),
+        FileType::Csv | FileType::Excel => table::csv(&text, separator, &options.column_types),
         FileType::Json => json(&text),
         FileType::Text => {
             let text = text.replace("\r\n", "\n");
@@ -190,6 +194,23 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
     }?;
     contents.notes.extend(note);
     if contents.values.is_empty() { Err(Error::invalid("the file has no records")) } else { Ok(contents) }
+}
+
+fn parse_separator(text: &str) -> Result<u8> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !b"\"\r\n\0".contains(byte) => Ok(*byte),
+        _ => Err(Error::invalid(format!("'{text}' is not a separator; use one ASCII character, or tab"))),
+    }
+}
+
+/// Whether most of the first rows have the same number of cells, and more than one.
+fn looks_like_table(text: &str) -> bool {
+    let widths: Vec<_> =
+        tables::records(text, tables::separator(text)).take(tables::SAMPLE).map(|row| row.len()).collect();
+    let alike = |width| widths.iter().filter(|other| *other == width).count();
+    !text.starts_with(['{', '['])
+        && widths.iter().any(|width| *width > 1 && alike(width) > (widths.len() / 2).max(1))
 }
 
 /// Returns the text, and a note if its encoding is a guess.
@@ -215,13 +236,17 @@ fn json(text: &str) -> Result<Contents> {
     let values =
         serde_json::Deserializer::from_str(text).into_iter::<&RawValue>().collect::<Result<Vec<_>, _>>();
     let mut values = values.map_err(|error| Error::invalid(format!("invalid JSON: {error}")))?;
+    let is_array = matches!(values[..], [only] if only.get().starts_with('['));
     if let [only] = values[..]
         && let Ok(items) = serde_json::from_str(only.get())
     {
         values = items;
     }
+    // The spaces in a line may be those of an existing record.
+    let text_of =
+        |value: &str| if is_array || value.contains('\n') { compact(value) } else { value.to_owned() };
     Ok(Contents {
-        values: (1..).zip(values).map(|(number, value)| (number, compact(value.get()))).collect(),
+        values: (1..).zip(values).map(|(number, value)| (number, text_of(value.get()))).collect(),
         unit: "value",
         notes: Vec::new(),
     })

@@ -33,6 +33,20 @@ impl Filter {
     }
 }
 
+impl super::Query {
+    /// Takes the input of a search box as a condition if it is one, and otherwise as text. Quotes make it text.
+    pub fn search_for(&mut self, input: &str) {
+        let input = input.trim();
+        let unquoted = ['\'', '"'].into_iter().find_map(|quote| {
+            input.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote))
+        });
+        match unquoted {
+            None if Predicate::is_condition(input) => self.filter = Some(input.to_owned()),
+            text => self.text = Some(text.unwrap_or(input).to_owned()),
+        }
+    }
+}
+
 struct Texts<'a> {
     record: &'a ConsumerRecord,
     key: Option<&'a str>,
@@ -49,7 +63,8 @@ impl Candidate for Texts<'_> {
     }
 
     fn header(&self, name: &str) -> Option<String> {
-        Some(String::from_utf8_lossy(&self.record.headers.last(name)??).into_owned())
+        let header = self.record.headers.iter().filter(|header| header.key == name).last()?;
+        Some(super::decode::header_value(&header)?.1.into_owned())
     }
 
     fn position(&self) -> (i32, i64, i64) {

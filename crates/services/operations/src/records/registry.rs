@@ -1,112 +1,244 @@
-//! Keys and values in the schema registry's wire format.
+//! Keys and values that have a schema.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use formats::codec::prepared::take_id;
-use formats::{Kind, RegisteredSchema, RegistryClient, SchemaChoice, SchemaSerde};
+use formats::plain::RecordType;
+use formats::{Kind, RegisteredSchema, RegistryClient, SchemaChoice};
+use serde_json::{Value as Json, json};
 
-use super::{Decoded, Format};
+use super::encode::Encoded;
+use super::format::check_json;
+use super::frame::{Frame, SchemaId, part_name};
+use super::{Choice, Decoded, Format, ProtoFile};
 use crate::{Error, ErrorKind, Result, Service, Session};
 
-/// Binary data that begins with a zero has random schema ids. No more than this many unknown ids are requested.
-const UNKNOWN_IDS_MAX: usize = 100;
+/// Binary data that begins with a zero has random schema ids. No more than this many unknown ids are requested for data that
+/// should have a schema, and for data that only might.
+const UNKNOWN_IDS_MAX: [usize; 2] = [100, 8];
 
-/// Decodes the records of a topic by their schema ids.
-pub(super) struct SchemaDecoder {
-    registry: Result<RegistryClient>,
-    topic: String,
-    has_subject: [Option<bool>; 2],
-    schemas: HashMap<i32, Result<Arc<RegisteredSchema>, String>>,
-    unknown_ids: usize,
+/// A type, and how its records name it.
+#[derive(Clone)]
+pub(super) struct Typed {
+    pub(super) record_type: RecordType,
+    /// A message of a `.proto` file has none.
+    pub(super) id: Option<SchemaId>,
+    is_in_header: bool,
 }
 
-impl SchemaDecoder {
-    pub(super) fn new(session: &Session, topic: &str) -> Self {
-        Self {
-            registry: session.registry(),
-            topic: topic.to_owned(),
-            has_subject: [None; 2],
-            schemas: HashMap::new(),
-            unknown_ids: 0,
+impl PartialEq for Typed {
+    fn eq(&self, other: &Self) -> bool {
+        self.is_in_header == other.is_in_header && self.id == other.id && self.name() == other.name()
+    }
+}
+
+impl Typed {
+    /// Returns the message of a file that has this name, or its only one.
+    pub(super) fn of_file(file: &ProtoFile, name: Option<&str>) -> Result<Self> {
+        let schema = RecordType::parse_proto(&file.text, &file.imports)?;
+        match <[_; 1]>::try_from(RecordType::all(&schema, name)) {
+            Ok([record_type]) => Ok(Self { record_type, id: None, is_in_header: false }),
+            Err(_) => Err(no_message(&schema, false)),
         }
     }
 
-    /// Every small 64-bit integer looks like a record with a schema id, so eight bytes count as one only if the topic has a subject.
-    pub(super) fn may_be_registered(&mut self, bytes: &Bytes, is_key: bool) -> bool {
-        let subject = || format!("{}-{}", self.topic, if is_key { "key" } else { "value" });
-        let exists = || {
-            self.registry
-                .as_ref()
-                .is_ok_and(|registry| registry.resolve(&subject(), &SchemaChoice::Latest).is_ok())
-        };
-        bytes.len() != 8 || *self.has_subject[usize::from(is_key)].get_or_insert_with(exists)
+    pub(super) fn name(&self) -> Option<String> {
+        self.record_type.name()
     }
 
-    pub(super) fn decode(&mut self, bytes: &Bytes) -> Result<Decoded<'static>, String> {
-        let mut data = bytes.clone();
-        let id = take_id(&mut data)?;
-        if !self.schemas.contains_key(&id) {
-            if self.unknown_ids >= UNKNOWN_IDS_MAX {
-                return Err(format!("Schema id {id} was not requested, after many that do not exist."));
-            }
-            let schema = self.registry.clone().and_then(|registry| Ok(registry.schema(id)?));
-            if let Err(error) = &schema {
-                self.unknown_ids += 1;
-                if error.kind == ErrorKind::Unavailable {
-                    self.registry = Err(error.clone());
-                }
-            }
-            self.schemas.insert(id, schema.map_err(|error| format!("Schema id {id}: {error}")));
-        }
-        let schema = self.schemas[&id].as_ref()?;
-        let decoder = match schema.definition.kind {
+    pub(super) fn number(&self) -> Option<i32> {
+        if let Some(SchemaId::Number(id)) = self.id { Some(id) } else { None }
+    }
+
+    fn kind(&self) -> &'static str {
+        match self.record_type.schema().definition.kind {
             Kind::Avro => "avro",
             Kind::Protobuf => "protobuf",
             Kind::Json => "json-schema",
-        };
+        }
+    }
+
+    pub(super) fn title(&self) -> String {
+        let parts = [Some(self.kind().to_owned()), self.name(), self.id.map(|id| format!("(schema {id})"))];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    }
+
+    pub(super) fn describe(&self, session: &Session) -> Json {
+        let subjects = self.number().and_then(|id| session.registry().ok()?.subjects_of(id).ok());
+        json!({"title": self.title(), "subjects": subjects, "example": self.record_type.example()})
+    }
+
+    pub(super) fn decode(self, data: Bytes) -> Result<Decoded<'static>> {
+        let text = self.record_type.print(data)?;
         Ok(Decoded {
-            decoder,
-            text: formats::text::decode_plain(schema, data).map_err(|error| error.to_string())?.into(),
-            schema_id: Some(id),
-            error: None,
+            decoder: self.kind(),
+            schema_id: self.number(),
+            schema: Some(self),
+            ..Decoded::new(Format::Registry, text)
+        })
+    }
+
+    pub(super) fn encode(&self, text: &str) -> Result<Encoded> {
+        let data = match check_json(text) {
+            Ok(_) => self.record_type.encode(text)?,
+            // For a schema that is a string, no quotes are needed.
+            Err(error) => self.record_type.encode(&Json::from(text).to_string()).map_err(|_| error)?,
+        };
+        let frame = self.id.map(|id| [id.to_bytes(), self.record_type.indexes()].concat());
+        Ok(match frame {
+            Some(frame) if !self.is_in_header => {
+                Encoded { data: [&frame[..], &data].concat().into(), header: None }
+            }
+            frame => Encoded { data, header: frame.map(Bytes::from) },
+        })
+    }
+
+    /// Whether a record of this type could have been printed as this text, which then has all its fields.
+    pub(super) fn prints_as(&self, text: &str) -> bool {
+        let printed = self.record_type.encode(text).and_then(|data| self.record_type.print(data));
+        printed.is_ok_and(|printed| printed == text || printed == formats::codec::json::compact(text))
+    }
+}
+
+fn no_message(schema: &Arc<RegisteredSchema>, is_key: bool) -> Error {
+    let names: Vec<_> = RecordType::all(schema, None).iter().filter_map(RecordType::name).collect();
+    let flag = if is_key { "--key-message" } else { "--message" };
+    Error::invalid(format!(
+        "{flag} must name one Protobuf message of the schema, which has {}.",
+        names.join(", ")
+    ))
+}
+
+/// Decodes records by their schema ids.
+pub(super) struct SchemaDecoder {
+    registry: Result<RegistryClient>,
+    schemas: BTreeMap<SchemaId, Result<Arc<RegisteredSchema>>>,
+    unknown_ids: [usize; 2],
+}
+
+impl SchemaDecoder {
+    pub(super) fn new(session: &Session) -> Self {
+        Self { registry: session.registry(), schemas: BTreeMap::new(), unknown_ids: [0; 2] }
+    }
+
+    pub(super) fn decode(
+        &mut self,
+        frame: Frame,
+        data: &Bytes,
+        is_doubtful: bool,
+    ) -> Result<Decoded<'static>> {
+        let (Frame { id, is_in_header, mut rest }, class) = (frame, usize::from(is_doubtful));
+        if !self.schemas.contains_key(&id) {
+            if self.unknown_ids[class] >= UNKNOWN_IDS_MAX[class] {
+                return Err(Error::invalid(format!(
+                    "Schema id {id} was not requested, after many that do not exist."
+                )));
+            }
+            let schema = self.registry.clone().and_then(|registry| match id {
+                SchemaId::Number(id) => Ok(registry.schema(id)?),
+                SchemaId::Guid(_) => Ok(registry.schema_by_guid(&id.to_string())?),
+            });
+            if let Err(error) = &schema {
+                self.unknown_ids[class] += 1;
+                // A secured registry denies an id that does not exist.
+                if error.kind == ErrorKind::Unavailable && !is_doubtful {
+                    self.registry = Err(error.clone());
+                }
+            }
+            self.schemas.insert(id, schema.map_err(|error| error.at(format!("Schema id {id}"))));
+        }
+        let record_type = RecordType::take(self.schemas[&id].clone()?, &mut rest)?;
+        Typed { record_type, id: Some(id), is_in_header }.decode(if is_in_header {
+            data.clone()
+        } else {
+            rest
         })
     }
 }
 
-/// Encodes the keys or the values of a topic with the latest schema of their subject.
-pub(super) struct SchemaEncoder {
-    topic: String,
-    serde: SchemaSerde,
+/// The subjects that the three naming strategies give a type, the default first.
+pub(super) fn subjects(topic: &str, is_key: bool, name: Option<String>) -> Vec<String> {
+    let by_name = name.into_iter().flat_map(|name| [format!("{topic}-{name}"), name]);
+    [format!("{topic}-{}", part_name(is_key))].into_iter().chain(by_name).collect()
 }
 
-impl SchemaEncoder {
-    /// Returns `None` if `format` uses no schema for this topic.
-    pub(super) fn find(session: &Session, topic: &str, format: Format, is_key: bool) -> Result<Option<Self>> {
-        let may_have_schema = format == Format::Auto && session.target().url(Service::Registry).is_some();
-        if format != Format::Registry && !may_have_schema {
-            return Ok(None);
+/// Returns the types that may be written, the preferred version of each first. `seen` are those of the topic's records.
+pub(super) fn writable_types(
+    session: &Session,
+    topic: &str,
+    is_key: bool,
+    choice: &Choice,
+    seen: Vec<Typed>,
+) -> Result<Vec<Typed>> {
+    if let Some(file) = &choice.proto {
+        return Ok(vec![Typed::of_file(file, choice.message.as_deref())?]);
+    }
+    if !choice.needs_schema() && session.target().url(Service::Registry).is_none() {
+        return Ok(seen);
+    }
+    let registry = session.registry()?;
+    let mut schemas = Vec::from_iter(match (choice.schema_id, &choice.subject) {
+        (Some(id), _) => Some(registry.schema(id)?),
+        (_, Some(subject)) => Some(registry.resolve(subject, &SchemaChoice::Latest)?),
+        _ => None,
+    });
+    if schemas.is_empty() {
+        // A key's schema id is part of its identity, so it does not follow the subject.
+        if seen.is_empty() || !is_key && !seen.iter().any(|one| one.is_in_header) {
+            let names = seen.iter().map(Typed::name).chain([None]).collect::<std::collections::BTreeSet<_>>();
+            for name in names {
+                schemas.extend(latest(&registry, subjects(topic, is_key, name), is_key)?);
+            }
         }
-        let (registry, part) = (session.registry()?, if is_key { "key" } else { "value" });
-        match registry.resolve(&format!("{topic}-{part}"), &SchemaChoice::Latest).map_err(Error::from) {
-            Ok(schema) => {
-                let serde = if is_key { SchemaSerde::keys } else { SchemaSerde::values };
-                Ok(Some(Self {
-                    topic: topic.to_owned(),
-                    serde: serde(registry, SchemaChoice::Id(schema.id)),
-                }))
+        schemas.extend(seen.iter().map(|one| one.record_type.schema().clone()));
+    }
+    let mut types: Vec<Typed> = Vec::new();
+    for schema in &schemas {
+        let of_schema: Vec<_> =
+            seen.iter().filter(|one| one.record_type.schema().definition == schema.definition).collect();
+        let own = match &choice.message {
+            Some(name) => RecordType::all(schema, Some(name)),
+            None => {
+                let used =
+                    seen.iter().filter_map(Typed::name).flat_map(|name| RecordType::all(schema, Some(&name)));
+                Some(Vec::from_iter(used))
+                    .filter(|used| !used.is_empty())
+                    .unwrap_or_else(|| RecordType::all(schema, None))
             }
-            Err(error) if format == Format::Auto && error.kind == ErrorKind::NotFound => Ok(None),
-            Err(error) if format == Format::Auto => {
-                Err(error
-                    .at(format!("Choose a {part} format, because the topic's schema cannot be looked up")))
+        };
+        let by_header = of_schema.first().filter(|one| one.is_in_header || schema.id < 0);
+        let (id, is_in_header) =
+            by_header.map_or((Some(SchemaId::Number(schema.id)), false), |one| (one.id, one.is_in_header));
+        for typed in own.into_iter().map(|record_type| Typed { record_type, id, is_in_header }) {
+            if !types.contains(&typed) {
+                types.push(typed);
             }
-            Err(error) => Err(error),
         }
     }
+    match schemas.first() {
+        Some(schema) if types.is_empty() => Err(no_message(schema, is_key)),
+        _ => Ok(types),
+    }
+}
 
-    pub(super) fn encode(&self, json: &str) -> Result<Bytes> {
-        Ok(self.serde.encode_json(&self.topic, json)?)
+/// Returns the latest schema of the first subject that exists.
+fn latest(
+    registry: &RegistryClient,
+    subjects: Vec<String>,
+    is_key: bool,
+) -> Result<Option<Arc<RegisteredSchema>>> {
+    for (place, subject) in subjects.iter().enumerate() {
+        match registry.resolve(subject, &SchemaChoice::Latest).map_err(Error::from) {
+            Ok(schema) => return Ok(Some(schema)),
+            Err(error) if error.kind == ErrorKind::NotFound || place > 0 => {}
+            Err(error) => {
+                return Err(error.at(format!(
+                    "Choose a --{}-format, because the topic's schema cannot be looked up",
+                    part_name(is_key)
+                )));
+            }
+        }
     }
+    Ok(None)
 }

@@ -12,12 +12,17 @@ use tokio::sync::watch::Receiver;
 
 use super::filter::Filter;
 use super::reader::{Reader, Span, UNBOUNDED};
+use super::registry::Typed;
+use super::sample::Sample;
 use super::search::Search;
-use super::{Decoder, Format, watch};
+use super::text_search::TextSearch;
+use super::{Decoder, Format, ProtoFile, watch};
 use crate::{Error, ErrorKind, Result, Session, needs_services, snapshot, time};
 
 /// A search from the oldest record with a higher limit returns its matches as they arrive.
 const SORTED_MAX: usize = 10_000;
+
+const SAMPLE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Where a scan begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,20 +37,23 @@ pub enum Start {
     End,
     /// At this offset of each partition.
     Offset(i64),
+    /// This many offsets before the end of each partition.
+    BeforeEnd(i64),
     /// At the first record with this timestamp or a later one.
     Time(i64),
 }
 
-/// `oldest`, `newest`, `end`, an offset, or a time.
+/// `oldest`, `newest`, `end`, an offset, a negative number of offsets, or a time.
 impl FromStr for Start {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
         Ok(match (text.trim(), text.trim().parse::<u64>()) {
-            ("oldest" | "earliest" | "beginning", _) => Self::Oldest,
+            ("oldest" | "earliest" | "beginning" | "start", _) => Self::Oldest,
             ("newest", _) => Self::Newest,
             ("end" | "latest", _) => Self::End,
             (_, Ok(offset)) => Self::Offset(offset.try_into().unwrap_or(i64::MAX)),
+            (text, _) if let Ok(count) = text.parse::<i64>() => Self::BeforeEnd(count.saturating_abs()),
             (text, _) => Self::Time(time::parse(text.trim_start_matches('@'))?),
         })
     }
@@ -71,6 +79,12 @@ pub struct Query {
     pub key: Option<String>,
     /// A SQL condition that they must meet.
     pub filter: Option<String>,
+    /// A text that their key, value or headers must contain.
+    pub text: Option<String>,
+    /// The schema of values that have no schema id.
+    pub proto: Option<ProtoFile>,
+    /// Its message, if it has several.
+    pub message: Option<String>,
     /// How keys and values are decoded.
     pub formats: [Format; 2],
     /// Whether to read open and aborted transactions too.
@@ -79,6 +93,7 @@ pub struct Query {
 
 /// A running query. Dropping it ends its fetches.
 pub struct Scan {
+    pub(super) partition_count: usize,
     reader: Reader,
     /// To be read after the reader's open spans.
     queued: Vec<Span>,
@@ -102,6 +117,7 @@ struct Matcher {
     decoder: Decoder,
     key: Option<String>,
     predicate: Option<Filter>,
+    text: Option<TextSearch>,
     scanned: u64,
     /// Records for which the filter could not be evaluated, and why for the first.
     skipped: u64,
@@ -120,8 +136,11 @@ impl Scan {
             return Err(needs_services("The registry format"));
         }
         let mut reader = Reader::new(session, &query.topic, !query.uncommitted).await?;
-        let (mut queued, held_back) = spans(session, &reader, &query).await?;
-        let (is_search, newest) = (predicate.is_some() || query.key.is_some(), query.start == Start::Newest);
+        let text = query.text.as_deref().filter(|text| !text.is_empty()).map(TextSearch::new).transpose()?;
+        let topic = snapshot::layout_of(session.admin().await?, &query.topic).await?;
+        let (mut queued, held_back) = spans(session, &reader, &query, &topic).await?;
+        let (is_search, newest) =
+            (predicate.is_some() || text.is_some() || query.key.is_some(), query.start == Start::Newest);
         let is_one_each =
             queued.iter().map(|span| span.partition).collect::<BTreeSet<_>>().len() == queued.len();
         let (mut beyond, mut search, mut limit) = (Vec::new(), None, query.limit);
@@ -141,8 +160,9 @@ impl Scan {
         {
             search = Some(Search::new(&std::mem::take(&mut queued), count, newest));
         }
-        let decoder = Decoder::new(session, &query.topic, query.formats);
+        let decoder = decoder(session, &query, &topic).await?;
         Ok(Self {
+            partition_count: topic.partitions.len(),
             status: query
                 .follow
                 .then(|| watch::start(Admin::of(reader.consumer.cluster().clone()), query.topic)),
@@ -155,7 +175,15 @@ impl Scan {
             matched: 0,
             limit: limit.map_or(u64::MAX, |limit| limit as u64),
             total,
-            matcher: Matcher { decoder, key: query.key, predicate, scanned: 0, skipped: 0, reason: None },
+            matcher: Matcher {
+                decoder,
+                key: query.key,
+                predicate,
+                text,
+                scanned: 0,
+                skipped: 0,
+                reason: None,
+            },
         })
     }
 
@@ -247,7 +275,7 @@ impl Scan {
         let (matcher, open) = (&self.matcher, Vec::from_iter(self.reader.open.values().copied()));
         let waiting = self.search.as_ref().map_or_else(|| length(&self.queued), Search::uncovered);
         json!({
-            "scanned": matcher.scanned, "matched": self.matched, "skipped": matcher.skipped, "warnings": self.warnings(), "trouble": self.trouble(),
+            "scanned": matcher.scanned, "matched": self.matched, "skipped": matcher.skipped, "warnings": self.warnings(), "trouble": self.trouble(), "is_text_search": matcher.text.is_some(),
             "done": self.total - length(&open).saturating_add(waiting).min(self.total), "total": self.total, "unread": length(&self.remaining()),
         })
     }
@@ -257,14 +285,33 @@ fn length(spans: &[Span]) -> i64 {
     spans.iter().map(Span::len).fold(0, i64::saturating_add)
 }
 
+async fn decoder(session: &Session, query: &Query, topic: &snapshot::Topic) -> Result<Decoder> {
+    let mut decoder = Decoder::new(session, &query.topic, query.formats);
+    decoder.message =
+        query.proto.as_ref().map(|file| Typed::of_file(file, query.message.as_deref())).transpose()?;
+    // A partition that cannot be read must not keep the others from being read.
+    if query.formats.contains(&Format::Auto)
+        && let Ok(Ok(sample)) =
+            tokio::time::timeout(SAMPLE_TIMEOUT, Sample::take(session, &query.topic, topic, Sample::is_plain))
+                .await
+    {
+        decoder.learn(&sample);
+    }
+    Ok(decoder)
+}
+
 /// Returns the offsets to read, and the number of those behind open transactions.
-async fn spans(session: &Session, reader: &Reader, query: &Query) -> Result<(Vec<Span>, i64)> {
-    let topic = snapshot::layout_of(session.admin().await?, &query.topic).await?;
+async fn spans(
+    session: &Session,
+    reader: &Reader,
+    query: &Query,
+    topic: &snapshot::Topic,
+) -> Result<(Vec<Span>, i64)> {
     let chosen = query
         .resume
         .as_ref()
         .map_or_else(|| query.partitions.clone(), |spans| spans.iter().map(|span| span.partition).collect());
-    let partitions: Vec<_> = super::choose_partitions(&query.topic, &topic, &chosen)?
+    let partitions: Vec<_> = super::choose_partitions(&query.topic, topic, &chosen)?
         .into_iter()
         .map(|index| reader.partition(index))
         .collect();
@@ -309,6 +356,7 @@ async fn spans(session: &Session, reader: &Reader, query: &Query) -> Result<(Vec
         Start::Oldest | Start::Newest => 0,
         Start::End => i64::MAX,
         Start::Offset(offset) => offset,
+        Start::BeforeEnd(count) => ends[partition].0 - count,
         Start::Time(_) => {
             at_time.get(partition).and_then(|listed| Some(listed.as_ref()?.offset.0)).unwrap_or(i64::MAX)
         }
@@ -334,12 +382,12 @@ impl Matcher {
 
     fn test(&mut self, record: &ConsumerRecord) -> Result<bool, String> {
         let (uses_key, uses_value) = self.predicate.as_ref().map_or((false, false), Filter::uses);
-        let key = record
-            .key
-            .as_ref()
-            .filter(|_| uses_key || self.key.is_some())
-            .map(|key| self.decoder.text(key, true))
-            .transpose()?;
+        if let Some(text) = &self.text
+            && !text.matches(record, &mut self.decoder)?
+        {
+            return Ok(false);
+        }
+        let key = if uses_key || self.key.is_some() { self.decoder.text(record, true)? } else { None };
         if let Some(wanted) = &self.key {
             // A string in a registry format is shown in quotes.
             let is_quoted = |key: &str| {
@@ -350,12 +398,7 @@ impl Matcher {
             }
         }
         let Some(predicate) = &mut self.predicate else { return Ok(true) };
-        let value = record
-            .value
-            .as_ref()
-            .filter(|_| uses_value)
-            .map(|value| self.decoder.text(value, false))
-            .transpose()?;
+        let value = if uses_value { self.decoder.text(record, false)? } else { None };
         predicate.matches(record, key.as_deref(), value.as_deref())
     }
 }

@@ -1,4 +1,4 @@
-//! Replaces `filter` and `registry` in a build without the feature `services`. Every use of them is an error.
+//! Replaces `filter`, `registry` and `portable_schemas` in a build without the feature `services`. Every use of them is an error.
 
 pub(super) mod filter {
     use client::ConsumerRecord;
@@ -34,35 +34,90 @@ pub(super) mod filter {
 pub(super) mod registry {
     use bytes::Bytes;
 
-    use crate::records::{Decoded, Format};
+    use crate::records::encode::Encoded;
+    use crate::records::frame::Frame;
+    use crate::records::{Choice, Decoded, ProtoFile};
     use crate::{Result, Session, needs_services};
 
-    pub(crate) struct SchemaDecoder;
+    pub(in crate::records) struct SchemaDecoder;
 
     impl SchemaDecoder {
-        pub(crate) fn new(_: &Session, _: &str) -> Self {
+        pub(crate) fn new(_: &Session) -> Self {
             Self
         }
 
-        /// Eight bytes are a 64-bit integer, as for a topic without a subject.
-        pub(crate) fn may_be_registered(&mut self, bytes: &Bytes, _: bool) -> bool {
-            bytes.len() != 8
-        }
-
-        pub(crate) fn decode(&mut self, _: &Bytes) -> Result<Decoded<'static>, String> {
-            Err(needs_services("The registry format").message)
+        pub(crate) fn decode(&mut self, _: Frame, _: &Bytes, _: bool) -> Result<Decoded<'static>> {
+            Err(needs_services("The registry format"))
         }
     }
 
-    pub(crate) enum SchemaEncoder {}
+    #[derive(Clone, PartialEq)]
+    pub(in crate::records) enum Typed {}
 
-    impl SchemaEncoder {
-        pub(crate) fn find(_: &Session, _: &str, format: Format, _: bool) -> Result<Option<Self>> {
-            if format == Format::Registry { Err(needs_services("The registry format")) } else { Ok(None) }
+    impl Typed {
+        pub(crate) fn of_file(_: &ProtoFile, _: Option<&str>) -> Result<Self> {
+            Err(needs_services("--proto"))
         }
 
-        pub(crate) fn encode(&self, _: &str) -> Result<Bytes> {
+        pub(crate) fn name(&self) -> Option<String> {
             match *self {}
+        }
+
+        pub(crate) fn number(&self) -> Option<i32> {
+            match *self {}
+        }
+
+        pub(crate) fn title(&self) -> String {
+            match *self {}
+        }
+
+        pub(crate) fn describe(&self, _: &Session) -> serde_json::Value {
+            match *self {}
+        }
+
+        pub(crate) fn decode(self, _: Bytes) -> Result<Decoded<'static>> {
+            match self {}
+        }
+
+        pub(crate) fn encode(&self, _: &str) -> Result<Encoded> {
+            match *self {}
+        }
+
+        pub(crate) fn prints_as(&self, _: &str) -> bool {
+            match *self {}
+        }
+    }
+
+    pub(in crate::records) fn writable_types(
+        _: &Session,
+        _: &str,
+        _: bool,
+        choice: &Choice,
+        seen: Vec<Typed>,
+    ) -> Result<Vec<Typed>> {
+        if choice.needs_schema() { Err(needs_services("The registry format")) } else { Ok(seen) }
+    }
+}
+
+pub(super) mod portable_schemas {
+    use super::registry::Typed;
+    use crate::{Result, Session};
+
+    pub(in crate::records) struct Exporter;
+
+    impl Exporter {
+        pub(crate) fn new(_: &Session) -> Self {
+            Self
+        }
+
+        pub(crate) fn add(
+            &mut self,
+            _: &mut serde_json::Value,
+            _: &client::ConsumerRecord,
+            _: bool,
+            typed: &Typed,
+        ) -> Result<()> {
+            match *typed {}
         }
     }
 }

@@ -66,7 +66,7 @@ impl Session {
         self.target.url(service).ok_or_else(|| {
             Error::new(
                 ErrorKind::Unavailable,
-                format!("{} is not configured. Set {}.", service.title(), service.setting()),
+                format!("{} is not configured. Name it with --{name}-url or {}, or add {name} to ottla.services of a node.", service.title(), service.setting(), name = ["registry", "connect", "sql"][service as usize]),
             )
         })
     }

@@ -6,8 +6,8 @@ import { card, every, fill, h, notice, viewSignal } from "./dom.js";
 import { count, rate } from "./format.js";
 
 const SERIES = {
-  rate: { title: "Records written per second", color: "--accent", show: rate },
-  lag: { title: "Consumer lag in records", color: "--warn", show: (value) => count(value == null ? null : Math.round(value)) },
+  rate: { title: "Records written per second", labels: { rate: "Written" }, color: "--accent", show: rate },
+  lag: { title: "Consumer lag in records", labels: { lag: "Lag", lag_at_most: "At most" }, color: "--warn", show: (value) => count(value == null ? null : Math.round(value)) },
 };
 
 /** A canvas cannot use the style sheet's variables. @param {string} variable */
@@ -19,7 +19,7 @@ function color(variable) {
   return color;
 }
 
-/** @param {HTMLElement} box @param {typeof SERIES.rate} series */
+/** @param {HTMLElement} box @param {typeof SERIES.rate | typeof SERIES.lag} series */
 function plot(box, series) {
   const axis = { stroke: color("--muted"), font: "11px Inter, system-ui, sans-serif", grid: { stroke: color("--line"), width: 1 }, ticks: { show: false } };
   const clock = (seconds) => new Date(seconds * 1000).toTimeString().slice(0, 8);
@@ -29,24 +29,23 @@ function plot(box, series) {
     width: 300,
     height: 160,
     cursor: { y: false, drag: { x: false } },
-    scales: { x: { range: (_, __, max) => [max - 3600, max] }, y: { range: (_, __, max) => [0, Math.max(1, max * 1.1)] } },
+    scales: { x: { range: (_, min, max) => [Math.min(min, max - 60), max] }, y: { range: (_, __, max) => [0, Math.max(1, max * 1.1)] } },
     axes: [
-      { ...axis, size: 28, space: 70, grid: { show: false }, values: (_, ticks) => ticks.map((tick) => clock(tick).slice(0, 5)) },
+      { ...axis, size: 28, space: 70, grid: { show: false }, values: (_, ticks) => ticks.map((tick) => clock(tick).slice(0, ticks.some((one) => one % 60) ? 8 : 5)) },
       { ...axis, size: 46, values: (_, ticks) => ticks.map((tick) => compact.format(tick)) },
     ],
     series: [
-      { label: "Time", value: (_, seconds) => (seconds == null ? "now" : clock(seconds)) },
-      {
-        label: "Value",
+      { label: "At", value: (chart, seconds) => (chart.data[0].length ? clock(seconds ?? chart.data[0].at(-1)) : "–") },
+      ...Object.values(series.labels).map((label, isBound) => ({
+        label,
         stroke,
-        width: 2,
-        fill: stroke.replace("rgb", "rgba").replace(")", ", 0.12)"),
+        ...(isBound ? { width: 1, dash: [4, 4] } : { width: 2, fill: stroke.replace("rgb", "rgba").replace(")", ", 0.12)") }),
         points: { show: (chart) => chart.data[1].filter((value) => value != null).length < 4 },
-        value: (chart, value, _, index) => series.show(index == null ? chart.data[1].at(-1) : value),
-      },
+        value: (chart, value, own, index) => series.show(index == null ? chart.data[own].at(-1) : value),
+      })),
     ],
   };
-  const chart = new /** @type {any} */ (uPlot)(options, [[], []], box);
+  const chart = new /** @type {any} */ (uPlot)(options, options.series.map(() => []), box);
   const observer = new ResizeObserver(() => chart.setSize({ width: box.clientWidth, height: 160 }));
   observer.observe(box);
   viewSignal().addEventListener("abort", () => {
@@ -54,6 +53,12 @@ function plot(box, series) {
     chart.destroy();
   });
   return chart;
+}
+
+/** The times and values from the first sample on. @param {any} history @param {string[]} keys */
+function dataOf(history, keys) {
+  const first = history[keys[0]].findIndex((value) => value != null);
+  return [history.times.map((ms) => ms / 1000), ...keys.map((key) => history[key].map((value) => value && Number(value)))].map((values) => values.slice(first));
 }
 
 /** The charts of a topic, of a group, or of the cluster. @param {{topic?: string, group?: string}} subject */
@@ -68,7 +73,7 @@ export function charts(subject) {
     for (const { key, chart, problem } of signal.aborted ? [] : views) {
       problem.hidden = !history.message;
       if (history.message) fill(problem, notice("bad", history.message));
-      else chart.setData([history.times.map((ms) => ms / 1000), history[key].map((value) => value && Number(value))]);
+      else chart.setData(dataOf(history, Object.keys(SERIES[key].labels)));
     }
   };
   update();

@@ -71,6 +71,20 @@ export function link(kind, name) {
   return h("a", { href: href(`/${kind}`, { name }) }, name);
 }
 
+/** A link to the first record at or after an offset. @param {string} name @param {any} partition @param {any} offset @param {Content} label */
+export function recordLink(name, partition, offset, label) {
+  return h("a", { href: href("/topic", { name, start: "offset", offset, partitions: partition, record: `${partition}@${offset}` }) }, label);
+}
+
+/** Matches the place of a record in a message: `orders-0@7` or `orders-0 offset 7`. */
+export const RECORD_PLACE = /([\w.-]{1,249})-(\d+)(?:@|,? offset )(\d+)/;
+
+/** A message in which the place of a record is a link. @param {string} text @returns {Content} */
+export function linked(text) {
+  const found = RECORD_PLACE.exec(text);
+  return found ? [text.slice(0, found.index), recordLink(found[1], found[2], found[3], found[0]), text.slice(found.index + found[0].length)] : text;
+}
+
 /** @param {string} text @param {string} [tone] */
 export function badge(text, tone = "") {
   return h(`span.badge.${tone}`, {}, text);

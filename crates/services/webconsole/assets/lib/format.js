@@ -9,6 +9,12 @@ export function count(value) {
   return value == null ? NONE : BigInt(value).toLocaleString("en-US");
 }
 
+/** A lag, as a range if the group has not committed in some partitions. @param {any} value @param {{lag_at_most?: any}} row */
+export function lag(value, { lag_at_most: most }) {
+  if (value == null || value === most) return count(value);
+  return most == null ? `at least ${count(value)}` : `${count(value)} to ${count(most)}`;
+}
+
 /** @param {number | string} value @param {string} noun */
 export function plural(value, noun) {
   return `${count(value)} ${noun}${value === 1 ? "" : "s"}`;

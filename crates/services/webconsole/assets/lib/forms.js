@@ -87,6 +87,7 @@ export function modal(title, content, style = "") {
 
 /**
  * Opens a dialog with a form. `submit` returns the message of its success, and the view is drawn again or `next` is shown.
+ * Without a message, the dialog stays open.
  * @param {{title: string, content: Content, verb: string, submit: (values: any) => Promise<string>, next?: (values: any) => string,
  *   isDestructive?: boolean, style?: string}} options
  */
@@ -95,12 +96,22 @@ export function dialog({ title, content, verb, submit, next, isDestructive, styl
     const buttons = [button("Cancel", close), h(`button.primary.${isDestructive ? "danger" : ""}`, { type: "submit" }, verb)];
     return form(content, buttons, async (values) => {
       const message = await submit(values);
+      if (!message) return;
       close();
       toast(message);
       go(next?.(values));
     });
   };
   modal(title, build, style);
+}
+
+/**
+ * Opens a form whose effect is shown before it is applied. `plan` returns the dialog that confirms it; canceling that leads back.
+ * @param {string} title @param {Content} content @param {(values: any) => Promise<Parameters<typeof dialog>[0]>} plan
+ */
+export function previewed(title, content, plan) {
+  const preview = async (values) => dialog({ isDestructive: true, style: "wide", ...(await plan(values)) });
+  modal(title, (close) => form(content, [button("Cancel", close), h("button.primary", { type: "submit" }, "Preview")], preview));
 }
 
 /**

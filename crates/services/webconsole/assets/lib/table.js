@@ -10,11 +10,15 @@ import { button } from "./forms.js";
  * @typedef {{title: string, key?: string | number, show?: (value: any, row: any) => Content, style?: string}} Column
  *   A column without a key holds buttons.
  * @typedef {{name: string, columns: Column[], rows?: any[], load?: (query: any, signal: AbortSignal) => Promise<any>, empty?: Content,
- *   search?: boolean, tools?: Content, refreshSeconds?: number}} Options
+ *   search?: boolean, tools?: Content, refreshSeconds?: number, details?: Details}} Options
  *   `load` returns all rows, or one page as `{rows, total}`.
+ * @typedef {{toggle: (row: any) => void, of: (row: any) => Content}} Details
+ *   `of` returns what is shown below the row that is expanded.
  */
 
 const PAGE = 50;
+/** Shorter tables have no footer. */
+const FOOTER_MIN = 2;
 
 /** A column of numbers. @param {string} title @param {string} key @param {(value: any, row: any) => Content} [show] @returns {Column} */
 export function numeric(title, key, show = count) {
@@ -34,8 +38,8 @@ function pageOf(all, columns, { search, sort, descending, skip, limit }) {
   return { total: rows.length, rows: rows.slice(skip, limit && skip + limit) };
 }
 
-/** @param {Options} options @returns {HTMLElement & {update: () => Promise<void>}} */
-export function table({ name, columns, rows, load = async () => rows, search, tools, refreshSeconds, ...options }) {
+/** @param {Options} options @returns {HTMLElement & {update: () => Promise<void>, neighbor: (row: any, step: number) => Promise<any>}} */
+export function table({ name, columns, rows, load = async () => rows, search, tools, refreshSeconds, details, ...options }) {
   const signal = viewSignal();
   const prefix = search ? "" : `${name.toLowerCase().replace(/\W/g, "_")}_`;
   const saved = (key) => params()[prefix + key];
@@ -68,14 +72,27 @@ export function table({ name, columns, rows, load = async () => rows, search, to
     const content = column.show ? column.show(value, row) : Array.isArray(value) ? value.join(", ") : String(value ?? "–");
     return h(`td.${column.style ?? ""}`, { title: typeof value === "string" && value.length > 40 && value.slice(0, 500) }, content);
   };
+  const line = (row) => {
+    if (!details) return h("tr", {}, columns.map(cell(row)));
+    const below = details.of(row);
+    const onclick = (event) => event.target.closest("a, button") || String(getSelection()) || details.toggle(row);
+    return [h(`tr.expandable.${below ? "expanded" : ""}`, { onclick }, columns.map(cell(row))), below && h("tr.details", {}, h("td", { colspan: columns.length }, below))];
+  };
+  /** Returns the row before or after this one, and turns to its page. */
+  const neighbor = async (row, step) => {
+    const all = (await fetchPage({ ...query, skip: 0, limit: undefined })).rows;
+    const index = all.indexOf(row) + step;
+    if (all[index]) query.skip = index - (index % PAGE);
+    return all[index];
+  };
   const pager = (label, skip, isPossible) => Object.assign(button(label, () => change({ skip })), { disabled: !isPossible });
   const draw = (page) => {
     if (!page.total) return query.search ? empty("Nothing matches", "Change the search.") : (options.empty ?? empty(`No ${name.toLowerCase()}`));
     const end = query.skip + page.rows.length;
-    const content = h("table", {}, h("thead", {}, h("tr", {}, columns.map(header))), h("tbody", {}, page.rows.map((row) => h("tr", {}, columns.map(cell(row))))));
+    const content = h("table", {}, h("thead", {}, h("tr", {}, columns.map(header))), h("tbody", {}, page.rows.map(line)));
     const paging = page.total > PAGE && [pager("Previous", Math.max(0, query.skip - PAGE), query.skip > 0), pager("Next", end, end < page.total)];
     const position = page.total > PAGE ? `${count(query.skip + 1)}–${count(end)} of ${count(page.total)}` : plural(page.total, "row");
-    return [h("div.scroll", { role: "group", "aria-label": name }, content), h("div.row.table-footer", {}, h("span.muted.grow", {}, position), paging, session.export && button("Export CSV", exportAll))];
+    return [h("div.scroll", { role: "group", "aria-label": name }, content), page.total >= FOOTER_MIN && h("div.row.table-footer", {}, h("span.muted.grow", {}, position), paging, session.export && button("Export CSV", exportAll))];
   };
   let latest = 0;
   let shown;
@@ -84,7 +101,7 @@ export function table({ name, columns, rows, load = async () => rows, search, to
     try {
       const page = await fetchPage(query);
       if (page.total && query.skip >= page.total) return await change({});
-      const text = JSON.stringify([query, page]);
+      const text = JSON.stringify([query, page, columns.length, details && page.rows.findIndex(details.of)]);
       if (turn !== latest || text === shown) return;
       const controls = () => [...body.querySelectorAll("a, button")];
       const [focused, scrolled] = [controls().indexOf(document.activeElement), body.firstChild.scrollLeft];
@@ -108,5 +125,5 @@ export function table({ name, columns, rows, load = async () => rows, search, to
   const box = search && h("input.grow", { type: "search", placeholder: `Search ${noun}  ( / )`, "aria-label": `Search ${noun}`, value: query.search, oninput });
   update();
   if (refreshSeconds) every(refreshSeconds, update);
-  return Object.assign(h("div.stack", {}, (box || tools) && h("div.row", {}, box, tools), body), { update });
+  return Object.assign(h("div.stack", {}, (box || tools) && h("div.row", {}, box, tools), body), { update, neighbor });
 }

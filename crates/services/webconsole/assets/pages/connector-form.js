@@ -1,19 +1,40 @@
 // Creates or edits a connector, with a form that is built from the definitions of its settings.
 
-import { call } from "../lib/api.js";
+import { call, parse } from "../lib/api.js";
 import { card, empty, fill, go, h, heading, href, notice, panel, toast } from "../lib/dom.js";
 import { code, plural } from "../lib/format.js";
-import { field, form, pairs } from "../lib/forms.js";
+import { action, dialog, field, form, pairs } from "../lib/forms.js";
 import { table } from "../lib/table.js";
-import { shortClass } from "./connectors.js";
+import { describeClass } from "./connector-classes.js";
 
 /** The name of the text area for settings without a definition. No setting has a space in its name. */
 const OTHERS = "other settings";
 
 function chooseClass() {
-  const columns = [{ title: "Class", key: "class", show: (name) => h("a", { href: href("/connector-form", { class: name }) }, shortClass(name)) }, { title: "Type", key: "type" }, { title: "Version", key: "version" }];
-  const byName = (a, b) => shortClass(a.class).localeCompare(shortClass(b.class));
-  return card("Choose a class", table({ name: "Classes", search: true, columns, load: (_, signal) => call("connectors.plugins", {}, signal).then((all) => all.sort(byName)) }));
+  const columns = [
+    { title: "Connector", key: "title", show: (title, row) => h("a", { href: href("/connector-form", { class: row.class }) }, title) },
+    { title: "Type", key: "type" },
+    { title: "What it does", key: "about", style: "prose" },
+    { title: "Class", key: "class", style: "mono", show: (name) => name.split(".").at(-1) },
+  ];
+  const load = async (_, signal) => (await call("connectors.plugins", {}, signal)).map((one) => ({ ...one, ...describeClass(one.class) })).sort((a, b) => a.rank - b.rank);
+  return card(null, table({ name: "Connectors", search: true, columns, load }));
+}
+
+/** Creates or replaces a connector from the JSON that Connect's REST API takes. @param {string} [existing] */
+async function editJson(existing) {
+  const value = existing && JSON.stringify(await call("connectors.config", { name: existing }), null, 2);
+  let name = existing;
+  const submit = async ({ json }) => {
+    const given = parse(json.trim(), true);
+    if (given.initial_state) throw new Error("initial_state is not supported here.");
+    const config = Object.fromEntries(Object.entries(given.config ?? given).map(([key, setting]) => [key, typeof setting === "boolean" ? String(setting) : setting]));
+    name = existing ?? given.name ?? config.name;
+    await call("connectors.save", { name, config, replace: Boolean(existing) });
+    return `Saved ${name}.`;
+  };
+  const content = field("JSON", "json", { rows: 16, required: true, value, placeholder: '{"name": "…", "config": {"connector.class": "…"}}' });
+  dialog({ title: existing ? `Edit ${existing}` : "Create a connector", content, verb: "Save", submit, next: () => href("/connector", { name }), style: "wide" });
 }
 
 /** @param {any} setting @param {string | undefined} value @param {boolean} showsErrors */
@@ -33,7 +54,7 @@ function editor(initial, definitions, existing) {
   const fixed = { "connector.class": initial["connector.class"], ...(existing && { name: existing }) };
   const draw = (config, settings, showsErrors) => {
     const shown = [...new Map(settings.filter(({ name, type }) => type && !(name in fixed)).map((one) => [one.name, one])).values()];
-    const isMain = ({ name, required, importance, errors }) => required || importance === "HIGH" || name in config || errors.length > 0;
+    const isMain = ({ name, required, importance, errors }) => required || importance === "HIGH" || /^(key|value)\.converter$/.test(name) || name in config || errors.length > 0;
     const section = (chosen) => h("div.columns", {}, chosen.map((setting) => control(setting, config[setting.name], showsErrors)));
     const others = Object.entries(config).filter(([name]) => !(name in fixed) && !shown.some((setting) => setting.name === name));
     const [multiline, simple] = [true, false].map((wanted) => others.filter(([, value]) => value.includes("\n") === wanted));
@@ -68,15 +89,15 @@ function editor(initial, definitions, existing) {
   };
   draw(initial, definitions, false);
   const buttons = [h("button", { value: "validate" }, "Validate"), h("button", { value: "preview" }, "Preview"), h("button.primary", { value: "save" }, existing ? "Save" : "Create")];
-  return card(shortClass(fixed["connector.class"]), form(fields, buttons, submit), result);
+  return card(describeClass(fixed["connector.class"]).title, form(fields, buttons, submit), result);
 }
 
 /** @param {Record<string, string>} params */
 export function connectorForm({ name, class: plugin }) {
   const load = async (signal) => {
-    const config = name ? (await call("connectors.describe", { name }, signal)).config : { "connector.class": plugin };
+    const config = name ? await call("connectors.config", { name }, signal) : { "connector.class": plugin };
     return { config, settings: await call("connectors.validate", { config }, signal) };
   };
   const content = name || plugin ? panel(load, ({ config, settings }) => editor(config, settings, name)) : chooseClass();
-  return [heading(name ? `Edit ${name}` : "Create a connector", null, ["Connectors", "/connectors"]), content];
+  return [heading(name ? `Edit ${name}` : "Create a connector", action(name ? "Edit as JSON" : "Paste JSON", () => editJson(name)), ["Connectors", "/connectors"]), content];
 }

@@ -2,12 +2,14 @@
 
 import { call } from "../lib/api.js";
 import { charts } from "../lib/chart.js";
-import { card, empty, h, heading, link, panel, state, stats } from "../lib/dom.js";
-import { count, duration, time } from "../lib/format.js";
-import { action, button, destructive, dialog, field, form, modal } from "../lib/forms.js";
+import { badge, card, empty, h, heading, link, notice, panel, recordLink, state, stats } from "../lib/dom.js";
+import { count, duration, lag, time } from "../lib/format.js";
+import { action, destructive, field, previewed } from "../lib/forms.js";
 import { numeric, table } from "../lib/table.js";
 
-const PARTITION = [{ title: "Topic", key: "topic", show: (name) => link("topic", name) }, numeric("Partition", "partition"), numeric("Committed offset", "offset")];
+/** An offset leads to the next record that the group reads. @param {any} offset @param {any} row */
+const committed = (offset, row) => (row.lag > 0 ? recordLink(row.topic, row.partition, offset, count(offset)) : count(offset));
+const PARTITION = [{ title: "Topic", key: "topic", show: (name) => link("topic", name) }, numeric("Partition", "partition"), numeric("Committed offset", "offset", committed)];
 
 export function groups() {
   const columns = [
@@ -15,7 +17,7 @@ export function groups() {
     { title: "Type", key: "type" },
     { title: "State", key: "state", show: state },
     numeric("Members", "members"),
-    numeric("Lag", "lag"),
+    numeric("Lag", "lag", (value, row) => [row.deleted_unread > 0 && badge(`${count(row.deleted_unread)} deleted unread`, "warn"), " ", lag(value, row)]),
     { title: "Topics", key: "topics" },
   ];
   const none = empty("No groups yet", "A group appears when a consumer with a group id connects.");
@@ -28,18 +30,17 @@ function reset(name) {
     field("Move to", "position", { required: true, value: "earliest", hint: "earliest, latest, an offset, a shift such as -10, a local time such as 2026-01-31 12:00, or an age such as 15m." }),
     field("Topics", "scope", { placeholder: "all that the group has offsets for", hint: "Separated by spaces. orders:0,1 means two partitions of orders." }),
   ];
-  const preview = (close) => async (values) => {
+  const preview = async (values) => {
     // The console shows local times, and the server would read one without a zone as UTC.
     const [, day, clock = "00:00"] = /^(\d{4}-\d\d-\d\d)(?:[ T]([\d:.]+))?$/.exec(values.position.trim()) ?? [];
     const ms = day ? new Date(`${day}T${clock}`).getTime() : NaN;
     const plan = await call("groups.plan_reset", { name, ...values, ...(ms >= 0 && { position: `@${ms}` }) });
     const moment = ms >= 0 && h("p", {}, `The first records from ${time(ms)} local time (${new Date(ms).toISOString()}).`);
-    close();
     const rows = table({ name: "Plan", rows: plan, columns: [...PARTITION, numeric("New offset", "new_offset"), numeric("New lag", "new_lag")] });
     const submit = () => call("groups.reset", { name, plan }).then(() => `Reset the offsets of ${name}.`);
-    dialog({ title: "Commit these offsets?", content: [moment, rows], verb: "Commit", submit, isDestructive: true, style: "wide" });
+    return { title: "Commit these offsets?", content: [moment, rows], verb: "Commit", submit };
   };
-  modal(`Reset the offsets of ${name}`, (close) => form(content, [button("Cancel", close), h("button.primary", { type: "submit" }, "Preview")], preview(close)));
+  previewed(`Reset the offsets of ${name}`, content, preview);
 }
 
 /** @param {Record<string, string>} params */
@@ -55,7 +56,8 @@ export function group({ name }) {
   const draw = (found) => {
     latest = found;
     for (const list of Object.values(lists)) list.update();
-    return stats({ State: state(found.state), Type: found.type, Members: count(found.members), Lag: count(found.lag), "Lag in time": duration(found.lag_ms) });
+    const figures = stats({ State: state(found.state), Type: found.type, Members: count(found.members), Lag: lag(found.lag, found), "Lag in time": duration(found.lag_ms) });
+    return [figures, found.warnings.map((warning) => notice("warn", warning))];
   };
   const summary = panel((signal) => call("groups.describe", { name }, signal), draw, 5);
   return [heading(name ?? "Group", actions, ["Groups", "/groups"]), summary, charts({ group: name }), Object.entries(lists).map(([title, list]) => card(title, list))];

@@ -2,19 +2,35 @@
 
 import { call } from "../lib/api.js";
 import { charts } from "../lib/chart.js";
-import { badge, card, h, heading, notice, panel, stats } from "../lib/dom.js";
+import { badge, card, h, heading, linked, notice, panel, stats } from "../lib/dom.js";
 import { bytes, count } from "../lib/format.js";
 import { numeric, table } from "../lib/table.js";
+import { BROKERS, disks } from "./brokers.js";
+import { pageOf } from "./search.js";
 
-/** @param {any} cluster */
-function health({ troubles, notices }) {
-  const others = notices.map((text) => notice("warn", text));
-  if (!troubles) return notice("", "The cluster's health is not shown, because it needs the Describe permission on the cluster.");
-  if (troubles.length) return [notice("bad", h("strong", {}, "Not healthy"), troubles.map((text) => `\n${text}`)), others];
-  return [notice("good", h("strong", {}, "Healthy."), " All replicas are in sync, all controllers follow the leader, and no broker reports a problem."), others];
+/** The brokers' own troubles are shown at once, without waiting for the other checks. @param {any} cluster */
+function brokerHealth({ troubles, notices }) {
+  if (!troubles) return notice("", "The brokers' health is not shown, because it needs the Describe permission on the cluster.");
+  const unhealthy = troubles.length > 0 && notice("bad", h("strong", {}, "Not healthy"), troubles.map((text) => `\n${text}`), "\n", h("a", { href: "/brokers" }, "See the brokers and their disks"));
+  return [unhealthy, notices.map((text) => notice("warn", text))];
 }
 
-const BROKERS = [numeric("Id", "id"), { title: "Address", key: "address" }, { title: "Rack", key: "rack" }, numeric("Leaders", "leaders"), numeric("Replicas", "replicas"), numeric("Size", "size", bytes)];
+const ATTENTION = [
+  { title: "What", key: "name", show: (name, { kind }) => [badge(kind, kind === "group" || kind === "transaction" ? "warn" : "bad"), " ", h("a", { href: pageOf(kind, name) }, name)] },
+  { title: "Problem", key: "problem", show: linked, style: "prose" },
+  { title: "Remedy", key: "remedy", show: (remedy, { kind, name }) => h("a", { href: pageOf(kind, name) }, remedy) },
+];
+
+/** @param {[boolean, any[]]} checks Whether the brokers are healthy, and the other findings. */
+function attention([areBrokersHealthy, items]) {
+  const [unchecked, problems] = [true, false].map((wanted) => items.filter(({ kind }) => (kind === "unchecked") === wanted));
+  return [
+    areBrokersHealthy && !items.length && notice("good", h("strong", {}, "Healthy."), " All replicas are in sync, nothing has failed, and no group or transaction is stalled."),
+    problems.length > 0 && card("Needs attention", table({ name: "Problems", columns: ATTENTION, rows: problems })),
+    unchecked.length > 0 && notice("warn", areBrokersHealthy && "The brokers are in order. ", h("strong", {}, "Not checked"), unchecked.map(({ name, problem }) => `\n${name}: ${problem}`)),
+  ];
+}
+
 const QUORUM = [numeric("Id", "id"), { title: "Role", key: "role", show: (role) => badge(role, role === "leader" ? "good" : "") }, numeric("Log end", "log_end"), numeric("Lag", "lag")];
 
 /** @param {any} mirror */
@@ -22,13 +38,6 @@ function mirrorCard({ mirror, source, state, topic_count, failed_partitions, lag
   const seconds = (value) => (value === null ? "unknown" : `${value} s`);
   const progress = state === "stopped" ? {} : { "Lag in records": lag === null ? "unknown" : count(lag), "Lag in time": seconds(lag_seconds), "Since the last fetch": seconds(fetch_age_seconds) };
   return card(`Mirror ${mirror} of ${source}: ${state}`, stats({ Topics: count(topic_count), "Failed partitions": count(failed_partitions), ...progress }));
-}
-
-/** @param {any} _ @param {any} disk */
-function usage(_, { total, free, error }) {
-  if (error) return badge(error, "bad");
-  const percent = total && Math.round((100 * (total - free)) / total);
-  return total && h("span.row", {}, h("progress", { max: 100, value: percent, "aria-label": "Used space" }), `${percent} % used`);
 }
 
 export function overview() {
@@ -40,15 +49,16 @@ export function overview() {
   };
   const summary = (cluster) => {
     const size = cluster.troubles && cluster.brokers.reduce((sum, broker) => sum + Number(broker.size), 0);
-    return [health(cluster), stats({ Brokers: count(cluster.brokers.length), Topics: count(cluster.topics), Partitions: count(cluster.partitions), "Stored data": bytes(size) }), cluster.mirrors.map(mirrorCard)];
+    return [brokerHealth(cluster), stats({ Brokers: count(cluster.brokers.length), Topics: count(cluster.topics), Partitions: count(cluster.partitions - cluster.internal_partitions), "Internal partitions": count(cluster.internal_partitions), "Stored data": bytes(size) }), cluster.mirrors.map(mirrorCard)];
   };
   const list = (name, columns, key) => card(name, table({ name, columns, load: async (_, signal) => (await load(signal))[key], refreshSeconds: 5 }));
-  const disks = [numeric("Broker", "broker"), { title: "Log directory", key: "path" }, numeric("Free", "free", bytes), numeric("Total", "total", bytes), { title: "State", key: "error", show: usage }];
+  const check = (signal) => Promise.all([load(signal).then(({ troubles }) => troubles?.length === 0), call("attention", {}, signal)]);
   return [
     heading("Overview"),
+    panel(check, attention, 5),
     panel(load, summary, 5),
     charts({}),
     h("div.columns", {}, list("Brokers", BROKERS, "brokers"), list("Controllers", QUORUM, "quorum")),
-    card("Disks", table({ name: "Disks", columns: disks, load: (_, signal) => call("cluster.disks", {}, signal), refreshSeconds: 30 })),
+    disks(),
   ];
 }

@@ -1,87 +1,132 @@
-// The dialogs of records: details, produce, import and replay.
+// The dialogs that write records: produce, edit, import and replay.
 
-import { call, session, upload, urlOf } from "../lib/api.js";
-import { badge, fill, h, notice, panel, remember, toast } from "../lib/dom.js";
-import { bytes, code, plural, time } from "../lib/format.js";
-import { action, button, dialog, field, modal, pairs } from "../lib/forms.js";
+import { call, upload } from "../lib/api.js";
+import { h, notice, panel, toast } from "../lib/dom.js";
+import { code, indented, plural } from "../lib/format.js";
+import { dialog, field, pairs, previewed } from "../lib/forms.js";
+import { numeric, table } from "../lib/table.js";
 
-export const DECODERS = { auto: "Automatic", text: "Text", json: "JSON", registry: "Registered schema", integer: "Integer", hex: "Hex", base64: "Base64" };
+export const DECODERS = { auto: "Automatic", text: "Text", json: "JSON", registry: "Registered schema", integer: "Integer", int16: "16-bit integer", int32: "32-bit integer", int64: "64-bit integer", float: "Float", double: "Double", hex: "Hex", base64: "Base64" };
+const ENCODERS = { ...DECODERS, auto: "Like the topic's records" };
+const PARTITIONERS = { "": "Like the topic's keys", murmur2: "murmur2 (Java)", crc32: "crc32 (librdkafka)", fnv1a: "fnv1a (Sarama)" };
 
-/** Shows one record. @param {any} query @param {{partition: any, offset: any}} at */
-export function showRecord({ topic, key_format, value_format }, { partition, offset }) {
-  const one = { topic, uncommitted: true, spans: [[partition, offset, String(BigInt(offset) + 1n)]] };
-  const formats = { key_format, value_format };
-  const body = h("div");
-  const part = (title, name, found) => {
-    if (!found) return h("p", {}, h("strong", {}, title), " is null.");
-    const onchange = (event) => {
-      formats[`${name}_format`] = event.target.value;
-      load();
-    };
-    const download = session.export && h("a.button", { href: urlOf("records.raw", { ...one, part: name }), download: true }, `Download ${name}`);
-    const facts = h("div.grow", {}, h("strong", {}, title), " ", badge(found.decoder), " ", h("span.muted", {}, bytes(found.size), found.schema_id != null && ` · schema id ${found.schema_id}`));
-    return [
-      h("div.row.fields", {}, facts, field(`Show ${name} as`, name, { choices: DECODERS, value: formats[`${name}_format`], onchange }), download),
-      found.error && notice("warn", found.error),
-      code(found.decoder === "hex" ? found.text.replace(/../g, "$& ") : found.text, found.json && !found.truncated),
-      found.truncated && notice("", `Only the beginning of the ${name} is shown.`),
-    ];
-  };
-  const draw = (record) => [
-    h("p.muted", {}, `${time(record.timestamp)} (${record.timestamp})`),
-    part("Key", "key", record.key),
-    part("Value", "value", record.value),
-    record.header_count > 0 && [h("strong", {}, plural(record.header_count, "header")), code(record.headers.map(({ key, value }) => `${key}: ${value}`).join("\n"))],
+/** The `.proto` file and message that this browser has for a topic. @param {string} topic @returns {{proto?: string, message?: string}} */
+export const protoOf = (topic) => JSON.parse(localStorage.getItem(`proto:${topic}`) ?? "{}");
+
+/** @param {string} topic */
+export function chooseProto(topic) {
+  const content = [
+    field("File", "file", { type: "file", accept: ".proto", hint: "For values that have no schema id. It stays in this browser; save without a file to remove it." }),
+    field("Message", "message", { value: protoOf(topic).message, placeholder: "the only one" }),
   ];
-  const load = () => fill(body, panel((signal) => call("records.get", { ...one, ...formats }, signal), draw));
-  load();
-  const [here, content] = [location.pathname, (close) => [body, h("footer.row", {}, action("Send again", () => (close(), replay(one))), button("Close", close))]];
-  remember({ record: `${partition}@${offset}` });
-  modal(`Partition ${partition}, offset ${offset}`, content, "wide").addEventListener("close", () => location.pathname === here && remember({ record: null }));
+  const submit = async ({ file, message }) => {
+    localStorage.setItem(`proto:${topic}`, JSON.stringify(file ? { proto: await file.text(), message } : {}));
+    return file ? `Values are decoded with ${file.name}.` : "No file is used.";
+  };
+  dialog({ title: "Decode with a .proto file", content, verb: "Save", submit });
+}
+
+/** The server's messages name flags of the command line. The fields have the same names. @param {Error} error @returns {never} */
+function inFormTerms(error) {
+  const label = (_, flag) => `“${flag === "to" ? "Target topic" : flag[0].toUpperCase() + flag.slice(1).replaceAll("-", " ")}”`;
+  throw new Error(error.message.replace(/--((?:key-|value-)?(?:format|subject|message|schema-id)|partition(?:er)?|timestamps|raw|file-type|separator|to)\b/g, label));
+}
+
+const grown = (label, name, options = {}) => field(label, name, { size: "grow", ...options });
+const partitioner = () => grown("Partitioner", "partitioner", { choices: PARTITIONERS });
+const raw = () => field("Raw: keep the bytes, whatever format the topic has", "raw", { type: "checkbox" });
+
+/** The fields that decide where the topic's records do not. @param {Record<string, any>} values @param {...any} more */
+function encodingOptions(values, ...more) {
+  const rows = [
+    [grown("Key format", "key_format", { choices: ENCODERS, value: values.key_format }), grown("Value format", "value_format", { choices: ENCODERS, value: values.value_format })],
+    [grown("Key subject", "key_subject"), grown("Subject", "subject")],
+    [grown("Key schema id", "key_schema_id"), grown("Schema id", "schema_id")],
+    [grown("Key message", "key_message"), grown("Message", "message", { value: values.message })],
+    [partitioner(), grown("Partition", "partition", { placeholder: "by key" })],
+  ];
+  return h("details", {}, h("summary", {}, "Encoding and partition"), h("div.stack", {}, rows.map((row) => h("div.row", {}, row)), more));
+}
+
+/** @param {Record<string, any>} record */
+async function send(record) {
+  const at = await call("records.produce", record).catch(inFormTerms);
+  for (const note of at.notes) toast(note, "warn");
+  return `Wrote the record to ${record.topic}, partition ${at.partition}, offset ${at.offset}.`;
 }
 
 /** @param {string} topic */
-export function produce(topic) {
-  const formats = { ...DECODERS, auto: "The topic's schema, or text" };
+export async function produce(topic) {
+  const [{ key, value }, file] = [await call("topics.encoding", { name: topic }), protoOf(topic)];
+  const hint = (part) => (part.error ? "The topic's records leave its encoding unclear." : `Written as ${part.title}.`);
   const content = [
-    h("div.row", {}, field("Key", "key", { size: "grow", placeholder: "null" }), field("Key format", "key_format", { choices: formats })),
-    field("Value", "value", { rows: 7 }),
-    h("div.row.fields", {}, field("Value format", "value_format", { choices: formats, size: "grow" }), field("Partition", "partition", { size: "narrow", placeholder: "by key" }), field("Null value (tombstone)", "tombstone", { type: "checkbox" })),
+    field("Key", "key", { placeholder: key.example ?? "null", hint: hint(key) }),
+    field("Value", "value", { rows: 8, value: value.example && indented(value.example).join(""), hint: file.proto ? "Written with the .proto file." : hint(value) }),
+    field("Null value (tombstone)", "tombstone", { type: "checkbox" }),
     field("Headers", "headers", { rows: 2, hint: "One name=value on each line." }),
+    encodingOptions(file),
   ];
-  const submit = async (values) => {
-    const at = await call("records.produce", { ...values, topic, key: values.key || null, value: values.tombstone ? null : values.value, headers: pairs(values.headers) });
-    return `Wrote the record to partition ${at.partition}, offset ${at.offset}.`;
-  };
+  const submit = async (values) => send({ ...file, ...values, topic, key: values.key || null, value: values.tombstone ? null : values.value, headers: pairs(values.headers) });
   dialog({ title: `Produce to ${topic}`, content, verb: "Produce", submit });
+}
+
+/** Sends a changed copy of a record. What is not changed keeps its bytes. @param {any} source @param {any} record @param {any} formats */
+export function edit(source, record, formats) {
+  const part = (label, name, rows) => field(label, name, { rows, value: record[name]?.text, placeholder: !record[name] && "null", readonly: record[name]?.truncated, hint: record[name]?.truncated && "It is too long to be edited." });
+  const home = record.origin ?? { topic: source.topic, partition: record.partition };
+  const content = [field("Topic", "topic", { required: true, value: home.topic }), part("Key", "key", 1), part("Value", "value", 10), h("p.muted", {}, "The headers are kept, and the original record stays."), encodingOptions(formats)];
+  const submit = (values) => {
+    // A text area turns every line break into a line feed.
+    const [key, value] = ["key", "value"].map((name) => (values[name] === (record[name]?.text ?? "").replace(/\r\n?/g, "\n") ? undefined : values[name]));
+    const staysHome = key === undefined && values.topic === home.topic && !values.partitioner;
+    return send({ ...values, proto: formats.proto, source, key: key === "" ? null : key, value, partition: values.partition || (staysHome ? home.partition : null) });
+  };
+  dialog({ title: "Edit and resend", content, verb: "Send", submit, style: "wide" });
+}
+
+/** Writes a tombstone with the bytes of a record's key, to its partition. @param {any} source @param {any} record */
+export function deleteKey(source, { key, partition }) {
+  const { topic } = source;
+  const isCompacted = (configs) => configs.some(({ name, value }) => name === "cleanup.policy" && value.includes("compact"));
+  const effect = (configs) => (isCompacted(configs) ? h("p", {}, "Compaction then deletes the key's earlier records there.") : notice("warn", "The topic is not compacted, so the key's earlier records stay."));
+  const content = [code(key.text), h("p", {}, `A tombstone is written to partition ${partition}.`), panel((signal) => call("topics.configs", { name: topic }, signal), effect)];
+  dialog({ title: "Delete this key?", content, verb: "Delete", isDestructive: true, submit: () => send({ topic, source, partition, value: null }) });
+}
+
+/** The first records of an import or replay. @param {any[]} rows @param {string[]} warnings */
+function firstRecords(rows, warnings) {
+  const columns = [{ title: "Topic", key: "topic" }, numeric("Partition", "partition"), { title: "Key", key: "key", style: "mono" }, { title: "Format", key: "value_format" }, { title: "Value", key: "value", style: "mono.wide" }];
+  return [warnings.map((warning) => notice("warn", warning)), rows.length > 0 && [h("p.muted", {}, "The first records:"), table({ name: "First records", columns, rows })]];
 }
 
 /** @param {string} topic */
 export function importFile(topic) {
+  const types = { "": "By name and content", csv: "CSV", json: "JSON", text: "Lines of text" };
   const content = [
     field("File", "file", { type: "file", required: true, hint: "An export, CSV, Excel, JSON, or lines of text. Nothing is written unless the whole file is valid." }),
-    h("div.row", {}, field("Key column or field", "key_field", { size: "grow", placeholder: "none" }), field("Sheet", "sheet", { size: "grow", placeholder: "the only one" })),
-    field("Encoding", "encoding", { placeholder: "Unicode or Western European", hint: "For other text, such as windows-1251 or shift_jis." }),
+    h("div.row", {}, grown("Key column or field", "key_field", { placeholder: "none" }), grown("Sheet", "sheet", { placeholder: "the only one" })),
+    h("div.row", {}, grown("File type", "file_type", { choices: types }), grown("Timestamps", "timestamps", { choices: { "": "Keep, unless expired", keep: "Keep", now: "Now" } })),
+    h("div.row", {}, grown("Encoding", "encoding", { placeholder: "detected, or such as shift_jis" }), grown("Separator", "separator", { placeholder: "detected" })),
+    field("Column types", "column_types", { rows: 2, placeholder: "zip=text", hint: "text, number or boolean. By default the topic's schema or the cells decide." }),
+    encodingOptions({}, raw()),
   ];
-  const submit = async ({ file, ...options }) => {
-    const { records, notes } = await upload("records.import", { topic, file: file.name, ...options }, file);
-    for (const note of notes) toast(note, "warn");
-    return `Imported ${plural(records, "record")}.`;
-  };
-  dialog({ title: `Import into ${topic}`, content, verb: "Import", submit });
+  previewed(`Import into ${topic}`, content, async ({ file, ...values }) => {
+    const run = (dry_run) => upload("records.import", { ...values, topic, file: file.name, column_types: Object.fromEntries(pairs(values.column_types)), dry_run }, file).catch(inFormTerms);
+    const { records, first, notes } = await run(true);
+    return { title: `Import ${plural(records, "record")}?`, content: firstRecords(first, notes), verb: "Import", isDestructive: false, submit: async () => `Imported ${plural((await run(false)).records, "record")}.` };
+  });
 }
 
 /** Sends the records of a query again. @param {any} query */
-export function replay(query) {
-  const which = query.spans ? "This record is" : query.filter || query.key ? "All records that match the search are" : "All records from the chosen start are";
+export function replay(query, target = "") {
   const content = [
-    h("p", {}, `${which} sent again, with keys, values and headers unchanged. Nothing is removed from ${query.topic}.`),
-    field("Target topic", "target", { placeholder: "the topic in each dead letter's header" }),
+    h("p", {}, `Keys, values and headers are sent unchanged, and nothing is removed from ${query.topic}. The preview counts the records.`),
+    h("div.row", {}, grown("Target topic", "target", { value: target, placeholder: "each dead letter's origin" }), partitioner()),
+    raw(),
   ];
-  const submit = async ({ target }) => {
-    const { records, warnings } = await call("records.replay", { ...query, target });
-    for (const warning of warnings) toast(warning, "warn");
-    return `Sent ${plural(records, "record")} again.`;
-  };
-  dialog({ title: "Replay records", content, verb: "Replay", submit, isDestructive: true });
+  previewed("Replay records", content, async (values) => {
+    const { records, first, warnings, spans, topics } = await call("records.replay", { ...query, ...values, dry_run: true }).catch(inFormTerms);
+    const submit = async () => `Sent ${plural((await call("records.replay", { ...query, ...values, spans })).records, "record")} again.`;
+    return { title: `Send ${plural(records, "record")}${topics.length ? ` to ${topics.join(", ")}` : ""}?`, content: firstRecords(first, warnings), verb: "Replay", submit };
+  });
 }

@@ -5,7 +5,8 @@ import { badge, card, empty, fill, h, notice, params, remember, viewSignal } fro
 import { bytes, count, plural, time } from "../lib/format.js";
 import { action, button, field, valuesOf } from "../lib/forms.js";
 import { numeric, table } from "../lib/table.js";
-import { DECODERS, replay, showRecord } from "./record-dialogs.js";
+import { fieldsOf, recordDetails } from "./record-details.js";
+import { DECODERS, chooseProto, protoOf, replay } from "./record-dialogs.js";
 
 const STARTS = { newest: "Newest", oldest: "Oldest", offset: "Offset", time: "Time", end: "Live tail" };
 /** A live tail drops older records. */
@@ -21,12 +22,15 @@ function preview(part) {
 /** Turns the values of the form into the parameters of a scan. @param {string} topic @param {Record<string, any>} values */
 function queryOf(topic, { start, offset, time: local, ...rest }) {
   const from = { offset: offset.trim() || "0", time: `@${new Date(local || 0).getTime()}` }[start] ?? start;
-  return { topic, from, ...rest };
+  return { topic, from, ...rest, ...protoOf(topic) };
 }
 
 /** @param {string} topic */
 export function records(topic) {
   const saved = params();
+  // A link to a record starts the list there.
+  let wanted = /^(\d+)@(\d+)$/.exec(saved.record ?? "");
+  if (wanted) Object.assign(saved, { start: "offset", partitions: wanted[1], offset: wanted[2] });
   const option = (label, name, options = {}) => field(label, name, { value: saved[name], ...options });
   const [offset, when] = [option("Offset", "offset", { size: "narrow", pattern: "\\s*\\d*\\s*" }), option("Local time", "time", { type: "datetime-local", step: 1 })];
   const [status, results, unapplied] = [h("div.stack"), h("div"), h("p.muted", { hidden: true }, "Press Search to apply the changes.")];
@@ -38,7 +42,7 @@ export function records(topic) {
   const form = h(
     "form.stack",
     { onsubmit: (event) => (event.preventDefault(), search()), oninput: showIfApplied, onchange: (event) => event.target.matches("select, [type=checkbox]") && search() },
-    h("div.row.fields", {}, option("Start", "start", { choices: STARTS }), offset, when, option("Filter (SQL)", "filter", { type: "search", size: "grow", placeholder: "amount > 100 AND customer->city = 'Kiel'" }), h("button.primary", { type: "submit" }, "Search")),
+    h("div.row.fields", {}, option("Start", "start", { choices: STARTS }), offset, when, option("Text or SQL condition", "filter", { type: "search", size: "grow", placeholder: "ann@example.com, or amount > 100 AND customer->city = 'Kiel'" }), h("button.primary", { type: "submit" }, "Search")),
     h(
       "div.row.fields",
       {},
@@ -46,6 +50,7 @@ export function records(topic) {
       option("Partitions", "partitions", { size: "narrow", placeholder: "all" }),
       option("Key as", "key_format", { choices: DECODERS }),
       option("Value as", "value_format", { choices: DECODERS }),
+      button(protoOf(topic).proto ? "Change .proto" : "Use .proto", () => chooseProto(topic)),
       option("Include uncommitted", "uncommitted", { type: "checkbox" }),
     ),
   );
@@ -53,15 +58,48 @@ export function records(topic) {
   let running = new AbortController();
   let query;
   let rows = [];
-  const columns = [
+  /** @type {{row: any, element: HTMLElement} | undefined} */
+  let expanded;
+  const fields = new Set(saved.columns?.split("\n"));
+  const columns = [];
+  const standard = [
     numeric("Partition", "partition"),
-    numeric("Offset", "offset", (value, row) => button(String(value), () => showRecord(query, row), "plain")),
+    numeric("Offset", "offset", (value, row) => h("button.plain", { type: "button", "aria-expanded": String(row === expanded?.row), onclick: () => toggle(row) }, String(value))),
     { title: "Time", key: "timestamp", show: time },
     { title: "Key", key: "keyText", show: (_, row) => preview(row.key), style: "mono" },
     { title: "Value", key: "valueText", show: (_, row) => preview(row.value), style: "mono.wide" },
     numeric("Size", "size", bytes),
   ];
-  const list = table({ name: "Records", columns, load: async () => rows, empty: results });
+  const list = table({ name: "Records", columns, load: async () => rows, empty: results, details: { toggle, of: (row) => row === expanded?.row && expanded.element } });
+
+  /** Draws the rows, with a column for each chosen field. */
+  function draw() {
+    const added = [...fields].map((path) => ({ title: path, key: `field:${path}`, style: "mono" }));
+    columns.splice(0, columns.length, ...standard.slice(0, -2), ...added, ...standard.slice(-2));
+    for (const row of added.length ? rows : []) {
+      const values = fieldsOf(row.value);
+      for (const { title, key } of added) row[key] = row.value?.truncated ? "(too long to list)" : values.get(title);
+    }
+    return list.update();
+  }
+
+  function toggleColumn(path) {
+    if (!fields.delete(path)) fields.add(path);
+    remember({ columns: [...fields].join("\n") });
+    draw();
+  }
+
+  async function step(by) {
+    const row = await list.neighbor(expanded.row, by);
+    if (!row) return;
+    await toggle(row);
+    expanded.element.querySelectorAll("button")[by < 0 ? 0 : 1].focus();
+  }
+
+  function toggle(row) {
+    expanded = row === expanded?.row ? undefined : { row, element: recordDetails(query, row, { step, toggleColumn, hasColumn: (path) => fields.has(path) }) };
+    return list.update();
+  }
 
   /** Scans, and shows the progress. `more` adds to the query; with `count`, no records are returned. */
   async function scan(more) {
@@ -109,7 +147,9 @@ export function records(topic) {
     rows = [...rows, ...added.map((record) => ({ ...record, keyText: textOf(record.key), valueText: textOf(record.value) }))];
     rows.sort((a, b) => direction * (Number(a.timestamp) - Number(b.timestamp) || a.partition - b.partition || Number(BigInt(a.offset) - BigInt(b.offset))));
     if (query.from === "end") rows = rows.slice(0, TAIL_MAX);
-    list.update();
+    if (wanted) toggle(rows.find((row) => row.offset === added[0].offset));
+    wanted = null;
+    draw();
   }
 
   function summarize(last, failure, isCount) {
@@ -118,6 +158,7 @@ export function records(topic) {
     let sentence = isLive || !last ? "Stopped." : `${plural(rows.length, "record")} shown.`;
     if (last && isCount) sentence = hasMore ? `Stopped after counting ${plural(last.matched, "record")}.` : `Exactly ${plural(last.matched, "record")}.`;
     else if (last && isSearch && !isLive) sentence = `${plural(rows.length, "match").replace("matchs", "matches")}; ${hasMore ? `${plural(last.unread, "offset")} not searched yet` : "everything was searched"}.`;
+    if (last?.is_text_search) sentence += " The search was for text, in keys, values and headers.";
     const buttons = [
       hasMore && !isCount && button(isSearch ? "Search further" : "Load more", () => scan({ spans: last.spans })),
       !isLive && button("Count", () => scan({ count: true })),
@@ -133,6 +174,7 @@ export function records(topic) {
     const values = valuesOf(form);
     offset.style.display = values.start === "offset" ? "" : "none";
     when.style.display = values.start === "time" ? "" : "none";
+    if (!wanted) remember({ record: null });
     remember(Object.fromEntries(Object.entries(values).map(([name, value]) => [name, ["auto", "newest"].includes(value) && /start|format/.test(name) ? null : value])));
     query = queryOf(topic, values);
     showIfApplied();
@@ -142,9 +184,5 @@ export function records(topic) {
   }
 
   search();
-  if (saved.record) {
-    const [partition, at] = saved.record.split("@");
-    queueMicrotask(() => showRecord(query, { partition, offset: at }));
-  }
   return card(null, form, unapplied, status, list);
 }

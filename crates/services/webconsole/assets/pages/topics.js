@@ -3,9 +3,11 @@
 import { call } from "../lib/api.js";
 import { charts } from "../lib/chart.js";
 import { badge, card, empty, h, heading, href, link, panel, params, remember, stats, tabs } from "../lib/dom.js";
-import { bytes, count, rate } from "../lib/format.js";
-import { action, destructive, dialog, field, pairs } from "../lib/forms.js";
+import { bytes, count, lag, plural, rate } from "../lib/format.js";
+import { action, dialog, field, pairs } from "../lib/forms.js";
 import { numeric, table } from "../lib/table.js";
+import { movePartition } from "./brokers.js";
+import { configs, editConfig } from "./configs.js";
 import { importFile, produce } from "./record-dialogs.js";
 import { records } from "./records.js";
 
@@ -16,7 +18,7 @@ function create() {
   const content = [
     field("Name", "name", { required: true }),
     h("div.row", {}, field("Partitions", "partitions", { placeholder: "cluster default", size: "grow" }), field("Replication factor", "replication_factor", { placeholder: "cluster default", size: "grow" })),
-    field("Configs", "configs", { rows: 3, placeholder: "cleanup.policy=compact", hint: "One name=value on each line." }),
+    field("Configs", "configs", { rows: 3, placeholder: "retention.ms=7d", hint: "One name=value on each line." }),
   ];
   const submit = (values) => call("topics.create", { ...values, configs: Object.fromEntries(pairs(values.configs)) }).then(() => `Created ${values.name}.`);
   dialog({ title: "Create a topic", content, verb: "Create", submit, next: ({ name }) => href("/topic", { name }) });
@@ -39,7 +41,7 @@ export function topics() {
       numeric("Size", "size", bytes),
       numeric("Rate", "rate", rate),
       numeric("Groups", "groups"),
-      numeric("Largest lag", "lag"),
+      numeric("Largest lag", "lag", lag),
     ],
     load: (query, signal) => call("topics.list", { ...query, internal: params().internal }, signal),
     empty: empty("No topics yet", "Create one, or run ", h("code", {}, "ottla topic create orders"), "."),
@@ -62,42 +64,61 @@ function partitions(name, describe) {
     numeric("Start offset", "start"),
     numeric("End offset", "end"),
     numeric("Size", "size", bytes),
+    { title: "Actions", show: (_, row) => action("Move", () => movePartition(name, row.partition, row.replicas)), style: "number" },
   ];
   return card(null, table({ name: "Partitions", columns, tools: action("Add partitions", add), load: async (_, signal) => (await describe(signal)).partition_details, refreshSeconds: 5 }));
 }
 
-/** @param {string} name */
-function configs(name) {
-  const change = (config, value) => call("topics.configure", { name, configs: { [config]: value } });
-  const edit = (row) => {
-    const content = field("Value", "value", { value: row.value, hint: /^(retention|cleanup)/.test(row.name) && "A change can make the broker delete records." });
-    dialog({ title: `Set ${row.name}`, content, verb: "Save", submit: ({ value }) => change(row.name, value).then(() => `Set ${row.name}.`) });
+/** The retention, cleanup policy and encoding. What the user may not see is left out. @param {string} name */
+function facts(name) {
+  const load = (signal) => Promise.all(["topics.configs", "topics.encoding"].map((operation) => call(operation, { name }, signal).catch(() => null)));
+  const draw = ([all, encoding]) => {
+    const config = (key) => {
+      const row = all?.find((one) => one.name === key);
+      return row && (action(row.meaning ?? row.value, () => editConfig("topic", name, row), "plain.link") ?? row.meaning ?? row.value);
+    };
+    const part = (which) => {
+      const { title, subjects, error } = encoding?.[which] ?? {};
+      const subject = subjects?.find((one) => one === `${name}-${which}`) ?? subjects?.[0];
+      return subject ? h("a", { href: href("/schema", { name: subject }) }, title) : title && h("span", { title: error }, title);
+    };
+    const deletes = all?.some((one) => one.name === "cleanup.policy" && one.value.includes("delete"));
+    const shown = { Cleanup: config("cleanup.policy"), Retention: deletes && config("retention.ms"), "Size limit": deletes && config("retention.bytes"), Keys: part("key"), Values: part("value") };
+    return h("dl.row.facts", {}, Object.entries(shown).map(([title, value]) => value && h("div", {}, h("dt", {}, title), h("dd", {}, value))));
   };
-  const buttons = (_, row) => [row.source === "topic" && destructive("Reset", row.name, "The cluster's default applies again.", () => change(row.name, null)), " ", action("Edit", () => edit(row))];
-  const columns = [
-    { title: "Name", key: "name", style: "mono" },
-    { title: "Value", key: "value", style: "mono" },
-    { title: "Source", key: "source", show: (source) => badge(source, source === "topic" ? "good" : "") },
-    { title: "Actions", show: buttons, style: "number" },
-  ];
-  return card(null, table({ name: "Configs", search: true, columns, load: (_, signal) => call("topics.configs", { name }, signal) }));
+  return panel(load, draw);
+}
+
+/** @param {string} name */
+async function truncate(name) {
+  const { records: total, ends } = await call("topics.plan_truncation", { name });
+  const content = h("p", {}, `About ${plural(total, "record")} will be lost. The topic and its configs stay.`);
+  dialog({ title: `Empty ${name}?`, content, verb: "Empty", isDestructive: true, submit: () => call("topics.truncate", { name, ends }).then(() => `Emptied ${name}.`) });
+}
+
+/** @param {string} name */
+function remove(name) {
+  const effect = ({ records_estimate: total, groups }) => h("p", {}, `All its records are lost: ${estimate(total)}. It is read by ${plural(groups.length, "group")}.`);
+  const content = panel((signal) => call("topics.describe", { name }, signal), effect);
+  dialog({ title: `Delete the topic ${name}?`, content, verb: "Delete", isDestructive: true, next: () => "/topics", submit: () => call("topics.delete", { name }).then(() => `Deleted ${name}.`) });
 }
 
 /** @param {Record<string, string>} params */
 export function topic({ name }) {
   const describe = (signal) => call("topics.describe", { name }, signal);
   const summary = (found) => stats({ Partitions: count(found.partitions), Replicas: count(found.replication_factor), "Records (estimate)": estimate(found.records_estimate), Size: bytes(found.size) });
-  const readers = [{ title: "Group", key: "name", show: (group) => link("group", group) }, numeric("Lag", "lag")];
+  const readers = [{ title: "Group", key: "name", show: (group) => link("group", group) }, numeric("Lag", "lag", lag)];
   const actions = [
     action("Produce", () => produce(name), "primary"),
     action("Import", () => importFile(name)),
-    destructive("Delete", `the topic ${name}`, "All its records are lost.", () => call("topics.delete", { name }), "/topics"),
+    action("Empty", () => truncate(name), "danger"),
+    action("Delete", () => remove(name), "danger"),
   ];
   const views = {
     Records: () => records(name),
     Partitions: () => partitions(name, describe),
-    Configs: () => configs(name),
+    Configs: () => configs("topic", name),
     Activity: () => [charts({ topic: name }), card("Groups", table({ name: "Groups", columns: readers, load: async (_, signal) => (await describe(signal)).groups, refreshSeconds: 5 }))],
   };
-  return [heading(name ?? "Topic", actions, ["Topics", "/topics"]), panel(describe, summary, 5), tabs(views)];
+  return [heading(name ?? "Topic", actions, ["Topics", "/topics"]), facts(name), panel(describe, summary, 5), tabs(views)];
 }

@@ -54,7 +54,8 @@ fn statement(tokens: &[Placed]) -> Result<()> {
             (level.operators, level.inner) = (0, 0);
         } else if is(&["SELECT", "JOIN", "EXPLAIN"]) {
             queries += 1;
-        } else if matches!(token, Token::Symbol(_)) || is(&["NOT", "AND", "OR", "IS", "LIKE", "AT"]) {
+        } else if matches!(token, Token::Symbol(_)) || is(&["NOT", "AND", "OR", "IS", "LIKE", "ILIKE", "AT"])
+        {
             level.operators += 1;
         }
         level.height = level.height.max(level.operators + level.inner);

@@ -9,6 +9,7 @@ use crate::syntax::lexer::Token;
 
 const COMPARISONS: &[(&str, Comparison)] = &[
     ("=", Comparison::Equal),
+    ("==", Comparison::Equal),
     ("<>", Comparison::NotEqual),
     ("!=", Comparison::NotEqual),
     ("<=", Comparison::LessOrEqual),
@@ -69,11 +70,15 @@ impl Parser {
             }
             let negated = self.is_words("NOT")
                 && matches!(self.peek_after(1), Token::Word(word)
-                if ["BETWEEN", "IN", "LIKE"].contains(&word.to_uppercase().as_str()));
+                if ["BETWEEN", "IN", "LIKE", "ILIKE"].contains(&word.to_uppercase().as_str()));
             if negated {
                 self.advance();
             }
-            let predicate = match self.one_of(&["BETWEEN", "IN", "LIKE"]) {
+            // The word is not reserved, so it can also be an alias.
+            if self.is_words("ILIKE") && !negated && !matches!(self.peek_after(1), Token::String(_)) {
+                return Ok(left);
+            }
+            let predicate = match self.one_of(&["BETWEEN", "IN", "LIKE", "ILIKE"]) {
                 Some("BETWEEN") => {
                     let low = self.value()?;
                     self.expect_words("AND")?;
@@ -85,20 +90,27 @@ impl Parser {
                     self.expect_symbol(")")?;
                     Expression::In(Box::new(left), list)
                 }
-                Some(_) => self.like(left)?,
+                Some(word) => self.like(left, word == "ILIKE")?,
                 None => return Ok(left),
             };
             left = not(negated, predicate);
         }
     }
 
-    fn like(&mut self, value: Expression) -> Result<Expression> {
-        let pattern = Box::new(self.value()?);
+    fn like(&mut self, value: Expression, ignores_case: bool) -> Result<Expression> {
+        let fold = |text| match ignores_case {
+            true => {
+                Expression::Call { name: "LCASE".to_owned(), arguments: vec![text], at: Default::default() }
+            }
+            false => text,
+        };
+        let (value, pattern) = (fold(value), Box::new(fold(self.value()?)));
         let escape = if self.words("ESCAPE") {
             let at = self.offset();
             let text = self.string("the escape character")?;
             let mut chars = text.chars();
             match (chars.next(), chars.next()) {
+                (Some(escape), None) if ignores_case => escape.to_lowercase().next(),
                 (Some(escape), None) => Some(escape),
                 _ => return Err(Error::syntax(at, "ESCAPE must be a single character")),
             }

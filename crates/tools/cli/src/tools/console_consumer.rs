@@ -94,7 +94,7 @@ pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let options = options(arguments, console)?;
     let work = work(arguments, console)?;
     let alone = matches!(work.source, Source::Partition(..));
-    if !alone && options.group.protocol == GroupProtocol::Classic {
+    if !alone && arguments.has("bootstrap-server") && options.group.protocol == GroupProtocol::Classic {
         console.error(format_args!(
             "The consumer rebalance protocol (KIP-848) is production-ready! Set group.protocol=consumer to try it out. See \
              https://kafka.apache.org/documentation/#consumer_rebalance_protocol"

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use client::Record;
-use operations::records::Format;
+use operations::records::Destination;
 use operations::records::files::{self, FILE_MAX, FileType};
-use operations::{Error, Result, Session};
+use operations::{Error, Result};
 
 use crate::io_error;
 
@@ -19,6 +19,9 @@ pub(super) struct FileFlags {
     /// csv, excel, json or text [default: by name and content]
     #[arg(long, value_name = "TYPE", requires = "file")]
     file_type: Option<FileType>,
+    /// The separator of CSV, such as ';' or tab [default: detected]
+    #[arg(long, value_name = "CHARACTER", requires = "file")]
+    separator: Option<String>,
     /// The sheet of a workbook
     #[arg(long, requires = "file")]
     sheet: Option<String>,
@@ -28,25 +31,22 @@ pub(super) struct FileFlags {
     /// The column or field that is the key
     #[arg(long, value_name = "NAME", requires = "file")]
     key_field: Option<String>,
+    /// The type of a column: text, number or boolean [default: by the topic's schema, or by its cells]
+    #[arg(long, value_name = "NAME=TYPE", requires = "file", value_parser = crate::pair, value_delimiter = ',')]
+    column_type: Vec<(String, String)>,
 }
 
 impl FileFlags {
-    /// Returns the records of the file, or `None` without `--file`. Prints notes on how it was read.
-    pub(super) async fn records(
-        &self,
-        session: &Session,
-        topic: &str,
-        formats: [Format; 2],
-    ) -> Result<Option<Vec<Record>>> {
+    /// Returns the records of the file, or `None` without `--file`.
+    pub(super) fn records(&self, destination: &mut Destination<'_>) -> Result<Option<Vec<Record>>> {
         let Some(file) = &self.file else { return Ok(None) };
         let mut options = files::Options::default();
         options.name = file.display().to_string();
         (options.file_type, options.sheet, options.key_field) =
             (self.file_type, self.sheet.clone(), self.key_field.clone());
-        (options.encoding, options.formats) = (self.encoding.clone(), formats);
-        let (records, notes) = files::records(session, topic, &read(file)?, &options).await?;
-        notes.iter().for_each(|note| eprintln!("{note}"));
-        Ok(Some(records))
+        (options.encoding, options.separator) = (self.encoding.clone(), self.separator.clone());
+        self.column_type.iter().try_for_each(|(column, kind)| options.column_types.set(column, kind))?;
+        files::records(destination, &read(file)?, options).map(Some)
     }
 }
 

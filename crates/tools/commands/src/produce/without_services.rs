@@ -2,8 +2,8 @@
 
 use clap::Args;
 use client::Record;
-use operations::records::Format;
-use operations::{Result, Session, needs_services};
+use operations::records::Destination;
+use operations::{Result, needs_services};
 
 #[derive(Args)]
 pub(super) struct FileFlags {
@@ -20,7 +20,7 @@ pub(super) struct FileFlags {
 }
 
 impl FileFlags {
-    pub(super) async fn records(&self, _: &Session, _: &str, _: [Format; 2]) -> Result<Option<Vec<Record>>> {
+    pub(super) fn records(&self, _: &mut Destination<'_>) -> Result<Option<Vec<Record>>> {
         let flags = [&self.file, &self.file_type, &self.sheet, &self.encoding, &self.key_field];
         if flags.iter().any(|flag| flag.is_some()) {
             Err(needs_services("ottla produce --file"))

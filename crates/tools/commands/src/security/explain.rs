@@ -4,12 +4,14 @@ use security::Principal;
 use security::acl::{
     AclFilter, AclIndex, CLUSTER, Decision, Operation, PatternType, Policy, ResourceType, Subject,
 };
-use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
+use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on};
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, usage};
-use terminal::flags::{Arguments, Flags, value};
+use terminal::flags::{Arguments, Flags, letter, value};
 use terminal::reach::connect;
 use terminal::tool::Tool;
+
+use crate::profile::{PROFILE, SETTING, client_options};
 
 pub(super) const TOOL: Tool = Tool {
     name: "ottla security explain",
@@ -17,8 +19,10 @@ pub(super) const TOOL: Tool = Tool {
      or topic:, group:, transactional-id:, delegation-token: or user: with a name. Exits with 1 unless the \
      operation is allowed.",
     flags: Flags::of(&[
-        BOOTSTRAP,
+        letter('b', BOOTSTRAP),
         COMMAND_CONFIG,
+        PROFILE,
+        SETTING,
         value("host", "String: IP address", "The client's address (default: 127.0.0.1)."),
     ]),
     run,

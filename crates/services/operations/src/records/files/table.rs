@@ -6,9 +6,10 @@ use serde_json::Value as Json;
 use tables::{Row, header, records, separator, without_empty_end};
 
 use super::Contents;
+use super::column_types::{ColumnType, ColumnTypes};
 use crate::{Error, Result};
 
-pub(super) fn csv(text: &str) -> Result<Contents> {
+pub(super) fn csv(text: &str, chosen: Option<u8>, types: &ColumnTypes) -> Result<Contents> {
     // Excel names the separator in a first line.
     let (named, text, lines_before) = match text.strip_prefix("sep=").map(str::as_bytes) {
         Some([separator @ ..0x80, b'\r' | b'\n', ..]) => {
@@ -17,7 +18,7 @@ pub(super) fn csv(text: &str) -> Result<Contents> {
         _ => (None, text, 0),
     };
     let text = if text.contains('\n') { text.replace("\r\n", "\n") } else { text.replace('\r', "\n") };
-    let separator = named.unwrap_or_else(|| separator(&text));
+    let separator = chosen.or(named).unwrap_or_else(|| separator(&text));
     // An unclosed quote swallows the rest of the file, and this marker with it.
     let text = format!("{text}\n\0");
     let mut rows: Vec<_> = records(&text, separator)
@@ -29,8 +30,9 @@ pub(super) fn csv(text: &str) -> Result<Contents> {
         }
         _ => {}
     }
-    rows.retain(|(_, record)| record.iter().any(|cell| !cell.trim().is_empty()));
-    let trimmed: Vec<Row> = rows
+    let blank: Vec<_> =
+        rows.extract_if(.., |(_, record)| record.iter().all(|cell| cell.trim().is_empty())).collect();
+    let mut trimmed: Vec<Row> = rows
         .iter()
         .map(|(line, record)| (*line, without_empty_end(record.iter().map(str::to_owned).collect())))
         .collect();
@@ -44,7 +46,16 @@ pub(super) fn csv(text: &str) -> Result<Contents> {
             names.len()
         )));
     }
-    objects(trimmed, "line", separator == b';')
+    // Within the table, a row of separators is a record of nulls.
+    let table = rows.get(header).zip(rows.last()).map_or(0..0, |(first, last)| first.0..last.0);
+    trimmed.extend(
+        blank
+            .iter()
+            .filter(|(line, record)| record.len() > 1 && table.contains(line))
+            .map(|(line, _)| (*line, Vec::new())),
+    );
+    trimmed.sort_by_key(|(line, _)| *line);
+    objects(trimmed, "line", separator == b';', types)
 }
 
 /// The reader's position is before the empty lines that it skips.
@@ -53,8 +64,13 @@ fn line_of(text: &str, at: &csv::Position) -> usize {
         + text.as_bytes()[at.byte() as usize..].iter().take_while(|byte| **byte == b'\n').count()
 }
 
-/// A column is numeric or boolean if all its cells are. An empty cell is null.
-pub(super) fn objects(rows: Vec<Row>, unit: &'static str, decimal_comma: bool) -> Result<Contents> {
+/// A column is numeric or boolean if all its cells are, unless it has a type. An empty cell is null.
+pub(super) fn objects(
+    rows: Vec<Row>,
+    unit: &'static str,
+    decimal_comma: bool,
+    types: &ColumnTypes,
+) -> Result<Contents> {
     let (titles, rest) = rows.split_at(header(&rows));
     let Some(((header_number, header), rows)) = rest.split_first().filter(|(_, rows)| !rows.is_empty())
     else {
@@ -82,7 +98,8 @@ pub(super) fn objects(rows: Vec<Row>, unit: &'static str, decimal_comma: bool) -
             names.len()
         )));
     }
-    let literal = |cell: &str| number(cell, decimal_comma).or_else(|| boolean(cell));
+    types.check_names(&names)?;
+    let literal = |cell: &str| any_number(cell, decimal_comma).or_else(|| boolean(cell));
     let mut notes = Vec::from_iter(
         (!titles.is_empty())
             .then(|| format!("The header is {unit} {header_number}; the text above it was skipped.")),
@@ -100,13 +117,24 @@ pub(super) fn objects(rows: Vec<Row>, unit: &'static str, decimal_comma: bool) -
             let mut with_point = cells().filter(|(_, cell)| cell.contains('.'));
             let is_ambiguous = has_commas || decimal_comma && with_point.all(|(_, cell)| may_have_thousands(cell));
             let is_number = |cell: &str| is_plain(cell) && !(is_ambiguous && cell.contains('.'));
-            let Some((row, other)) = cells().find(|(_, cell)| !is_number(cell)) else { return true };
-            if cells().any(|(_, cell)| is_plain(cell)) {
+            if let Some(kind) = types.get(&names[index]) {
+                let fits = |cell: &str| match kind {
+                    ColumnType::Text => true,
+                    ColumnType::Number => any_number(cell, decimal_comma).is_some() && !(is_ambiguous && may_have_thousands(cell)),
+                    ColumnType::Boolean => boolean(cell).is_some(),
+                };
+                return match cells().find(|(_, cell)| !fits(cell)) {
+                    Some((row, cell)) => Err(Error::invalid(format!("{unit} {row}: '{cell:.40}' does not clearly fit the type of the column '{}'", names[index]))),
+                    None => Ok(kind != ColumnType::Text),
+                };
+            }
+            let Some((row, other)) = cells().find(|(_, cell)| !is_number(cell)) else { return Ok(true) };
+            if cells().any(|(_, cell)| is_plain(cell)) || cells().all(|(_, cell)| any_number(cell, decimal_comma).is_some()) {
                 notes.push(format!("The column '{}' is written as text, because '{other:.40}' in {unit} {row} is not a plain number.", names[index]));
             }
-            cells().all(|(_, cell)| boolean(cell).is_some())
+            Ok(cells().all(|(_, cell)| boolean(cell).is_some()))
         })
-        .collect();
+        .collect::<Result<_>>()?;
     let names: Vec<String> = names.into_iter().map(|name| Json::from(name).to_string()).collect();
     let object = |(number, cells): &Row| {
         let members = names.iter().zip(&is_literal).enumerate().map(|(index, (name, is_literal))| {
@@ -133,6 +161,17 @@ fn may_have_thousands(cell: &str) -> bool {
 
 fn boolean(cell: &str) -> Option<String> {
     Some(cell.trim().to_lowercase()).filter(|word| word == "true" || word == "false")
+}
+
+/// Like [`number`], but it may have a plus sign, leading zeros and an exponent.
+fn any_number(cell: &str, decimal_comma: bool) -> Option<String> {
+    let (digits, exponent) = cell.trim().split_at(cell.trim().find(['e', 'E']).unwrap_or(cell.trim().len()));
+    let (sign, digits) =
+        digits.strip_prefix('-').map_or(("", digits.strip_prefix('+').unwrap_or(digits)), |rest| ("-", rest));
+    let bare = digits.trim_start_matches('0');
+    let zero = if bare.starts_with(|first: char| first.is_ascii_digit()) { "" } else { "0" };
+    let is_valid = !digits.is_empty() && exponent.get(1..).is_none_or(|power| power.parse::<i16>().is_ok());
+    Some(number(&format!("{sign}{zero}{bare}"), decimal_comma).filter(|_| is_valid)? + exponent)
 }
 
 /// Returns the JSON of a plain decimal number. `007` and `1e5` are more likely to be codes.

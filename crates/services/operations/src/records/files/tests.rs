@@ -112,3 +112,17 @@ fn an_error_names_its_cause() {
         );
     }
 }
+
+#[test]
+fn a_row_of_separators_is_a_record_only_within_the_table() {
+    assert_eq!(
+        values("a.csv", ",\na,b\n1,2\n,\n\n3,4\n,\n").unwrap(),
+        [r#"{"a":1,"b":2}"#, r#"{"a":null,"b":null}"#, r#"{"a":3,"b":4}"#]
+    );
+}
+
+#[test]
+fn a_chosen_separator_decides() {
+    let options = Options { name: "a.txt".to_owned(), separator: Some("^".to_owned()), ..Options::default() };
+    assert_eq!(read(b"a,b^c\nx,y^z\n", &options).unwrap().values[0].1, r#"{"a,b":"x,y","c":"z"}"#);
+}

@@ -1,0 +1,202 @@
+//! Avro values as plain JSON: no wrappers for optional values, times as text, decimals as numbers and bytes as Base64.
+//!
+//! Invariant: [`parse`] returns the value that [`print`] was given.
+
+use apache_avro::Schema;
+use apache_avro::schema::{RecordField, UnionSchema};
+use serde_json::Value as Json;
+
+use super::avro::{Names, branch_name, branches, entry, infer, target};
+use super::json::{items, members, members_named, read_exactly, scalar_text, write_text};
+use super::protobuf_json::{write_all, write_scalar};
+use crate::data::time::{nanos_of_milli, show_timestamp, time_of_day, timestamp};
+use crate::data::value::Value;
+
+const DEPTH_MAX: usize = 200;
+const DAY_MILLIS: i64 = 86_400_000;
+/// The milliseconds of the years 1 to 9999. Other times are printed as numbers.
+const PRINTABLE: std::ops::Range<i64> = -62_135_596_800_000..253_402_300_800_000;
+
+/// The digits that a time has below its milliseconds.
+fn finer_digits(schema: &Schema) -> Option<u32> {
+    match schema {
+        Schema::TimeMicros | Schema::TimestampMicros | Schema::LocalTimestampMicros => Some(3),
+        Schema::TimestampNanos | Schema::LocalTimestampNanos => Some(6),
+        _ => None,
+    }
+}
+
+/// A union of several types is an object with a member for each.
+fn labels(union: &UnionSchema) -> Vec<String> {
+    let short: Vec<_> = branches(union).map(branch_name).collect();
+    let label = |(branch, own): (&Schema, &String)| match branch.name() {
+        Some(name) if short.iter().filter(|other| *other == own).count() > 1 => name.fullname(None),
+        _ => own.clone(),
+    };
+    branches(union).zip(&short).map(label).collect()
+}
+
+fn only_branch(union: &UnionSchema) -> Option<&Schema> {
+    branches(union).next().filter(|_| branches(union).count() == 1)
+}
+
+/// The types of the keys and values of a map, or of an array that stands for one.
+fn entry_types<'a>(schema: &'a Schema, names: &'a Names) -> Option<(&'a Schema, &'a Schema)> {
+    match schema {
+        Schema::Map(map) => Some((&Schema::String, &map.types)),
+        Schema::Array(array) => entry(&array.items, names),
+        _ => None,
+    }
+}
+
+pub(crate) fn print(out: &mut String, value: &Value, schema: &Schema, names: &Names) -> Result<(), String> {
+    let member = |out: &mut String, name: &str, value, schema| {
+        write_text(out, name);
+        out.push(':');
+        print(out, value, schema, names)
+    };
+    match (target(schema, names)?, value) {
+        (_, Value::Null) => out.push_str("null"),
+        (Schema::Union(union), _) if let Some(branch) = only_branch(union) => {
+            print(out, value, branch, names)?
+        }
+        (Schema::Union(union), Value::Struct(values)) => {
+            let all = labels(union).into_iter().zip(branches(union)).zip(values.iter());
+            write_all(out, ['{', '}'], all, |out, ((label, branch), value)| {
+                member(out, &label, value, branch)
+            })?
+        }
+        (Schema::Record(record), Value::Struct(values)) => {
+            let all = record.fields.iter().zip(values.iter());
+            write_all(out, ['{', '}'], all, |out, (field, value)| {
+                member(out, &field.name, value, &field.schema)
+            })?
+        }
+        (Schema::Array(array), Value::Array(all)) => {
+            write_all(out, ['[', ']'], all.iter(), |out, item| print(out, item, &array.items, names))?
+        }
+        (schema, Value::Map(entries)) if let Some((keys, values)) = entry_types(schema, names) => {
+            write_all(out, ['{', '}'], entries.iter(), |out, (key, value)| {
+                let mut name = String::new();
+                print(&mut name, key, keys, names)?;
+                member(out, scalar_text(&name).as_deref().unwrap_or(&name), value, values)
+            })?
+        }
+        (Schema::Float, Value::Double(number)) if number.is_finite() => {
+            out.push_str(&format!("{:?}", *number as f32))
+        }
+        (schema, Value::Bigint(time)) if let Some(text) = show_time(*time, schema) => write_text(out, &text),
+        (_, Value::Timestamp(millis)) if !PRINTABLE.contains(millis) => out.push_str(&millis.to_string()),
+        (_, Value::Date(days)) if !PRINTABLE.contains(&(i64::from(*days) * DAY_MILLIS)) => {
+            out.push_str(&days.to_string())
+        }
+        _ => write_scalar(out, value),
+    }
+    Ok(())
+}
+
+fn show_time(time: i64, schema: &Schema) -> Option<String> {
+    let digits = finer_digits(schema)?;
+    let (millis, rest) = (time.div_euclid(10_i64.pow(digits)), time.rem_euclid(10_i64.pow(digits)));
+    let text = format!("{}{rest:0width$}", show_timestamp(millis), width = digits as usize);
+    match schema {
+        Schema::TimeMicros => text.strip_prefix("1970-01-01T").map(str::to_owned),
+        _ => PRINTABLE.contains(&millis).then_some(text),
+    }
+}
+
+fn parse_time(text: &str, schema: &Schema, digits: u32) -> Result<i64, String> {
+    text.parse().or_else(|_| {
+        let millis =
+            if matches!(schema, Schema::TimeMicros) { time_of_day(text)?.into() } else { timestamp(text)? };
+        let unit = 10_i128.pow(6 - digits);
+        let nanos = nanos_of_milli(text).map(|nanos| i128::from(millis) * 1_000_000 + i128::from(nanos));
+        let time = nanos.filter(|nanos| nanos % unit == 0).and_then(|nanos| (nanos / unit).try_into().ok());
+        time.ok_or_else(|| format!("{text:.60} does not fit the precision or range of its type"))
+    })
+}
+
+pub(crate) fn parse(raw: &str, schema: &Schema, names: &Names, depth: usize) -> Result<Value, String> {
+    if depth == DEPTH_MAX {
+        return Err("the value is nested too deeply".to_owned());
+    }
+    let inner = |raw: &str, schema: &Schema| parse(raw, schema, names, depth + 1);
+    Ok(match target(schema, names)? {
+        _ if raw == "null" => Value::Null,
+        Schema::Union(union) if let Some(branch) = only_branch(union) => inner(raw, branch)?,
+        Schema::Union(union) => {
+            let labels = labels(union);
+            let given =
+                members_named(raw, &Vec::from_iter(labels.iter().map(String::as_str))).map_err(|_| {
+                    format!("a union's value is an object with one of the members {}", labels.join(", "))
+                })?;
+            let values = branches(union).zip(given).map(|(branch, raw)| inner(raw.unwrap_or("null"), branch));
+            Value::Struct(values.collect::<Result<_, _>>()?)
+        }
+        Schema::Record(record) => {
+            let given = members_named(raw, &Vec::from_iter(record.fields.iter().map(|field| &*field.name)))?;
+            let values = record.fields.iter().zip(given).map(|(field, raw)| {
+                raw.map_or_else(|| default(field, names, depth + 1), |raw| inner(raw, &field.schema))
+                    .map_err(|error| format!("the field {}: {error}", field.name))
+            });
+            Value::Struct(values.collect::<Result<_, _>>()?)
+        }
+        schema if let Some((keys, values)) = entry_types(schema, names) => {
+            let entries = members(raw)?.into_iter().map(|(name, value)| {
+                let key = inner(&Json::from(&*name).to_string(), keys).or_else(|_| inner(&name, keys))?;
+                Ok((key, inner(value.get(), values)?))
+            });
+            Value::Map(entries.collect::<Result<_, String>>()?)
+        }
+        Schema::Array(array) => {
+            Value::Array(items(raw)?.map(|item| inner(item, &array.items)).collect::<Result<_, _>>()?)
+        }
+        schema if let Some(digits) = finer_digits(schema) => {
+            Value::Bigint(parse_time(&scalar_text(raw)?, schema, digits)?)
+        }
+        schema => read_exactly(raw, &infer(schema, names)?)?,
+    })
+}
+
+/// The value of a field that is left out. The default of a union has the type of its first branch.
+fn default(field: &RecordField, names: &Names, depth: usize) -> Result<Value, String> {
+    let Some(json) = field.default.as_ref().filter(|json| !json.is_null()) else { return Ok(Value::Null) };
+    let read = |schema| {
+        super::avro_json::parse(json, schema, names)
+            .or_else(|_| parse(&json.to_string(), schema, names, depth))
+    };
+    match &field.schema {
+        Schema::Union(union) if let Some(branch) = only_branch(union) => read(branch),
+        Schema::Union(union) => {
+            let values = branches(union)
+                .enumerate()
+                .map(|(place, branch)| if place == 0 { read(branch) } else { Ok(Value::Null) });
+            values.collect::<Result<_, _>>().map(Value::Struct)
+        }
+        schema => read(schema),
+    }
+}
+
+/// Returns a value to start editing from. `budget` limits its records.
+pub(crate) fn example(schema: &Schema, names: &Names, budget: &mut usize) -> Json {
+    match target(schema, names).unwrap_or(&Schema::Null) {
+        Schema::Record(record) if *budget > 0 => {
+            *budget -= 1;
+            record.fields.iter().map(|field| (&field.name, example(&field.schema, names, budget))).collect()
+        }
+        Schema::Union(union)
+            if !union.is_nullable()
+                && let Some(first) = branches(union).next() =>
+        {
+            let value = example(first, names, budget);
+            if only_branch(union).is_some() {
+                value
+            } else {
+                Json::from_iter([(labels(union).swap_remove(0), value)])
+            }
+        }
+        Schema::Null | Schema::Union(_) | Schema::Record(_) => Json::Null,
+        Schema::Enum(own) => own.symbols.first().cloned().into(),
+        schema => infer(schema, names).map_or(Json::Null, |kind| crate::plain::example_of(&kind)),
+    }
+}

@@ -1,0 +1,174 @@
+//! Keys and values as plain JSON, which the command line and the console print and read.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost_reflect::prost::Message as _;
+use prost_reflect::{DynamicMessage, MessageDescriptor};
+use schema::{Definition, Kind, Schema};
+use serde_json::value::RawValue;
+use serde_json::{Value as Json, json};
+
+pub use crate::client::portable::Portable;
+use crate::codec::{avro, avro_plain, protobuf, protobuf_json, protobuf_plain};
+use crate::data::types::{Field, SqlType};
+use crate::{RegisteredSchema, Result};
+
+/// The length of the magic byte and the schema id.
+const PREFIX: usize = 5;
+
+/// A schema, and for Protobuf one of its messages. Its data has neither a schema id nor message indexes.
+#[derive(Clone)]
+pub struct RecordType {
+    schema: Arc<RegisteredSchema>,
+    message: Option<MessageDescriptor>,
+}
+
+impl RecordType {
+    /// Returns the type of a record, and consumes its message indexes.
+    pub fn take(schema: Arc<RegisteredSchema>, indexes: &mut Bytes) -> Result<Self> {
+        Ok(Self { message: schema.codec.message(indexes)?, schema })
+    }
+
+    /// Returns the messages with this name, or else all top-level types of a schema.
+    pub fn all(schema: &Arc<RegisteredSchema>, name: Option<&str>) -> Vec<Self> {
+        let Schema::Protobuf(file) = &*schema.codec.schema else {
+            return Vec::from_iter(name.is_none().then(|| Self { schema: schema.clone(), message: None }));
+        };
+        let is_chosen = |one: &MessageDescriptor| match name {
+            Some(name) => one.full_name() == name || one.full_name().ends_with(&format!(".{name}")),
+            None => one.parent_message().is_none(),
+        };
+        let own = file.parent_pool().all_messages().filter(|one| one.parent_file() == *file);
+        own.filter(is_chosen).map(|message| Self { schema: schema.clone(), message: Some(message) }).collect()
+    }
+
+    /// Parses a `.proto` file that is in no registry. `imports` has names and texts, dependencies first.
+    pub fn parse_proto(text: &str, imports: &[(String, String)]) -> Result<Arc<RegisteredSchema>> {
+        let definition = Definition { kind: Kind::Protobuf, references: Vec::new(), schema: text.to_owned() };
+        Ok(RegisteredSchema::parse(RegisteredSchema::NO_ID, definition, imports.to_vec())?)
+    }
+
+    pub fn schema(&self) -> &Arc<RegisteredSchema> {
+        &self.schema
+    }
+
+    /// The full name of its record or message, or the title of a JSON schema.
+    pub fn name(&self) -> Option<String> {
+        match &*self.schema.codec.schema {
+            Schema::Avro(own, _) => own.name().map(|name| name.fullname(None)),
+            Schema::Protobuf(_) => self.message.as_ref().map(|message| message.full_name().to_owned()),
+            Schema::Json(root, _) => root["title"].as_str().map(str::to_owned),
+        }
+    }
+
+    /// The message indexes that follow the schema id.
+    pub fn indexes(&self) -> Vec<u8> {
+        let Some(message) = &self.message else { return Vec::new() };
+        let (places, mut out) = (
+            Vec::from_iter(message.path().iter().skip(1).step_by(2).map(|place| *place as usize)),
+            Vec::new(),
+        );
+        if places == [0] {
+            return vec![0];
+        }
+        [places.len()].iter().chain(&places).for_each(|number| protobuf::put_varint(&mut out, *number));
+        out
+    }
+
+    pub fn print(&self, data: Bytes) -> Result<String> {
+        print(&self.schema, self.message.as_ref(), data)
+    }
+
+    /// Encodes plain JSON, or else the JSON encoding of its format. A value that would be cut or rounded is refused.
+    pub fn encode(&self, text: &str) -> Result<Bytes> {
+        let raw =
+            serde_json::from_str::<&RawValue>(text).map_err(|error| format!("invalid JSON: {error}"))?.get();
+        let (codec, own_encoding) = (&self.schema.codec, || crate::text::encode(&self.schema, text));
+        if let Some(message) = &self.message {
+            let encoded = protobuf_plain::encode(raw, message, 0).or_else(|error| {
+                let parsed = DynamicMessage::deserialize(
+                    message.clone(),
+                    &mut serde_json::Deserializer::from_str(raw),
+                );
+                // That parser does not check required fields.
+                let has_required = message.parent_file().syntax() == prost_reflect::Syntax::Proto2;
+                parsed.ok().filter(|_| !has_required).map(|parsed| parsed.encode_to_vec()).ok_or(error)
+            });
+            return Ok(encoded?.into());
+        }
+        let Schema::Avro(schema, _) = &*codec.schema else {
+            return own_encoding().map(|_| text.to_owned().into());
+        };
+        let plain = avro_plain::parse(raw, schema, &codec.names, 0).and_then(|value| {
+            let mut out = vec![0; PREFIX];
+            avro::write(&mut out, &value, schema, &codec.names)?;
+            avro::remove_length(out.into(), schema)
+        });
+        // In Avro's own encoding any text is a valid decimal, so only the wrapper of a union is evidence of it.
+        let has_wrapper =
+            || raw.matches('{').count() > usize::from(matches!(**schema, apache_avro::Schema::Record(_)));
+        Ok(plain.or_else(|error| own_encoding().ok().filter(|_| has_wrapper()).ok_or(error))?.slice(PREFIX..))
+    }
+
+    /// Its top-level fields.
+    pub fn fields(&self) -> Vec<Field> {
+        if let Ok(SqlType::Struct(fields)) = self.schema.codec.kind(self.message.as_ref()) {
+            fields.to_vec()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Returns a value to start editing from.
+    pub fn example(&self) -> String {
+        let codec = &self.schema.codec;
+        match &*codec.schema {
+            Schema::Avro(schema, _) => avro_plain::example(schema, &codec.names, &mut 50).to_string(),
+            Schema::Protobuf(_) => self.print(Bytes::new()).unwrap_or_default(),
+            Schema::Json(..) => codec.kind(None).map_or(json!({}), |kind| example_of(&kind)).to_string(),
+        }
+    }
+}
+
+pub(crate) fn example_of(kind: &SqlType) -> Json {
+    match kind {
+        SqlType::Boolean => false.into(),
+        SqlType::String | SqlType::Bytes => "".into(),
+        SqlType::Date => "2026-01-31".into(),
+        SqlType::Time => "12:00:00".into(),
+        SqlType::Timestamp => "2026-01-31T12:00:00Z".into(),
+        SqlType::Array(_) => json!([]),
+        SqlType::Map(..) => json!({}),
+        SqlType::Struct(fields) => {
+            fields.iter().map(|field| (&field.name, example_of(&field.kind))).collect()
+        }
+        SqlType::Named(_) => Json::Null,
+        _ => 0.into(),
+    }
+}
+
+pub(crate) fn print(
+    schema: &RegisteredSchema,
+    message: Option<&MessageDescriptor>,
+    data: Bytes,
+) -> Result<String> {
+    let codec = &schema.codec;
+    if let Some(message) = message {
+        let decoded =
+            DynamicMessage::decode(message.clone(), data.clone()).map_err(|error| error.to_string())?;
+        // Almost any message can be read as any other, but for its unknown fields.
+        if decoded.fields().next().is_none() && decoded.unknown_fields().next().is_some() {
+            return Err(format!("it has none of the fields of {}", message.full_name()).into());
+        }
+        return Ok(protobuf_json::plain(&decoded, &data)?);
+    }
+    let Schema::Avro(own, _) = &*codec.schema else { return crate::text::decode(schema, data) };
+    let (mut data, mut text) = (avro::add_length(data, own), String::new());
+    avro_plain::print(&mut text, &avro::read(&mut data, own, &codec.names)?, own, &codec.names)?;
+    if data.is_empty() {
+        Ok(text)
+    } else {
+        Err(format!("{} bytes follow the value of its schema", data.len()).into())
+    }
+}

@@ -1,0 +1,334 @@
+//! The command line writes what it means or refuses, and its figures are true.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use client::{Producer, Record};
+use operations::time::now_ms;
+use serde_json::{Value, json};
+
+use super::{Platform, request, until};
+
+fn program() -> String {
+    std::env::var("OTTLA").unwrap_or(super::OTTLA.into())
+}
+
+/// Runs shell lines against a node. It collects the failed checks, so that one run shows all of them.
+struct Shell {
+    platform: Platform,
+    producer: Producer,
+    failures: std::cell::RefCell<Vec<String>>,
+}
+
+impl Shell {
+    async fn start(settings: &[&str]) -> Self {
+        let platform = Platform::start(settings).await;
+        let producer = Producer::builder(&platform.kafka).build().await.unwrap();
+        let shell = Self { platform, producer, failures: Default::default() };
+        let Platform { kafka, registry, connect, sql, .. } = &shell.platform;
+        shell.run(&format!("ottla profile set own -b {kafka} --registry-url {registry} --connect-url {connect} --sql-url {sql}; ottla profile use own"));
+        shell
+    }
+
+    /// Checks whether a script succeeds, and its output with its messages.
+    fn check(&self, script: &str, succeeds: bool, test: impl Fn(&str) -> bool) {
+        let (folder, mut command) = (self.platform.folder.path(), Command::new("bash"));
+        command
+            .current_dir(folder)
+            .env("XDG_CONFIG_HOME", folder)
+            .env("OTTLA", program())
+            .env("BROKER", &self.platform.kafka);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        writeln!(
+            child.stdin.take().unwrap(),
+            "set -eo pipefail; ottla() {{ timeout 120 \"$OTTLA\" \"$@\"; }}; {{ {script}\n}} 2>&1"
+        )
+        .unwrap();
+        let done = child.wait_with_output().unwrap();
+        let text = String::from_utf8_lossy(&done.stdout);
+        if done.status.success() != succeeds || !test(text.trim()) {
+            self.failures.borrow_mut().push(format!("$ {script}\n{}: {text:.600}", done.status));
+        }
+    }
+
+    fn run(&self, script: &str) {
+        self.says(script, "");
+    }
+
+    fn says(&self, script: &str, part: &str) {
+        self.check(script, true, |text| text.contains(part));
+    }
+
+    fn prints(&self, script: &str, all: &str) {
+        self.check(script, true, |text| text == all);
+    }
+
+    fn refuses(&self, script: &str, part: &str) {
+        self.check(script, false, |text| text.contains(part));
+    }
+
+    async fn send(&self, record: Record) {
+        self.producer.send(record).await.unwrap().await.unwrap();
+    }
+
+    /// Registers a schema, and returns what its records start with.
+    async fn register(&self, subject: &str, body: Value) -> Vec<u8> {
+        let (status, body) =
+            request("POST", &format!("{}/subjects/{subject}/versions", self.platform.registry), &[], body)
+                .await;
+        assert_eq!(status, 200, "{body}");
+        serde_json::from_str::<Value>(&body).unwrap()["id"].as_u64().unwrap().to_be_bytes()[3..].to_vec()
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        let failures = self.failures.take();
+        println!("{}", failures.join("\n"));
+        assert!(std::thread::panicking() || failures.is_empty(), "{} checks failed", failures.len());
+    }
+}
+
+fn avro(name: &str, fields: Value) -> Value {
+    let fields: Value =
+        fields.as_object().unwrap().iter().map(|(name, kind)| json!({"name": name, "type": kind})).collect();
+    json!({"schema": json!({"type": "record", "name": name, "fields": fields}).to_string()})
+}
+
+const SHIPMENTS: &str =
+    r#"syntax = "proto3"; message Address { string city = 1; } message Shipment { int32 id = 1; }"#;
+
+#[tokio::test]
+async fn every_encoding_survives_consume_and_produce_and_an_export() {
+    let [a, b] = [Platform::start(&[]).await, Platform::start(&[]).await];
+    let arguments = [&*program(), &a.kafka, &a.registry, &b.kafka, &b.registry];
+    let Some(output) = testkit::compat("clients/schemas/round-trip", &arguments) else { return };
+    assert!(output.contains("46 topics"), "{output}");
+}
+
+#[tokio::test]
+async fn a_write_is_encoded_like_the_topics_records() {
+    let shell = Shell::start(&[]).await;
+    shell.run("ottla topic create ships notes named prices doubles; ottla topic create keys -p 5 -c cleanup.policy=compact");
+    let id = shell.register("ships-value", json!({"schemaType": "PROTOBUF", "schema": SHIPMENTS})).await;
+    shell.refuses("ottla produce ships {}", "--message");
+    shell.send(Record::new("ships").value([&id[..], &[2, 2, 8, 7]].concat())).await;
+    shell.run("ottla consume ships | ottla produce ships; ottla produce ships {}; ottla produce ships {} --message Address");
+    shell.prints("ottla consume ships --value-format hex | cut -c11-", "02020807\n02020807\n0202\n00");
+
+    shell.register("notes-value", avro("Note", json!({"s": ["null", "string"]}))).await;
+    shell.says(r#"ottla produce notes '{"s":{"string":"x"}}'; ottla consume notes"#, r#"{"s":"x"}"#);
+    shell.refuses(r#"ottla produce notes '{"s":{"a":1}}'"#, "not a single value");
+    shell.refuses("ottla produce notes {} -b $BROKER", "--registry-url");
+
+    // Not the partition that Java's hash gives.
+    let key = 7_i32.to_be_bytes();
+    let partition = (client::producer::partition_of_key(&key, 5).0 + 1) % 5;
+    shell.send(Record::new("keys").key(key.to_vec()).value("v").partition(partition)).await;
+    shell.run("seq -f %g:v 8 900 | ottla produce keys -K: --partitioner murmur2");
+    shell.run(
+        "ottla produce keys --key 7 --tombstone; ottla produce keys --key 7 --tombstone --key-format integer",
+    );
+    shell.prints(
+        &format!("ottla consume keys -p {partition} --key 00000007 --key-format hex"),
+        "v\nnull\nnull",
+    );
+    shell.refuses("ottla produce keys v --key seven", "--key-format");
+    shell.refuses("ottla consume keys --key 7 --last 1 | ottla produce keys --key 7", "tombstone");
+    shell.prints("ottla consume keys --where 'ROWKEY > 6' -n 1", "v");
+
+    let id = shell.register("Named", avro("Named", json!({"id": "int"}))).await;
+    shell.send(Record::new("named").value([&id[..], &[0xa0, 0x9c, 1]].concat())).await;
+    shell.prints("ottla consume named", r#"{"id":10000}"#);
+    shell.says(r#"ottla produce named '{"id":5}'; ottla consume named --value-format hex"#, "00000000030a");
+    shell.says(
+        r#"ottla produce named '{"s":"y"}' --subject notes-value; ottla consume named"#,
+        r#"{"s":"y"}"#,
+    );
+
+    shell.register("prices-value", avro("Price", json!({"zip": "string", "price": "string"}))).await;
+    shell.run("printf 'zip;price\n24103;19,90\n' > p.csv; ottla produce prices --file p.csv");
+    shell.prints("ottla consume prices", r#"{"zip":"24103","price":"19,90"}"#);
+
+    shell.send(Record::new("doubles").value(19.99_f64.to_be_bytes().to_vec())).await;
+    shell.prints("ottla consume doubles --value-format double", "19.99");
+    shell.refuses("ottla produce doubles 20", "--value-format");
+}
+
+#[tokio::test]
+async fn a_search_sees_times_text_and_binary_records() {
+    let shell = Shell::start(&[]).await;
+    shell.run("ottla topic create paid mail bare");
+    let time = |unit: &str| json!({"type": "long", "logicalType": format!("timestamp-{unit}")});
+    shell
+        .register("paid-value", avro("Paid", json!({"paidAt": time("millis"), "exact": time("micros")})))
+        .await;
+    shell.run(r#"for m in 57 58 59; do echo '{"paidAt":"2026-12-26T10:'$m':00Z","exact":'$m'}'; done | ottla produce paid"#);
+    for (condition, count) in [
+        ("paidAt >= '2026-12-26T10:59:00Z'", "1"),
+        ("paidAt > '2026-12-26 10:58:00'", "1"),
+        ("paidAt IN ('2026-12-26T11:58+01:00', '2026-12-26')", "1"),
+        ("exact BETWEEN '1970-01-01' AND '1970-01-01 00:00:00.000058'", "2"),
+        ("ROWTIME > '2020-12-26T15:00:00' AND ROWOFFSET == 1", "1"),
+    ] {
+        shell.prints(&format!("ottla consume paid --where \"{condition}\" | wc -l"), count);
+    }
+    shell.says(
+        r#"ottla produce paid '{"paidAt":0,"exact":"2026-03-01T10:30:00.000001Z"}'; ottla consume paid"#,
+        r#""2026-03-01T10:30:00.000001""#,
+    );
+
+    shell.run(r#"ottla produce mail '{"to":"M\u00fcller"}'; ottla produce mail second --key MÜLLER; ottla produce mail third -H to:müller; ottla produce mail last"#);
+    shell.prints("ottla consume mail paid --grep müller --from -15m | wc -l", "3");
+    shell.prints("ottla topic consume mail --offset -2", "third\nlast");
+    shell.prints("ottla consume mail --where \"ROWVALUE ILIKE 'SEC%'\"", "second");
+    shell.says("ottla profile set short -b localhost; ottla profile list", "localhost:9092");
+
+    shell.send(Record::new("bare").value(vec![8, 7])).await;
+    std::fs::write(shell.platform.path("s.proto"), SHIPMENTS).unwrap();
+    shell.refuses("ottla consume bare --proto s.proto", "Address, Shipment");
+    shell.prints("ottla consume bare --proto s.proto --message Shipment", r#"{"id":7}"#);
+    shell.run("ottla group reset readers --topic mail --to 3 --yes");
+    shell.says("ottla consume __consumer_offsets --where \"ROWKEY->topic = 'mail'\"", r#"{"offset":3,"#);
+}
+
+#[tokio::test]
+async fn an_import_or_replay_is_checked_before_its_first_record() {
+    let (shell, other) = (Shell::start(&[]).await, Shell::start(&[]).await);
+    shell.run("ottla topic create old -p 3 -c retention.ms=-1; ottla topic create wide -p 6; ottla topic create new t dlt orders");
+    for key in 0..12 {
+        shell
+            .send(Record::new("old").key(format!("k{key}")).value("v").timestamp(now_ms() - 10 * 86_400_000))
+            .await;
+    }
+    shell.refuses(
+        "ottla consume old --export > old.jsonl; ottla produce new --file old.jsonl",
+        "--timestamps",
+    );
+    shell.run("ottla produce wide --file old.jsonl --timestamps now; ottla consume old -K: | ottla produce wide -K:");
+    shell.prints("ottla consume wide --from 1h -o json | cut -d, -f2,5 | sort | uniq -d | wc -l", "12");
+
+    shell.refuses("printf '1\n2\n%1500000s\n4\n' 3 > big.txt; ottla produce t --file big.txt", "line 3");
+    shell.refuses(
+        "printf 'zip,rate\n\"12345\",1e-05\n' | tee t.csv | ottla produce t --file -",
+        "--file-type",
+    );
+    shell.refuses("ottla produce t < old.jsonl", "--file -");
+    shell.says("ottla produce t --file t.csv --dry-run", "'rate' is written as text");
+    shell.says(
+        "ottla produce t --file t.csv --column-type zip=text,rate=number --dry-run",
+        r#"{"zip":"12345","rate":1e-05}"#,
+    );
+    shell.says("ottla topic replay old --to t --dry-run", "Send 12 records");
+    shell.prints("ottla consume t", "");
+
+    let letter = Record::new("dlt")
+        .value("again")
+        .header("kafka_original-topic", "wide")
+        .header("kafka_original-partition", vec![0, 0, 0, 4]);
+    shell.send(letter.header("kafka_original-topic", "wide-retry")).await;
+    shell.says(
+        "ottla topic replay dlt --yes; ottla consume wide -p 4 --last 1 -o json",
+        r#""value":"4","format":"int32""#,
+    );
+    shell.refuses("ottla produce dlt stray; ottla topic replay dlt --yes", "offset 1");
+    shell.prints("ottla consume wide | grep -c again", "1");
+
+    // The referenced schema gets another version in the other registry.
+    shell.register("money", avro("Money", json!({"cents": "long"}))).await;
+    other.register("money", avro("Money", json!({"cents": "int"}))).await;
+    let mut order = avro("Order", json!({"total": "Money"}));
+    order["references"] = json!([{"name": "Money", "subject": "money", "version": 1}]);
+    shell.register("orders-value", order).await;
+    let (value, file) = (r#"{"total":{"cents":9007199254740993}}"#, other.platform.path("o.jsonl"));
+    shell.run(&format!(
+        "ottla produce orders '{value}'; ottla consume orders --export > '{}'",
+        file.display()
+    ));
+    other.refuses("ottla topic create copy; ottla produce copy --file o.jsonl -b $BROKER", "--registry-url");
+    other.check("ottla produce copy --file o.jsonl --dry-run &> shown; ottla schema list", true, |text| {
+        !text.contains("copy")
+    });
+    other.says("ottla produce copy --file o.jsonl; ottla schema get copy-value; ottla consume copy", value);
+    shell.refuses("ottla topic replay old --to orders --yes", "--raw");
+}
+
+#[tokio::test]
+async fn deletions_are_counted_first_and_lag_says_what_it_cannot_know() {
+    let address = format!("127.0.0.1:{}", testkit::free_port());
+    let shell = Shell::start(&[&format!("ottla.http.address={address}")]).await;
+    shell.run("ottla topic create t -p 2; seq 100 | ottla produce t -p 0; seq 30 | ottla produce t -p 1; ottla group reset g -t t:0 --to 10 -y");
+    shell.says("ottla group list", "up to 30 more");
+    shell.says("ottla topic list", "at most 120");
+    shell.says("ottla topic create week -c retention.ms=7d; ottla topic config week", "7 days");
+    shell.refuses("ottla topic config t retention.ms=7", "130 of 130 records");
+    shell.refuses("ottla topic config t cleanup.policy=compact", "compaction");
+    shell.says("ottla topic config t retention.ms=1d --reset cleanup.policy", "to 1 day");
+    shell.says("ottla topic delete t --dry-run --yes; ottla group delete g --dry-run --yes; ottla topic truncate t --dry-run --yes", "about 130 records");
+    shell.says("ottla topic truncate t -p 0 --yes; ottla group describe g", "90 records were deleted");
+    shell.says("ottla group list -o json", r#""lag": 0,"#);
+    let metrics = request("GET", &format!("http://{address}/metrics"), &[], Value::Null).await.1;
+    for (name, value) in [("lag", 0), ("deleted_unread", 90)] {
+        assert!(
+            metrics.contains(&format!(
+                "ottla_group_{name}_records{{group=\"g\",topic=\"t\",partition=\"0\"}} {value}"
+            )),
+            "{name}"
+        );
+    }
+
+    shell.platform.connector("out", json!({"connector.class": "FileStreamSink", "file": "out", "topics": "t", "value.converter": "StringConverter"})).await;
+    until(30, async || shell.platform.read("out").lines().count()).await;
+    shell.run("ottla connector stop out; for _ in {1..300}; do ottla connector offsets out | grep :30 && exit; sleep 0.2; done; false");
+    shell.prints("ottla connector reset out --yes > reset; ottla connector offsets out -o json", "[]");
+}
+
+#[tokio::test]
+async fn sql_reports_values_that_it_cannot_read_exactly() {
+    let shell = Shell::start(&[]).await;
+    let schema = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; message M { uint64 u = 1; google.protobuf.Timestamp t = 2; }"#;
+    shell.register("p-value", json!({"schemaType": "PROTOBUF", "schema": schema})).await;
+    shell.run(r#"ottla topic create p mixed padded k; printf '%s\n' '{"u":18446744073709551615}' '{"t":"2024-01-01T00:00:00.000123Z"}' | ottla produce p
+        printf '{"a":%s}\n' 9007199254740993 0.5 | ottla produce mixed; printf '{"a":%s}\n' {1..1001} '"007"' {1..1001} | ottla produce padded
+        ottla produce k '{"rowkey":"+49"}' --key own"#);
+    let sql =
+        |query: &str| format!("ottla sql {} --dialect standard --execute '{query}'", shell.platform.sql);
+    shell.says(&sql("SELECT u FROM p WHERE rowoffset = 0"), "read as negative at p-0 offset 0");
+    shell.says(&sql("SELECT t FROM p WHERE rowoffset = 1"), "cut to milliseconds at p-0 offset 1");
+    shell.refuses(&sql("SELECT max(a) FROM mixed"), "9007199254740993 has too many digits");
+    shell.refuses(&sql("SELECT max(a) FROM padded"), "007");
+    shell.says(&(sql("SELECT * FROM k") + " --output raw-csv"), "own,+49");
+}
+
+#[tokio::test]
+async fn the_proxy_says_that_it_has_no_administration() {
+    let proxy = format!("http://127.0.0.1:{}", testkit::free_port());
+    let _platform = Platform::start(&[&format!("ottla.proxy.listeners={proxy}")]).await;
+    let (status, body) = request("GET", &format!("{proxy}/v3/clusters/id/topics"), &[], Value::Null).await;
+    assert!(status == 404 && body.contains("not implemented"), "{body}");
+}
+
+#[test]
+fn the_default_node_is_quiet_and_every_command_has_help_and_a_profile() {
+    let script = r#"
+        expect() { local status=0; "${@:3}" > said 2>&1 || status=$?; [ $status = $1 ] && grep -qF -- "$2" said || { echo "FAILED ${*:3}: $status"; cat said; }; }
+        unset XDG_CONFIG_HOME OTTLA_LOG; ottla > server.log 2>&1 &
+        until grep -q '^Console ' server.log; do sleep 0.1; done
+        expect 0 'my first record' bash -ec "$(grep '^  ottla ' server.log)"
+        ottla kafka-console-consumer --topic hello --from-beginning --max-messages 1 --timeout-ms 60000 >> server.log 2>&1
+        expect 1 0 grep -cE 'INFO|KIP-848|bootstrap-server' server.log
+        for command in topic 'topic create' server registry sql; do expect 0 "ottla $command " ottla help $command; cp said help; expect 1 0 grep -c Servers: help; done
+        expect 2 'did you mean topic' ottla topics
+        expect 0 'logs | metrics' ottla --help
+        ottla profile set prod -b 127.0.0.1:1 -X default.api.timeout.ms=200; ottla profile use prod
+        expect 1 127.0.0.1:1 ottla status
+        expect 1 --sql-url ottla sql --execute 'SHOW TOPICS;'
+        expect 1 ottla.services ottla schema list
+        expect 0 healthy ottla status -b localhost
+        kill $!; wait $!; : > server.log; ottla server /dev/null >> server.log 2>&1 &
+        expect 0 ottla.services timeout 60 sh -c 'until grep ottla.services server.log; do sleep 0.1; done'"#;
+    let Some(output) = crate::manual::run_isolated(tempfile::tempdir().unwrap().path(), script) else {
+        return;
+    };
+    assert!(!output.contains("FAILED"), "{output}");
+}

@@ -1,0 +1,149 @@
+//! What needs attention although the brokers may be healthy: connectors, queries, groups and transactions.
+//!
+//! Invariant: what could not be checked is listed too.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::{Value as Json, json};
+
+use crate::snapshot::{Backlog, Group, Topics};
+use crate::{Error, Result, Service, Session, cluster, connectors, groups, queries, records, time};
+
+/// A group is stalled if its next record has waited this long.
+const STALLED_MS: i64 = 5 * 60_000;
+const OLD_TRANSACTION_MS: i64 = 60_000;
+/// The next record is read for this many groups, those with the most lag.
+const GROUPS_MAX: usize = 20;
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+fn item(kind: &str, name: &Json, problem: &str, remedy: &str) -> Json {
+    json!({"kind": kind, "name": name, "problem": problem.lines().next(), "remedy": remedy})
+}
+
+fn unchecked(what: &str, reason: impl std::fmt::Display) -> Json {
+    item("unchecked", &what.into(), &reason.to_string(), "")
+}
+
+/// Lists items with their `kind`, `name`, `problem` and `remedy`.
+pub async fn list(session: &Session) -> Vec<Json> {
+    async fn checked(what: &str, check: impl Future<Output = Result<Vec<Json>>>) -> Vec<Json> {
+        let found = tokio::time::timeout(TIMEOUT, check)
+            .await
+            .unwrap_or_else(|_| Err(Error::invalid("There was no response in time.")));
+        found.unwrap_or_else(|error| vec![unchecked(what, error)])
+    }
+    let all = tokio::join!(
+        checked("Connectors", failed_connectors(session)),
+        checked("Queries", failed_queries(session)),
+        checked("Transactions", old_transactions(session)),
+        checked("Groups", stalled_groups(session)),
+    );
+    <[_; 4]>::from(all).concat()
+}
+
+async fn failed_connectors(session: &Session) -> Result<Vec<Json>> {
+    let all = if session.target().url(Service::Connect).is_some() {
+        connectors::list(session).await?
+    } else {
+        Vec::new()
+    };
+    let failed = all.iter().filter(|one| one["state"] == "FAILED" || one["error"].is_string());
+    Ok(failed
+        .map(|one| {
+            item(
+                "connector",
+                &one["name"],
+                one["error"].as_str().unwrap_or("It has failed."),
+                "Correct or restart it",
+            )
+        })
+        .collect())
+}
+
+async fn failed_queries(session: &Session) -> Result<Vec<Json>> {
+    let all = if session.target().url(Service::Sql).is_some() {
+        queries::persistent(session).await?
+    } else {
+        Vec::new()
+    };
+    let failing = all.iter().filter(|one| one["is_failing"] == true);
+    Ok(failing
+        .map(|one| {
+            item(
+                "query",
+                &one["name"],
+                one["error"].as_str().unwrap_or("It has failed."),
+                "Pause or terminate it",
+            )
+        })
+        .collect())
+}
+
+async fn old_transactions(session: &Session) -> Result<Vec<Json>> {
+    let of = |one: &Json| {
+        let age = one["age_ms"].as_i64().filter(|age| *age >= OLD_TRANSACTION_MS)?;
+        let problem = format!(
+            "It has been open for {} s, and holds back the consumers of committed records.",
+            age / 1000
+        );
+        Some(item("transaction", &one["id"], &problem, "Abort it"))
+    };
+    Ok(cluster::open_transactions(session).await?.iter().filter_map(of).collect())
+}
+
+async fn stalled_groups(session: &Session) -> Result<Vec<Json>> {
+    let admin = session.admin().await?;
+    let all = groups::with_assignments(admin).await?;
+    let topics =
+        groups::topics_of(admin, all.iter().flat_map(|group| group.offsets.keys()).collect()).await?;
+    let (mut items, mut lagging) = (Vec::new(), Vec::new());
+    for group in &all {
+        let Backlog { lag, deleted, .. } = group.backlogs(&topics).into_values().sum();
+        if deleted > 0 {
+            let problem = format!("{deleted} records were deleted before it committed them.");
+            items.push(item("group", &json!(group.listing.group_id), &problem, "Reset or delete it"));
+        }
+        lagging.extend((lag > 0).then_some((group, lag)));
+    }
+    lagging.sort_by_key(|(group, lag)| (groups::is_empty(group), Reverse(*lag)));
+    let checks: Vec<_> =
+        lagging.iter().take(GROUPS_MAX).map(|(group, lag)| stalled(session, group, *lag, &topics)).collect();
+    items.extend(join_all(checks).await.into_iter().flatten());
+    items.extend(
+        (lagging.len() > GROUPS_MAX).then(|| {
+            unchecked("Groups", format_args!("{} more groups have lag.", lagging.len() - GROUPS_MAX))
+        }),
+    );
+    Ok(items)
+}
+
+async fn stalled(session: &Session, group: &Group, lag: i64, topics: &Topics) -> Option<Json> {
+    let (name, mut offsets): (_, BTreeMap<_, _>) = (&group.listing.group_id, group.offsets.clone());
+    offsets.retain(|partition, _| group.lag(topics, partition) > Some(0));
+    let times = match records::first_timestamps(session, offsets.clone()).await {
+        Ok(times) if times.is_empty() => {
+            return Some(unchecked(name, "Its next records could not be read in time."));
+        }
+        Ok(times) => times,
+        Err(error) => return Some(unchecked(name, error)),
+    };
+    let (oldest, partition) = times
+        .iter()
+        .filter_map(|(partition, time)| Some((time.filter(|time| *time >= 0)?, partition)))
+        .min()?;
+    let age = Some(time::now_ms() - oldest).filter(|age| *age >= STALLED_MS)?;
+    let (state, remedy) = if groups::is_empty(group) {
+        ("no members and ", "Start a consumer, or delete it")
+    } else {
+        ("", "Check its members, or reset it")
+    };
+    let problem = format!(
+        "It has {state}a lag of {lag}. Its next record, {partition}@{}, is {} minutes old.",
+        offsets[partition],
+        age / 60_000
+    );
+    Some(item("group", &json!(name), &problem, remedy))
+}

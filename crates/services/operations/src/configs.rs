@@ -1,0 +1,270 @@
+//! The configs of topics and brokers: their units and meaning, and which records a change deletes.
+
+use std::collections::BTreeMap;
+
+use base::config::{BROKER, TOPIC};
+use client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceType};
+use client::{OffsetSpec, TopicPartition};
+use serde_json::{Value as Json, json};
+
+use crate::snapshot::{self, Topics};
+use crate::{Error, Result, Session, time};
+
+/// New values. A config without one returns to its default.
+pub type Changes = BTreeMap<String, Option<String>>;
+
+/// Each size with its spellings, the displayed one first.
+type Units = [(i64, &'static [&'static str])];
+
+const TIMES: &Units = &[
+    (604_800_000, &["weeks", "week", "w"]),
+    (86_400_000, &["days", "day", "d"]),
+    (3_600_000, &["hours", "hour", "h"]),
+    (60_000, &["minutes", "minute", "min", "m"]),
+    (1000, &["seconds", "second", "sec", "s"]),
+    (1, &["ms"]),
+];
+const SIZES: &Units = &[
+    (1 << 40, &["TiB"]),
+    (1_000_000_000_000, &["TB"]),
+    (1 << 30, &["GiB"]),
+    (1_000_000_000, &["GB"]),
+    (1 << 20, &["MiB"]),
+    (1_000_000, &["MB"]),
+    (1 << 10, &["KiB"]),
+    (1000, &["kB"]),
+    (1, &["bytes", "byte", "B"]),
+];
+/// The configs of a topic that are listed first.
+const COMMON: [&str; 7] = [
+    "retention.ms",
+    "retention.bytes",
+    "cleanup.policy",
+    "min.insync.replicas",
+    "max.message.bytes",
+    "compression.type",
+    "remote.storage.enable",
+];
+
+pub(crate) fn value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
+    configs.iter().find(|entry| entry.name == name)?.value.as_deref()
+}
+
+fn units(name: &str) -> Option<&'static Units> {
+    match name.rsplit('.').next()? {
+        "ms" => Some(TIMES),
+        "bytes" => Some(SIZES),
+        _ => None,
+    }
+}
+
+/// Turns a value such as `7d` or `1.5 GiB` into the number that the config takes.
+pub(crate) fn without_unit(name: &str, text: &str) -> Result<String> {
+    let Some(units) = units(name).filter(|_| text.trim().parse::<i64>().is_err()) else {
+        return Ok(text.to_owned());
+    };
+    if name.contains("retention.") && ["forever", "unlimited", "infinite"].contains(&text.trim()) {
+        return Ok("-1".to_owned());
+    }
+    let number = || {
+        let (number, unit) = text.trim().split_at(text.trim().find(char::is_alphabetic)?);
+        // A capital M could mean months.
+        let (size, _) = units
+            .iter()
+            .find(|(_, names)| unit != "M" && names.iter().any(|name| name.eq_ignore_ascii_case(unit)))?;
+        let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
+        let product = i128::from(format!("{whole}{fraction}").parse::<u64>().ok()?) * i128::from(*size);
+        i64::try_from(product / 10_i128.checked_pow(fraction.len() as u32)?).ok()
+    };
+    number().map(|number| number.to_string()).ok_or_else(|| {
+        let names: Vec<_> = units.iter().map(|(_, names)| names[0]).collect();
+        Error::invalid(format!(
+            "{name}: '{text}' is not a number with one of the units {}.",
+            names.join(", ")
+        ))
+    })
+}
+
+/// Shows a value in the largest unit that it is a multiple of.
+fn with_unit(name: &str, text: &str) -> Option<String> {
+    let (size, names) = match text.parse().ok()? {
+        -1 if name.contains("retention.") => return Some("unlimited".to_owned()),
+        -2 if name.contains("local.retention.") => return Some("the total retention".to_owned()),
+        i64::MAX => return Some("unlimited".to_owned()),
+        number @ 1.. => {
+            units(name)?.iter().find(|(size, names)| number % size == 0 && names[0] != "weeks")?
+        }
+        _ => return None,
+    };
+    let count = text.parse::<i64>().ok()? / size;
+    Some(format!("{count} {}", names.get(usize::from(count == 1)).unwrap_or(&names[0])))
+}
+
+/// Lists the configs of a topic or broker: its own, then the common ones, then the rest.
+///
+/// # Errors
+/// It does not exist, or the principal may not describe its configuration.
+pub async fn list(session: &Session, kind: ResourceType, name: &str) -> Result<Vec<Json>> {
+    let mut entries = session.admin().await?.describe_config(kind, name, false).await?;
+    let is_topic = kind == ResourceType::Topic;
+    let own = if is_topic { ConfigSource::DynamicTopic } else { ConfigSource::DynamicBroker };
+    entries.sort_by_cached_key(|entry| {
+        let rank = COMMON.iter().position(|common| is_topic && *common == entry.name);
+        (
+            entry.source != own,
+            rank.unwrap_or(COMMON.len()),
+            entry.source == ConfigSource::Default,
+            entry.name.clone(),
+        )
+    });
+    let row = |entry: ConfigEntry| {
+        let source = match entry.source {
+            ConfigSource::DynamicTopic => "topic",
+            ConfigSource::Default => "default",
+            ConfigSource::StaticBroker if !is_topic => "file",
+            ConfigSource::DynamicDefaultBroker if !is_topic => "cluster",
+            _ => "broker",
+        };
+        let definition = if is_topic { TOPIC.get(&entry.name) } else { BROKER.get(&entry.name) };
+        json!({
+            "name": entry.name, "value": entry.value, "source": source, "read_only": entry.read_only, "sensitive": entry.sensitive,
+            "meaning": entry.value.as_deref().and_then(|text| with_unit(&entry.name, text)), "documentation": definition.map(|one| one.doc),
+        })
+    };
+    Ok(entries.into_iter().map(row).collect())
+}
+
+/// Changes the configs of a topic or broker.
+///
+/// # Errors
+/// An unknown unit, or the cluster's reason to refuse the change.
+pub async fn set(session: &Session, kind: ResourceType, name: &str, changes: &Changes) -> Result<()> {
+    let change = |(config, text): (&String, &Option<String>)| {
+        Ok((
+            config.clone(),
+            text.as_ref()
+                .map(|text| without_unit(config, text))
+                .transpose()?
+                .map_or(ConfigChange::Delete, ConfigChange::Set),
+        ))
+    };
+    let changes = changes.iter().map(change).collect::<Result<Vec<_>>>()?;
+    Ok(session.admin().await?.alter_config(kind, name, &changes).await?)
+}
+
+/// Returns the `changes` in words, and in `deletes` a sentence about the records that they make the cluster delete.
+///
+/// # Errors
+/// An unknown unit, topic or broker.
+pub async fn effect(session: &Session, kind: ResourceType, name: &str, changes: &Changes) -> Result<Json> {
+    let before = session.admin().await?.describe_config(kind, name, true).await?;
+    let (mut after, mut sentences) = (before.clone(), Vec::new());
+    for (config, text) in changes {
+        let entry = after.iter_mut().find(|entry| entry.name == *config);
+        let new = match text {
+            Some(text) => Some(without_unit(config, text)?),
+            None => entry.as_deref().filter(|_| kind == ResourceType::Topic).and_then(inherited),
+        };
+        let shown = new.as_ref().map(|text| with_unit(config, text).unwrap_or_else(|| text.clone()));
+        let is_secret = entry.as_ref().is_some_and(|entry| entry.sensitive);
+        sentences.push(format!(
+            "{config} to {}",
+            if is_secret { "a new value" } else { shown.as_deref().unwrap_or("its default") }
+        ));
+        entry.into_iter().for_each(|entry| entry.value.clone_from(&new));
+    }
+    let deletes = match kind {
+        ResourceType::Topic => deletion(session, name, &before, &after).await?,
+        _ => changes
+            .keys()
+            .any(|config| config.starts_with("log.retention.") || config == "log.cleanup.policy")
+            .then(|| {
+                "This can delete records of every topic on the broker that has no such setting of its own."
+                    .to_owned()
+            }),
+    };
+    Ok(json!({"name": name, "changes": sentences.join(", "), "deletes": deletes}))
+}
+
+/// The value of a topic's config without the topic's own setting.
+fn inherited(entry: &ConfigEntry) -> Option<String> {
+    if entry.source != ConfigSource::DynamicTopic {
+        return entry.value.clone();
+    }
+    let synonym =
+        entry.synonyms.iter().find(|one| one.source != ConfigSource::DynamicTopic && one.value.is_some())?;
+    let (text, unit) = (synonym.value.clone()?, synonym.name.rsplit('.').next()?);
+    if ["hours", "minutes"].contains(&unit) {
+        without_unit(&entry.name, &(text + unit)).ok()
+    } else {
+        Some(text)
+    }
+}
+
+async fn deletion(
+    session: &Session,
+    name: &str,
+    before: &[ConfigEntry],
+    after: &[ConfigEntry],
+) -> Result<Option<String>> {
+    let has_policy = |configs, policy| value(configs, "cleanup.policy").unwrap_or("delete").contains(policy);
+    let limit = |configs, name| {
+        // Kafka does not tell the retention that a broker has in hours. Its default is the best estimate.
+        let text = value(configs, name).or((name == "retention.ms").then_some("604800000"))?;
+        text.trim().parse::<i64>().ok().filter(|limit| *limit >= 0 && has_policy(configs, "delete"))
+    };
+    let [age, size] = ["retention.ms", "retention.bytes"]
+        .map(|name| limit(after, name).filter(|new| limit(before, name).is_none_or(|old| *new < old)));
+    let compacts = has_policy(after, "compact") && !has_policy(before, "compact");
+    if age.or(size).is_none() && !compacts {
+        return Ok(None);
+    }
+    let admin = session.admin().await?;
+    let mut topics = Topics::from([(name.into(), snapshot::layout_of(admin, name).await?)]);
+    snapshot::add_figures(admin, &mut topics).await?;
+    let cutoff = age.map_or(OffsetSpec::Earliest, |age| OffsetSpec::Timestamp((time::now_ms() - age).max(0)));
+    let kept = snapshot::offsets(admin, &topics, cutoff).await?;
+    let (mut deleted, mut total) = (0, 0);
+    for (index, partition) in &topics[name].partitions {
+        let Some((start, end)) =
+            partition.start.zip(partition.end).filter(|_| size.is_none() || partition.size.is_some())
+        else {
+            return Ok(Some(format!(
+                "Retention may delete records. They cannot be counted in partition {index}."
+            )));
+        };
+        let excess =
+            size.zip(partition.size).map_or(0.0, |(limit, bytes)| 1.0 - limit as f64 / bytes.max(1) as f64);
+        let by_age = kept.get(&TopicPartition::new(name, *index)).unwrap_or(&end) - start;
+        deleted += by_age.max(((end - start) as f64 * excess).ceil() as i64);
+        total += end - start;
+    }
+    Ok(match deleted {
+        1.. => Some(format!("Retention will delete about {deleted} of {total} records.")),
+        _ => (compacts && total > 0)
+            .then(|| format!("Of about {total} records, compaction will keep only the newest of each key.")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn units_are_read_and_shown() {
+        for (name, text, number, shown) in [
+            ("retention.ms", "1w", "604800000", "7 days"),
+            ("retention.ms", " 1.5 Hours", "5400000", "90 minutes"),
+            ("retention.ms", "forever", "-1", "unlimited"),
+            ("segment.bytes", "1gib", "1073741824", "1 GiB"),
+        ] {
+            assert_eq!(
+                (without_unit(name, text).as_deref(), with_unit(name, number).as_deref()),
+                (Ok(number), Some(shown))
+            );
+        }
+        for text in ["1M", "1GiB", "-1d", "d", "1,5h", "1h30m", "99999999999999w"] {
+            assert!(without_unit("retention.ms", text).is_err(), "{text}");
+        }
+    }
+}

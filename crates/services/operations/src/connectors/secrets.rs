@@ -1,0 +1,73 @@
+//! Hides the secrets in a connector's configuration and errors.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+use serde_json::Value as Json;
+
+const MASK: &str = "••••••";
+const SECRET_NAMES: [&str; 12] = [
+    "password",
+    "passphrase",
+    "secret",
+    "token",
+    "jaas",
+    "credentials",
+    "user.info",
+    "api.key",
+    "keystore.key",
+    "private.key",
+    "account.key",
+    "headers",
+];
+
+/// A password in a URL or connection string is between the two groups.
+static IN_TEXT: LazyLock<[Regex; 2]> = LazyLock::new(|| {
+    [
+        r"(://[^/:@\s]*:|:thin:\w+/)[^/\s]*(@)",
+        r"([?&;:\s]\w*(?i-u:password|pwd|secret|token|api_?key)\w*=)(?:\{[^}]*\}|'[^']*'|[^&;\s]*)()",
+    ]
+    .map(|pattern| Regex::new(pattern).expect("it is valid"))
+});
+
+/// Masks settings that have the name of a secret, and passwords within any text.
+pub fn hide_secrets(value: &mut Json) {
+    match value {
+        Json::String(text) => IN_TEXT.iter().for_each(|pattern| {
+            *text = pattern.replace_all(text, format!("${{1}}{MASK}${{2}}")).into_owned()
+        }),
+        Json::Array(items) => items.iter_mut().for_each(hide_secrets),
+        Json::Object(members) => {
+            for (name, member) in members.iter_mut().filter(|(name, _)| *name != "name") {
+                let name = name.to_lowercase().replace(['_', '-'], ".");
+                if SECRET_NAMES.iter().any(|part| name.contains(part))
+                    && member != "true"
+                    && member != "false"
+                {
+                    *member = MASK.into();
+                }
+                hide_secrets(member);
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_hidden_in_every_kind_of_connection_string() {
+        let urls = [
+            "jdbc:postgresql://h/d?user=app&password=s3",
+            "mysql://app:s3@h/d",
+            "jdbc:sqlserver://h;PWD={a;s3};app",
+            "jdbc:oracle:thin:app/s3@h",
+            "user=app password='a s3'",
+        ];
+        let mut all = serde_json::json!({"config": {"API_KEY": "s3"}, "traces": urls});
+        hide_secrets(&mut all);
+        assert_eq!(["s3", "app"].map(|word| all.to_string().matches(word).count()), [0, 5], "{all}");
+    }
+}

@@ -1,0 +1,370 @@
+//! A topic that is written to: how its records are encoded and partitioned, and what it accepts.
+//!
+//! Invariant: each record that a user produces, imports or replays passes [`Destination::admit`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use client::admin::ResourceType;
+use client::{Record, RecordHeader};
+use serde_json::{Value as Json, json};
+
+use super::encode::{Encoder, Encoding};
+use super::frame::{Frame, Parts, part_name};
+use super::limits::{self, Limits};
+use super::partitioning::Partitioning;
+use super::sample::Sample;
+use super::{Choice, Decoder, Format, Partitioner};
+use crate::{Error, ErrorKind, Result, Session, snapshot, time};
+
+/// The records that a preview shows.
+pub(super) const PREVIEW: usize = 5;
+
+/// The timestamps of imported records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Timestamps {
+    /// Their own, even if retention then deletes them.
+    Keep,
+    /// The time of the import.
+    Now,
+}
+
+impl FromStr for Timestamps {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        match text {
+            "keep" => Ok(Self::Keep),
+            "now" => Ok(Self::Now),
+            _ => Err(Error::invalid(format!("'{text}' is neither keep nor now."))),
+        }
+    }
+}
+
+/// What the user has decided. The rest is inferred from the topic.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct WriteOptions {
+    /// The encoding of keys and of values.
+    pub choices: [Choice; 2],
+    /// The key of all records.
+    pub key: Option<String>,
+    /// A key that will get a tombstone, and is looked for first.
+    pub deleted_key: Option<String>,
+    /// Headers to add to all records.
+    pub headers: Vec<RecordHeader>,
+    /// The partition of all records.
+    pub partition: Option<i32>,
+    /// How keys are hashed.
+    pub partitioner: Option<Partitioner>,
+    /// By default, records keep their timestamps and are refused if they have expired.
+    pub timestamps: Option<Timestamps>,
+    /// Whether copied records keep their bytes, whatever the topic and its registry have.
+    pub raw: bool,
+    /// Whether the records will only be shown, so that no schema may be registered.
+    pub is_dry_run: bool,
+}
+
+/// A topic, ready to encode and check records.
+pub struct Destination<'a> {
+    pub(super) session: &'a Session,
+    pub(super) topic: Arc<str>,
+    pub(super) options: WriteOptions,
+    pub(super) partitioning: Partitioning,
+    pub(super) decoder: Decoder,
+    /// Decodes previews, if the topic's own decoder would misread them.
+    pub(super) previewer: Option<Decoder>,
+    sample: Sample,
+    /// What [`outline`] gives for the keys and for the values of the sample.
+    outlines: [BTreeSet<Format>; 2],
+    limits: Limits,
+    encoders: BTreeMap<(bool, Format), Encoder>,
+    admitted_bytes: usize,
+    notes: Vec<String>,
+}
+
+/// The format of a key or value, as far as it shows without a registry.
+fn outline(record: &dyn Parts, is_key: bool, usual: Option<Format>) -> Option<Format> {
+    let bytes = record.part(is_key).filter(|bytes| !bytes.is_empty())?;
+    Some(match usual {
+        Some(usual) if usual.width().is_none_or(|width| width == bytes.len()) => usual,
+        _ if Frame::of(record, is_key).is_some() => Format::Registry,
+        _ => Format::of(bytes),
+    })
+}
+
+impl<'a> Destination<'a> {
+    /// Reads the topic's configuration and its newest records.
+    ///
+    /// # Errors
+    /// An unknown topic, or an unreachable cluster.
+    pub async fn open(session: &'a Session, topic: &str, options: WriteOptions) -> Result<Self> {
+        let (admin, mut notes) = (session.admin().await?, Vec::new());
+        let layout = snapshot::layout_of(admin, topic).await?;
+        let mut sample = match Sample::take(session, topic, &layout, |_| false).await {
+            Ok(sample) => sample,
+            Err(error) if error.kind == ErrorKind::Denied || options.raw || !options.choices[1].is_open() => {
+                notes.push(format!("The encoding and partitioning of {topic} were not checked, because it cannot be read: {error}"));
+                Sample::default()
+            }
+            Err(error) => {
+                return Err(error
+                    .at(format!("Choose a --value-format, because the records of {topic} cannot be read")));
+            }
+        };
+        if let Some(key) =
+            options.deleted_key.as_ref().filter(|_| !sample.is_complete && !sample.records.is_empty())
+        {
+            sample.add_key(session, topic, key, options.choices[0].format).await?;
+        }
+        let configs = admin
+            .cluster()
+            .retry("describing the topic", || admin.describe_config(ResourceType::Topic, topic, false))
+            .await;
+        let configs = match configs.map_err(Error::from) {
+            Err(error) if error.kind == ErrorKind::Denied => {
+                notes.push(format!("You may not describe the configs of {topic}, so its size limit and retention were not checked."));
+                Vec::new()
+            }
+            configs => configs?,
+        };
+        let mut decoder = Decoder::new(session, topic, Default::default());
+        decoder.learn(&sample);
+        let formats = options.choices.each_ref().map(|choice| choice.format);
+        let previewer = (formats != [Format::Auto; 2]).then(|| Decoder::new(session, topic, formats));
+        let keys =
+            sample.records.iter().filter_map(|record| Some((record.key.as_ref()?, record.partition.0)));
+        Ok(Self {
+            session,
+            topic: topic.into(),
+            options,
+            partitioning: Partitioning::infer(keys, layout.partitions.len().max(1)),
+            outlines: [true, false].map(|is_key| {
+                sample
+                    .records
+                    .iter()
+                    .filter_map(|record| outline(record, is_key, decoder.usual(is_key)))
+                    .collect()
+            }),
+            previewer,
+            decoder,
+            sample,
+            limits: Limits::new(&configs, time::now_ms()),
+            encoders: BTreeMap::new(),
+            admitted_bytes: 0,
+            notes,
+        })
+    }
+
+    pub(super) fn note(&mut self, text: impl AsRef<str>) {
+        if !self.notes.iter().any(|note| note == text.as_ref()) {
+            self.notes.push(text.as_ref().to_owned());
+        }
+    }
+
+    /// Forgets the records so far, which will be admitted again.
+    pub(super) fn restart_count(&mut self) {
+        self.admitted_bytes = 0;
+    }
+
+    /// What the user should know about the records so far.
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    /// Returns the encoder that the options choose, or else that for `format`.
+    pub(super) fn encoder(&mut self, is_key: bool, format: Format) -> Result<&Encoder> {
+        if !self.encoders.contains_key(&(is_key, format)) {
+            let chosen = &self.options.choices[usize::from(!is_key)];
+            let choice = if chosen.is_open() { &Choice { format, ..Choice::default() } } else { chosen };
+            let encoder =
+                Encoder::new(self.session, &self.topic, is_key, choice, &self.sample, &mut self.decoder)?;
+            if encoder.is_irregular() {
+                self.note(format!(
+                    "Some {}s of {} have bytes that their text does not show. An export copies them exactly.",
+                    part_name(is_key),
+                    self.topic
+                ));
+            }
+            self.encoders.insert((is_key, format), encoder);
+        }
+        Ok(&self.encoders[&(is_key, format)])
+    }
+
+    /// Encodes the key or the value of a record.
+    ///
+    /// # Errors
+    /// The text does not fit, or the encoding is unclear.
+    pub fn set(&mut self, record: &mut Record, is_key: bool, text: &str) -> Result<()> {
+        self.encoder(is_key, Format::Auto)?.encode(text, None).map(|encoded| encoded.put(record, is_key))
+    }
+
+    /// Encodes and admits a record.
+    ///
+    /// # Errors
+    /// Those of [`Self::set`] and [`Self::admit`].
+    pub fn record(&mut self, key: Option<&str>, value: Option<&str>) -> Result<Record> {
+        let mut record = Record::new(self.topic.clone());
+        for (is_key, text) in [(true, key), (false, value)] {
+            text.map(|text| self.set(&mut record, is_key, text)).transpose()?;
+        }
+        self.admit(record)
+    }
+
+    /// Like [`Self::record`], for a line of input that may come from `ottla consume`.
+    ///
+    /// # Errors
+    /// Also a line that stands for more than a value.
+    pub fn line(&mut self, key: Option<&str>, line: &str) -> Result<Record> {
+        let is_open = self.options.choices[1].is_open();
+        if is_open && line == "null" {
+            return Err(Error::invalid(
+                "null is how a tombstone is printed. Copy records with `consume -o json` and --file, or choose --value-format text.",
+            ));
+        }
+        if is_open && (super::export::is_line(line) || super::envelope::is_line(line)) {
+            return Err(Error::invalid(
+                "It is a whole record. Import it with --file -, or store it as a value with --value-format json.",
+            ));
+        }
+        self.record(key, Some(line))
+    }
+
+    /// Applies the options to a record, gives a keyed one its partition unless it has one, and checks it against the topic's limits.
+    ///
+    /// # Errors
+    /// The partition is unclear, or the broker would refuse or delete the record.
+    pub fn admit(&mut self, mut record: Record) -> Result<Record> {
+        if let Some(key) = self.options.key.clone() {
+            self.set(&mut record, true, &key)?;
+            record.partition = None;
+        }
+        record.headers.extend(self.options.headers.iter().cloned());
+        record.timestamp = record.timestamp.filter(|_| self.options.timestamps != Some(Timestamps::Now));
+        let (count, topic) = (self.partitioning.count, self.topic.clone());
+        let hashed =
+            self.options.partitioner.zip(record.key.as_ref()).map(|(one, key)| one.partition(key, count));
+        let partition = match (
+            self.options.partition.or(hashed).or(record.partition.map(|index| index.0)),
+            &record.key,
+        ) {
+            (None, Some(key)) if record.value.is_none() => Some(self.tombstone_partition(key)?),
+            (None, Some(key)) => Some(self.partitioning.find(key)?),
+            (Some(index), _) if !(0..count as i32).contains(&index) => {
+                return Err(Error::invalid(format!(
+                    "Topic '{topic}' has no partition {index}: it has {count}."
+                )));
+            }
+            (partition, _) => partition,
+        };
+        record.partition = partition.map(Into::into);
+        self.limits.check(&record)?;
+        if let Some((key, index)) =
+            record.key.as_ref().zip(partition).filter(|_| self.options.deleted_key.is_some())
+            && !self.partitioning.seen_in(key).contains(&index)
+        {
+            self.note(format!(
+                "No record with this key was found in {topic}-{index}, so the tombstone may delete nothing."
+            ));
+        }
+        if self.limits.has_expired(&record) {
+            if self.options.timestamps.is_none() {
+                return Err(Error::invalid(format!(
+                    "The record is from {}, so the retention of {topic} would delete it. Raise retention.ms, or choose --timestamps now or keep.",
+                    time::format(record.timestamp.unwrap_or_default())
+                )));
+            }
+            self.note("Some records are older than retention.ms, and will be deleted.");
+        }
+        self.admitted_bytes += limits::size(&record);
+        if self.limits.partition_bytes.is_some_and(|most| (self.admitted_bytes / count) as i64 > most) {
+            self.note("The records exceed retention.bytes, so the oldest will be deleted.");
+        }
+        Ok(record)
+    }
+
+    /// A tombstone has an effect only where its key is.
+    fn tombstone_partition(&self, key: &[u8]) -> Result<i32> {
+        let doubt = match self.partitioning.seen_in(key) {
+            [] if self.partitioning.has_grown && !self.sample.is_complete => {
+                Some("The topic's keys are not all where their hash puts them".to_owned())
+            }
+            several @ [_, _, ..] => Some(format!("The key is in the partitions {several:?}")),
+            _ => None,
+        };
+        match doubt {
+            Some(doubt) => Err(Error::invalid(format!(
+                "{doubt}. Write a tombstone to each --partition that `consume --key KEY -o json` shows."
+            ))),
+            None => self.partitioning.find(key),
+        }
+    }
+
+    /// Admits a record with the partition that it had in another topic, or with none if its key has changed.
+    pub(super) fn admit_copy(&mut self, mut record: Record, source: &Partitioning) -> Result<Record> {
+        self.check_outline(&record)?;
+        let (own, before) = (&self.partitioning, record.partition.map(|index| index.0));
+        let kept = before.filter(|_| own.count == source.count);
+        let is_decided = self.options.partition.is_some()
+            || self.options.partitioner.is_some()
+            || self.options.key.is_some();
+        let partition = match &record.key {
+            None => before.map(|index| index.rem_euclid(own.count as i32)),
+            Some(_) if is_decided => None,
+            Some(key) if kept.is_some_and(|index| !own.has_keys() || own.seen_in(key).contains(&index)) => {
+                kept
+            }
+            Some(key) if own.has_keys() => Some(own.find(key).or_else(|error| kept.ok_or(error))?),
+            Some(key) => Some(source.partitioner.unwrap_or(Partitioner::Murmur2).partition(key, own.count)),
+        };
+        if record.key.is_some() && before.is_some() && partition != before && !is_decided {
+            self.note("The topic is partitioned differently from the source, so the records are partitioned by key.");
+        }
+        record.partition = partition.map(Into::into);
+        self.admit(record)
+    }
+
+    /// Refuses a copy that the topic's consumers evidently could not read.
+    fn check_outline(&self, record: &Record) -> Result<()> {
+        for ((is_key, usual), choice) in
+            [true, false].into_iter().zip(&self.outlines).zip(&self.options.choices)
+        {
+            if let Some((own, other)) = outline(record, is_key, self.decoder.usual(is_key)).zip(usual.first())
+                && !usual.contains(&own)
+                && choice.is_open()
+                && !self.options.raw
+            {
+                return Err(Error::invalid(format!(
+                    "Its {} has the format {}, but those of {} have {}. --raw writes it anyway.",
+                    part_name(is_key),
+                    own.name(),
+                    self.topic,
+                    other.name()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of records, the first ones as `consume` would show them, and the notes.
+    pub fn preview(&mut self, records: &[Record]) -> Json {
+        let decoder = self.previewer.as_mut().unwrap_or(&mut self.decoder);
+        let first: Json = records.iter().take(PREVIEW).map(|record| decoder.summary(record)).collect();
+        json!({"records": records.len(), "first": first, "notes": self.notes})
+    }
+
+    /// Describes how keys and values would be encoded and partitioned.
+    pub fn describe(&mut self) -> Json {
+        let session = self.session;
+        let describe = |one: &Encoding| {
+            one.schema().map_or_else(|| json!({"title": one.title()}), |typed| typed.describe(session))
+        };
+        let [key, value] = [true, false].map(|is_key| match self.encoder(is_key, Format::Auto) {
+            Ok(encoder) => describe(&encoder.candidates[0]),
+            Err(error) => json!({"title": "unclear", "error": error.message}),
+        });
+        json!({"key": key, "value": value, "partitioner": self.partitioning.partitioner.map(Partitioner::name)})
+    }
+}

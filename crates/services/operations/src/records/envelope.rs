@@ -1,0 +1,56 @@
+//! A decoded record as a line of JSON, which `consume -o json` prints and `produce --file` reads.
+
+use std::fmt::Write;
+
+use client::ConsumerRecord;
+use serde_json::{Value as Json, json};
+
+use super::decode::header_value;
+use super::frame::part_name;
+use super::{Decoder, Format};
+
+/// A line break in valid JSON is never inside a string.
+pub(super) fn on_one_line(json: &str) -> String {
+    json.trim().replace(['\n', '\r'], " ")
+}
+
+/// Returns a record's line, without its end. A key or value that is JSON is embedded with all its digits.
+pub fn line(decoder: &mut Decoder, record: &ConsumerRecord) -> String {
+    let mut encodings = String::new();
+    let [key, value] = [true, false].map(|is_key| {
+        let Some(found) = decoder.decode(record, is_key) else { return "null".to_owned() };
+        let mut add =
+            |name: &str, value: Json| _ = write!(encodings, r#","{}_{name}":{value}"#, part_name(is_key));
+        add("format", found.decoder.into());
+        found.schema_id.into_iter().for_each(|id| add("schema_id", id.into()));
+        if !found.is_json() {
+            return Json::from(found.text).to_string();
+        }
+        let embedded = on_one_line(&found.text);
+        if embedded != found.text || embedded == "null" {
+            add("text", found.text.into());
+        }
+        embedded
+    });
+    let headers = record.headers.iter().map(|header| {
+        let (format, value) = header_value(&header).unzip();
+        let mut shown = json!({"key": String::from_utf8_lossy(&header.key), "value": value});
+        format
+            .filter(|format| *format != Format::Text)
+            .into_iter()
+            .for_each(|format| shown["format"] = format.name().into());
+        shown
+    });
+    let (ConsumerRecord { partition, offset, timestamp, .. }, headers) = (record, Json::from_iter(headers));
+    format!(
+        r#"{{"topic":{},"partition":{partition},"offset":{offset},"timestamp":{timestamp},"key":{key},"value":{value},"headers":{headers}{encodings}}}"#,
+        Json::from(&*record.topic)
+    )
+}
+
+/// Whether a text is such a line.
+pub(super) fn is_line(text: &str) -> bool {
+    (text.contains("\"value_format\"") || text.contains("\"key_format\""))
+        && serde_json::from_str::<Json>(text)
+            .is_ok_and(|line| line["offset"].is_number() && line["headers"].is_array())
+}

@@ -1,0 +1,140 @@
+//! Imports whole records: an export, or the output of `consume -o json`.
+
+use client::{Record, RecordHeader};
+use serde_json::Value as Json;
+
+use crate::records::frame::{Parts, header_name, part_name};
+use crate::records::partitioning::Partitioning;
+use crate::records::portable_schemas::Importer;
+use crate::records::{Destination, Format, envelope, export};
+use crate::{Error, Result};
+
+/// Adds the place of the record with this index to an error.
+pub(super) type Locate<'a> = &'a dyn Fn(usize, Error) -> Error;
+
+pub(super) fn of_export(
+    destination: &mut Destination<'_>,
+    lines: &[(usize, String)],
+    at: Locate<'_>,
+) -> Result<Vec<Record>> {
+    if !destination.options.choices.iter().all(|choice| choice.is_open()) && destination.options.key.is_none()
+    {
+        destination.note("An export is written with its own bytes, so the chosen formats have no effect.");
+    }
+    let (mut importer, mut records, mut count) = (Importer::default(), Vec::new(), None);
+    for (index, (_, text)) in lines.iter().enumerate() {
+        let line: Json =
+            serde_json::from_str(text).map_err(|error| at(index, Error::invalid(error.to_string())))?;
+        let record = export::record_of(&destination.topic, &line).map_err(|error| at(index, error))?;
+        if !destination.options.raw {
+            importer.add(&line, &record).map_err(|error| at(index, error))?;
+        }
+        count = count
+            .max(line["partitions"].as_u64().and_then(|count| u16::try_from(count).ok()).map(usize::from));
+        records.push(record);
+    }
+    let source = source_partitioning(&records, count, destination);
+    importer.check(destination)?;
+    // Nothing is registered for a file that is refused.
+    if importer.has_schemas() && !destination.options.is_dry_run {
+        admit(destination, records.iter().cloned(), &source, at)?;
+        importer.register(destination, &mut records)?;
+    }
+    admit(destination, records.into_iter(), &source, at)
+}
+
+pub(super) fn of_envelopes(
+    destination: &mut Destination<'_>,
+    lines: &[(usize, String)],
+    at: Locate<'_>,
+) -> Result<Vec<Record>> {
+    let records = lines
+        .iter()
+        .enumerate()
+        .map(|(index, (_, line))| parse_envelope(destination, line).map_err(|error| at(index, error)));
+    let mut records = records.collect::<Result<Vec<_>>>()?;
+    let source = source_partitioning(&records, None, destination);
+    // A key may have been edited, so its partition counts only if the topic has it there.
+    for record in &mut records {
+        let is_there = |index: &client::PartitionIndex| {
+            record.key.as_ref().is_none_or(|key| destination.partitioning.seen_in(key).contains(&index.0))
+        };
+        record.partition = record.partition.filter(is_there);
+    }
+    admit(destination, records.into_iter(), &source, at)
+}
+
+fn admit(
+    destination: &mut Destination<'_>,
+    records: impl Iterator<Item = Record>,
+    source: &Partitioning,
+    at: Locate<'_>,
+) -> Result<Vec<Record>> {
+    destination.restart_count();
+    records
+        .enumerate()
+        .map(|(index, record)| destination.admit_copy(record, source).map_err(|error| at(index, error)))
+        .collect()
+}
+
+/// Without the source's number of partitions, it is the destination's if the keys agree, or else the least possible.
+fn source_partitioning(
+    records: &[Record],
+    count: Option<usize>,
+    destination: &Destination<'_>,
+) -> Partitioning {
+    let keys = || records.iter().rev().filter_map(|record| Some((record.key.as_ref()?, record.partition?.0)));
+    let least = records
+        .iter()
+        .filter_map(|record| u16::try_from(record.partition?.0).ok())
+        .max()
+        .map_or(1, |last| usize::from(last) + 1);
+    let alike = Partitioning::infer(keys(), destination.partitioning.count);
+    match count {
+        None if alike.count >= least && !alike.has_grown => alike,
+        _ => Partitioning::infer(keys(), count.unwrap_or(0).max(least)),
+    }
+}
+
+fn parse_envelope(destination: &mut Destination<'_>, text: &str) -> Result<Record> {
+    let invalid = || Error::invalid("it is not a record as `consume -o json` prints it");
+    let members = formats::codec::json::members(text).map_err(|_| invalid())?;
+    let raw = |name: &str| members.iter().find(|(own, _)| own == name).map(|(_, raw)| raw.get());
+    let field =
+        |name: &str| raw(name).and_then(|raw| serde_json::from_str::<Json>(raw).ok()).unwrap_or_default();
+    let mut record = Record::new(destination.topic.clone());
+    record.partition =
+        field("partition").as_i64().and_then(|index| i32::try_from(index).ok()).map(Into::into);
+    record.timestamp =
+        field("timestamp").as_i64().filter(|time| *time >= 0 && destination.options.timestamps.is_some());
+    for header in field("headers").as_array().ok_or_else(invalid)? {
+        let format: Format = header["format"].as_str().unwrap_or("text").parse()?;
+        let value = Some(&header["value"])
+            .filter(|value| !value.is_null())
+            .map(|value| format.encode(value.as_str().ok_or_else(invalid)?));
+        record.headers.push(RecordHeader {
+            key: header["key"].as_str().ok_or_else(invalid)?.to_owned().into(),
+            value: value.transpose()?,
+        });
+    }
+    for is_key in [true, false] {
+        let about = |name: &str| field(&format!("{}_{name}", part_name(is_key)));
+        let (json, format) = (
+            raw(part_name(is_key)).ok_or_else(invalid)?,
+            about("format").as_str().unwrap_or("auto").parse()?,
+        );
+        let text = match about("text") {
+            Json::String(exact) if envelope::on_one_line(&exact) == json => exact,
+            _ if json == "null" => continue,
+            _ if matches!(format, Format::Json | Format::Registry) => json.to_owned(),
+            _ => serde_json::from_str(json).unwrap_or_else(|_| json.to_owned()),
+        };
+        let id = about("schema_id").as_i64().and_then(|id| id.try_into().ok());
+        let mut encoded = destination.encoder(is_key, format)?.encode(&text, id)?;
+        if matches!(format, Format::Hex | Format::Base64) {
+            encoded.header = record.last_header(header_name(is_key));
+        }
+        encoded.put(&mut record, is_key);
+    }
+    Ok(record)
+}

@@ -1,0 +1,135 @@
+//! Finds the partition of a key from where a topic's keys are. Clients hash keys differently by default.
+
+use std::collections::HashMap;
+use std::str::FromStr;
+
+use bytes::Bytes;
+
+use crate::{Error, Result};
+
+/// A hash is evident if the keys would agree with it by chance in fewer than one of this many topics.
+const ODDS: f64 = 100.0;
+const KEYS_MAX: usize = 2000;
+
+/// How keys are hashed to partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Partitioner {
+    /// The Java client, franz-go, KafkaJS and kafka-python.
+    Murmur2,
+    /// librdkafka and its bindings.
+    Crc32,
+    /// Sarama and kafka-go.
+    Fnv1a,
+}
+
+impl Partitioner {
+    const ALL: [Self; 3] = [Self::Murmur2, Self::Crc32, Self::Fnv1a];
+
+    /// The name that `--partitioner` takes.
+    pub fn name(self) -> &'static str {
+        ["murmur2", "crc32", "fnv1a"][self as usize]
+    }
+
+    fn hash(self, key: &[u8]) -> u32 {
+        match self {
+            Self::Murmur2 => (client::producer::murmur2(key) & i32::MAX).cast_unsigned(),
+            Self::Crc32 => crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, key) as u32,
+            Self::Fnv1a => key
+                .iter()
+                .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
+                .cast_signed()
+                .unsigned_abs(),
+        }
+    }
+
+    pub(super) fn partition(self, key: &[u8], count: usize) -> i32 {
+        (self.hash(key) as usize % count) as i32
+    }
+}
+
+impl FromStr for Partitioner {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let found = Self::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(text));
+        found.ok_or_else(|| Error::invalid(format!("'{text}' is not one of murmur2, crc32 and fnv1a.")))
+    }
+}
+
+pub(super) struct Partitioning {
+    pub(super) count: usize,
+    /// The partitions of each key, that of its newest record first.
+    known: HashMap<Bytes, Vec<i32>>,
+    /// `None` if the keys fit no hash.
+    pub(super) partitioner: Option<Partitioner>,
+    /// Whether some keys were placed when the topic had fewer partitions.
+    pub(super) has_grown: bool,
+}
+
+impl Partitioning {
+    /// `keys` has the newest first.
+    pub(super) fn infer<'a>(keys: impl Iterator<Item = (&'a Bytes, i32)>, count: usize) -> Self {
+        let mut known = HashMap::<Bytes, Vec<i32>>::new();
+        for (key, partition) in keys.take(KEYS_MAX) {
+            let partitions = known.entry(key.clone()).or_default();
+            if !partitions.contains(&partition) {
+                partitions.push(partition);
+            }
+        }
+        let placed = Partitioner::ALL.map(|one| {
+            Vec::from_iter(known.iter().map(|(key, at)| (one.hash(key) as usize, at[0] as usize)))
+        });
+        // One key in ten may have been placed by hand.
+        let fits = |one: &Partitioner, earlier: usize| {
+            let mut strays = placed[*one as usize]
+                .iter()
+                .filter(|(hash, at)| hash % count != *at && hash % earlier != *at);
+            strays.nth(known.len() / 10).is_none()
+        };
+        let is_evident = |one: &Partitioner, count: usize| {
+            *one == Partitioner::Murmur2 || (count as f64).powi(known.len() as i32) >= ODDS
+        };
+        let current = Partitioner::ALL.into_iter().find(|one| fits(one, count));
+        let partitioner = match current {
+            Some(one) => Some(one).filter(|one| is_evident(one, count)),
+            None => Partitioner::ALL
+                .into_iter()
+                .find(|one| is_evident(one, 2) && (1..count).any(|earlier| fits(one, earlier))),
+        };
+        Self { count, known, partitioner, has_grown: current.is_none() }
+    }
+
+    pub(super) fn has_keys(&self) -> bool {
+        !self.known.is_empty()
+    }
+
+    /// The partitions in which the key has been seen.
+    pub(super) fn seen_in(&self, key: &[u8]) -> &[i32] {
+        self.known.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn find(&self, key: &[u8]) -> Result<i32> {
+        let found =
+            self.seen_in(key).first().copied().or_else(|| Some(self.partitioner?.partition(key, self.count)));
+        found.ok_or_else(|| Error::invalid(
+            "The existing keys do not show how the topic is partitioned. Choose --partitioner murmur2 (Java), crc32 (librdkafka) or fnv1a (Sarama), or a --partition.",
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hash_is_found_also_after_partitions_were_added() {
+        let keys: Vec<Bytes> = (0..60).map(|number| format!("key-{number}").into()).collect();
+        for (one, earlier) in Partitioner::ALL.into_iter().flat_map(|one| [(one, 3), (one, 7)]) {
+            let found = Partitioning::infer(keys.iter().map(|key| (key, one.partition(key, earlier))), 7);
+            assert_eq!((found.partitioner, found.has_grown), (Some(one), earlier < 7));
+        }
+        let by_hand = Partitioning::infer(keys.iter().zip((0..7).cycle()), 7);
+        assert_eq!((by_hand.find(b"key-9"), by_hand.find(b"new").ok()), (Ok(2), None));
+    }
+}

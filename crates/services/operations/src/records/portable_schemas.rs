@@ -1,0 +1,171 @@
+//! The schemas in an export. A line names those of its record, and the first line that names one also defines it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::{ConsumerRecord, Record};
+use formats::RegistryClient;
+use formats::plain::Portable;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use super::encode::Encoded;
+use super::frame::{Frame, SchemaId, part_name};
+use super::registry::{Typed, subjects};
+use super::{Decoder, Destination, Format};
+use crate::{Error, Result, Session};
+
+/// Stands for the topic in a subject.
+const TOPIC: &str = "{topic}";
+
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Definition {
+    subject: String,
+    #[serde(flatten)]
+    schema: Portable,
+}
+
+fn field(is_key: bool) -> &'static str {
+    if is_key { "key_schema" } else { "value_schema" }
+}
+
+pub(super) struct Exporter {
+    registry: Result<RegistryClient>,
+    defined: BTreeSet<(bool, SchemaId)>,
+}
+
+impl Exporter {
+    pub(super) fn new(session: &Session) -> Self {
+        Self { registry: session.registry(), defined: BTreeSet::new() }
+    }
+
+    /// Adds the schema of a key or value to its record's line.
+    pub(super) fn add(
+        &mut self,
+        line: &mut Json,
+        record: &ConsumerRecord,
+        is_key: bool,
+        typed: &Typed,
+    ) -> Result<()> {
+        let Some(id) = typed.id else { return Ok(()) };
+        if !self.defined.insert((is_key, id)) {
+            line[field(is_key)] = true.into();
+            return Ok(());
+        }
+        let registry = self.registry.clone()?;
+        let used = typed.number().map(|id| registry.subjects_of(id)).transpose()?.unwrap_or_default();
+        let strategy =
+            subjects(&record.topic, is_key, typed.name()).iter().position(|subject| used.contains(subject));
+        let subject = subjects(TOPIC, is_key, typed.name()).swap_remove(strategy.unwrap_or(0));
+        line[field(is_key)] =
+            json!(Definition { subject, schema: Portable::of(typed.record_type.schema(), &registry)? });
+        Ok(())
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Importer {
+    /// In the order of their ids, which is that of their versions.
+    definitions: BTreeMap<(SchemaId, bool), Option<Definition>>,
+    /// Whether the key and the value of each record have a schema.
+    uses: Vec<[bool; 2]>,
+    has_bare_ids: bool,
+}
+
+impl Importer {
+    pub(super) fn add(&mut self, line: &Json, record: &Record) -> Result<()> {
+        for (is_key, frame) in
+            [true, false].into_iter().filter_map(|is_key| Some((is_key, Frame::of(record, is_key)?)))
+        {
+            let given = &line[field(is_key)];
+            if given.is_null() {
+                // Eight bytes are more likely a number.
+                self.has_bare_ids |= frame.is_in_header || frame.rest.len() != 3;
+                continue;
+            }
+            let known = self.definitions.entry((frame.id, is_key)).or_default();
+            if given.is_object() {
+                let definition = Definition::deserialize(given)
+                    .map_err(|error| Error::invalid(format!("its schema is invalid: {error}")))?;
+                if known.as_ref().is_some_and(|known| known.schema != definition.schema) {
+                    return Err(Error::invalid(format!(
+                        "the file has two schemas with the id {}; import each export alone",
+                        frame.id
+                    )));
+                }
+                *known = Some(definition);
+            }
+        }
+        self.uses.push([true, false].map(|is_key| !line[field(is_key)].is_null()));
+        Ok(())
+    }
+
+    pub(super) fn has_schemas(&self) -> bool {
+        !self.definitions.is_empty()
+    }
+
+    pub(super) fn check(&self, destination: &mut Destination<'_>) -> Result<()> {
+        if self.has_bare_ids {
+            destination.note("The export has schema ids without their schemas. These records can be decoded only with the registry of their source.");
+        }
+        for ((id, is_key), definition) in &self.definitions {
+            let hint = "--raw keeps the schema ids, for a cluster with the same registry";
+            let definition = definition.as_ref().ok_or_else(|| {
+                Error::invalid(format!("The file lacks the line that defines schema {id}. {hint}."))
+            })?;
+            destination.session.registry().map_err(|error| {
+                Error::new(error.kind, format!("The export has schemas. {error} {hint}."))
+            })?;
+            let subject = definition.subject.replace(TOPIC, &destination.topic);
+            destination.note(format!(
+                "The {} schema {id} of the export goes to the subject {subject}.",
+                part_name(*is_key)
+            ));
+        }
+        // Until they are mapped, the ids may mean other schemas.
+        if self.has_schemas() && destination.options.is_dry_run {
+            let formats = [true, false].map(|is_key| {
+                if self.definitions.keys().any(|(_, own)| *own == is_key) {
+                    Format::Hex
+                } else {
+                    Format::Auto
+                }
+            });
+            destination.previewer = Some(Decoder::new(destination.session, &destination.topic, formats));
+        }
+        Ok(())
+    }
+
+    /// Registers the schemas, and gives the records their new ids.
+    pub(super) fn register(&self, destination: &Destination<'_>, records: &mut [Record]) -> Result<()> {
+        let (registry, mut new_ids) = (destination.session.registry()?, BTreeMap::new());
+        for (old, definition) in &self.definitions {
+            let Definition { subject, schema } = definition.as_ref().expect("it has been checked");
+            let subject = subject.replace(TOPIC, &destination.topic);
+            let (id, guid) = schema.register(&subject, &registry).map_err(|error| {
+                Error::from(error).at(format!("No record was written. Subject {subject}"))
+            })?;
+            let guid = guid.and_then(|guid| u128::from_str_radix(&guid.replace('-', ""), 16).ok());
+            new_ids.insert(
+                *old,
+                guid.filter(|_| matches!(old.0, SchemaId::Guid(_)))
+                    .map_or(SchemaId::Number(id), SchemaId::Guid),
+            );
+        }
+        for (record, uses) in records.iter_mut().zip(&self.uses) {
+            for (is_key, _) in [true, false].into_iter().zip(uses).filter(|(_, is_used)| **is_used) {
+                let Some((frame, mut encoded)) = Frame::of(record, is_key).zip(Encoded::of(record, is_key))
+                else {
+                    continue;
+                };
+                let id = new_ids[&(frame.id, is_key)];
+                *encoded.header.as_mut().unwrap_or(&mut encoded.data) =
+                    [&id.to_bytes()[..], &frame.rest].concat().into();
+                encoded.put(record, is_key);
+                // Producers hash the id with the key.
+                record.partition =
+                    record.partition.filter(|_| !is_key || frame.is_in_header || id == frame.id);
+            }
+        }
+        Ok(())
+    }
+}

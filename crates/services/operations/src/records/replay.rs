@@ -1,0 +1,150 @@
+//! Sends records again with their keys, values and headers unchanged.
+//!
+//! Invariant: all records have been counted and checked before the first is sent, and no later ones are sent.
+
+use std::collections::BTreeMap;
+
+use client::{ConsumerRecord, Record};
+use serde_json::{Value as Json, json};
+
+use super::destination::PREVIEW;
+use super::partitioning::Partitioning;
+use super::{Destination, Query, Scan, Start, WriteOptions, Writer};
+use crate::{Error, Result, Session};
+
+/// The prefixes of the headers `topic` and `partition`, in which Connect, Kafka Streams and Spring name the origin of a dead letter.
+const ORIGINS: [&str; 4] = ["__connect.errors.", "__streams.errors.", SPRING_RETRY, "kafka_dlt-original-"];
+/// Each retry topic may append these headers again, with its own name.
+const SPRING_RETRY: &str = "kafka_original-";
+const TARGETS_MAX: usize = 100;
+
+/// The topic and partition that the headers of a dead letter name.
+pub(super) fn origin(record: &ConsumerRecord) -> Option<(String, Option<i32>)> {
+    ORIGINS.into_iter().find_map(|prefix| {
+        let header = |name: &str| {
+            let mut all = record
+                .headers
+                .iter()
+                .filter(|header| header.key.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes()));
+            if prefix == SPRING_RETRY { all.next() } else { all.last() }?.value
+        };
+        let partition = header("partition").and_then(|bytes| match <[u8; 4]>::try_from(&bytes[..]) {
+            Ok(four @ [0, ..]) => Some(i32::from_be_bytes(four)),
+            _ => std::str::from_utf8(&bytes).ok()?.parse().ok(),
+        });
+        Some((String::from_utf8(header("topic")?.into()).ok()?, partition.filter(|index| *index >= 0)))
+    })
+}
+
+/// A replay that has been checked.
+pub struct Replay<'a> {
+    session: &'a Session,
+    query: Query,
+    target: Option<String>,
+    options: WriteOptions,
+    source: Partitioning,
+    destinations: BTreeMap<String, Destination<'a>>,
+}
+
+impl<'a> Replay<'a> {
+    /// Reads the records of a query, which go to `target` or else to the origin in their headers. Also returns their number,
+    /// the first ones, their `topics`, the offsets that were read and warnings.
+    ///
+    /// # Errors
+    /// A record that has no target or that its target would refuse, or an error of reading.
+    pub async fn plan(
+        session: &'a Session,
+        query: Query,
+        target: Option<&str>,
+        options: WriteOptions,
+    ) -> Result<(Self, Json)> {
+        // A scan from the newest record would reverse the order of each key's records.
+        let start = if query.start == Start::Newest { Start::Oldest } else { query.start };
+        let query = Query { follow: false, start, ..query };
+        let mut scan = Scan::open(session, query.clone()).await?;
+        let source = Destination::open(session, &query.topic, WriteOptions::default()).await?.partitioning;
+        let spans: Json =
+            scan.remaining().iter().map(|span| json!([span.partition, span.from, span.to])).collect();
+        let query = Query { resume: Some(scan.remaining()), ..query };
+        let mut replay = Self {
+            session,
+            query,
+            target: target.map(str::to_owned),
+            options,
+            source,
+            destinations: BTreeMap::new(),
+        };
+        let (mut count, mut first) = (0, Vec::new());
+        while let Some(records) = scan.next().await? {
+            for record in records {
+                let copy = replay.copy(&record).await?;
+                first.extend((count < PREVIEW).then(|| scan.decoder().summary(&copy)));
+                count += 1;
+            }
+        }
+        let notes = replay.destinations.values().flat_map(Destination::notes).cloned();
+        let warnings: Json = scan.warnings().into_iter().chain(notes).collect();
+        let topics: Json = replay.destinations.keys().cloned().collect();
+        Ok((
+            replay,
+            json!({"records": count, "first": first, "topics": topics, "spans": spans, "warnings": warnings}),
+        ))
+    }
+
+    async fn copy(&mut self, record: &ConsumerRecord) -> Result<Record> {
+        let at = |error: Error| error.at(format!("Partition {}, offset {}", record.partition, record.offset));
+        let chosen = self.target.clone().map(|topic| (topic, Some(record.partition.0)));
+        let (topic, partition) = chosen.or_else(|| origin(record)).ok_or_else(|| {
+            at(Error::invalid(
+                "The record has no header that names its original topic. Name a target topic with --to.",
+            ))
+        })?;
+        if !self.destinations.contains_key(&topic) {
+            // Any producer can write such a header.
+            if self.target.is_none() {
+                service::topic_log::check_not_internal(&topic)
+                    .map_err(|error| Error::invalid(error.to_string()))?;
+            }
+            if self.destinations.len() == TARGETS_MAX {
+                return Err(Error::invalid(format!(
+                    "The records come from more than {TARGETS_MAX} topics. Choose some with --where."
+                )));
+            }
+            self.destinations.insert(
+                topic.clone(),
+                Destination::open(self.session, &topic, self.options.clone()).await.map_err(at)?,
+            );
+        }
+        let destination = self.destinations.get_mut(&topic).expect("it has been opened");
+        let copy = Record {
+            headers: record.headers.iter().collect(),
+            partition: partition.map(Into::into),
+            key: record.key.clone(),
+            value: record.value.clone(),
+            ..Record::new(topic)
+        };
+        if self.target.is_some() {
+            destination.admit_copy(copy, &self.source)
+        } else {
+            destination.admit(copy)
+        }
+        .map_err(at)
+    }
+
+    /// Sends the records. Returns their number, and the scan's warnings.
+    ///
+    /// # Errors
+    /// An error of reading or writing, with the number of records that were sent.
+    pub async fn run(mut self) -> Result<Json> {
+        let (mut scan, mut writer) =
+            (Scan::open(self.session, self.query.clone()).await?, Writer::new(self.session).await?);
+        self.destinations.values_mut().for_each(Destination::restart_count);
+        while let Some(records) = writer.or_fail(scan.next().await).await? {
+            for record in records {
+                let copy = writer.or_fail(self.copy(&record).await).await?;
+                writer.send(copy).await?;
+            }
+        }
+        Ok(json!({"records": writer.finish().await?.0, "warnings": scan.warnings()}))
+    }
+}

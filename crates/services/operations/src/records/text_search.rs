@@ -1,0 +1,65 @@
+//! Finds a text in keys, values and headers, in any letter case.
+
+use std::collections::BTreeSet;
+
+use client::ConsumerRecord;
+use regex::bytes::Regex;
+
+use super::decode::header_value;
+use super::{Decoder, Parts};
+use crate::{Error, Result};
+
+const LETTERS_MAX: usize = 1000;
+
+pub(super) struct TextSearch(Regex);
+
+/// A pattern for a letter in both cases, also as JSON escapes it.
+fn spellings(letter: char) -> String {
+    let mut forms = BTreeSet::new();
+    for form in [letter.to_string(), letter.to_lowercase().to_string(), letter.to_uppercase().to_string()] {
+        if !letter.is_ascii() || "<>&'+=\"".contains(letter) {
+            let escaped: String = form.encode_utf16().map(|unit| format!("\\u{unit:04X}")).collect();
+            forms.extend([escaped.to_lowercase(), escaped]);
+        }
+        forms.extend("\"\\/".contains(letter).then(|| format!("\\{letter}")));
+        forms.insert(form);
+    }
+    format!("(?:{})", forms.iter().map(|form| regex::escape(form)).collect::<Vec<_>>().join("|"))
+}
+
+impl TextSearch {
+    pub(super) fn new(text: &str) -> Result<Self> {
+        if text.chars().nth(LETTERS_MAX).is_some() {
+            return Err(Error::invalid(format!(
+                "The text to search for has more than {LETTERS_MAX} characters."
+            )));
+        }
+        Regex::new(&text.chars().map(spellings).collect::<String>())
+            .map(Self)
+            .map_err(|error| Error::invalid(error.to_string()))
+    }
+
+    /// Binary data is searched both as it is shown and as it is stored. The error is why a record without a match was not decoded.
+    pub(super) fn matches(&self, record: &ConsumerRecord, decoder: &mut Decoder) -> Result<bool, String> {
+        let (has, mut error) = (|bytes: &[u8]| self.0.is_match(bytes), None);
+        for is_key in [false, true] {
+            let Some(bytes) = record.part(is_key) else { continue };
+            let decoded =
+                if decoder.is_verbatim(record, is_key) { None } else { decoder.decode(record, is_key) };
+            let is_found = decoded.map_or_else(
+                || has(bytes),
+                |decoded| {
+                    error = error.take().or(decoded.error);
+                    has(decoded.text.as_bytes()) || decoded.format == super::Format::Hex && has(bytes)
+                },
+            );
+            if is_found {
+                return Ok(true);
+            }
+        }
+        let is_found = record.headers.iter().any(|header| {
+            has(&header.key) || header_value(&header).is_some_and(|(_, text)| has(text.as_bytes()))
+        });
+        error.filter(|_| !is_found).map_or(Ok(is_found), Err)
+    }
+}

@@ -1,0 +1,72 @@
+// One record, expanded below its row.
+
+import { call, parse, session, urlOf } from "../lib/api.js";
+import { badge, fill, h, notice, panel, recordLink, toast } from "../lib/dom.js";
+import { bytes, code, plural, time } from "../lib/format.js";
+import { action, button } from "../lib/forms.js";
+import { DECODERS, deleteKey, edit, replay } from "./record-dialogs.js";
+
+const FIELDS_MAX = 40;
+
+/** The scalar fields of a JSON value by their paths, with all their digits. @param {any} part @returns {Map<string, string>} */
+export function fieldsOf(part) {
+  const leaves = (value, path) => {
+    if (value && typeof value === "object" && !Array.isArray(value) && path.length < 3) return Object.entries(value).flatMap(([name, inner]) => leaves(inner, [...path, name]));
+    return path.length && (value === null || typeof value !== "object") ? [[path.join("."), String(value)]] : [];
+  };
+  return new Map(part?.json && !part.truncated ? leaves(parse(part.text, true), []) : []);
+}
+
+/** The clipboard's API needs HTTPS or localhost, but its event does not. @param {string} text */
+function copy(text) {
+  const write = (event) => (event.preventDefault(), event.clipboardData.setData("text/plain", text));
+  addEventListener("copy", write);
+  const isCopied = document.execCommand("copy");
+  removeEventListener("copy", write);
+  toast(isCopied ? "Copied." : "The browser does not allow copying.", isCopied ? "good" : "bad");
+}
+
+/**
+ * @param {any} query @param {{partition: any, offset: any}} at
+ * @param {{step: (by: number) => unknown, hasColumn: (path: string) => boolean, toggleColumn: (path: string) => void}} list
+ */
+export function recordDetails({ topic, key_format, value_format, proto, message }, { partition, offset }, list) {
+  const source = { topic, uncommitted: true, spans: [[partition, offset, String(BigInt(offset) + 1n)]] };
+  const formats = { key_format, value_format, proto, message };
+  const [body, actions] = [h("div"), h("span.row")];
+  const part = (title, name, found) => {
+    if (!found) return h("p", {}, h("strong", {}, title), " is null.");
+    const onchange = (event) => {
+      formats[`${name}_format`] = event.target.value;
+      load();
+    };
+    const options = Object.entries(DECODERS).map(([value, text]) => h("option", { value, selected: value === formats[`${name}_format`] }, text));
+    const download = session.export && h("a", { href: urlOf("records.raw", { ...source, part: name }), download: true }, `Download ${name}`);
+    const facts = h("div.grow", {}, h("strong", {}, title), " ", badge(found.decoder), " ", h("span.muted", {}, bytes(found.size), found.schema_id != null && ` · schema id ${found.schema_id}`));
+    return [
+      h("div.row", {}, facts, download, !found.truncated && button(`Copy ${name}`, () => copy(found.text)), h("select", { "aria-label": `Show ${name} as`, onchange }, options)),
+      found.error && notice("warn", found.error),
+      code(found.decoder === "hex" ? found.text.replace(/../g, "$& ") : found.text, found.json && !found.truncated),
+      found.truncated && notice("", `Only the beginning of the ${name} is shown.`),
+    ];
+  };
+  const column = (path) => {
+    const onclick = (event) => (list.toggleColumn(path), event.target.setAttribute("aria-pressed", list.hasColumn(path)));
+    return h("button.mono", { type: "button", "aria-pressed": String(list.hasColumn(path)), onclick }, path);
+  };
+  const draw = (record) => {
+    const paths = [...fieldsOf(record.value).keys()].slice(0, FIELDS_MAX);
+    fill(actions, action("Edit and resend", () => edit(source, record, formats)), action("Send again", () => replay(source, record.origin ? "" : topic)), record.key && record.value && action("Delete key", () => deleteKey(source, record), "danger"));
+    return [
+      part("Key", "key", record.key),
+      part("Value", "value", record.value),
+      paths.length > 0 && h("div.row", {}, h("span.muted", {}, "Show as a column:"), paths.map(column)),
+      record.header_count > 0 && [h("strong", {}, plural(record.header_count, "header")), code(record.headers.map(({ key, value }) => `${key}: ${value}`).join("\n"))],
+      h("p.muted", {}, `${time(record.timestamp)} (${record.timestamp}) · `, recordLink(topic, partition, offset, "Link to this record")),
+    ];
+  };
+  const load = () => fill(body, panel((signal) => call("records.get", { ...source, ...formats }, signal), draw));
+  load();
+  const tools = h("div.row", {}, button("Previous record", () => list.step(-1)), button("Next record", () => list.step(1)), h("span.grow"), actions);
+  return h("section.stack", { "aria-label": `Partition ${partition}, offset ${offset}` }, tools, body);
+}

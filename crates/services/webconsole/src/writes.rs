@@ -1,0 +1,82 @@
+//! Produces, imports and replays records. With `dry_run`, an import or replay returns its effect instead.
+
+use axum::body::Body;
+use client::{Record, RecordHeader};
+use operations::records::{Destination, Replay, WriteOptions, Writer, files};
+use operations::{Result, Session};
+use serde_json::{Value as Json, json};
+
+use crate::api::ordinary;
+use crate::params::Params;
+use crate::{streamed_responses, upload};
+
+fn options(params: &Params) -> Result<WriteOptions> {
+    let (mut options, text) = (WriteOptions::default(), |name| params.optional(name).map(str::to_owned));
+    let [keys, values] = &mut options.choices;
+    [keys.format, values.format] = params.formats()?;
+    (keys.subject, keys.message, keys.schema_id) =
+        (text("key_subject"), text("key_message"), params.number("key_schema_id")?);
+    (values.subject, values.schema_id) = (text("subject"), params.number("schema_id")?);
+    (values.proto, values.message) = params.proto();
+    let header = |pair: &Json| Some(RecordHeader::new(pair[0].as_str()?, pair[1].as_str()?.to_owned()));
+    options.deleted_key = text("key").filter(|_| params.0.get("value") == Some(&Json::Null));
+    options.headers = params.list("headers").iter().filter_map(header).collect();
+    (options.partition, options.partitioner) = (params.number("partition")?, params.parsed("partitioner")?);
+    (options.timestamps, options.raw, options.is_dry_run) =
+        (params.parsed("timestamps")?, params.flag("raw"), params.flag("dry_run"));
+    Ok(options)
+}
+
+/// Writes one record. A key or value that is absent, and the headers, come from the record that `source` names.
+pub(crate) async fn produce(session: &Session, params: &Params) -> Result<Json> {
+    let topic = ordinary(params.text("topic")?)?;
+    let (mut destination, mut record) =
+        (Destination::open(session, topic, options(params)?).await?, Record::new(topic));
+    if params.0["source"].is_object() {
+        let (_, source) = streamed_responses::first(session, &Params(params.0["source"].clone())).await?;
+        (record.key, record.value, record.headers) =
+            (source.key, source.value, source.headers.iter().collect());
+    }
+    for (name, is_key) in [("key", true), ("value", false)] {
+        match params.0.get(name).map(Json::as_str) {
+            Some(Some(text)) => destination.set(&mut record, is_key, text)?,
+            Some(None) if is_key => record.key = None,
+            Some(None) => record.value = None,
+            None => {}
+        }
+    }
+    let mut writer = Writer::new(session).await?;
+    writer.send(destination.admit(record)?).await?;
+    let (_, last) = writer.finish().await?;
+    Ok(last.map(|at| json!({"partition": at.partition.partition.0, "offset": at.offset.0, "notes": destination.notes()})).into())
+}
+
+pub(crate) async fn import(session: &Session, params: &Params, body: Body) -> Result<Json> {
+    let (file, _decoded) = upload::read(body).await?;
+    let mut reading = files::Options::default();
+    (reading.name, reading.file_type) = (params.text("file")?.to_owned(), params.parsed("file_type")?);
+    [reading.sheet, reading.encoding, reading.key_field, reading.separator] =
+        ["sheet", "encoding", "key_field", "separator"].map(|name| params.optional(name).map(str::to_owned));
+    for (column, kind) in params.map("column_types") {
+        reading.column_types.set(&column, &kind.unwrap_or_default())?;
+    }
+    let mut destination =
+        Destination::open(session, ordinary(params.text("topic")?)?, options(params)?).await?;
+    let records = files::records(&mut destination, &file, reading)?;
+    if params.flag("dry_run") {
+        return Ok(destination.preview(&records));
+    }
+    let mut writer = Writer::new(session).await?;
+    for record in records {
+        writer.send(record).await?;
+    }
+    Ok(json!({"records": writer.finish().await?.0, "notes": destination.notes()}))
+}
+
+pub(crate) async fn replay(session: &Session, params: &Params) -> Result<Json> {
+    let (mut options, target) =
+        (WriteOptions::default(), params.optional("target").map(ordinary).transpose()?);
+    (options.partitioner, options.raw) = (params.parsed("partitioner")?, params.flag("raw"));
+    let (replay, effect) = Replay::plan(session, params.query()?, target, options).await?;
+    if params.flag("dry_run") { Ok(effect) } else { replay.run().await }
+}

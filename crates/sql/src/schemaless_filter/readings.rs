@@ -1,0 +1,111 @@
+//! Compares times as times and numeric keys as numbers, although records have them as text.
+
+use ::formats::data::time::{nanos_of_milli, show_timestamp, time_of_day, timestamp};
+
+use super::{Column, Scalar, Shape, typed};
+use crate::data::value::Value;
+use crate::error::Result;
+use crate::syntax::expression::{Comparison, Expression};
+
+/// How a column is converted for one comparison.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Reading {
+    /// Text that must be a time of this kind.
+    Time(Clock),
+    /// Text that may be a time.
+    TimeOrText,
+    /// Milliseconds since the epoch.
+    Millis,
+    Number,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Clock {
+    Instant,
+    TimeOfDay,
+}
+
+/// Returns the one spelling of a time, in which the order of texts is that of times.
+fn canonical(text: &str) -> Option<(Clock, String)> {
+    let (clock, millis) = match text.as_bytes() {
+        [_, _, _, _, b'-', _, _, b'-', ..] => (
+            Clock::Instant,
+            timestamp(&text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-")).ok()?,
+        ),
+        [_, _, b':', ..] => (Clock::TimeOfDay, time_of_day(text).ok()?.into()),
+        _ => return None,
+    };
+    Some((clock, format!("{}{:06}", show_timestamp(millis), nanos_of_milli(text)?)))
+}
+
+impl Reading {
+    pub(super) fn apply(self, shape: Shape, value: &Value) -> Result<(Shape, Value), String> {
+        let text = |text: String| ((Scalar::String, false), Value::text(text));
+        Ok(match (self, value) {
+            (Self::Millis, Value::Bigint(millis)) => text(show_timestamp(*millis) + "000000"),
+            (Self::Time(clock), Value::String(own)) => match canonical(own) {
+                Some((found, time)) if found == clock => text(time),
+                _ => return Err(format!("'{own:.60}' cannot be compared with the time in the condition")),
+            },
+            (Self::TimeOrText, Value::String(own)) if let Some((_, time)) = canonical(own) => text(time),
+            (Self::Number, Value::String(own)) if own.parse::<f64>().is_ok_and(f64::is_finite) => typed(own)?,
+            (Self::Number, Value::Null) => typed("null")?,
+            _ => (shape, value.clone()),
+        })
+    }
+}
+
+/// Gives the operands of each comparison the reading that the other operands call for.
+pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>) -> Result<Expression> {
+    condition.rewrite(&mut |part| {
+        if !matches!(part, Expression::Compare(..) | Expression::Between(..) | Expression::In(..)) {
+            return Ok(None);
+        }
+        let operands = part.parts();
+        let is_equality = matches!(
+            part,
+            Expression::In(..) | Expression::Compare(Comparison::Equal | Comparison::NotEqual, ..)
+        );
+        let literals: Vec<_> =
+            operands.into_iter().filter(|one| !matches!(one, Expression::Slot(_))).collect();
+        let clock = literals
+            .iter()
+            .find_map(|one| if let Expression::String(text) = one { Some(canonical(text)?.0) } else { None });
+        let are_texts = literals.iter().all(|one| matches!(one, Expression::String(_)));
+        let reading = match clock.filter(|_| are_texts) {
+            Some(clock) if !is_equality => Reading::Time(clock),
+            Some(_) => Reading::TimeOrText,
+            None if literals.is_empty() => Reading::TimeOrText,
+            None if literals.iter().all(|one| is_number(one)) => Reading::Number,
+            None => return Ok(None),
+        };
+        let converted = part.rewrite(&mut |operand| {
+            Ok(match operand {
+                Expression::String(text) => canonical(text).map(|(_, time)| Expression::String(time)),
+                Expression::Slot(slot) => {
+                    let reading = match (&columns[*slot], reading) {
+                        (Column::Time, _) if clock == Some(Clock::Instant) => Reading::Millis,
+                        (Column::Key(path) | Column::Value(path), Reading::Number) if !path.is_empty() => {
+                            return Ok(None);
+                        }
+                        _ => reading,
+                    };
+                    columns.push(Column::Converted(*slot, reading));
+                    Some(Expression::Slot(columns.len() - 1))
+                }
+                _ => None,
+            })
+        });
+        converted.map(Some)
+    })
+}
+
+fn is_number(operand: &Expression) -> bool {
+    match operand {
+        Expression::Negate(inner) => is_number(inner),
+        Expression::Integer(_) | Expression::Bigint(_) | Expression::Double(_) | Expression::Decimal(_) => {
+            true
+        }
+        _ => false,
+    }
+}
