@@ -24,18 +24,20 @@ use crate::values;
 /// The least number of decimal places of a quotient.
 const QUOTIENT_SCALE: i8 = 20;
 /// Those of a double or text that is cast to NUMERIC without a precision.
-const NUMERIC_SCALE: i8 = 15;
+pub(crate) const NUMERIC_SCALE: i8 = 15;
 
 /// Converts the argument of SUM to a type that cannot overflow.
 pub(crate) const WIDEN: &str = "widen";
 /// Converts a decimal to a double. DataFusion's averages of decimals keep only four more digits.
 pub(crate) const APPROXIMATE: &str = "approximate";
+/// Converts an integer to a decimal, so that the quotient of its `round` has a fraction.
+pub(crate) const DIVISIBLE: &str = "divisible";
 /// The cast to NUMERIC without a precision.
 pub(crate) const NUMERIC: &str = "to_numeric";
 /// Converts an argument of `generate_series` to the types that DataFusion's accepts.
 pub(crate) const SERIES_BOUND: &str = "series_bound";
 
-pub(crate) fn conversions() -> [ScalarUDF; 3] {
+pub(crate) fn conversions() -> [ScalarUDF; 4] {
     let conversion = |name, target: fn(&DataType) -> DataType| {
         columnar(
             name,
@@ -59,6 +61,10 @@ pub(crate) fn conversions() -> [ScalarUDF; 3] {
             _ if kind.is_integer() => DataType::Int64,
             _ => kind.clone(),
         }),
+        conversion(
+            DIVISIBLE,
+            |kind| if kind.is_integer() { DataType::Decimal128(20, 0) } else { kind.clone() },
+        ),
         conversion(APPROXIMATE, |kind| if kind.is_decimal() { DataType::Float64 } else { kind.clone() }),
     ]
 }

@@ -1,6 +1,7 @@
 //! Chooses the common type of operands where DataFusion's would lose digits or range: it makes a double a decimal, and counts
 //! timestamps in nanoseconds. This runs before its own coercion.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
@@ -9,7 +10,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::binary::binary_numeric_coercion;
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
-use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, cast};
+use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, cast, lit};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 use formats::data::decimal::Decimal;
@@ -69,6 +70,13 @@ fn unify(mut operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
     if kinds.iter().any(DataType::is_decimal) {
         operands.iter_mut().for_each(|operand| read_decimal(operand));
     }
+    // A quoted literal takes the type of the other results.
+    if let Some(number) =
+        kinds.iter().find(|kind| !is_comparison && (kind.is_integer() || kind.is_floating()))
+    {
+        let quoted = operands.iter_mut().filter(|operand| matches!(operand, Expr::Literal(ScalarValue::Utf8(Some(text)), _) if text.parse::<f64>().is_ok()));
+        quoted.for_each(|operand| **operand = cast(std::mem::take(*operand), number.clone()));
+    }
     let Some(common) = common_type(&kinds) else { return };
     for (operand, _) in operands.into_iter().zip(kinds).filter(|(_, kind)| *kind != common) {
         if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = operand {
@@ -92,6 +100,11 @@ fn rewrite_cast(value: &mut Expr, to: &DataType, schema: &DFSchema) -> Result<()
         let message = "the rows of VALUES or of a recursive query differ in precision: cast them to one type";
         return Err(Error::new("42804", message).into());
     }
+    if from.is_temporal() && to.is_floating() || from.is_integer() && matches!(to, DataType::Timestamp(..)) {
+        return Err(
+            Error::new("42846", "a time is not a number: use EXTRACT(EPOCH …) or to_timestamp").into()
+        );
+    }
     if from.is_string() && *to == DataType::Binary {
         *value = text_to_bytes(std::mem::take(value));
     } else if from == DataType::Binary && to.is_string() {
@@ -103,6 +116,13 @@ fn rewrite_cast(value: &mut Expr, to: &DataType, schema: &DFSchema) -> Result<()
 fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match &mut expression {
         Expr::BinaryExpr(own) if own.op.negate().is_some() => {
+            if own.left.get_type(schema).is_ok_and(|kind| kind == DataType::Date32)
+                && own.right.get_type(schema).is_ok_and(|kind| kind.is_integer())
+            {
+                return Err(
+                    Error::new("42883", "a date cannot be compared with a number: put it in quotes").into()
+                );
+            }
             unify(vec![&mut own.left, &mut own.right], true, schema)
         }
         Expr::Between(own) => unify(vec![&mut own.expr, &mut own.low, &mut own.high], true, schema),
@@ -132,6 +152,13 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
                 && matches!(&own.args[..], [value] if value.get_type(schema)? == DataType::Binary) =>
         {
             expression = byte_count(own.args.remove(0))
+        }
+        // A negative INTEGER has eight digits.
+        Expr::ScalarFunction(own)
+            if own.name() == "to_hex"
+                && matches!(&own.args[..], [value] if value.get_type(schema)? == DataType::Int32) =>
+        {
+            own.args[0] = cast(std::mem::take(&mut own.args[0]), DataType::Int64) & lit(i64::from(u32::MAX))
         }
         Expr::Case(own) => {
             if let Some(value) = &mut own.expr {
@@ -198,12 +225,25 @@ fn rewrite_operator(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 }
 
 fn unify_union(mut union: Union) -> Result<Transformed<LogicalPlan>> {
+    for index in 0..union.schema.fields().len() {
+        let names = union.inputs.iter().filter_map(|input| match input.schema().field(index).data_type() {
+            DataType::Struct(fields) => Some(BTreeSet::from_iter(fields.iter().map(|field| field.name()))),
+            _ => None,
+        });
+        if BTreeSet::from_iter(names).len() > 1 {
+            return Err(Error::new("42804", "the structs of a UNION have different fields").into());
+        }
+    }
     let common = |index| {
         let kinds =
             Vec::from_iter(union.inputs.iter().map(|input| input.schema().field(index).data_type().clone()));
         // A quoted literal takes the type of the other side.
         let has_text = kinds.iter().any(DataType::is_string);
         common_type(&kinds)
+            .or_else(|| {
+                (has_text && kinds.iter().any(DataType::is_decimal))
+                    .then_some(DataType::Decimal128(38, crate::arithmetic::NUMERIC_SCALE))
+            })
             .or_else(|| kinds.into_iter().find(|kind| has_text && (kind.is_integer() || kind.is_floating())))
     };
     let kinds: Vec<_> = (0..union.schema.fields().len()).map(common).collect();

@@ -175,6 +175,7 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
             let keys =
                 own.params.order_by.iter_mut().map(|key| &mut key.expr).chain(&mut own.params.partition_by);
             keys.filter(|key| has_type(key, DataType::Float64)).for_each(|key| wrap(key, unsigned_zero));
+            crate::sliding_frames::without_order_shortcuts(own);
             if is_double_window {
                 crate::sliding_frames::without_subtraction(own);
             }
@@ -182,6 +183,12 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
         Expr::ScalarFunction(own) if ["exp", "power", "acos", "asin"].contains(&own.name()) => {
             wrap(&mut expression, finite)
         }
+        // As the key of a join, it would make nulls equal in all other keys too.
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::IsNotDistinctFrom | Operator::IsDistinctFrom,
+            right,
+        }) if left.any_column_refs() && right.any_column_refs() => wrap(&mut expression, opaque),
         // `a # a` would become 0.
         Expr::BinaryExpr(own) if own.op == Operator::BitwiseXor => wrap(&mut own.right, opaque),
         // Arrow puts null elements first.
@@ -215,6 +222,9 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
             (DataType::Interval(_) | DataType::Duration(_), to) if to.is_string() => {
                 return Err(Error::unsupported("a cast of an interval to text").into());
             }
+            (DataType::Duration(_), DataType::Interval(_)) => {
+                wrap(&mut own.expr, |value| crate::times::to_interval().call(vec![value]))
+            }
             // In a comparison, the cast would move to the other side.
             (from, to) if scale(&from) > scale(to) || to.is_string() && !from.is_string() => {
                 wrap(&mut expression, opaque)
@@ -223,6 +233,9 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
         },
         Expr::ScalarFunction(own) => match (own.func.name(), &mut own.args[..]) {
             ("ln" | "log" | "log10", numbers) => numbers.iter_mut().for_each(|number| wrap(number, positive)),
+            ("to_char", [value, _]) if crate::times::is_interval(&value.get_type(schema)?) => {
+                return Err(Error::unsupported("to_char of an interval").into());
+            }
             // A negative index would count from the end.
             ("array_element", [_, index]) => wrap(index, |index| greatest(vec![index, lit(0_i64)])),
             ("array_slice", [_, first, last, ..]) => {

@@ -22,6 +22,7 @@ mod functions;
 mod joins;
 mod memory;
 pub mod operators;
+mod outer_joins;
 mod parquet_writer;
 mod passes;
 mod query;

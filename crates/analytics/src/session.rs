@@ -176,7 +176,9 @@ pub(crate) fn state(
         .with_relation_planners(vec![Arc::new(ForgetDependencies::default())])
         .with_analyzer_rules(analyzer)
         .with_optimizer_rules(optimizer_rules())
-        .with_physical_optimizer_rules(physical)
+        .with_physical_optimizer_rules(
+            [Arc::new(crate::outer_joins::HideConstants) as _].into_iter().chain(physical).collect(),
+        )
         .build();
     let catalog = Arc::new(Catalog::new(environment));
     for function in crate::functions::all(limits.value_bytes).into_iter().chain(catalog::functions(&catalog))

@@ -26,6 +26,16 @@ pub(crate) fn without_subtraction(call: &mut WindowFunction) {
     }
 }
 
+/// DataFusion would reverse a list to save a sort, and take a running minimum for sorted although it starts with nulls.
+pub(crate) fn without_order_shortcuts(call: &mut WindowFunction) {
+    if let WindowFunctionDefinition::AggregateUDF(function) = &mut call.fun
+        && ["array_agg", "string_agg", "min", "max"].contains(&function.name())
+    {
+        *function = Arc::new(AggregateUDF::new_from_impl(Merging(function.clone())));
+    }
+}
+
+/// A function without the properties that the optimizer uses.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Merging(Arc<AggregateUDF>);
 
@@ -51,6 +61,9 @@ impl AggregateUDFImpl for Merging {
     }
 
     fn create_sliding_accumulator(&self, call: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        if !SUBTRACTING.iter().any(|name| self.name().starts_with(name)) {
+            return self.0.create_sliding_accumulator(call);
+        }
         let function = AggregateExprBuilder::new(self.0.clone(), call.exprs.to_vec());
         let function = function.schema(Arc::new(call.schema.clone())).alias(call.name).build()?;
         Ok(Box::new(Frame {

@@ -11,7 +11,7 @@ use super::{
     Flow, arguments, as_string, cast, column_name, date_patterns, flow, item_expression, last_name,
     normalized, null, query_template, string, take, template,
 };
-use crate::arithmetic::{APPROXIMATE, NUMERIC, WIDEN};
+use crate::arithmetic::{APPROXIMATE, DIVISIBLE, NUMERIC, WIDEN};
 use crate::error::{Error, Result};
 use crate::functions::PERCENTILE;
 use crate::session::Environment;
@@ -218,6 +218,11 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             convert(value, WIDEN);
             None
         }
+        ("log", [value]) => return Ok(Some(template("log10(CAST(_ AS FLOAT8))", [take(value)]))),
+        ("round", [value, ..]) => {
+            convert(value, DIVISIBLE);
+            None
+        }
         ("avg" | "mean", [value]) => {
             convert(value, APPROXIMATE);
             None
@@ -226,7 +231,7 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             values.iter_mut().for_each(|value| **value = cast(take(value), DataType::Float8));
             None
         }
-        ("coalesce" | "nullif" | "greatest" | "least" | "abs", values) => {
+        ("coalesce" | "nullif" | "greatest" | "least" | "abs" | "to_hex", values) => {
             values.iter_mut().for_each(|value| narrow(value));
             None
         }
@@ -335,14 +340,18 @@ impl Rewriter<'_> {
                 }
                 rewrite_call(call)?
             }
-            // No decimal has the range of such a number.
+            // No decimal has the range of most such numbers.
             Expr::Value(own)
                 if let Value::Number(text, _) = &own.value
                     && text
                         .split_once(['e', 'E'])
                         .is_some_and(|(_, exponent)| !matches!(exponent.parse(), Ok(-15..=15))) =>
             {
-                Some(cast(string(text), DataType::Float8))
+                let is_exact = text.parse().is_ok_and(|number| (1e15..1e28).contains(&number));
+                Some(literal(
+                    text,
+                    &if is_exact { DataType::Numeric(ExactNumberInfo::None) } else { DataType::Float8 },
+                )?)
             }
             Expr::Interval(own)
                 if own.leading_field.is_none()

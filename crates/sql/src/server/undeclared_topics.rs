@@ -194,6 +194,27 @@ impl Server {
     }
 }
 
+/// Returns the Protobuf message of the values. The first one of their file may be another.
+fn sampled_message(topic: &str, values: &[&Bytes], engine: &Engine) -> Result<Option<String>> {
+    let mut schemas = std::collections::BTreeMap::new();
+    let names = values.iter().filter_map(|value| {
+        let mut data = Bytes::clone(value);
+        let id = formats::codec::wire_format::take_id(&mut data).ok()?;
+        let schema =
+            schemas.entry(id).or_insert_with(|| engine.catalog.schemas.0.schema(id).ok()).as_deref()?;
+        let registry::Schema::Protobuf(file) = schema else { return None };
+        Some(formats::codec::protobuf::take_indexes(&mut data, file).ok()?.full_name().to_owned())
+    });
+    let mut names = Vec::from_iter(std::collections::BTreeSet::from_iter(names));
+    if names.len() > 1 {
+        return Err(Error::statement(format!(
+            "The topic '{topic}' has the messages {}. Declare its columns with CREATE STREAM.",
+            names.join(", ")
+        )));
+    }
+    Ok(names.pop())
+}
+
 pub(super) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> Result<Source> {
     let keys: Vec<&Bytes> = sample.iter().filter_map(|record| record.key.as_ref()).collect();
     let values: Vec<&Bytes> = sample.iter().filter_map(|record| record.value.as_ref()).collect();
@@ -237,6 +258,12 @@ pub(super) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
         |Field { name, kind }, constraint| Element { name, kind, constraint, at: Default::default() };
     let settings =
         [("KAFKA_TOPIC", topic), ("KEY_FORMAT", key_format.name()), ("VALUE_FORMAT", value_format.name())];
+    let message = (value_format == Format::Protobuf)
+        .then(|| sampled_message(topic, &values, engine))
+        .transpose()?
+        .flatten();
+    let settings =
+        settings.into_iter().chain(message.as_deref().map(|name| ("VALUE_SCHEMA_FULL_NAME", name)));
     let create = Create {
         kind: Kind::Stream,
         name: name.to_owned(),
@@ -248,7 +275,7 @@ pub(super) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
             .into_iter()
             .chain(columns.into_iter().map(|column| element(column, Constraint::None)))
             .collect(),
-        settings: settings.map(|(name, value)| (name.to_owned(), Setting::Text(value.to_owned()))).into(),
+        settings: settings.map(|(name, value)| (name.to_owned(), Setting::Text(value.to_owned()))).collect(),
         query: None,
     };
     Ok(Source {
