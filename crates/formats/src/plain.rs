@@ -106,9 +106,11 @@ impl RecordType {
             avro::remove_length(out.into(), schema)
         });
         // In Avro's own encoding any text is a valid decimal, so only the wrapper of a union is evidence of it.
-        let has_wrapper =
-            || raw.matches('{').count() > usize::from(matches!(**schema, apache_avro::Schema::Record(_)));
-        Ok(plain.or_else(|error| own_encoding().ok().filter(|_| has_wrapper()).ok_or(error))?.slice(PREFIX..))
+        let objects = |json: &str| serde_json::from_str(json).map_or(0, |json| count_objects(&json));
+        let has_wrapper = |record: &Bytes| {
+            self.print(record.slice(PREFIX..)).is_ok_and(|plain| objects(raw) > objects(&plain))
+        };
+        Ok(plain.or_else(|error| own_encoding().ok().filter(has_wrapper).ok_or(error))?.slice(PREFIX..))
     }
 
     /// Its top-level fields.
@@ -128,6 +130,14 @@ impl RecordType {
             Schema::Protobuf(_) => self.print(Bytes::new()).unwrap_or_default(),
             Schema::Json(..) => codec.kind(None).map_or(json!({}), |kind| example_of(&kind)).to_string(),
         }
+    }
+}
+
+fn count_objects(json: &Json) -> usize {
+    match json {
+        Json::Array(items) => items.iter().map(count_objects).sum(),
+        Json::Object(members) => 1 + members.values().map(count_objects).sum::<usize>(),
+        _ => 0,
     }
 }
 

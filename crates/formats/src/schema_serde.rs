@@ -121,6 +121,7 @@ pub(crate) fn check_lossless(text: &str, kind: &SqlType) -> Result<(), String> {
         SqlType::Time | SqlType::Timestamp => bare.split_once('.').is_none_or(|(_, fraction)| {
             fraction.bytes().take_while(u8::is_ascii_digit).skip(3).all(|digit| digit == b'0')
         }),
+        SqlType::String => !text.starts_with(['{', '[']),
         _ => true,
     };
     if fits { Ok(()) } else { Err(format!("{text:.60} does not fit {kind}")) }

@@ -77,6 +77,8 @@ enum Scalar {
     Boolean,
     Bigint,
     Double,
+    /// A number with more digits than a double has.
+    Decimal,
     String,
 }
 
@@ -175,6 +177,12 @@ impl Predicate {
         self.row.clear();
         let (partition, offset, time) = record.position();
         let text = |text: Option<&str>| ((Scalar::String, false), text.map_or(Value::Null, Value::text));
+        // A string in a registry format is shown in quotes.
+        let whole = |own: Option<&str>| {
+            own.filter(|own| own.starts_with('"'))
+                .and_then(|own| typed(own).ok())
+                .unwrap_or_else(|| text(own))
+        };
         let number = |number| ((Scalar::Bigint, false), Value::Bigint(number));
         for (column, seen) in self.columns.iter().zip(&mut self.seen) {
             let mut field = |found: Option<&str>| {
@@ -182,10 +190,7 @@ impl Predicate {
                 typed(found.unwrap_or("null"))
             };
             let (shape, value) = match column {
-                Column::Key(path) if path.is_empty() => match record.key() {
-                    Some(key) if key.starts_with('"') => typed(key).unwrap_or_else(|_| text(Some(key))),
-                    key => text(key),
-                },
+                Column::Key(path) if path.is_empty() => whole(record.key()),
                 Column::Key(path) => field(find_in_root(record.key(), &mut key_members, path))?,
                 Column::Value(path) => match record.value() {
                     Some(value) if !value.trim_start().starts_with('{') => {
@@ -193,7 +198,7 @@ impl Predicate {
                     }
                     value => field(find_in_root(value, &mut value_members, path))?,
                 },
-                Column::ValueText => text(record.value()),
+                Column::ValueText => whole(record.value()),
                 Column::Header(name) => text(record.header(name).as_deref()),
                 Column::Partition => number(partition.into()),
                 Column::Offset => number(offset),
@@ -220,7 +225,12 @@ impl Predicate {
         let holds = match &self.variants[self.variants.len() - 1].1 {
             Ok(compiled) => compiled.holds(&self.row),
             // A function cannot choose an overload for a null of unknown type; its result would be null.
-            Err(_) if self.shapes.iter().any(|shape| shape.0 == Scalar::Null) => false,
+            Err(error)
+                if !error.message.starts_with("Cannot compare")
+                    && self.shapes.iter().any(|shape| shape.0 == Scalar::Null) =>
+            {
+                false
+            }
             Err(error) => return Err(error.message.clone()),
         };
         problems().pop().filter(|_| !holds).map_or(Ok(holds), Err)
@@ -280,7 +290,10 @@ fn column(expression: &Expression, variables: &[String]) -> Option<Column> {
         _ => return None,
     };
     match (inner, step) {
-        (Column::Value(path), Step::Field(name)) if path == [Step::Field("HEADERS".to_owned())] => {
+        (Column::Value(path), Step::Field(name))
+            if path == [Step::Field("HEADERS".to_owned())]
+                && matches!(expression, Expression::Subscript(..)) =>
+        {
             Some(Column::Header(name))
         }
         (Column::ValueText, step) => Some(Column::Value(vec![step])),
@@ -340,6 +353,12 @@ fn scalar(json: &str) -> Scalar {
         Some(b'n') => Scalar::Null,
         Some(b't' | b'f') => Scalar::Boolean,
         Some(b'-' | b'0'..=b'9') if json.parse::<i64>().is_ok() => Scalar::Bigint,
+        Some(b'-' | b'0'..=b'9')
+            if (19..=40).contains(&json.trim_start_matches(['-', '0', '.']).len())
+                && !json.contains(['e', 'E']) =>
+        {
+            Scalar::Decimal
+        }
         Some(b'-' | b'0'..=b'9') => Scalar::Double,
         _ => Scalar::String,
     }
@@ -353,6 +372,8 @@ fn typed(json: &str) -> Result<(Shape, Value), String> {
                 (one, Scalar::Null) | (Scalar::Null, one) => one,
                 (Scalar::Bigint, Scalar::Double) | (Scalar::Double, Scalar::Bigint) => Scalar::Double,
                 _ if common == item => common,
+                (Scalar::Decimal, Scalar::Bigint | Scalar::Double)
+                | (Scalar::Bigint | Scalar::Double, Scalar::Decimal) => Scalar::Decimal,
                 _ => Scalar::String,
             }
         });
@@ -368,6 +389,7 @@ fn kind((scalar, is_array): Shape) -> SqlType {
         Scalar::Boolean => SqlType::Boolean,
         Scalar::Bigint => SqlType::Bigint,
         Scalar::Double => SqlType::Double,
+        Scalar::Decimal => SqlType::decimal(80, 40),
         Scalar::Null | Scalar::String => SqlType::String,
     };
     if is_array { SqlType::array(kind) } else { kind }

@@ -7,7 +7,7 @@ use apache_avro::schema::{RecordField, UnionSchema};
 use serde_json::Value as Json;
 
 use super::avro::{Names, branch_name, branches, entry, infer, target};
-use super::json::{items, members, members_named, read_exactly, scalar_text, write_text};
+use super::json::{floating, items, members, members_named, read_exactly, scalar_text, write_text};
 use super::protobuf_json::{write_all, write_scalar};
 use crate::data::time::{nanos_of_milli, show_timestamp, time_of_day, timestamp};
 use crate::data::value::Value;
@@ -122,7 +122,12 @@ pub(crate) fn parse(raw: &str, schema: &Schema, names: &Names, depth: usize) -> 
     }
     let inner = |raw: &str, schema: &Schema| parse(raw, schema, names, depth + 1);
     Ok(match target(schema, names)? {
-        _ if raw == "null" => Value::Null,
+        Schema::Null | Schema::Union(_) if raw == "null" => Value::Null,
+        _ if raw == "null" => return Err("it cannot be null or empty".to_owned()),
+        schema @ (Schema::Float | Schema::Double) => {
+            let number = floating(&scalar_text(raw)?, matches!(schema, Schema::Float));
+            Value::Double(number.ok_or_else(|| format!("{raw:.60} does not fit {}", branch_name(schema)))?)
+        }
         Schema::Union(union) if let Some(branch) = only_branch(union) => inner(raw, branch)?,
         Schema::Union(union) => {
             let labels = labels(union);
@@ -130,7 +135,9 @@ pub(crate) fn parse(raw: &str, schema: &Schema, names: &Names, depth: usize) -> 
                 members_named(raw, &Vec::from_iter(labels.iter().map(String::as_str))).map_err(|_| {
                     format!("a union's value is an object with one of the members {}", labels.join(", "))
                 })?;
-            let values = branches(union).zip(given).map(|(branch, raw)| inner(raw.unwrap_or("null"), branch));
+            let values = branches(union).zip(given).map(|(branch, raw)| {
+                raw.filter(|raw| *raw != "null").map_or(Ok(Value::Null), |raw| inner(raw, branch))
+            });
             Value::Struct(values.collect::<Result<_, _>>()?)
         }
         Schema::Record(record) => {
@@ -160,6 +167,9 @@ pub(crate) fn parse(raw: &str, schema: &Schema, names: &Names, depth: usize) -> 
 
 /// The value of a field that is left out. The default of a union has the type of its first branch.
 fn default(field: &RecordField, names: &Names, depth: usize) -> Result<Value, String> {
+    if field.default.is_none() && !matches!(field.schema, Schema::Null | Schema::Union(_)) {
+        return Err("it is missing".to_owned());
+    }
     let Some(json) = field.default.as_ref().filter(|json| !json.is_null()) else { return Ok(Value::Null) };
     let read = |schema| {
         super::avro_json::parse(json, schema, names)

@@ -205,9 +205,18 @@ pub(super) fn members_named<'a>(raw: &'a str, names: &[&str]) -> Result<Vec<Opti
     Ok(found)
 }
 
+/// Parses a float or double. A fraction becomes the nearest one, but a whole number must fit exactly.
+pub(super) fn floating(text: &str, is_float: bool) -> Option<f64> {
+    let number = cast::double(text.trim())?;
+    let stored = if is_float { super::adapt::to_float(number).ok()?.into() } else { number };
+    text.parse::<i128>().ok().is_none_or(|whole| stored as i128 == whole).then_some(stored)
+}
+
 /// Like [`read_value`] for a scalar, but refuses what it would round.
 pub(super) fn read_exactly(raw: &str, kind: &SqlType) -> Result<Value, String> {
     scalar_text(raw)?;
+    let raw =
+        raw.strip_suffix(".0").filter(|_| matches!(kind, SqlType::Integer | SqlType::Bigint)).unwrap_or(raw);
     crate::schema_serde::check_lossless(raw, kind)?;
     read_value(raw, kind)
 }

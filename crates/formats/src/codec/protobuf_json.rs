@@ -91,6 +91,15 @@ fn write_message(out: &mut String, message: &DynamicMessage, encoded: &[u8]) -> 
             _ => write_scalar(out, &from_message(message)?),
         },
     }
+    let mut unknown = Vec::new();
+    message.unknown_fields().for_each(|field| field.encode(&mut unknown));
+    if !unknown.is_empty() && out.ends_with('}') {
+        out.pop();
+        let comma = if out.ends_with('{') { "" } else { "," };
+        let _ = write!(out, "{comma}\"{}\":", super::protobuf_plain::UNKNOWN);
+        write_scalar(out, &Value::Bytes(unknown.into()));
+        out.push('}');
+    }
     Ok(())
 }
 

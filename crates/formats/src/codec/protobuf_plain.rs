@@ -6,12 +6,14 @@ use prost_reflect::prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value as Proto};
 use serde_json::Value as Json;
 
-use super::json::{items, members, members_named, read_exactly, read_value, scalar_text};
+use super::json::{floating, items, members, members_named, read_exactly, read_value, scalar_text};
 use super::protobuf::{entry, known, number, to_message};
 use crate::data::time::nanos_of_milli;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 
+/// The member that holds the fields which the schema lacks, as Base64.
+pub(super) const UNKNOWN: &str = "@unknown";
 const DEPTH_MAX: usize = 100;
 
 pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Result<Vec<u8>, String> {
@@ -22,7 +24,9 @@ pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Re
         return well_known(raw, message, depth);
     }
     let fields: Vec<_> = message.fields().collect();
-    let given = members_named(raw, &Vec::from_iter(fields.iter().map(FieldDescriptor::name)))?;
+    let mut given =
+        members_named(raw, &Vec::from_iter(fields.iter().map(FieldDescriptor::name).chain([UNKNOWN])))?;
+    let unknown = given.pop().flatten().map(|raw| single(raw, &Kind::Bytes, depth)).transpose()?;
     let (mut out, mut oneofs) = (Vec::new(), Vec::new());
     for (field, raw) in fields.iter().zip(given) {
         let Some(raw) = raw.filter(|raw| *raw != "null") else {
@@ -40,6 +44,7 @@ pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Re
         put_field(&mut out, raw, field, depth + 1)
             .map_err(|error| format!("the field {}: {error}", field.name()))?;
     }
+    out.extend(unknown.into_iter().flatten());
     Ok(out)
 }
 
@@ -121,7 +126,7 @@ fn scalar(text: &str, kind: &Kind) -> Option<Vec<u8>> {
         out
     };
     let zigzag = |number: i64| varint(number << 1 ^ number >> 63);
-    let double = || crate::data::cast::double(text);
+
     Some(match kind {
         Kind::Bool => varint(text.to_lowercase().parse::<bool>().ok()?.into()),
         Kind::Enum(symbols) if let Some(symbol) = symbols.get_value_by_name(text) => {
@@ -137,8 +142,8 @@ fn scalar(text: &str, kind: &Kind) -> Option<Vec<u8>> {
         Kind::Fixed64 => text.parse::<u64>().ok()?.to_le_bytes().into(),
         Kind::Sfixed32 => text.parse::<i32>().ok()?.to_le_bytes().into(),
         Kind::Sfixed64 => text.parse::<i64>().ok()?.to_le_bytes().into(),
-        Kind::Float => super::adapt::to_float(double()?).ok()?.to_le_bytes().into(),
-        Kind::Double => double()?.to_le_bytes().into(),
+        Kind::Float => (floating(text, true)? as f32).to_le_bytes().into(),
+        Kind::Double => floating(text, false)?.to_le_bytes().into(),
         Kind::String => text.into(),
         Kind::Bytes => base64::engine::general_purpose::STANDARD.decode(text).ok()?,
         Kind::Message(_) => return None,

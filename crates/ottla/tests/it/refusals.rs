@@ -100,5 +100,5 @@ fn words_of_another_encoding_are_read() {
     let word = OsStr::from_bytes(b"gr\xf6\xdfe");
     let ran = Command::new(env!("CARGO_BIN_EXE_ottla")).arg(word).output().unwrap();
     let said = String::from_utf8(ran.stderr).unwrap();
-    assert!(ran.status.code() == Some(1) && said.starts_with("unknown command 'gr\u{f6}\u{df}e'"), "{said}");
+    assert!(ran.status.code() == Some(2) && said.starts_with("unknown command 'gr\u{f6}\u{df}e'"), "{said}");
 }

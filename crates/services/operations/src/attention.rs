@@ -97,13 +97,21 @@ async fn old_transactions(session: &Session) -> Result<Vec<Json>> {
 async fn stalled_groups(session: &Session) -> Result<Vec<Json>> {
     let admin = session.admin().await?;
     let all = groups::with_assignments(admin).await?;
-    let topics =
-        groups::topics_of(admin, all.iter().flat_map(|group| group.offsets.keys()).collect()).await?;
+    let topics = groups::topics_of(
+        admin,
+        all.iter().flat_map(|group| group.offsets.keys().chain(&group.assigned)).collect(),
+    )
+    .await?;
     let (mut items, mut lagging) = (Vec::new(), Vec::new());
     for group in &all {
-        let Backlog { lag, deleted, .. } = group.backlogs(&topics).into_values().sum();
-        if deleted > 0 {
-            let problem = format!("{deleted} records were deleted before it committed them.");
+        let Backlog { lag, deleted, ahead, uncommitted, .. } = group.backlogs(&topics).into_values().sum();
+        if group.offsets.is_empty() && uncommitted > 0 {
+            items.push(unchecked(
+                &group.listing.group_id,
+                format_args!("It has never committed. Its lag is at most {uncommitted}."),
+            ));
+        }
+        for problem in (Backlog { deleted, ahead, ..Backlog::default() }).warnings() {
             items.push(item("group", &json!(group.listing.group_id), &problem, "Reset or delete it"));
         }
         lagging.extend((lag > 0).then_some((group, lag)));

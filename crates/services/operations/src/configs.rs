@@ -161,6 +161,10 @@ pub async fn effect(session: &Session, kind: ResourceType, name: &str, changes: 
     let (mut after, mut sentences) = (before.clone(), Vec::new());
     for (config, text) in changes {
         let entry = after.iter_mut().find(|entry| entry.name == *config);
+        if entry.is_none() && kind == ResourceType::Topic && TOPIC.get(config).is_none() {
+            sentences.push(format!("{config}, which the cluster does not list and will probably refuse"));
+            continue;
+        }
         let new = match text {
             Some(text) => Some(without_unit(config, text)?),
             None => entry.as_deref().filter(|_| kind == ResourceType::Topic).and_then(inherited),
@@ -242,7 +246,7 @@ async fn deletion(
     Ok(match deleted {
         1.. => Some(format!("Retention will delete about {deleted} of {total} records.")),
         _ => (compacts && total > 0)
-            .then(|| format!("Of about {total} records, compaction will keep only the newest of each key.")),
+            .then(|| format!("Of about {total} records, compaction will keep only the newest of each key, and none that has no key.")),
     })
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value as Json, json};
 
 use crate::session::items;
-use crate::snapshot::{self, Group};
+use crate::snapshot::{self, Backlog, Group};
 use crate::{Result, Service, Session, connectors, queries};
 
 #[derive(Default)]
@@ -13,7 +13,7 @@ struct Graph {
     /// By id, which is `KIND:NAME`.
     nodes: BTreeMap<String, Json>,
     /// With the lag of the reader.
-    edges: BTreeMap<(String, String), Option<i64>>,
+    edges: BTreeMap<(String, String), Option<Backlog>>,
 }
 
 impl Graph {
@@ -26,7 +26,7 @@ impl Graph {
     }
 
     /// Connects a node to a topic, unless that is internal or hidden from the principal.
-    fn connect(&mut self, node: &str, topic: &str, writes: bool, lag: Option<i64>) {
+    fn connect(&mut self, node: &str, topic: &str, writes: bool, lag: Option<Backlog>) {
         let (node, topic) = (node.to_owned(), format!("topic:{topic}"));
         if self.nodes.contains_key(&topic) {
             let known = self.edges.entry(if writes { (node, topic) } else { (topic, node) }).or_default();
@@ -108,7 +108,7 @@ pub async fn graph(session: &Session) -> Result<Json> {
         problems.extend(added.err().map(|error| format!("Queries are not shown. {error}")));
     }
     for group in &groups {
-        for (topic, lag) in group.lag_by_topic(&topics) {
+        for (topic, lag) in group.backlogs(&topics) {
             let state = json!(group.listing.state.map(|state| state.to_string()));
             let id =
                 graph.owner(group).unwrap_or_else(|| graph.add("group", &group.listing.group_id, &state));
@@ -120,7 +120,7 @@ pub async fn graph(session: &Session) -> Result<Json> {
         |id: &String| connected.contains(id) || !id.starts_with("topic:") && !id.starts_with("group:");
     Ok(json!({
         "nodes": graph.nodes.iter().filter(|(id, _)| is_shown(id)).map(|(_, node)| node.clone()).collect::<Json>(),
-        "edges": graph.edges.iter().map(|((from, to), lag)| json!({"from": from, "to": to, "lag": lag})).collect::<Json>(),
+        "edges": graph.edges.iter().map(|((from, to), lag)| json!({"from": from, "to": to, "lag": lag.map(|own| own.lag), "lag_at_most": lag.and_then(|own| own.at_most())})).collect::<Json>(),
         "unconnected_topics": graph.nodes.keys().filter(|id| id.starts_with("topic:") && !is_shown(id)).count(),
         "problems": problems,
     }))

@@ -70,6 +70,8 @@ pub struct Backlog {
     pub deleted: i64,
     /// The partitions whose end is unknown.
     pub offline: usize,
+    /// The partitions in which its commit is beyond the end.
+    pub ahead: usize,
 }
 
 impl Backlog {
@@ -80,11 +82,11 @@ impl Backlog {
 
     /// Why `lag` is not the whole truth.
     pub fn warnings(&self) -> Vec<String> {
-        let Self { uncommitted, deleted, offline, .. } = *self;
-        let all = [
+        let Self { uncommitted, deleted, offline, ahead, .. } = *self;
+        let all = [ (ahead > 0).then(|| "A committed offset is beyond the end of its partition, so records may be skipped.".to_owned()),
             (uncommitted > 0).then(|| format!("The lag is incomplete: partitions without a committed offset have up to {uncommitted} more records.")),
             (offline > 0).then(|| format!("The lag is incomplete: it is unknown in {offline} partitions without a leader.")),
-            (deleted > 0).then(|| format!("{deleted} records were deleted before the group committed them.")),
+            (deleted > 0).then(|| format!("Up to {deleted} records were deleted before the group committed them.")),
         ];
         all.into_iter().flatten().collect()
     }
@@ -97,6 +99,7 @@ impl std::iter::Sum for Backlog {
             uncommitted: a.uncommitted.saturating_add(b.uncommitted),
             deleted: a.deleted.saturating_add(b.deleted),
             offline: a.offline + b.offline,
+            ahead: a.ahead + b.ahead,
         })
     }
 }
@@ -130,7 +133,8 @@ impl Group {
             match (log.end, self.offsets.get(&partition)) {
                 (None, _) => Backlog { offline: 1, ..none },
                 (Some(end), None) => Backlog { uncommitted: (end - start).max(0), ..none },
-                (_, Some(offset)) => Backlog {
+                (Some(end), Some(offset)) => Backlog {
+                    ahead: usize::from(*offset > end),
                     lag: self.lag(topics, &partition).unwrap_or(0),
                     deleted: (start - offset).max(0),
                     ..none
@@ -147,11 +151,6 @@ impl Group {
             ))
         };
         self.topic_names().into_iter().filter_map(of_topic).collect()
-    }
-
-    /// Returns the lag of its commits in each topic that it reads.
-    pub fn lag_by_topic(&self, topics: &Topics) -> BTreeMap<Arc<str>, i64> {
-        self.backlogs(topics).into_iter().map(|(name, backlog)| (name, backlog.lag)).collect()
     }
 }
 

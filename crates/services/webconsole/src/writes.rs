@@ -32,18 +32,27 @@ pub(crate) async fn produce(session: &Session, params: &Params) -> Result<Json> 
     let topic = ordinary(params.text("topic")?)?;
     let (mut destination, mut record) =
         (Destination::open(session, topic, options(params)?).await?, Record::new(topic));
+    let mut source = None;
     if params.0["source"].is_object() {
-        let (_, source) = streamed_responses::first(session, &Params(params.0["source"].clone())).await?;
+        let (_, found) =
+            source.insert(streamed_responses::first(session, &Params(params.0["source"].clone())).await?);
         (record.key, record.value, record.headers) =
-            (source.key, source.value, source.headers.iter().collect());
+            (found.key.clone(), found.value.clone(), found.headers.iter().collect());
     }
     for (name, is_key) in [("key", true), ("value", false)] {
+        let original = source.as_mut().and_then(|(scan, found)| scan.decoder().decode(&*found, is_key));
         match params.0.get(name).map(Json::as_str) {
+            Some(Some(text)) if let Some(original) = &original => {
+                destination.set_edited(&mut record, is_key, text, original)?
+            }
             Some(Some(text)) => destination.set(&mut record, is_key, text)?,
             Some(None) if is_key => record.key = None,
             Some(None) => record.value = None,
             None => {}
         }
+    }
+    if source.is_some_and(|(_, found)| *found.topic != *topic) {
+        destination.check_outline(&record)?;
     }
     let mut writer = Writer::new(session).await?;
     writer.send(destination.admit(record)?).await?;

@@ -17,6 +17,10 @@ pub(super) enum Reading {
     /// Milliseconds since the epoch.
     Millis,
     Number,
+    /// A field that is compared with words, and so must be no object, nor a time if the order counts.
+    Words {
+        is_ordered: bool,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -30,7 +34,8 @@ fn canonical(text: &str) -> Option<(Clock, String)> {
     let (clock, millis) = match text.as_bytes() {
         [_, _, _, _, b'-', _, _, b'-', ..] => (
             Clock::Instant,
-            timestamp(&text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-")).ok()?,
+            timestamp(&text.replace(',', ".").replace(" UTC", "Z").replace(" +", "+").replace(" -", "-"))
+                .ok()?,
         ),
         [_, _, b':', ..] => (Clock::TimeOfDay, time_of_day(text).ok()?.into()),
         _ => return None,
@@ -49,6 +54,14 @@ impl Reading {
             },
             (Self::TimeOrText, Value::String(own)) if let Some((_, time)) = canonical(own) => text(time),
             (Self::Number, Value::String(own)) if own.parse::<f64>().is_ok_and(f64::is_finite) => typed(own)?,
+            (Self::Words { is_ordered: true }, Value::String(own)) if canonical(own).is_some() => {
+                return Err(format!(
+                    "'{own}' is a time; write the other one like '2026-01-31 09:00' or '09:00'"
+                ));
+            }
+            (Self::Words { .. }, Value::String(own)) if own.starts_with("{\"") => {
+                return Err(format!("{own:.60} is an object; choose a member with ->"));
+            }
             (Self::Number, Value::Null) => typed("null")?,
             _ => (shape, value.clone()),
         })
@@ -77,6 +90,12 @@ pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>) -> Result<E
             Some(_) => Reading::TimeOrText,
             None if literals.is_empty() => Reading::TimeOrText,
             None if literals.iter().all(|one| is_number(one)) => Reading::Number,
+            None if literals
+                .iter()
+                .all(|one| matches!(one, Expression::String(text) if !text.starts_with('{'))) =>
+            {
+                Reading::Words { is_ordered: !is_equality }
+            }
             None => return Ok(None),
         };
         let converted = part.rewrite(&mut |operand| {
@@ -88,6 +107,8 @@ pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>) -> Result<E
                         (Column::Key(path) | Column::Value(path), Reading::Number) if !path.is_empty() => {
                             return Ok(None);
                         }
+                        (Column::Value(_), _) => reading,
+                        (_, Reading::Words { .. }) => return Ok(None),
                         _ => reading,
                     };
                     columns.push(Column::Converted(*slot, reading));

@@ -76,6 +76,9 @@ impl Command {
                 "Use --last COUNT for the newest records, or --from end for those that arrive from now on.",
             ));
         }
+        if let Start::Time(1_000_000_000..10_000_000_000) = self.from {
+            output::warn("--from is a time in 1970. The number after @ counts milliseconds, not seconds.");
+        }
         let mut query = Query::default();
         query.start = if self.last.is_some() { Start::Newest } else { self.from };
         (query.limit, query.follow) = (self.last.or(self.count), self.follows());
@@ -147,6 +150,13 @@ impl Printer<'_> {
         let decoded = decoder.decode(record, is_key)?;
         if let Some(error) = &decoded.error {
             self.warn_once("values that cannot be decoded are printed in hexadecimal", record, error);
+        }
+        if !is_key && decoder.is_stray(&decoded) {
+            self.warn_once(
+                "some values are binary, and are printed as numbers or in hexadecimal",
+                record,
+                "-o json names the format",
+            );
         }
         Some(decoded.text.into_owned())
     }

@@ -5,8 +5,8 @@ mod file;
 #[cfg(not(feature = "services"))]
 #[path = "produce/without_services.rs"]
 mod file;
+mod input;
 
-use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -14,7 +14,6 @@ use client::{Record, RecordHeader};
 use operations::records::{Destination, Format, Partitioner, Timestamps, WriteOptions, Writer};
 use operations::{Error, Result, Session};
 use serde_json::json;
-use terminal::console::Console;
 
 use crate::output::{DryRun, Output, first_records, warn};
 
@@ -114,11 +113,11 @@ impl Command {
         Ok(options)
     }
 
-    /// Returns the records of standard input as they arrive. Blocking is harmless: the producer runs on the runtime's worker thread.
-    fn lines(&self, destination: &mut Destination<'_>) -> impl Iterator<Item = Result<Record>> {
-        if std::io::stdin().is_terminal() {
-            eprintln!("Each line is a record. Ctrl-D ends the input.");
-        }
+    fn records(
+        &self,
+        lines: impl IntoIterator<Item = input::Line>,
+        destination: &mut Destination<'_>,
+    ) -> Result<Vec<Record>> {
         let mut record = |line: std::io::Result<Vec<u8>>| {
             let line = line.map_err(|error| Error::invalid(error.to_string()))?;
             let line = String::from_utf8(line)
@@ -128,10 +127,10 @@ impl Command {
                 .ok_or_else(|| Error::invalid(format!("it has no '{separator}' after its key")))?;
             destination.line(Some(key).filter(|key| !key.is_empty()), value)
         };
-        let mut input = Console::standard();
-        let lines = (1..).zip(std::iter::from_fn(move || input.read_line().transpose()));
-        let lines = lines.filter(|(_, line)| !line.as_ref().is_ok_and(Vec::is_empty));
-        lines.map(move |(number, line)| record(line).map_err(|error| error.at(format!("line {number}"))))
+        lines
+            .into_iter()
+            .map(|(number, line)| record(line).map_err(|error| error.at(format!("line {number}"))))
+            .collect()
     }
 }
 
@@ -155,7 +154,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         command.file.records(&mut destination)?
     };
     if command.dry_run.dry_run {
-        let records = checked.map_or_else(|| command.lines(&mut destination).collect(), Ok)?;
+        let records =
+            checked.map_or_else(|| command.records(input::batches().flatten(), &mut destination), Ok)?;
         destination.notes().iter().for_each(warn);
         let preview = destination.preview(&records);
         return command
@@ -178,9 +178,10 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
         bar.finish_and_clear();
     } else {
-        for record in command.lines(&mut destination) {
-            let record = writer.or_fail(record).await?;
-            writer.send(record).await?;
+        for batch in input::batches() {
+            for record in writer.or_fail(command.records(batch, &mut destination)).await? {
+                writer.send(record).await?;
+            }
         }
     }
     destination.notes()[told..].iter().for_each(warn);

@@ -189,7 +189,7 @@ fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_righ
     let params = json!({
         "name": "target", "topic": "target", "target": "target", "from": "oldest", "position": "latest", "scope": "target", "value_format": "text", "count": 9, "value": "1", "file": "a.txt",
         "configs": {"retention.ms": "1"}, "plan": [{"topic": "target", "partition": 0, "new_offset": 1}], "type": "AVRO", "schema": "\"int\"",
-        "level": "NONE", "action": "delete", "password": "other", "acls": [acl], "user": "guest", "quota": "producer_byte_rate",
+        "ends": [[0, 1]], "partition": "0", "offset": "0", "level": "NONE", "action": "delete", "password": "other", "acls": [acl], "user": "guest", "quota": "producer_byte_rate",
         "script": "SELECT * FROM target;", "statement": "SELECT * FROM target;",
         "config": {"name": "target", "connector.class": "FileStreamSource", "file": "classified", "topic": "target"},
     });
@@ -198,9 +198,15 @@ fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_righ
         source.filter_map(|line| Some(line.strip_prefix('"')?.split_once("\" => ")?.0)).collect();
     assert!(operations.len() >= 45, "{operations:?}");
     // These succeed for a user without rights, and list nothing.
-    let harmless = "cluster.overview history lineage topics.list groups.list transactions.list schemas.list sql.catalog sql.split";
+    let harmless = "cluster.overview history lineage topics.list groups.list transactions.list schemas.list sql.catalog sql.split attention tiers.list queries.list";
     let mut not_refused = Vec::new();
     for operation in operations {
+        let mut params = params.clone();
+        match operation {
+            "queries.control" => params["action"] = "terminate".into(),
+            _ if operation.starts_with("brokers.") => params["name"] = "1".into(),
+            _ => {}
+        }
         let [anonymous, guest] =
             ["anonymous", "guest"].map(|user| console_call(&site, &console, user, operation, &params));
         let context = format!("{operation}: {anonymous:?} {guest:?}");

@@ -156,6 +156,52 @@ async fn a_write_is_encoded_like_the_topics_records() {
 }
 
 #[tokio::test]
+async fn an_old_record_keeps_its_type_its_partition_and_its_order() {
+    let shell = Shell::start(&[]).await;
+    shell.run("ottla topic create events bare prices; ottla topic create grown -p 2; ottla topic create merged -p 7");
+    let schema = r#"syntax = "proto3"; message Created { int32 id = 1; } message Deleted { int32 id = 1; int32 why = 2; }"#;
+    shell.register("events-value", json!({"schemaType": "PROTOBUF", "schema": schema})).await;
+    shell.says(r#"ottla produce events '{"why":77}'; ottla sql --dialect standard -e 'SELECT * FROM events' --output csv"#, "0,77");
+    shell.run(r#"seq -f '{"id":%g}' 120 | ottla produce events --message Created; ottla consume events -n 1 -o json | sed 's/,"why":77//' | ottla produce events -f -"#);
+    shell.says("ottla consume events --last 1 -o json", r#""value_type":"Deleted""#);
+
+    shell.run("seq -f k%g:old 600 | ottla produce grown -K:; ottla topic partitions grown 5");
+    shell.run(r#"ottla consume grown -k k1 -o json | sed 's/"old"/null/' | ottla produce grown -f -"#);
+    shell.prints("ottla consume grown -k k1 -o json | cut -d, -f2 | uniq | wc -l", "1");
+    shell.run("seq -f k%g:new 600 | ottla produce grown -K: --partitioner murmur2");
+    shell.refuses("ottla topic replay grown --to merged --yes", "out of order");
+    shell.run("ottla consume grown --export | ottla produce merged -f -");
+    shell.prints("ottla consume merged -K: | tac | sort -sut: -k1,1 | grep -c new", "600");
+
+    shell.send(Record::new("bare").value(&b"\x08\x01\x22\x01x"[..])).await;
+    std::fs::write(shell.platform.path("s.proto"), schema).unwrap();
+    shell.run(
+        "as='bare --proto s.proto --message Created'; ottla consume $as | sed s/:1/:2/ | ottla produce $as",
+    );
+    shell.prints("ottla consume bare --last 1", "0802220178");
+
+    let price = json!({"type": "bytes", "logicalType": "decimal", "precision": 30, "scale": 2});
+    shell
+        .register(
+            "prices-value",
+            avro("P", json!({"p": price, "f": "float", "headers": {"type": "map", "values": "string"}})),
+        )
+        .await;
+    shell.refuses("ottla topic replay bare --to prices --yes", "--raw");
+    shell.refuses(r#"ottla produce prices '{"p":"19,90","f":1,"headers":{}}'"#, "the field p");
+    shell.refuses(r#"ottla produce prices '{"p":1,"f":16777217,"headers":{}}'"#, "the field f");
+    shell.run(r#"ottla produce prices '{"p":123456789012345678.01,"f":1,"headers":{"day":"2026-03-01"}}'"#);
+    shell.refuses("ottla topic replay events --to prices --yes", "--raw");
+    shell.prints(
+        r#"ottla consume prices -w "p > 123456789012345678.0 AND headers->day = '2026-03-01'" | wc -l"#,
+        "1",
+    );
+    for condition in ["headers->day > '2026-3-1'", "f = 'one' AND missing IS NULL", "headers = 'a'"] {
+        shell.refuses(&format!("ottla consume prices -w \"{condition}\""), "could not be tested");
+    }
+}
+
+#[tokio::test]
 async fn a_search_sees_times_text_and_binary_records() {
     let shell = Shell::start(&[]).await;
     shell.run("ottla topic create paid mail bare");
@@ -214,6 +260,8 @@ async fn an_import_or_replay_is_checked_before_its_first_record() {
         "--file-type",
     );
     shell.refuses("ottla produce t < old.jsonl", "--file -");
+    shell.refuses("printf '1\nnull\n' | ottla produce t", "line 2");
+    shell.refuses("seq -f '[%g]' 10 | ottla produce new; ottla produce new '[11'", "invalid JSON");
     shell.says("ottla produce t --file t.csv --dry-run", "'rate' is written as text");
     shell.says(
         "ottla produce t --file t.csv --column-type zip=text,rate=number --dry-run",

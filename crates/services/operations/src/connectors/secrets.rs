@@ -6,7 +6,8 @@ use regex::Regex;
 use serde_json::Value as Json;
 
 const MASK: &str = "••••••";
-const SECRET_NAMES: [&str; 12] = [
+const SECRET_NAMES: [&str; 13] = [
+    "keyfile",
     "password",
     "passphrase",
     "secret",
@@ -24,8 +25,8 @@ const SECRET_NAMES: [&str; 12] = [
 /// A password in a URL or connection string is between the two groups.
 static IN_TEXT: LazyLock<[Regex; 2]> = LazyLock::new(|| {
     [
-        r"(://[^/:@\s]*:|:thin:\w+/)[^/\s]*(@)",
-        r"([?&;:\s]\w*(?i-u:password|pwd|secret|token|api_?key)\w*=)(?:\{[^}]*\}|'[^']*'|[^&;\s]*)()",
+        r"(://[^/:@\s]*:|:thin:\w+/)[^\s?;]*(@)",
+        r"((?:^|[?&;:\s])[\w-]*(?i-u:password|pwd|secret|token|sig|(?:api|account|access)[_-]?key)\w*=)(?:\{[^}]*\}|'[^']*'|[^&;\s]*)()",
     ]
     .map(|pattern| Regex::new(pattern).expect("it is valid"))
 });
@@ -64,7 +65,9 @@ mod tests {
             "mysql://app:s3@h/d",
             "jdbc:sqlserver://h;PWD={a;s3};app",
             "jdbc:oracle:thin:app/s3@h",
-            "user=app password='a s3'",
+            "password='a s3' user=app",
+            "AccountKey=s3;SharedAccessKey=s3",
+            "pg://a:s3/s3@h/d?sig=s3&api-key=s3",
         ];
         let mut all = serde_json::json!({"config": {"API_KEY": "s3"}, "traces": urls});
         hide_secrets(&mut all);

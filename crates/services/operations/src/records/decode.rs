@@ -7,7 +7,7 @@ use client::{ConsumerRecord, RecordHeader};
 use protocol::coordinator_record::CoordinatorLog;
 use serde_json::{Value as Json, json};
 
-use super::format::{check_json, hex, is_printable};
+use super::format::{check_json, hex, is_printable, looks_like_float};
 use super::frame::{Frame, Parts};
 use super::registry::{SchemaDecoder, Typed};
 use super::sample::Sample;
@@ -54,6 +54,8 @@ pub struct Decoder {
     formats: [Format; 2],
     /// The binary format that the topic's records have, although single ones may look like text or have a schema id.
     usual: [Option<Format>; 2],
+    /// Whether what is shown as integers looks like floats or doubles.
+    pub(super) may_be_floats: [bool; 2],
     internal: Option<CoordinatorLog>,
     /// The type of values that name no schema.
     pub(super) message: Option<Typed>,
@@ -66,6 +68,7 @@ impl Decoder {
             schemas: SchemaDecoder::new(session),
             formats,
             usual: [None; 2],
+            may_be_floats: [false; 2],
             internal: internal::log_of(topic),
             message: None,
         }
@@ -92,6 +95,22 @@ impl Decoder {
                 _ => (2 * unframed > all).then_some(Format::Hex),
             }
         });
+        self.may_be_floats = [true, false].map(|is_key| {
+            let numbers =
+                Vec::from_iter(sample.with(is_key).filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0)));
+            let floats = numbers.iter().filter(|(_, bytes)| looks_like_float(bytes)).count();
+            self.formats[usize::from(!is_key)] == Format::Auto
+                && self.usual(is_key).is_some()
+                && 10 * floats > 8 * numbers.len()
+        });
+    }
+
+    /// Whether a value is binary although those of its topic are not, so that its text would be written back as text.
+    pub fn is_stray(&self, value: &Decoded<'_>) -> bool {
+        self.formats[1] == Format::Auto
+            && self.usual[1].is_none()
+            && value.error.is_none()
+            && (value.format == Format::Hex || value.format.width().is_some())
     }
 
     pub(super) fn usual(&self, is_key: bool) -> Option<Format> {

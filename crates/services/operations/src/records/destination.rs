@@ -10,12 +10,12 @@ use client::admin::ResourceType;
 use client::{Record, RecordHeader};
 use serde_json::{Value as Json, json};
 
-use super::encode::{Encoder, Encoding};
+use super::encode::{Encoder, Encoding, Printed};
 use super::frame::{Frame, Parts, part_name};
 use super::limits::{self, Limits};
 use super::partitioning::Partitioning;
 use super::sample::Sample;
-use super::{Choice, Decoder, Format, Partitioner};
+use super::{Choice, Decoded, Decoder, Format, Partitioner};
 use crate::{Error, ErrorKind, Result, Session, snapshot, time};
 
 /// The records that a preview shows.
@@ -79,8 +79,10 @@ pub struct Destination<'a> {
     sample: Sample,
     /// What [`outline`] gives for the keys and for the values of the sample.
     outlines: [BTreeSet<Format>; 2],
+    /// Whether an empty outline has been filled in from the registry.
+    knows_subjects: bool,
     limits: Limits,
-    encoders: BTreeMap<(bool, Format), Encoder>,
+    encoders: BTreeMap<(bool, Printed), Encoder>,
     admitted_bytes: usize,
     notes: Vec<String>,
 }
@@ -154,6 +156,7 @@ impl<'a> Destination<'a> {
             limits: Limits::new(&configs, time::now_ms()),
             encoders: BTreeMap::new(),
             admitted_bytes: 0,
+            knows_subjects: false,
             notes,
         })
     }
@@ -174,13 +177,17 @@ impl<'a> Destination<'a> {
         &self.notes
     }
 
-    /// Returns the encoder that the options choose, or else that for `format`.
-    pub(super) fn encoder(&mut self, is_key: bool, format: Format) -> Result<&Encoder> {
-        if !self.encoders.contains_key(&(is_key, format)) {
+    /// Returns the encoder that the options choose, or else that for what a text was printed from.
+    pub(super) fn encoder(&mut self, is_key: bool, printed: Printed) -> Result<&Encoder> {
+        let (format, id) = (printed.format, (is_key, printed));
+        if !self.encoders.contains_key(&id) {
             let chosen = &self.options.choices[usize::from(!is_key)];
             let choice = if chosen.is_open() { &Choice { format, ..Choice::default() } } else { chosen };
-            let encoder =
+            let mut encoder =
                 Encoder::new(self.session, &self.topic, is_key, choice, &self.sample, &mut self.decoder)?;
+            if chosen.is_open() && format == Format::Registry {
+                encoder.narrow(self.session, &self.topic, &id.1)?;
+            }
             if encoder.is_irregular() {
                 self.note(format!(
                     "Some {}s of {} have bytes that their text does not show. An export copies them exactly.",
@@ -188,9 +195,9 @@ impl<'a> Destination<'a> {
                     self.topic
                 ));
             }
-            self.encoders.insert((is_key, format), encoder);
+            self.encoders.insert(id.clone(), encoder);
         }
-        Ok(&self.encoders[&(is_key, format)])
+        Ok(&self.encoders[&id])
     }
 
     /// Encodes the key or the value of a record.
@@ -198,7 +205,30 @@ impl<'a> Destination<'a> {
     /// # Errors
     /// The text does not fit, or the encoding is unclear.
     pub fn set(&mut self, record: &mut Record, is_key: bool, text: &str) -> Result<()> {
-        self.encoder(is_key, Format::Auto)?.encode(text, None).map(|encoded| encoded.put(record, is_key))
+        self.encoder(is_key, Printed::default())?.encode(text).map(|encoded| encoded.put(record, is_key))
+    }
+
+    /// Like [`Self::set`] for the edited text of `original`, which keeps its type, or stays binary.
+    ///
+    /// # Errors
+    /// The text does not fit, or the topic does not have that type.
+    pub fn set_edited(
+        &mut self,
+        record: &mut Record,
+        is_key: bool,
+        text: &str,
+        original: &Decoded<'_>,
+    ) -> Result<()> {
+        let printed = match &original.schema {
+            Some(typed) => {
+                Printed { format: Format::Registry, schema_id: typed.number(), type_name: typed.name() }
+            }
+            None if original.format == Format::Hex && Format::Hex.encode(text).is_ok() => {
+                Printed { format: Format::Hex, ..Printed::default() }
+            }
+            None => Printed::default(),
+        };
+        self.encoder(is_key, printed)?.encode(text).map(|encoded| encoded.put(record, is_key))
     }
 
     /// Encodes and admits a record.
@@ -251,7 +281,7 @@ impl<'a> Destination<'a> {
             &record.key,
         ) {
             (None, Some(key)) if record.value.is_none() => Some(self.tombstone_partition(key)?),
-            (None, Some(key)) => Some(self.partitioning.find(key)?),
+            (None, Some(key)) => Some(self.place(key)?),
             (Some(index), _) if !(0..count as i32).contains(&index) => {
                 return Err(Error::invalid(format!(
                     "Topic '{topic}' has no partition {index}: it has {count}."
@@ -269,7 +299,7 @@ impl<'a> Destination<'a> {
                 "No record with this key was found in {topic}-{index}, so the tombstone may delete nothing."
             ));
         }
-        if self.limits.has_expired(&record) {
+        if self.limits.expires_within(&record, 0) {
             if self.options.timestamps.is_none() {
                 return Err(Error::invalid(format!(
                     "The record is from {}, so the retention of {topic} would delete it. Raise retention.ms, or choose --timestamps now or keep.",
@@ -277,12 +307,56 @@ impl<'a> Destination<'a> {
                 )));
             }
             self.note("Some records are older than retention.ms, and will be deleted.");
+        } else if self.limits.expires_within(&record, 3_600_000) {
+            self.note(
+                "Some records will be older than retention.ms within an hour. --timestamps now renews them.",
+            );
         }
         self.admitted_bytes += limits::size(&record);
         if self.limits.partition_bytes.is_some_and(|most| (self.admitted_bytes / count) as i64 > most) {
             self.note("The records exceed retention.bytes, so the oldest will be deleted.");
         }
         Ok(record)
+    }
+
+    /// Returns the partition of a key, and notes why it could be another.
+    fn place(&mut self, key: &[u8]) -> Result<i32> {
+        let partition = self.partitioning.find(key)?;
+        if self.partitioning.is_doubtful(key, partition) {
+            self.note("The topic has too few keys to show its partitioner, so Java's was used. --partitioner chooses another.");
+        }
+        if !self.sample.is_complete
+            && self.partitioning.earlier_partition(key).is_some_and(|earlier| earlier != partition)
+        {
+            self.note("Partitions were added to the topic, so older records with the same key may be in another one.");
+        }
+        Ok(partition)
+    }
+
+    /// Refuses to copy from a topic whose keys or values have none of this one's formats.
+    pub(super) fn check_source(&mut self, source: &mut Self) -> Result<()> {
+        for is_key in [true, false] {
+            let [own, other] = [&mut *self, &mut *source].map(|Self { sample, decoder, .. }| {
+                let names = sample
+                    .with(is_key)
+                    .filter_map(|(record, _)| Some(decoder.decode_start(record, is_key, 0)?.decoder));
+                BTreeSet::from_iter(names.map(|name| if name == "json" { "text" } else { name }))
+            });
+            if let Some((own, other)) =
+                own.first().zip(other.first()).filter(|_| own.is_disjoint(&other) && !self.options.raw)
+            {
+                return Err(self.foreign_format(is_key, other, own));
+            }
+        }
+        Ok(())
+    }
+
+    fn foreign_format(&self, is_key: bool, found: &str, usual: &str) -> Error {
+        Error::invalid(format!(
+            "The {} has the format {found}, but those of {} have {usual}. --raw writes it anyway.",
+            part_name(is_key),
+            self.topic
+        ))
     }
 
     /// A tombstone has an effect only where its key is.
@@ -316,6 +390,7 @@ impl<'a> Destination<'a> {
             Some(key) if kept.is_some_and(|index| !own.has_keys() || own.seen_in(key).contains(&index)) => {
                 kept
             }
+            Some(_) if own.has_keys() && before.is_none() => None,
             Some(key) if own.has_keys() => Some(own.find(key).or_else(|error| kept.ok_or(error))?),
             Some(key) => Some(source.partitioner.unwrap_or(Partitioner::Murmur2).partition(key, own.count)),
         };
@@ -327,7 +402,21 @@ impl<'a> Destination<'a> {
     }
 
     /// Refuses a copy that the topic's consumers evidently could not read.
-    fn check_outline(&self, record: &Record) -> Result<()> {
+    ///
+    /// # Errors
+    /// Its key or value has another format.
+    pub fn check_outline(&mut self, record: &Record) -> Result<()> {
+        if !std::mem::replace(&mut self.knows_subjects, true) {
+            for (index, is_key) in [true, false].into_iter().enumerate() {
+                if self.outlines[index].is_empty()
+                    && self
+                        .encoder(is_key, Printed::default())
+                        .is_ok_and(|own| own.candidates[0].schema().is_some())
+                {
+                    self.outlines[index].insert(Format::Registry);
+                }
+            }
+        }
         for ((is_key, usual), choice) in
             [true, false].into_iter().zip(&self.outlines).zip(&self.options.choices)
         {
@@ -336,13 +425,7 @@ impl<'a> Destination<'a> {
                 && choice.is_open()
                 && !self.options.raw
             {
-                return Err(Error::invalid(format!(
-                    "Its {} has the format {}, but those of {} have {}. --raw writes it anyway.",
-                    part_name(is_key),
-                    own.name(),
-                    self.topic,
-                    other.name()
-                )));
+                return Err(self.foreign_format(is_key, own.name(), other.name()));
             }
         }
         Ok(())
@@ -361,7 +444,7 @@ impl<'a> Destination<'a> {
         let describe = |one: &Encoding| {
             one.schema().map_or_else(|| json!({"title": one.title()}), |typed| typed.describe(session))
         };
-        let [key, value] = [true, false].map(|is_key| match self.encoder(is_key, Format::Auto) {
+        let [key, value] = [true, false].map(|is_key| match self.encoder(is_key, Printed::default()) {
             Ok(encoder) => describe(&encoder.candidates[0]),
             Err(error) => json!({"title": "unclear", "error": error.message}),
         });

@@ -14,6 +14,8 @@ use super::sample::Sample;
 use super::{Decoder, Format};
 use crate::{Error, Result, Service, Session};
 
+const JSON_EVIDENCE: usize = 10;
+
 /// A Protobuf schema that is in no registry.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -52,6 +54,15 @@ impl Choice {
     pub(super) fn is_open(&self) -> bool {
         self.format == Format::Auto && !self.needs_schema()
     }
+}
+
+/// What a text was decoded from.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Printed {
+    pub(super) format: Format,
+    pub(super) schema_id: Option<i32>,
+    /// The name of its record or message.
+    pub(super) type_name: Option<String>,
 }
 
 /// A key or value, and the header that names its schema.
@@ -157,10 +168,7 @@ impl Encoder {
         if choice.is_open()
             && let Some(usual) = decoder.usual(is_key)
         {
-            let numbers =
-                Vec::from_iter(sample.with(is_key).filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0)));
-            encoder.may_be_floats =
-                10 * numbers.iter().filter(|(_, bytes)| looks_like_float(bytes)).count() > 8 * numbers.len();
+            encoder.may_be_floats = decoder.may_be_floats[usize::from(!is_key)];
             encoder.may_have_schema =
                 sample.with(is_key).all(|(record, _)| Frame::of(record, is_key).is_some());
             encoder.lacks_registry = session.target().url(Service::Registry).is_none();
@@ -204,10 +212,16 @@ impl Encoder {
                     return Err(Error::invalid(format!("Kafka's own records need --{part}-format hex.")));
                 }
                 _ => {
-                    plain.insert(if decoded.format == Format::Json { Format::Text } else { decoded.format });
+                    plain.insert(decoded.format);
                     balance -= 1;
                 }
             }
+        }
+        // Where all are JSON, a text that is not is a mistake. A few records are too little evidence of that.
+        if (plain.contains(&Format::Text) || sample.records.len() < JSON_EVIDENCE)
+            && plain.remove(&Format::Json)
+        {
+            plain.insert(Format::Text);
         }
         if let Some(error) = undecodable.filter(|_| choice.is_open() && seen.is_empty()) {
             return Err(Error::invalid(format!(
@@ -234,6 +248,30 @@ impl Encoder {
         }
     }
 
+    /// Leaves only the type that a text was printed from, which need not be in the sample.
+    pub(super) fn narrow(&mut self, session: &Session, topic: &str, printed: &Printed) -> Result<()> {
+        let has_name = |one: &Encoding| {
+            printed.type_name.is_none() || one.schema().and_then(Typed::name) == printed.type_name
+        };
+        let has_id = |one: &&Encoding| {
+            printed.schema_id.is_some() && one.schema().and_then(Typed::number) == printed.schema_id
+        };
+        self.candidates.retain(has_name);
+        let same = self.candidates.iter().find(has_id).cloned();
+        if let Some(same) = same
+            .or_else(|| registry::printed_type(session, topic, self.is_key, printed).map(Encoding::Schema))
+        {
+            self.candidates = vec![same];
+        }
+        match printed.type_name.as_ref().filter(|_| self.candidates.is_empty()) {
+            Some(name) => Err(Error::invalid(format!(
+                "{topic} has no type {name}. Choose one with {0}subject or {0}message.",
+                self.prefix()
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// What the flags for its schema start with.
     fn prefix(&self) -> &'static str {
         if self.is_key { "--key-" } else { "--" }
@@ -244,13 +282,13 @@ impl Encoder {
         !self.irregular.is_empty()
     }
 
-    /// Encodes one key or value. `printed_with` is the id of the schema that its text came from.
-    pub(super) fn encode(&self, text: &str, printed_with: Option<i32>) -> Result<Encoded> {
+    /// Encodes one key or value.
+    pub(super) fn encode(&self, text: &str) -> Result<Encoded> {
         if let Some(known) = self.irregular.get(text) {
             return Ok(known.clone());
         }
         let part = part_name(self.is_key);
-        let encoded = self.choose(text, printed_with).map_err(|error| match self.may_have_schema {
+        let encoded = self.choose(text).map_err(|error| match self.may_have_schema {
             true => Error::invalid(format!(
                 "{error} If the topic has a schema, name its registry with --registry-url."
             )),
@@ -269,7 +307,7 @@ impl Encoder {
         Err(Error::invalid(format!("The topic's {part}s {doubt}.")))
     }
 
-    fn choose(&self, text: &str, printed_with: Option<i32>) -> Result<Encoded> {
+    fn choose(&self, text: &str) -> Result<Encoded> {
         let (mut fitting, mut errors) = (Vec::new(), Vec::new());
         for candidate in &self.candidates {
             match candidate.encode(text) {
@@ -283,9 +321,7 @@ impl Encoder {
             }
         };
         prefer(&|encoding, _| encoding.schema().is_none_or(|typed| typed.prints_as(text)));
-        prefer(&|encoding, _| {
-            printed_with.is_some() && encoding.schema().and_then(Typed::number) == printed_with
-        });
+
         prefer(&|_, encoded| self.existing.contains(encoded));
         let (part, prefix) = (part_name(self.is_key), self.prefix());
         let Some(((first, encoded), others)) = fitting.split_first() else {

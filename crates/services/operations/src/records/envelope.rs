@@ -23,6 +23,7 @@ pub fn line(decoder: &mut Decoder, record: &ConsumerRecord) -> String {
             |name: &str, value: Json| _ = write!(encodings, r#","{}_{name}":{value}"#, part_name(is_key));
         add("format", found.decoder.into());
         found.schema_id.into_iter().for_each(|id| add("schema_id", id.into()));
+        found.schema.iter().filter_map(|typed| typed.name()).for_each(|name| add("type", name.into()));
         if !found.is_json() {
             return Json::from(found.text).to_string();
         }
@@ -50,7 +51,9 @@ pub fn line(decoder: &mut Decoder, record: &ConsumerRecord) -> String {
 
 /// Whether a text is such a line.
 pub(super) fn is_line(text: &str) -> bool {
-    (text.contains("\"value_format\"") || text.contains("\"key_format\""))
+    [r#""value_format""#, r#""key_format""#, r#""key":null,"value":null"#]
+        .iter()
+        .any(|mark| text.contains(mark))
         && serde_json::from_str::<Json>(text)
             .is_ok_and(|line| line["offset"].is_number() && line["headers"].is_array())
 }

@@ -164,7 +164,7 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
     let by_name = options.name.rsplit_once('.').and_then(|(_, extension)| extension.parse().ok());
     let by_name = separator.map(|_| FileType::Csv).or(by_name);
     let by_content = || {
-        if text.trim_start().starts_with(['{', '[']) && json(&text).is_ok() {
+        if text.trim_start().starts_with(['{', '[']) && json(&text, true).is_ok() {
             FileType::Json
         } else {
             FileType::Text
@@ -182,7 +182,9 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
             Err(Error::invalid("the file is HTML or XML, not a workbook; save it as .xlsx or .csv"))
         }
         FileType::Csv | FileType::Excel => table::csv(&text, separator, &options.column_types),
-        FileType::Json => json(&text),
+        FileType::Json => {
+            json(&text, ![".jsonl", ".ndjson"].iter().any(|end| options.name.to_lowercase().ends_with(end)))
+        }
         FileType::Text => {
             let text = text.replace("\r\n", "\n");
             let values = (1..)
@@ -232,12 +234,13 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<(String, Option<String
     ))
 }
 
-fn json(text: &str) -> Result<Contents> {
+fn json(text: &str, may_be_array: bool) -> Result<Contents> {
     let values =
         serde_json::Deserializer::from_str(text).into_iter::<&RawValue>().collect::<Result<Vec<_>, _>>();
     let mut values = values.map_err(|error| Error::invalid(format!("invalid JSON: {error}")))?;
-    let is_array = matches!(values[..], [only] if only.get().starts_with('['));
-    if let [only] = values[..]
+    let is_array = matches!(values[..], [only] if only.get().starts_with('[') && (may_be_array || only.get().contains('\n')));
+    if is_array
+        && let [only] = values[..]
         && let Ok(items) = serde_json::from_str(only.get())
     {
         values = items;

@@ -157,8 +157,11 @@ pub(super) fn check_json(text: &str) -> Result<&str> {
 }
 
 pub(super) fn is_printable(bytes: &[u8]) -> bool {
-    !bytes.iter().any(|byte| byte.is_ascii_control() && !b"\t\n\r".contains(byte))
-        && std::str::from_utf8(bytes).is_ok()
+    // The lines of logs can have color codes.
+    let is_binary = |(at, byte): (usize, &u8)| {
+        byte.is_ascii_control() && !b"\t\n\r".contains(byte) && !bytes[at..].starts_with(b"\x1b[")
+    };
+    !bytes.iter().enumerate().any(is_binary) && std::str::from_utf8(bytes).is_ok()
 }
 
 /// Whether the bytes are a float or double of an everyday size. Few integers are.

@@ -45,8 +45,8 @@ impl Limits {
         }
     }
 
-    pub(super) fn has_expired(&self, record: &Record) -> bool {
-        record.timestamp.zip(self.kept_from).is_some_and(|(time, oldest)| time < oldest)
+    pub(super) fn expires_within(&self, record: &Record, ms: i64) -> bool {
+        record.timestamp.zip(self.kept_from).is_some_and(|(time, oldest)| time < oldest + ms)
     }
 
     pub(super) fn check(&self, record: &Record) -> Result<()> {

@@ -65,6 +65,10 @@ pub(super) struct Partitioning {
     pub(super) partitioner: Option<Partitioner>,
     /// Whether some keys were placed when the topic had fewer partitions.
     pub(super) has_grown: bool,
+    /// The number of partitions that it had then.
+    earlier_count: Option<usize>,
+    /// Other hashes that the keys fit as well.
+    rivals: Vec<Partitioner>,
 }
 
 impl Partitioning {
@@ -97,7 +101,14 @@ impl Partitioning {
                 .into_iter()
                 .find(|one| is_evident(one, 2) && (1..count).any(|earlier| fits(one, earlier))),
         };
-        Self { count, known, partitioner, has_grown: current.is_none() }
+        let earlier_count = partitioner
+            .filter(|_| current.is_none())
+            .and_then(|one| (1..count).find(|earlier| fits(&one, *earlier)));
+        let rivals = Partitioner::ALL
+            .into_iter()
+            .filter(|one| !known.is_empty() && Some(*one) != partitioner && fits(one, count))
+            .collect();
+        Self { count, known, partitioner, earlier_count, rivals, has_grown: current.is_none() }
     }
 
     pub(super) fn has_keys(&self) -> bool {
@@ -107,6 +118,16 @@ impl Partitioning {
     /// The partitions in which the key has been seen.
     pub(super) fn seen_in(&self, key: &[u8]) -> &[i32] {
         self.known.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Where an unseen key was put before the topic grew.
+    pub(super) fn earlier_partition(&self, key: &[u8]) -> Option<i32> {
+        Some(self.partitioner?.partition(key, self.earlier_count?)).filter(|_| self.seen_in(key).is_empty())
+    }
+
+    /// Whether another hash that fits the keys would put this one elsewhere.
+    pub(super) fn is_doubtful(&self, key: &[u8], partition: i32) -> bool {
+        self.rivals.iter().any(|one| one.partition(key, self.count) != partition)
     }
 
     pub(super) fn find(&self, key: &[u8]) -> Result<i32> {

@@ -117,7 +117,7 @@ impl Importer {
             })?;
             let subject = definition.subject.replace(TOPIC, &destination.topic);
             destination.note(format!(
-                "The {} schema {id} of the export goes to the subject {subject}.",
+                "The {} schema {id} of the export becomes the latest version of {subject}, unless that subject has it already.",
                 part_name(*is_key)
             ));
         }

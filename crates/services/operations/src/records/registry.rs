@@ -8,7 +8,7 @@ use formats::plain::RecordType;
 use formats::{Kind, RegisteredSchema, RegistryClient, SchemaChoice};
 use serde_json::{Value as Json, json};
 
-use super::encode::Encoded;
+use super::encode::{Encoded, Printed};
 use super::format::check_json;
 use super::frame::{Frame, SchemaId, part_name};
 use super::{Choice, Decoded, Format, ProtoFile};
@@ -220,6 +220,17 @@ pub(super) fn writable_types(
         Some(schema) if types.is_empty() => Err(no_message(schema, is_key)),
         _ => Ok(types),
     }
+}
+
+/// Returns the type that a text was printed from, unless its id means something else for this topic and registry.
+pub(super) fn printed_type(session: &Session, topic: &str, is_key: bool, printed: &Printed) -> Option<Typed> {
+    let (id, registry) = (printed.schema_id?, session.registry().ok()?);
+    let (schema, used) = (registry.schema(id).ok()?, registry.subjects_of(id).ok()?);
+    let mut types =
+        [printed.type_name.as_deref(), None].into_iter().flat_map(|name| RecordType::all(&schema, name));
+    let record_type = types.find(|one| one.name() == printed.type_name)?;
+    let is_own = subjects(topic, is_key, record_type.name()).iter().any(|subject| used.contains(subject));
+    is_own.then_some(Typed { record_type, id: Some(SchemaId::Number(id)), is_in_header: false })
 }
 
 /// Returns the latest schema of the first subject that exists.

@@ -2,13 +2,14 @@
 //!
 //! Invariant: all records have been counted and checked before the first is sent, and no later ones are sent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::BuildHasher;
 
 use client::{ConsumerRecord, Record};
 use serde_json::{Value as Json, json};
 
 use super::destination::PREVIEW;
-use super::partitioning::Partitioning;
+
 use super::{Destination, Query, Scan, Start, WriteOptions, Writer};
 use crate::{Error, Result, Session};
 
@@ -42,7 +43,7 @@ pub struct Replay<'a> {
     query: Query,
     target: Option<String>,
     options: WriteOptions,
-    source: Partitioning,
+    source: Destination<'a>,
     destinations: BTreeMap<String, Destination<'a>>,
 }
 
@@ -62,7 +63,7 @@ impl<'a> Replay<'a> {
         let start = if query.start == Start::Newest { Start::Oldest } else { query.start };
         let query = Query { follow: false, start, ..query };
         let mut scan = Scan::open(session, query.clone()).await?;
-        let source = Destination::open(session, &query.topic, WriteOptions::default()).await?.partitioning;
+        let source = Destination::open(session, &query.topic, WriteOptions::default()).await?;
         let spans: Json =
             scan.remaining().iter().map(|span| json!([span.partition, span.from, span.to])).collect();
         let query = Query { resume: Some(scan.remaining()), ..query };
@@ -74,10 +75,20 @@ impl<'a> Replay<'a> {
             source,
             destinations: BTreeMap::new(),
         };
-        let (mut count, mut first) = (0, Vec::new());
+        let (mut count, mut first, mut sources) = (0, Vec::new(), HashMap::new());
         while let Some(records) = scan.next().await? {
             for record in records {
                 let copy = replay.copy(&record).await?;
+                // Partitions are read in no particular order.
+                if target.is_some() && record.key.is_some() && !replay.options.raw {
+                    let place = sources.hasher().hash_one((&copy.key, copy.partition));
+                    if *sources.entry(place).or_insert(record.partition) != record.partition {
+                        return Err(Error::invalid(format!(
+                            "The key at partition {}, offset {} is also in another partition, so its records could arrive out of order. An export and import merges them by time; --raw sends them anyway.",
+                            record.partition, record.offset
+                        )));
+                    }
+                }
                 first.extend((count < PREVIEW).then(|| scan.decoder().summary(&copy)));
                 count += 1;
             }
@@ -110,10 +121,12 @@ impl<'a> Replay<'a> {
                     "The records come from more than {TARGETS_MAX} topics. Choose some with --where."
                 )));
             }
-            self.destinations.insert(
-                topic.clone(),
-                Destination::open(self.session, &topic, self.options.clone()).await.map_err(at)?,
-            );
+            let mut destination =
+                Destination::open(self.session, &topic, self.options.clone()).await.map_err(at)?;
+            if self.target.is_some() {
+                destination.check_source(&mut self.source).map_err(at)?;
+            }
+            self.destinations.insert(topic.clone(), destination);
         }
         let destination = self.destinations.get_mut(&topic).expect("it has been opened");
         let copy = Record {
@@ -124,9 +137,9 @@ impl<'a> Replay<'a> {
             ..Record::new(topic)
         };
         if self.target.is_some() {
-            destination.admit_copy(copy, &self.source)
+            destination.admit_copy(copy, &self.source.partitioning)
         } else {
-            destination.admit(copy)
+            destination.check_outline(&copy).and_then(|()| destination.admit(copy))
         }
         .map_err(at)
     }

@@ -247,7 +247,14 @@ impl Scan {
         let unseen = unseen.map(|name| format!("No record has the field {name}. Text needs single quotes."));
         let held_back = (self.held_back > 0)
             .then(|| format!("Offsets behind an open transaction, which were not read: {}.", self.held_back));
-        [untested, unseen, held_back].into_iter().flatten().collect()
+        let floats = ["key", "value"]
+            .into_iter()
+            .zip(self.matcher.decoder.may_be_floats)
+            .filter(|(_, may_be)| *may_be);
+        let floats = floats.map(|(part, _)| {
+            format!("The {part}s are read as integers, but may have the {part} format float or double.")
+        });
+        [untested, unseen, held_back].into_iter().flatten().chain(floats).collect()
     }
 
     /// The decoder of its records.
@@ -279,6 +286,11 @@ impl Scan {
             "done": self.total - length(&open).saturating_add(waiting).min(self.total), "total": self.total, "unread": length(&self.remaining()),
         })
     }
+}
+
+fn is_same_object(a: &str, b: &str) -> bool {
+    let parse = |text: &str| text.starts_with('{').then(|| serde_json::from_str::<Json>(text).ok()).flatten();
+    parse(b).is_some_and(|b| parse(a) == Some(b))
 }
 
 fn length(spans: &[Span]) -> i64 {
@@ -393,7 +405,10 @@ impl Matcher {
             let is_quoted = |key: &str| {
                 key.starts_with('"') && serde_json::from_str::<String>(key).is_ok_and(|key| key == *wanted)
             };
-            if !key.as_deref().is_some_and(|key| key == wanted || is_quoted(key)) {
+            if !key
+                .as_deref()
+                .is_some_and(|key| key == wanted || is_quoted(key) || is_same_object(key, wanted))
+            {
                 return Ok(false);
             }
         }

@@ -34,7 +34,7 @@ pub(super) mod filter {
 pub(super) mod registry {
     use bytes::Bytes;
 
-    use crate::records::encode::Encoded;
+    use crate::records::encode::{Encoded, Printed};
     use crate::records::frame::Frame;
     use crate::records::{Choice, Decoded, ProtoFile};
     use crate::{Result, Session, needs_services};
@@ -86,6 +86,10 @@ pub(super) mod registry {
         pub(crate) fn prints_as(&self, _: &str) -> bool {
             match *self {}
         }
+    }
+
+    pub(in crate::records) fn printed_type(_: &Session, _: &str, _: bool, _: &Printed) -> Option<Typed> {
+        None
     }
 
     pub(in crate::records) fn writable_types(

@@ -29,7 +29,7 @@ function plot(box, series) {
     width: 300,
     height: 160,
     cursor: { y: false, drag: { x: false } },
-    scales: { x: { range: (_, min, max) => [Math.min(min, max - 60), max] }, y: { range: (_, __, max) => [0, Math.max(1, max * 1.1)] } },
+    scales: { x: { range: ({ data: [times] }) => (times.length ? [Math.min(times[0], times.at(-1) - 60), times.at(-1)] : [null, null]) }, y: { range: (_, __, max) => [0, Math.max(1, max * 1.1)] } },
     axes: [
       { ...axis, size: 28, space: 70, grid: { show: false }, values: (_, ticks) => ticks.map((tick) => clock(tick).slice(0, ticks.some((one) => one % 60) ? 8 : 5)) },
       { ...axis, size: 46, values: (_, ticks) => ticks.map((tick) => compact.format(tick)) },
@@ -39,7 +39,7 @@ function plot(box, series) {
       ...Object.values(series.labels).map((label, isBound) => ({
         label,
         stroke,
-        ...(isBound ? { width: 1, dash: [4, 4] } : { width: 2, fill: stroke.replace("rgb", "rgba").replace(")", ", 0.12)") }),
+        ...(isBound ? { width: 1, dash: [4, 4], stroke: color("--muted") } : { width: 2, fill: stroke.replace("rgb", "rgba").replace(")", ", 0.12)") }),
         points: { show: (chart) => chart.data[1].filter((value) => value != null).length < 4 },
         value: (chart, value, own, index) => series.show(index == null ? chart.data[own].at(-1) : value),
       })),
@@ -55,9 +55,9 @@ function plot(box, series) {
   return chart;
 }
 
-/** The times and values from the first sample on. @param {any} history @param {string[]} keys */
+/** The times and values from the first sample on, or from shortly before the first that is not zero. @param {any} history @param {string[]} keys */
 function dataOf(history, keys) {
-  const first = history[keys[0]].findIndex((value) => value != null);
+  const first = Math.max(history[keys[0]].findIndex((value) => value != null), history[keys.at(-1)].findIndex(Boolean) - 2);
   return [history.times.map((ms) => ms / 1000), ...keys.map((key) => history[key].map((value) => value && Number(value)))].map((values) => values.slice(first));
 }
 

@@ -49,7 +49,7 @@ function moves() {
     table({ name: "Proposals", columns: proposed, rows: plan.moves, empty: empty("The brokers are balanced") }),
     plan.moves.length > 0 && h("p.muted", {}, h("code", {}, "ottla cluster balance --execute"), " runs all of them, with a throttle."),
   ];
-  const none = empty("No partition is moving", "A topic's tab Partitions can move one.");
+  const none = empty("No partition is moving", "To move one, open the partitions of its topic.");
   return [card("In progress", table({ name: "Moves", columns: running, load: (_, signal) => call("moves.list", {}, signal), empty: none, refreshSeconds: 3 })), card("Moves that would balance the brokers", panel((signal) => call("moves.plan", {}, signal), draw))];
 }
 

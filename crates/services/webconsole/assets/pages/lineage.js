@@ -33,8 +33,9 @@ function drawing({ nodes, edges }) {
     return h(`path.${flowing.has(from) || flowing.has(to) ? "flowing" : ""}`, { d: `M${x1} ${y1}C${x1 + bend} ${y1} ${x2 - bend} ${y2} ${x2} ${y2}`, "marker-end": "url(#arrow)" });
   };
   const node = ({ id, kind, name, state, ...rest }) => {
-    const lags = edges.filter(({ to, lag }) => to === id && lag != null).map(({ lag }) => BigInt(lag));
-    const facts = kind === "topic" ? rate(rest.rate) : [state?.toLowerCase(), lags.length && `lag ${count(String(lags.reduce((a, b) => a + b)))}`].filter(Boolean).join(" · ");
+    const reads = edges.filter(({ to, lag }) => to === id && lag != null);
+    const [lags, bound] = [reads.map(({ lag }) => BigInt(lag)), reads.some((edge) => edge.lag !== edge.lag_at_most) ? "≥ " : ""];
+    const facts = kind === "topic" ? rate(rest.rate) : [state?.toLowerCase(), lags.length && `lag ${bound}${count(String(lags.reduce((a, b) => a + b)))}`].filter(Boolean).join(" · ");
     const target = kind === "query" ? href("/sql", { text: `EXPLAIN ${name};` }) : href(`/${kind}`, { name });
     const most = name === name.toUpperCase() ? CAPITALS_MAX : NAME_MAX;
     const shown = name.length > most ? `${name.slice(0, most - 8)}…${name.slice(-7)}` : name;

@@ -74,7 +74,7 @@ export async function produce(topic) {
 export function edit(source, record, formats) {
   const part = (label, name, rows) => field(label, name, { rows, value: record[name]?.text, placeholder: !record[name] && "null", readonly: record[name]?.truncated, hint: record[name]?.truncated && "It is too long to be edited." });
   const home = record.origin ?? { topic: source.topic, partition: record.partition };
-  const content = [field("Topic", "topic", { required: true, value: home.topic }), part("Key", "key", 1), part("Value", "value", 10), h("p.muted", {}, "The headers are kept, and the original record stays."), encodingOptions(formats)];
+  const content = [field("Topic", "topic", { required: true, value: home.topic }), part("Key", "key", 1), part("Value", "value", 10), h("p.muted", {}, "The headers are kept, and the original record stays."), encodingOptions(formats, raw())];
   const submit = (values) => {
     // A text area turns every line break into a line feed.
     const [key, value] = ["key", "value"].map((name) => (values[name] === (record[name]?.text ?? "").replace(/\r\n?/g, "\n") ? undefined : values[name]));

@@ -167,7 +167,7 @@ export function records(topic) {
     ];
     const summary = failure ? [notice("bad", failure), h("div", {}, button("Try again", search))] : h("div.row", {}, h("span.muted.grow", { role: "status" }, sentence), buttons);
     fill(status, summary, last?.warnings.map((warning) => notice("warn", warning)));
-    fill(results, !failure && (isSearch ? empty("No record matches") : empty("No records here", "Produce one, import a file, or choose another start.")));
+    fill(results, !failure && (isSearch ? empty("No record matches", query.filter && !last?.is_text_search && "The search was read as a condition. Put it in quotes to search for the text.") : empty("No records here", "Produce one, import a file, or choose another start.")));
   }
 
   function search() {

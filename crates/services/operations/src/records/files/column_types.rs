@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use formats::data::types::SqlType;
 
-use crate::records::{Destination, Format};
+use crate::records::Destination;
 use crate::{Error, Result};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +12,8 @@ pub(super) enum ColumnType {
     Text,
     Number,
     Boolean,
+    /// Text. A number could count days from any date.
+    Date,
 }
 
 /// The types of some columns.
@@ -44,12 +46,15 @@ impl ColumnTypes {
 
     pub(super) fn add_schema(&mut self, destination: &mut Destination<'_>) {
         // An unclear encoding is reported for the first record that needs it.
-        let candidates =
-            destination.encoder(false, Format::Auto).into_iter().flat_map(|encoder| &encoder.candidates);
+        let candidates = destination
+            .encoder(false, Default::default())
+            .into_iter()
+            .flat_map(|encoder| &encoder.candidates);
         for field in candidates.filter_map(|one| one.schema()).flat_map(|typed| typed.record_type.fields()) {
             let kind = match field.kind {
                 SqlType::String | SqlType::Bytes => ColumnType::Text,
                 SqlType::Double | SqlType::Decimal { .. } => ColumnType::Number,
+                SqlType::Date => ColumnType::Date,
                 _ => continue,
             };
             self.of_schema.entry(fold(&field.name)).or_insert(kind);

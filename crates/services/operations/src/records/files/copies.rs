@@ -1,8 +1,11 @@
 //! Imports whole records: an export, or the output of `consume -o json`.
 
+use std::collections::HashMap;
+
 use client::{Record, RecordHeader};
 use serde_json::Value as Json;
 
+use crate::records::encode::Printed;
 use crate::records::frame::{Parts, header_name, part_name};
 use crate::records::partitioning::Partitioning;
 use crate::records::portable_schemas::Importer;
@@ -35,12 +38,35 @@ pub(super) fn of_export(
     }
     let source = source_partitioning(&records, count, destination);
     importer.check(destination)?;
+    let times = merge_times(&records);
     // Nothing is registered for a file that is refused.
     if importer.has_schemas() && !destination.options.is_dry_run {
         admit(destination, records.iter().cloned(), &source, at)?;
         importer.register(destination, &mut records)?;
     }
-    admit(destination, records.into_iter(), &source, at)
+    Ok(in_order(admit(destination, records.into_iter(), &source, at)?, times))
+}
+
+/// If a key is in several partitions, returns times by which to merge those. They never fall within a partition.
+fn merge_times(records: &[Record]) -> Option<Vec<Option<i64>>> {
+    let (mut homes, mut latest) = (HashMap::new(), HashMap::new());
+    let is_split = records.iter().any(|record| {
+        record.key.is_some()
+            && *homes.entry(record.key.as_deref()).or_insert(record.partition) != record.partition
+    });
+    let time = |record: &Record| {
+        let time = latest.entry(record.partition).or_insert(record.timestamp);
+        *time = record.timestamp.max(*time);
+        *time
+    };
+    is_split.then(|| records.iter().map(time).collect())
+}
+
+fn in_order(records: Vec<Record>, times: Option<Vec<Option<i64>>>) -> Vec<Record> {
+    let Some(times) = times else { return records };
+    let mut timed: Vec<_> = times.into_iter().zip(records).collect();
+    timed.sort_by_key(|(time, _)| *time);
+    timed.into_iter().map(|(_, record)| record).collect()
 }
 
 pub(super) fn of_envelopes(
@@ -52,16 +78,27 @@ pub(super) fn of_envelopes(
         .iter()
         .enumerate()
         .map(|(index, (_, line))| parse_envelope(destination, line).map_err(|error| at(index, error)));
-    let mut records = records.collect::<Result<Vec<_>>>()?;
+    let records = records.collect::<Result<Vec<_>>>()?;
     let source = source_partitioning(&records, None, destination);
-    // A key may have been edited, so its partition counts only if the topic has it there.
-    for record in &mut records {
-        let is_there = |index: &client::PartitionIndex| {
-            record.key.as_ref().is_none_or(|key| destination.partitioning.seen_in(key).contains(&index.0))
-        };
-        record.partition = record.partition.filter(is_there);
-    }
-    admit(destination, records.into_iter(), &source, at)
+    let times = merge_times(&records);
+    let mut admit = |mut record: Record| {
+        record.timestamp = record.timestamp.filter(|_| destination.options.timestamps.is_some());
+        // A key may have been edited, so its partition counts only if the topic has or would have put it there.
+        if let Some((key, index)) = record.key.as_ref().zip(record.partition) {
+            let own = &destination.partitioning;
+            if own.seen_in(key).contains(&index.0) || own.earlier_partition(key) == Some(index.0) {
+                destination.check_outline(&record)?;
+                return destination.admit(record);
+            }
+            record.partition = None;
+        }
+        destination.admit_copy(record, &source)
+    };
+    let admitted = records
+        .into_iter()
+        .enumerate()
+        .map(|(index, record)| admit(record).map_err(|error| at(index, error)));
+    Ok(in_order(admitted.collect::<Result<_>>()?, times))
 }
 
 fn admit(
@@ -105,8 +142,7 @@ fn parse_envelope(destination: &mut Destination<'_>, text: &str) -> Result<Recor
     let mut record = Record::new(destination.topic.clone());
     record.partition =
         field("partition").as_i64().and_then(|index| i32::try_from(index).ok()).map(Into::into);
-    record.timestamp =
-        field("timestamp").as_i64().filter(|time| *time >= 0 && destination.options.timestamps.is_some());
+    record.timestamp = field("timestamp").as_i64().filter(|time| *time >= 0);
     for header in field("headers").as_array().ok_or_else(invalid)? {
         let format: Format = header["format"].as_str().unwrap_or("text").parse()?;
         let value = Some(&header["value"])
@@ -130,7 +166,12 @@ fn parse_envelope(destination: &mut Destination<'_>, text: &str) -> Result<Recor
             _ => serde_json::from_str(json).unwrap_or_else(|_| json.to_owned()),
         };
         let id = about("schema_id").as_i64().and_then(|id| id.try_into().ok());
-        let mut encoded = destination.encoder(is_key, format)?.encode(&text, id)?;
+        let mut encoded = destination
+            .encoder(
+                is_key,
+                Printed { format, schema_id: id, type_name: about("type").as_str().map(str::to_owned) },
+            )?
+            .encode(&text)?;
         if matches!(format, Format::Hex | Format::Base64) {
             encoded.header = record.last_header(header_name(is_key));
         }

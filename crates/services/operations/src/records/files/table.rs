@@ -120,6 +120,7 @@ pub(super) fn objects(
             if let Some(kind) = types.get(&names[index]) {
                 let fits = |cell: &str| match kind {
                     ColumnType::Text => true,
+                    ColumnType::Date => any_number(cell, decimal_comma).is_none(),
                     ColumnType::Number => any_number(cell, decimal_comma).is_some() && !(is_ambiguous && may_have_thousands(cell)),
                     ColumnType::Boolean => boolean(cell).is_some(),
                 };
