@@ -24,18 +24,20 @@ use crate::values;
 /// The least number of decimal places of a quotient.
 const QUOTIENT_SCALE: i8 = 20;
 /// Those of a double or text that is cast to NUMERIC without a precision.
-const NUMERIC_SCALE: i8 = 15;
+pub(crate) const NUMERIC_SCALE: i8 = 15;
 
 /// Converts the argument of SUM to a type that cannot overflow.
 pub(crate) const WIDEN: &str = "widen";
 /// Converts a decimal to a double. DataFusion's averages of decimals keep only four more digits.
 pub(crate) const APPROXIMATE: &str = "approximate";
+/// Converts an integer to a decimal, so that the quotient of its `round` has a fraction.
+pub(crate) const DIVISIBLE: &str = "divisible";
 /// The cast to NUMERIC without a precision.
 pub(crate) const NUMERIC: &str = "to_numeric";
 /// Converts an argument of `generate_series` to the types that DataFusion's accepts.
 pub(crate) const SERIES_BOUND: &str = "series_bound";
 
-pub(crate) fn conversions() -> [ScalarUDF; 3] {
+pub(crate) fn conversions() -> [ScalarUDF; 4] {
     let conversion = |name, target: fn(&DataType) -> DataType| {
         columnar(
             name,
@@ -59,6 +61,10 @@ pub(crate) fn conversions() -> [ScalarUDF; 3] {
             _ if kind.is_integer() => DataType::Int64,
             _ => kind.clone(),
         }),
+        conversion(
+            DIVISIBLE,
+            |kind| if kind.is_integer() { DataType::Decimal128(20, 0) } else { kind.clone() },
+        ),
         conversion(APPROXIMATE, |kind| if kind.is_decimal() { DataType::Float64 } else { kind.clone() }),
     ]
 }
@@ -156,6 +162,22 @@ fn checked(name: &str, kernel: Kernel, operands: [Expr; 2]) -> Expr {
         .call(operands.into())
 }
 
+/// Multiplies doubles, and fails if finite ones overflow.
+fn multiply_doubles(a: &dyn Datum, b: &dyn Datum) -> Result<ArrayRef, ArrowError> {
+    let products = numeric::mul(a, b)?;
+    let is_finite = |operand: &dyn Datum, row| {
+        let (numbers, is_scalar) = operand.get();
+        numbers.as_primitive::<Float64Type>().value(if is_scalar { 0 } else { row }).is_finite()
+    };
+    let mut rows = products.as_primitive::<Float64Type>().values().iter().enumerate();
+    if rows.any(|(row, product)| {
+        product.is_infinite() && products.is_valid(row) && is_finite(a, row) && is_finite(b, row)
+    }) {
+        return Err(ArrowError::ArithmeticOverflow("double precision".to_owned()));
+    }
+    Ok(products)
+}
+
 fn round_ties_even() -> ScalarUDF {
     columnar(
         "round_ties_even",
@@ -190,6 +212,11 @@ fn rewrite(expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             if is_double(&left) && is_double(&right) =>
         {
             divide().call(vec![*left, *right])
+        }
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Multiply, right })
+            if is_double(&left) && is_double(&right) =>
+        {
+            checked("multiply_doubles", multiply_doubles, [*left, *right])
         }
         Expr::Negative(operand) if is_integer(&operand) => checked(
             "subtract",

@@ -95,7 +95,7 @@ impl SchemaSerde {
 }
 
 /// Refuses a field or a fraction that the schema would drop. `text` is valid JSON.
-fn check_lossless(text: &str, kind: &SqlType) -> Result<(), String> {
+pub(crate) fn check_lossless(text: &str, kind: &SqlType) -> Result<(), String> {
     let (members, bare) = (|| json::members(text).unwrap_or_default(), text.trim_matches('"'));
     let fits = match kind {
         SqlType::Struct(fields) => {
@@ -121,6 +121,7 @@ fn check_lossless(text: &str, kind: &SqlType) -> Result<(), String> {
         SqlType::Time | SqlType::Timestamp => bare.split_once('.').is_none_or(|(_, fraction)| {
             fraction.bytes().take_while(u8::is_ascii_digit).skip(3).all(|digit| digit == b'0')
         }),
+        SqlType::String => !text.starts_with(['{', '[']),
         _ => true,
     };
     if fits { Ok(()) } else { Err(format!("{text:.60} does not fit {kind}")) }

@@ -3,6 +3,8 @@
 //! Columns are the fields of a JSON value, so their types can differ from record to record. The condition is compiled once for each
 //! combination of types that occurs.
 
+mod readings;
+
 use std::borrow::Cow;
 
 use ::formats::codec::json::{members, read_value};
@@ -55,6 +57,8 @@ enum Column {
     Partition,
     Offset,
     Time,
+    /// An earlier column, converted.
+    Converted(usize, readings::Reading),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -73,6 +77,8 @@ enum Scalar {
     Boolean,
     Bigint,
     Double,
+    /// A number with more digits than a double has.
+    Decimal,
     String,
 }
 
@@ -92,6 +98,7 @@ impl Predicate {
         }
         let mut columns = Vec::new();
         let condition = resolve(&crate::syntax::parser::expression(&text)?, &[], &mut columns)?;
+        let condition = readings::add(&condition, &mut columns)?;
         Ok(Self {
             condition,
             seen: vec![false; columns.len()],
@@ -100,6 +107,43 @@ impl Predicate {
             shapes: Vec::new(),
             row: Vec::new(),
         })
+    }
+
+    /// Whether the text of a search is meant as a condition, even an invalid one, and not as words to look for.
+    pub fn is_condition(text: &str) -> bool {
+        fn has_test(part: &Expression) -> bool {
+            use Expression::{And, Between, Call, Compare, In, IsNull, Like, Not, Or};
+            match part {
+                And(..) | Or(..) | Not(_) => part.parts().into_iter().any(has_test),
+                _ => {
+                    matches!(part, Compare(..) | Between(..) | In(..) | Like { .. } | IsNull(_) | Call { .. })
+                }
+            }
+        }
+        let is_operator =
+            |word| ["=", "==", "<>", "!=", "<", "<=", ">", ">=", "LIKE", "ILIKE"].contains(&word);
+        Self::parse(text)
+            .map_or_else(|_| text.split_whitespace().any(is_operator), |parsed| has_test(&parsed.condition))
+    }
+
+    /// A column as the user has written it.
+    fn name(&self, slot: usize) -> String {
+        let step = |step: &Step| match step {
+            Step::Field(name) => format!("->{name}"),
+            Step::Index(index) => format!("[{index}]"),
+        };
+        match &self.columns[slot] {
+            Column::Key(path) if path.is_empty() => "ROWKEY".to_owned(),
+            Column::Key(path) | Column::Value(path) => {
+                path.iter().map(step).collect::<String>().trim_start_matches("->").to_owned()
+            }
+            Column::ValueText => "ROWVALUE".to_owned(),
+            Column::Header(name) => format!("HEADERS['{name}']"),
+            Column::Partition => "ROWPARTITION".to_owned(),
+            Column::Offset => "ROWOFFSET".to_owned(),
+            Column::Time => "ROWTIME".to_owned(),
+            Column::Converted(inner, _) => self.name(*inner),
+        }
     }
 
     /// Whether the condition uses the key, and whether it uses the value.
@@ -113,16 +157,8 @@ impl Predicate {
 
     /// A field of the condition that no tested record has had.
     pub fn unseen_field(&self) -> Option<String> {
-        self.columns.iter().zip(&self.seen).find_map(|(column, seen)| match column {
-            Column::Key(path) | Column::Value(path) if !seen && !path.is_empty() => {
-                let step = |step: &Step| match step {
-                    Step::Field(name) => format!("->{name}"),
-                    Step::Index(index) => format!("[{index}]"),
-                };
-                Some(path.iter().map(step).collect::<String>().trim_start_matches("->").to_owned())
-            }
-            _ => None,
-        })
+        let is_field = |slot: &usize| matches!(&self.columns[*slot], Column::Key(path) | Column::Value(path) if !path.is_empty());
+        (0..self.columns.len()).filter(is_field).find(|slot| !self.seen[*slot]).map(|slot| self.name(slot))
     }
 
     /// Tests a record. A missing field is null.
@@ -141,6 +177,12 @@ impl Predicate {
         self.row.clear();
         let (partition, offset, time) = record.position();
         let text = |text: Option<&str>| ((Scalar::String, false), text.map_or(Value::Null, Value::text));
+        // A string in a registry format is shown in quotes.
+        let whole = |own: Option<&str>| {
+            own.filter(|own| own.starts_with('"'))
+                .and_then(|own| typed(own).ok())
+                .unwrap_or_else(|| text(own))
+        };
         let number = |number| ((Scalar::Bigint, false), Value::Bigint(number));
         for (column, seen) in self.columns.iter().zip(&mut self.seen) {
             let mut field = |found: Option<&str>| {
@@ -148,10 +190,7 @@ impl Predicate {
                 typed(found.unwrap_or("null"))
             };
             let (shape, value) = match column {
-                Column::Key(path) if path.is_empty() => match record.key() {
-                    Some(key) if key.starts_with('"') => typed(key).unwrap_or_else(|_| text(Some(key))),
-                    key => text(key),
-                },
+                Column::Key(path) if path.is_empty() => whole(record.key()),
                 Column::Key(path) => field(find_in_root(record.key(), &mut key_members, path))?,
                 Column::Value(path) => match record.value() {
                     Some(value) if !value.trim_start().starts_with('{') => {
@@ -159,11 +198,12 @@ impl Predicate {
                     }
                     value => field(find_in_root(value, &mut value_members, path))?,
                 },
-                Column::ValueText => text(record.value()),
+                Column::ValueText => whole(record.value()),
                 Column::Header(name) => text(record.header(name).as_deref()),
                 Column::Partition => number(partition.into()),
                 Column::Offset => number(offset),
                 Column::Time => number(time),
+                Column::Converted(slot, reading) => reading.apply(self.shapes[*slot], &self.row[*slot])?,
             };
             self.shapes.push(shape);
             self.row.push(value);
@@ -185,7 +225,12 @@ impl Predicate {
         let holds = match &self.variants[self.variants.len() - 1].1 {
             Ok(compiled) => compiled.holds(&self.row),
             // A function cannot choose an overload for a null of unknown type; its result would be null.
-            Err(_) if self.shapes.iter().any(|shape| shape.0 == Scalar::Null) => false,
+            Err(error)
+                if !error.message.starts_with("Cannot compare")
+                    && self.shapes.iter().any(|shape| shape.0 == Scalar::Null) =>
+            {
+                false
+            }
             Err(error) => return Err(error.message.clone()),
         };
         problems().pop().filter(|_| !holds).map_or(Ok(holds), Err)
@@ -196,7 +241,15 @@ impl Predicate {
             Ok(matches!(part, Expression::Slot(slot) if self.shapes[*slot] == (Scalar::Null, false))
                 .then_some(Expression::Null))
         })?;
-        let compiled = compile(&condition, &self.shapes.iter().copied().map(kind).collect::<Vec<_>>())?;
+        let compiled = compile(&condition, &self.shapes.iter().copied().map(kind).collect::<Vec<_>>())
+            .map_err(|error| {
+                let slots = (0..self.columns.len()).rev();
+                Error::statement(
+                    slots.fold(error.message, |text, slot| {
+                        text.replace(&format!("${slot}"), &self.name(slot))
+                    }),
+                )
+            })?;
         match &compiled.kind {
             None | Some(SqlType::Boolean) => Ok(compiled),
             Some(kind) => Err(Error::statement(format!("the filter is of type {kind}, not a condition"))),
@@ -237,7 +290,10 @@ fn column(expression: &Expression, variables: &[String]) -> Option<Column> {
         _ => return None,
     };
     match (inner, step) {
-        (Column::Value(path), Step::Field(name)) if path == [Step::Field("HEADERS".to_owned())] => {
+        (Column::Value(path), Step::Field(name))
+            if path == [Step::Field("HEADERS".to_owned())]
+                && matches!(expression, Expression::Subscript(..)) =>
+        {
             Some(Column::Header(name))
         }
         (Column::ValueText, step) => Some(Column::Value(vec![step])),
@@ -297,6 +353,12 @@ fn scalar(json: &str) -> Scalar {
         Some(b'n') => Scalar::Null,
         Some(b't' | b'f') => Scalar::Boolean,
         Some(b'-' | b'0'..=b'9') if json.parse::<i64>().is_ok() => Scalar::Bigint,
+        Some(b'-' | b'0'..=b'9')
+            if (19..=40).contains(&json.trim_start_matches(['-', '0', '.']).len())
+                && !json.contains(['e', 'E']) =>
+        {
+            Scalar::Decimal
+        }
         Some(b'-' | b'0'..=b'9') => Scalar::Double,
         _ => Scalar::String,
     }
@@ -310,6 +372,8 @@ fn typed(json: &str) -> Result<(Shape, Value), String> {
                 (one, Scalar::Null) | (Scalar::Null, one) => one,
                 (Scalar::Bigint, Scalar::Double) | (Scalar::Double, Scalar::Bigint) => Scalar::Double,
                 _ if common == item => common,
+                (Scalar::Decimal, Scalar::Bigint | Scalar::Double)
+                | (Scalar::Bigint | Scalar::Double, Scalar::Decimal) => Scalar::Decimal,
                 _ => Scalar::String,
             }
         });
@@ -325,6 +389,7 @@ fn kind((scalar, is_array): Shape) -> SqlType {
         Scalar::Boolean => SqlType::Boolean,
         Scalar::Bigint => SqlType::Bigint,
         Scalar::Double => SqlType::Double,
+        Scalar::Decimal => SqlType::decimal(80, 40),
         Scalar::Null | Scalar::String => SqlType::String,
     };
     if is_array { SqlType::array(kind) } else { kind }

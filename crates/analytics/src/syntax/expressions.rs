@@ -11,7 +11,7 @@ use super::{
     Flow, arguments, as_string, cast, column_name, date_patterns, flow, item_expression, last_name,
     normalized, null, query_template, string, take, template,
 };
-use crate::arithmetic::{APPROXIMATE, NUMERIC, WIDEN};
+use crate::arithmetic::{APPROXIMATE, DIVISIBLE, NUMERIC, WIDEN};
 use crate::error::{Error, Result};
 use crate::functions::PERCENTILE;
 use crate::session::Environment;
@@ -86,6 +86,13 @@ fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
         }
         DataType::Char(None) | DataType::Character(None) => {
             template("left(CAST(_ AS TEXT), 1)", [take(value)])
+        }
+        DataType::Timestamp(Some(digits @ ..6), zone) => {
+            let (step, exact) = (10_u32.pow(6 - *digits as u32), DataType::Timestamp(None, *zone));
+            let time = rewrite_cast(value, &exact)?.unwrap_or_else(|| cast(take(value), exact.clone()));
+            let rounded =
+                format!("date_bin(INTERVAL '{step} microseconds', _ + INTERVAL '{} microseconds')", step / 2);
+            cast(template(&rounded, [time]), exact)
         }
         _ if let Some(text) = as_string(value) => literal(text, kind)?,
         DataType::Uuid => template(&format!("{}(_)", crate::text_forms::UUID), [take(value)]),
@@ -180,6 +187,10 @@ fn check_call(call: &Function, name: &str) -> Result<()> {
     }))
 }
 
+fn may_skip_group(pattern: &str) -> bool {
+    pattern.matches('(').count() > 1 && [")?", ")*", "){0", "|"].iter().any(|part| pattern.contains(part))
+}
+
 fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
     let name = last_name(&call.name);
     check_call(call, &name)?;
@@ -207,6 +218,11 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             convert(value, WIDEN);
             None
         }
+        ("log", [value]) => return Ok(Some(template("log10(CAST(_ AS FLOAT8))", [take(value)]))),
+        ("round", [value, ..]) => {
+            convert(value, DIVISIBLE);
+            None
+        }
         ("avg" | "mean", [value]) => {
             convert(value, APPROXIMATE);
             None
@@ -215,7 +231,7 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             values.iter_mut().for_each(|value| **value = cast(take(value), DataType::Float8));
             None
         }
-        ("coalesce" | "nullif" | "greatest" | "least" | "abs", values) => {
+        ("coalesce" | "nullif" | "greatest" | "least" | "abs" | "to_hex", values) => {
             values.iter_mut().for_each(|value| narrow(value));
             None
         }
@@ -244,6 +260,10 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             // Only a backslash is special in PostgreSQL's.
             wrap(replacement, r"replace(replace(replace(_, '$', '$$'), '\\', '\${none}'), '\&', '${0}')");
             None
+        }
+        // DataFusion leaves out a group that has not matched, which shifts the others.
+        ("regexp_match", [_, pattern, ..]) if as_string(pattern).is_none_or(may_skip_group) => {
+            return Err(Error::unsupported("regexp_match with a group that may be optional"));
         }
         ("mod", [a, b]) => return Ok(Some(template("(_ % _)", [take(a), take(b)]))),
         ("array_length", _) => {
@@ -286,6 +306,9 @@ impl Rewriter<'_> {
         use BinaryOperator::*;
         match operator {
             Plus | Minus | Multiply | Divide | Modulo => [left, right].into_iter().for_each(narrow),
+            // No array contains a null.
+            AtArrow => wrap(left, "array_compact(_)"),
+            ArrowAt => wrap(right, "array_compact(_)"),
             PGExp => {
                 return Some(template(
                     "power(CAST(_ AS FLOAT8), CAST(_ AS FLOAT8))",
@@ -317,14 +340,18 @@ impl Rewriter<'_> {
                 }
                 rewrite_call(call)?
             }
-            // No decimal has the range of such a number.
+            // No decimal has the range of most such numbers.
             Expr::Value(own)
                 if let Value::Number(text, _) = &own.value
                     && text
                         .split_once(['e', 'E'])
                         .is_some_and(|(_, exponent)| !matches!(exponent.parse(), Ok(-15..=15))) =>
             {
-                Some(cast(string(text), DataType::Float8))
+                let is_exact = text.parse().is_ok_and(|number| (1e15..1e28).contains(&number));
+                Some(literal(
+                    text,
+                    &if is_exact { DataType::Numeric(ExactNumberInfo::None) } else { DataType::Float8 },
+                )?)
             }
             Expr::Interval(own)
                 if own.leading_field.is_none()
