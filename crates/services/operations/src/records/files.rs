@@ -227,7 +227,8 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<(String, Option<String
             Ok((text.into_owned(), None))
         };
     }
-    let is_guess = tables::encoding(bytes, true).map_err(Error::invalid)? == encoding_rs::WINDOWS_1252;
+    let is_guess = tables::encoding(bytes, true).map_err(|cause| Error::invalid(cause + " (--encoding)"))?
+        == encoding_rs::WINDOWS_1252;
     Ok((
         base::text::decode(bytes),
         is_guess.then(|| "The file is not UTF-8, and was read as Windows-1252.".to_owned()),

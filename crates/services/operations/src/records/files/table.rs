@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
-use tables::{Row, header, records, separator, without_empty_end};
+use tables::{Row, check_quotes, header, records, unambiguous_separator, without_empty_end};
 
 use super::Contents;
 use super::column_types::{ColumnType, ColumnTypes};
@@ -18,7 +18,9 @@ pub(super) fn csv(text: &str, chosen: Option<u8>, types: &ColumnTypes) -> Result
         _ => (None, text, 0),
     };
     let text = if text.contains('\n') { text.replace("\r\n", "\n") } else { text.replace('\r', "\n") };
-    let separator = chosen.or(named).unwrap_or_else(|| separator(&text));
+    let separator = chosen.or(named).map_or_else(|| unambiguous_separator(&text), Ok);
+    let separator =
+        separator.map_err(|error| Error::invalid(format!("{error}; choose one with --separator")))?;
     // An unclosed quote swallows the rest of the file, and this marker with it.
     let text = format!("{text}\n\0");
     let mut rows: Vec<_> = records(&text, separator)
@@ -30,6 +32,8 @@ pub(super) fn csv(text: &str, chosen: Option<u8>, types: &ColumnTypes) -> Result
         }
         _ => {}
     }
+    check_quotes(&text, separator)
+        .map_err(|(line, error)| Error::invalid(format!("line {}: {error}", line + lines_before)))?;
     let blank: Vec<_> =
         rows.extract_if(.., |(_, record)| record.iter().all(|cell| cell.trim().is_empty())).collect();
     let mut trimmed: Vec<Row> = rows

@@ -126,3 +126,16 @@ fn a_chosen_separator_decides() {
     let options = Options { name: "a.txt".to_owned(), separator: Some("^".to_owned()), ..Options::default() };
     assert_eq!(read(b"a,b^c\nx,y^z\n", &options).unwrap().values[0].1, r#"{"a,b":"x,y","c":"z"}"#);
 }
+
+#[test]
+fn a_file_with_two_readings_is_refused() {
+    let options = Options { name: "a.csv".to_owned(), ..Options::default() };
+    for (bytes, cause) in [
+        (&b"id,a|b\n1,c|d\n"[..], "--separator"),
+        (b"id,a\n1,\"say \\\"hi\\\" ok\"\n", "line 2: a cell has text after"),
+        (b"id,a\n1,K\xc3\xb6ln\n2,\xc3", "--encoding"),
+    ] {
+        let error = read(bytes, &options).unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
