@@ -10,7 +10,25 @@ from contextlib import suppress
 from pathlib import Path
 
 import chdb
-from harness import HOME, OTTLA, Server, apache_worker, http, jars, kill_rounds, main, ottla, postgres, produce, put, run, status, until, usage, with_dependencies
+from harness import (
+    HOME,
+    OTTLA,
+    Server,
+    apache_worker,
+    http,
+    jars,
+    kill_rounds,
+    main,
+    ottla,
+    postgres,
+    produce,
+    put,
+    run,
+    status,
+    until,
+    usage,
+    with_dependencies,
+)
 from lake import HADOOP, ICEBERG, S3, SECRET, USER, catalog, seaweed
 from pyiceberg.exceptions import NoSuchTableError
 
