@@ -148,6 +148,12 @@ pub trait SinkTask: Send {
         false
     }
 
+    /// The tables or other destinations that it has open, each with an id that changes when it is recreated. The worker then fails the
+    /// task until its offsets are changed, because the new one lacks the earlier records.
+    fn destinations(&self) -> Vec<(&str, &str)> {
+        Vec::new()
+    }
+
     /// Called when partitions are assigned. A sink that manages its own offsets seeks with
     /// `context.offset(…)`.
     ///

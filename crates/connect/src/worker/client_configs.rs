@@ -172,6 +172,11 @@ pub(crate) fn consumer(
     Ok(options)
 }
 
+/// Whether the worker or the connector sets `auto.offset.reset` for a sink's consumer.
+pub(crate) fn has_reset_policy(worker: &WorkerConfig, connector: &Properties) -> Result<bool> {
+    Ok(settings(worker, connector, Client::Consumer)?.iter().any(|(name, _)| name == "auto.offset.reset"))
+}
+
 /// Returns the options of an admin client.
 pub(crate) fn admin(worker: &WorkerConfig, connector: &Properties) -> Result<Secured<ClientOptions>> {
     let mut options = Secured::from(ClientOptions::new(""));

@@ -3,6 +3,7 @@
 //! The rebalance listener is called during a poll, so it shares the sink with the loop ([`Core`]). Invariant:
 //! an offset is committed only after its records went through `put` and then `pre_commit`.
 
+mod positions;
 mod topic_check;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -47,6 +48,9 @@ struct Core {
     /// The partitions that the sink has paused.
     paused: BTreeSet<TopicPartition>,
     used: HashSet<Arc<str>>,
+    checked_destinations: HashSet<String>,
+    /// Whether the user has set `auto.offset.reset`.
+    has_reset_policy: bool,
 }
 
 /// The poll timeout. `put` is called even without records, so that a sink can act on elapsed time.
@@ -58,7 +62,11 @@ const LAST_PUT: Duration = Duration::from_secs(1);
 /// Runs the task until it stops or fails.
 pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
     let (name, client_id) = (&task.setup.id.connector, format!("connector-consumer-{}", task.setup.id));
-    let options = client_configs::consumer(&task.setup.worker, &task.setup.connector, name, &client_id)?;
+    let mut options = client_configs::consumer(&task.setup.worker, &task.setup.connector, name, &client_id)?;
+    let has_reset_policy = client_configs::has_reset_policy(&task.setup.worker, &task.setup.connector)?;
+    if !has_reset_policy {
+        options.auto_offset_reset = client::AutoOffsetReset::None;
+    }
     let group = options.group.group_id.clone().filter(|_| options.client.client_id == client_id);
     let mut consumer = options.build().await?;
     if let Some(group) = group {
@@ -82,6 +90,8 @@ pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
         committed: SinkOffsets::new(),
         paused: BTreeSet::new(),
         used: HashSet::new(),
+        checked_destinations: HashSet::new(),
+        has_reset_policy,
     };
     let core = Arc::new(Mutex::new(core));
     consumer.on_rebalance(Listener(core.clone()))?;
@@ -166,10 +176,14 @@ async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Durati
             .unwrap_or(commit_at);
         let wait = until.saturating_duration_since(Instant::now()).min(TURN);
         let records = tokio::select! {
-            records = consumer.poll(wait) => records?,
+            records = consumer.poll(wait) => records,
             _ = wanted.changed() => continue,
         };
         let mut core = core.lock().await;
+        let records = records.map_err(|error| core.explain(consumer, error))?;
+        if records.is_empty() {
+            core.pass_markers(consumer).await;
+        }
         core.context.consumer().group = consumer.group_metadata();
         core.check_topics(consumer)?;
         core.convert(records).await?;
@@ -182,6 +196,7 @@ async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Durati
                 }
             };
         }
+        core.check_destinations().await?;
         let asked = core.follow(consumer)?;
         if asked || Instant::now() >= commit_at {
             core.commit(consumer, None).await?;
@@ -408,6 +423,8 @@ impl Core {
         if partitions.is_empty() {
             return Ok(());
         }
+        self.check_destinations().await?;
+        self.seek_new_partitions(consumer, partitions).await?;
         for partition in partitions {
             let position = consumer.position(partition).await?;
             self.committed.insert(partition.clone(), position.0);

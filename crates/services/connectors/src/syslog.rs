@@ -2,6 +2,7 @@
 //!
 //! Syslog has no acknowledgements, so messages that were received but not yet written are lost in a crash.
 
+mod cef;
 mod message;
 mod source;
 

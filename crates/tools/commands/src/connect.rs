@@ -174,8 +174,10 @@ pub fn presets(address: &str, folder: &Path) -> std::result::Result<Properties, 
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
     .into();
-    if writes_readable_values(folder).map_err(|error| format!("{}: {error}", folder.display()))? {
-        properties.insert("value.converter.logical.format".to_owned(), "text".to_owned());
+    for (part, marker) in [("key", "connect.logical-text-keys"), ("value", "connect.logical-text")] {
+        if writes_logical_text(folder, marker).map_err(|error| format!("{}: {error}", folder.display()))? {
+            properties.insert(format!("{part}.converter.logical.format"), "text".to_owned());
+        }
     }
     Ok(properties)
 }
@@ -191,16 +193,24 @@ pub fn override_presets(presets: &mut Properties, settings: &Properties) {
             presets.remove(&format!("{converter}.schemas.enable"));
         }
     }
-    if ["value.converter", "value.converter.schemas.enable"].iter().any(|name| settings.contains_key(*name)) {
+    let is_configured = |part: &str| {
+        ["converter", "converter.schemas.enable"]
+            .iter()
+            .any(|name| settings.contains_key(&format!("{part}.{name}")))
+    };
+    if is_configured("value") {
         presets.remove("value.converter.logical.format");
+    }
+    if is_configured("key") || is_configured("value") {
+        presets.remove("key.converter.logical.format");
     }
     presets.extend(settings.clone());
 }
 
-/// Whether values use `logical.format=text`. A directory whose sources have already written without it keeps that encoding,
+/// Whether keys or values use `logical.format=text`. A directory whose sources have already written without it keeps that encoding,
 /// because their sinks' tables were created for it.
-fn writes_readable_values(folder: &Path) -> std::io::Result<bool> {
-    let marker = folder.join("connect.logical-text");
+fn writes_logical_text(folder: &Path, marker: &str) -> std::io::Result<bool> {
+    let marker = folder.join(marker);
     let has_offsets =
         folder.join("connect.offsets").exists() || folder.join("connect.offsets.imported").exists();
     if !has_offsets && !marker.exists() {
@@ -213,6 +223,20 @@ fn writes_readable_values(folder: &Path) -> std::io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_of_an_earlier_release_keep_their_encoding() {
+        let folder = tempfile::tempdir().unwrap();
+        let is_text =
+            || presets("127.0.0.1:9092", folder.path()).unwrap().contains_key("key.converter.logical.format");
+        assert!(is_text());
+        std::fs::rename(
+            folder.path().join("connect.logical-text-keys"),
+            folder.path().join("connect.offsets"),
+        )
+        .unwrap();
+        assert!(!is_text());
+    }
 
     #[test]
     fn only_the_preset_converter_writes_dates_as_text() {

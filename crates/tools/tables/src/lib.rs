@@ -22,6 +22,9 @@ pub fn encoding(bytes: &[u8], is_whole: bool) -> Result<&'static Encoding, Strin
     match (bytes, std::str::from_utf8(bytes)) {
         ([0xff, 0xfe, ..] | [1..=0xff, 0, ..], _) => return Ok(UTF_16LE),
         ([0xfe, 0xff, ..] | [0, ..], _) => return Ok(UTF_16BE),
+        (_, Ok(text)) if text.contains("\x1b$B") => {
+            return Err("the file may be iso-2022-jp; name its encoding".to_owned());
+        }
         (_, Ok(_)) => return Ok(UTF_8),
         (_, Err(error)) if !is_whole && error.error_len().is_none() => return Ok(UTF_8),
         _ => {}

@@ -1,4 +1,4 @@
-//! Keeps a sink from applying the offsets of a deleted topic to a new one of the same name.
+//! Keeps a sink from applying the offsets of a deleted topic or destination to a new one of the same name.
 
 use std::collections::BTreeSet;
 
@@ -42,6 +42,29 @@ impl Core {
                     store.store(connector, vec![(key.into(), Some(value))]).await?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Stores the ids of the sink's new destinations, and fails if one had another id before.
+    pub(super) async fn check_destinations(&mut self) -> Result<()> {
+        let (store, connector) = (&self.task.setup.offsets, &self.task.setup.id.connector);
+        for (name, id) in self.sink.destinations() {
+            if self.checked_destinations.contains(name) {
+                continue;
+            }
+            let key = OffsetMap::from_iter([("sink_destination".to_owned(), name.into())]);
+            let value = OffsetMap::from_iter([("id".to_owned(), id.into())]);
+            match store.read(connector).await?.get(&key) {
+                None => store.store(connector, vec![(key.into(), Some(value))]).await?,
+                Some(earlier) if earlier == value => {}
+                Some(_) => {
+                    return Err(Error::fatal(format!(
+                        "{name} was recreated, and lacks the earlier records. To write them again, stop the connector, empty {name}, and reset the offsets"
+                    )));
+                }
+            }
+            self.checked_destinations.insert(name.to_owned());
         }
         Ok(())
     }

@@ -73,6 +73,8 @@ async fn topics_and_groups_go_on_in_another_cluster() {
     for class in ["MirrorSourceConnector", "MirrorCheckpointConnector"] {
         if class == "MirrorCheckpointConnector" {
             read_topic(&here.address, "a.orders", 30).await;
+            // Until the offsets are mapped, checkpoints name the start of the copy.
+            read_topic(&here.address, "mm2-offset-syncs.a.internal", 3).await;
             let local = Consumer::builder(&here.address)
                 .group_id("billing")
                 .auto_commit(false)

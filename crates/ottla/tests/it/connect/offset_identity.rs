@@ -134,3 +134,40 @@ async fn a_recreated_topic_overwrites_no_object_until_the_offsets_are_reset() {
     rig.reset("out");
     rig.await_text("out", "offsets", r#""kafka_offset":3"#);
 }
+
+#[tokio::test]
+async fn a_sink_stops_at_deleted_records_but_not_at_a_deleted_marker() {
+    let (rig, partition) = (Rig::start().await, TopicPartition::new("t", 0));
+    let mut producer = Producer::builder(&rig.node.address).transactional("p").await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    transaction.send(Record::new("t").value("x")).await.unwrap().await.unwrap();
+    transaction.commit().await.unwrap();
+    rig.put(
+        "out",
+        json!({"connector.class": "FileStreamSink", "topics": "t", "file": rig.folder.path().join("out")}),
+    );
+    rig.await_text("out", "offsets", r#""kafka_offset":2"#);
+    for (start, resource, expected) in
+        [(2, "offsets", r#""kafka_offset":4"#), (5, "status", "deleted before the sink read them")]
+    {
+        rig.stop("out");
+        rig.produce(2).await;
+        rig.admin.delete_records(&[(partition.clone(), start.into())].into()).await.unwrap();
+        rig.worker.ask("PUT", "/connectors/out/resume", "");
+        rig.await_text("out", resource, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_mirror_stops_when_its_copy_is_deleted() {
+    let rig = Rig::start().await;
+    rig.produce(5).await;
+    rig.mirror("Source", "a");
+    rig.await_text("Source-a", "offsets", r#"{"offset":4}"#);
+    rig.stop("Source-a");
+    rig.admin.delete_topics(&[TopicName::Name("a.t".into())]).await.unwrap().remove(0).unwrap();
+    rig.worker.ask("PUT", "/connectors/Source-a/resume", "");
+    rig.await_text("Source-a", "status", "the copy a.t was recreated");
+    rig.reset("Source-a");
+    assert_eq!(read_topic(&rig.node.address, "a.t", 5).await.concat(), "01234");
+}

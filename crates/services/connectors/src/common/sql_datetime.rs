@@ -185,7 +185,12 @@ fn zone_seconds(text: &str) -> Option<i32> {
     let text = basic.as_deref().unwrap_or(text);
     let mut seconds = 0;
     for (part, unit) in text.splitn(3, ':').zip([3600, 60, 1]) {
-        seconds += part.parse::<u16>().ok().filter(|part| *part < 100).map(i32::from)? * unit;
+        seconds += part
+            .parse::<u16>()
+            .ok()
+            .filter(|part| *part < if unit == 3600 { 24 } else { 60 })
+            .map(i32::from)?
+            * unit;
     }
     Some(sign * seconds)
 }

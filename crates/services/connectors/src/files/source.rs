@@ -7,6 +7,7 @@
 //! end and never twice.
 
 mod record_splitter;
+mod rotation;
 mod rows;
 mod tail;
 #[cfg(test)]
@@ -206,9 +207,7 @@ impl FileSourceTask {
         }
         let mut new: Vec<_> = found.into_values().filter(|(_, _, named)| *named || is_first).collect();
         new.sort_by_cached_key(|(path, metadata, _)| (metadata.modified().ok(), path.clone()));
-        for (path, metadata, named) in new {
-            self.tails.extend(tail::begin(wanted, &path, &metadata, named, &self.context, format)?);
-        }
+        self.tails.extend(rotation::begin_all(wanted, &new, &self.context, format)?);
         self.listed = Some(Instant::now());
         Ok(())
     }

@@ -12,7 +12,7 @@ use super::rows::Converter;
 use super::{failed, types};
 
 /// What PostgreSQL's CDC sends for a large value that an update has not changed.
-const PLACEHOLDER: &str = "__debezium_unavailable_value";
+pub(super) const PLACEHOLDER: &str = "__debezium_unavailable_value";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
@@ -30,13 +30,18 @@ pub(super) fn field_at<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
 pub(super) struct WriteMode {
     upserts: bool,
     cdc_field: Option<String>,
+    placeholder: String,
 }
 
 impl WriteMode {
     pub(super) fn of(config: &Config) -> Self {
         let cdc_field =
             config.optional("iceberg.tables.cdc-field").filter(|field| !field.is_empty()).map(str::to_owned);
-        Self { upserts: config.boolean("iceberg.tables.upsert-mode-enabled"), cdc_field }
+        Self {
+            upserts: config.boolean("iceberg.tables.upsert-mode-enabled"),
+            cdc_field,
+            placeholder: config.string("unavailable.value.placeholder").to_owned(),
+        }
     }
 
     /// Returns `None` for a tombstone of a table that is only appended to. An insert replaces any row with its id, because a source can repeat it.
@@ -44,6 +49,9 @@ impl WriteMode {
         let operation = match &self.cdc_field {
             None if !self.upserts => return Ok((!value.is_null()).then_some(Operation::Append)),
             _ if value.is_null() => Operation::Delete,
+            None if field_at(value, "_cdc.op").and_then(Value::as_str) == Some("D") => {
+                return Err(Error::data("the record is a delete; set iceberg.tables.cdc-field=_cdc.op"));
+            }
             None => Operation::Upsert,
             Some(field) => {
                 match &*field_at(value, field).unwrap_or(&Value::Null).to_string().to_ascii_lowercase() {
@@ -57,7 +65,7 @@ impl WriteMode {
                 }
             }
         };
-        if operation == Operation::Upsert && has_placeholder(value) {
+        if operation == Operation::Upsert && has_placeholder(value, &self.placeholder) {
             return Err(Error::data(
                 "the update lacks an unchanged large value; give the source table REPLICA IDENTITY FULL",
             ));
@@ -66,8 +74,8 @@ impl WriteMode {
     }
 }
 
-fn has_placeholder(row: &Value) -> bool {
-    let is_placeholder = |value| crate::common::cdc::types::is_placeholder(value, PLACEHOLDER);
+fn has_placeholder(row: &Value, placeholder: &str) -> bool {
+    let is_placeholder = |value| crate::common::cdc::types::is_placeholder(value, placeholder);
     match row {
         Value::Struct(row) => row.values().iter().any(is_placeholder),
         Value::Map(row) => row.values().any(is_placeholder),
@@ -82,8 +90,8 @@ pub(super) struct IdColumns {
     pub(super) schema: spec::SchemaRef,
     /// The names of the key's fields, if they have chosen the columns.
     key_fields: Option<Vec<String>>,
-    /// Whether a plain key has differed from its row's id.
-    has_other_keys: AtomicBool,
+    /// Whether a key has differed from its row's id.
+    pub(super) has_other_keys: AtomicBool,
 }
 
 fn field_names(key: &Value) -> Vec<String> {
@@ -111,7 +119,7 @@ impl IdColumns {
             key_fields.as_deref().unwrap_or(if configured.is_empty() { &declared } else { configured });
         if names.is_empty() {
             return Err(Error::data(
-                "the record's key has no fields that identify its row; set iceberg.tables.default-id-columns",
+                "the record's key has no fields that identify its row; set iceberg.tables.default-id-columns. A captured table needs a replica identity that covers them",
             ));
         }
         let fields = layout.schema.as_struct().fields();
@@ -137,6 +145,24 @@ impl IdColumns {
         Ok(Self { indexes, columns, schema: Arc::new(schema), key_fields, has_other_keys: false.into() })
     }
 
+    /// Change capture reports the old values only of a key's fields, so other columns cannot find the row of a change.
+    pub(super) fn check_within(&self, key: &Value, converter: &Converter<'_>) -> Result<()> {
+        let in_key: Vec<_> =
+            field_names(key).iter().map(|name| converter.column_index(name, &self.columns)).collect();
+        match self
+            .columns
+            .fields()
+            .iter()
+            .enumerate()
+            .find(|(index, _)| !in_key.is_empty() && !in_key.contains(&Some(*index)))
+        {
+            Some((_, (name, _))) => Err(Error::data(format!(
+                "the id column {name} is not in the record's key, so changes could miss their rows; add it to the source's message.key.columns"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the id of the row that a record changes. `row` is the converted value of an upsert.
     pub(super) fn id(
         &self,
@@ -157,12 +183,12 @@ impl IdColumns {
                 self.indexes.iter().map(|index| row.values()[*index].clone()).collect(),
             )?
             .into(),
-            _ if !value.value.is_null() && self.key_fields.is_none() => {
+            _ if !value.value.is_null()
+                && (self.key_fields.is_none() || self.has_other_keys.load(Relaxed)) =>
+            {
                 converter.convert(&value.value, None, &self.columns)?
             }
-            (_, Value::Struct(_) | Value::Map(_), _) | (.., None) => {
-                converter.convert(&key.value, None, &self.columns)?
-            }
+
             (_, plain, _)
                 if self.has_other_keys.load(Relaxed)
                     || plain
@@ -170,8 +196,11 @@ impl IdColumns {
                         .is_some_and(|text| text.starts_with(['{', '"']) || text.starts_with("Struct{")) =>
             {
                 return Err(Error::data(
-                    "the tombstone's key is not the id of its row; is key.converter right?",
+                    "the tombstone's key is not the id of its row; is key.converter right, and does it encode dates and decimals like value.converter? After correcting it, reset the offsets",
                 ));
+            }
+            (_, Value::Struct(_) | Value::Map(_), _) | (.., None) => {
+                converter.convert(&key.value, None, &self.columns)?
             }
             (_, plain, Some((_, column))) => Struct::of(
                 self.columns.clone(),
@@ -184,10 +213,16 @@ impl IdColumns {
         {
             return Err(Error::data(format!("the id column {name} has no value")));
         }
-        if let (Some(_), Some((name, column))) = (row, only)
-            && !matches!(key.value, Value::Null | Value::Struct(_) | Value::Map(_))
-            && converter.convert(&key.value, key.schema.as_deref(), column).ok().as_ref() != id.field(name)
-        {
+        let mut is_other_key = || match (&key.value, only) {
+            (Value::Struct(_) | Value::Map(_), _) => {
+                converter.convert(&key.value, None, &self.columns).ok().as_ref() != Some(&id)
+            }
+            (Value::Null, _) | (_, None) => false,
+            (plain, Some((name, column))) => {
+                converter.convert(plain, key.schema.as_deref(), column).ok().as_ref() != id.field(name)
+            }
+        };
+        if row.is_some() && is_other_key() {
             self.has_other_keys.store(true, Relaxed);
         }
         Ok(id)

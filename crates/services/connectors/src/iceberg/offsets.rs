@@ -39,6 +39,8 @@ pub(super) struct Offsets {
     is_recovering: bool,
     /// The field ids of the columns that the records' keys had.
     key_columns: Option<Vec<i32>>,
+    /// Whether a record's key has differed from its row's id, so that tombstones cannot find their rows.
+    pub(super) has_other_keys: bool,
 }
 
 fn key(partition: &TopicPartition) -> String {
@@ -65,24 +67,34 @@ impl Offsets {
         }
         let stored = metadata["properties"][&property].as_str().unwrap_or(r#"{"offsets": {}}"#);
         let stored: Json = serde_json::from_str(stored).map_err(|_| invalid(&property))?;
-        let entries = serde_json::from_value(stored["offsets"].clone()).map_err(|_| invalid(&property))?;
+        let mut entries =
+            serde_json::from_value(stored["offsets"].clone()).map_err(|_| invalid(&property))?;
         let lineage = lineage(metadata)?;
         // Some tools clear the parent's id when they expire it, so only a table's first snapshot is certainly a root.
         let oldest = lineage.last().and_then(|oldest| oldest["sequence-number"].as_i64()).unwrap_or(0);
         let is_it = |snapshot: &Json| snapshot["snapshot-id"] == stored["snapshot"];
         let has_expired = stored["sequence"].as_i64() < Some(oldest);
         let is_rolled_back = !has_expired && !lineage.iter().copied().any(is_it);
-        let restored = match lineage.iter().find_map(|snapshot| snapshot["summary"][&property].as_str()) {
-            Some(text) => serde_json::from_str(text).ok(),
-            None => (oldest <= 1 && older.is_empty()).then(Entries::new),
-        };
+        let is_empty = lineage.first().is_some_and(|current| current["summary"]["total-records"] == "0");
+        let restored: Option<Entries> =
+            match lineage.iter().find_map(|snapshot| snapshot["summary"][&property].as_str()) {
+                _ if is_empty && older.is_empty() => Some(Entries::new()),
+                Some(text) => serde_json::from_str(text).ok(),
+                None => (oldest <= 1 && older.is_empty()).then(Entries::new),
+            };
+        let is_recovering = stored["recovering"] == true;
+        // The rollback may have been undone since.
+        if let Some(restored) = restored.clone().filter(|_| is_recovering && !is_rolled_back) {
+            entries = restored;
+        }
         Ok(Self {
             property,
             entries,
             older,
             is_rolled_back,
             restored,
-            is_recovering: stored["recovering"] == true,
+            is_recovering,
+            has_other_keys: stored["other_keys"] == true,
             key_columns: serde_json::from_value(stored["key"].clone()).ok(),
         })
     }
@@ -149,12 +161,13 @@ impl Offsets {
     /// Returns the update that stores the offsets as those of this snapshot.
     pub(super) fn update(&self, snapshot: &Json) -> Json {
         let value = json!({"snapshot": snapshot["snapshot-id"], "sequence": snapshot["sequence-number"], "offsets": self.entries,
-            "recovering": self.is_recovering, "key": self.key_columns});
+            "recovering": self.is_recovering, "key": self.key_columns, "other_keys": self.has_other_keys});
         json!({"action": "set-properties", "updates": {&self.property: value.to_string()}})
     }
 
     /// Applies a user's changes, or a reset for `None`.
     fn alter(&mut self, changes: Option<&BTreeMap<TopicPartition, Option<i64>>>) -> Result<()> {
+        self.has_other_keys &= changes.is_some();
         let changed: Entries = match changes {
             Some(changes) => {
                 changes.iter().map(|(partition, next)| (key(partition), (next.unwrap_or(0), None))).collect()

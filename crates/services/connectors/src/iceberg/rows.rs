@@ -75,6 +75,9 @@ impl Converter<'_> {
                 days(value, source).map(Value::Date)
             }
             (Kind::Int32, _) => integer(value).and_then(|number| number.try_into().ok()).map(Value::Int32),
+            (Kind::Float64, Value::String(text)) if matches!(&**text, "NaN" | "Infinity" | "-Infinity") => {
+                text.parse().ok().map(Value::Float64)
+            }
             (Kind::Float64, Value::Float32(number)) => Some(Value::Float64((*number).into())),
             (Kind::Float64, _) if let Some(number) = value.as_i64() => {
                 (number.unsigned_abs() <= 1 << 53).then_some(Value::Float64(number as f64))
@@ -183,7 +186,7 @@ fn binary(value: &Value, kind: Option<&str>) -> Option<Value> {
 
 /// A year of two digits would mean another order of day, month and year.
 fn is_iso(text: &str) -> bool {
-    text.as_bytes().get(4) == Some(&b'-')
+    text.as_bytes().get(4) == Some(&b'-') && !text.as_bytes().get(10).is_some_and(u8::is_ascii_digit)
 }
 
 /// Returns what follows a valid time of day with at most microseconds, if that is a UTC offset or nothing.

@@ -139,6 +139,12 @@ const KEYS: &[ConfigKey] = &[
         "Overrides the table's codec or level.",
     )
     .null(),
+    key(
+        "unavailable.value.placeholder",
+        Type::String,
+        "The CDC placeholder for a missing value, which is an error in an upsert.",
+    )
+    .default(super::changes::PLACEHOLDER),
     key("iceberg.control.commit.interval-ms", Type::Long, "How long a record may wait for its commit.")
         .default("300000")
         .validator(Validator::AtLeast(0)),
@@ -401,6 +407,10 @@ impl SinkTask for IcebergTask {
             self.taken.insert(record.origin.clone(), record.offset + 1);
         }
         self.commit_if_due().await
+    }
+
+    fn destinations(&self) -> Vec<(&str, &str)> {
+        self.tables.iter().map(|(name, table)| (name.as_str(), table.uuid())).collect()
     }
 
     fn kept_bytes(&self) -> usize {

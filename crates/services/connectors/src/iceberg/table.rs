@@ -61,6 +61,7 @@ pub(super) struct Table {
     connector: String,
     context: SinkTaskContext,
     evolves: bool,
+    is_cdc: bool,
     ignores_case: bool,
     id_names: Vec<String>,
     write_properties: Properties,
@@ -97,6 +98,7 @@ impl Table {
             name: name.to_owned(),
             connector,
             context: context.clone(),
+            is_cdc: !config.string("iceberg.tables.cdc-field").is_empty(),
             evolves: config.boolean("iceberg.tables.evolve-schema-enabled"),
             ignores_case: config.boolean("iceberg.tables.schema-case-insensitive"),
             id_names: id_names.split_terminator(',').map(|name| name.trim().to_owned()).collect(),
@@ -215,12 +217,28 @@ impl Table {
             }
             self.mark_written(partition, written.next);
         }
+        let layout = Layout::of(&self.loaded.metadata)?;
         if self.changes.is_empty() {
-            let layout = Layout::of(&self.loaded.metadata)?;
             self.id_columns.take_if(|_| layout.definition != self.layout.definition);
             self.layout = layout;
+        } else if self.would_lose_values(&layout) {
+            return Err(Error::fatal(
+                "the table's columns have changed, so the task must restart and read the waiting records again",
+            ));
         }
         Ok(stored)
+    }
+
+    /// Whether a column of `current` may lack values that the records of the waiting rows had.
+    fn would_lose_values(&self, current: &Layout) -> bool {
+        let has_dropped_fields = !self.evolves && !self.unwritten.is_empty();
+        current.schema.field_id_to_name_map().iter().any(|(id, name)| {
+            self.layout.schema.field_id_by_name(name).map_or(has_dropped_fields, |own| own != *id)
+        })
+    }
+
+    pub(super) fn uuid(&self) -> &str {
+        self.loaded.metadata["table-uuid"].as_str().unwrap_or_default()
     }
 
     fn converter(&self) -> Converter<'_> {
@@ -239,6 +257,13 @@ impl Table {
         if self.evolves && (row.is_err() || unmatched.is_some()) {
             Box::pin(self.evolve(data, catalog)).await?;
             (row, unmatched) = convert(self);
+        }
+        if let (Some(name), Ok(Value::Struct(row)), false) = (&unmatched, &row, self.evolves)
+            && row.values().iter().all(Value::is_null)
+        {
+            return Err(Error::data(format!(
+                "no value of the record, such as {name}, has a column; set iceberg.tables.schema-case-insensitive or evolve-schema-enabled"
+            )));
         }
         if let Some(name) =
             unmatched.filter(|name| self.unwritten.len() < 1000 && self.unwritten.insert(name.clone()))
@@ -269,8 +294,14 @@ impl Table {
         let row =
             if operation == Operation::Delete { None } else { Some(self.row(&record.value, catalog).await?) };
         if operation != Operation::Append && self.id_columns.is_none() {
-            self.id_columns =
-                Some(IdColumns::new(&self.id_names, &self.layout, &record.key.value, &self.converter())?);
+            let mut columns =
+                IdColumns::new(&self.id_names, &self.layout, &record.key.value, &self.converter())?;
+            if self.is_cdc {
+                columns.check_within(&record.key.value, &self.converter())?;
+            }
+            columns.has_other_keys =
+                Offsets::read(&self.loaded.metadata, &self.connector)?.has_other_keys.into();
+            self.id_columns = Some(columns);
         }
         let id = self
             .id_columns
@@ -301,6 +332,8 @@ impl Table {
                 return Ok(());
             }
             offsets.keep_key_columns(self.id_columns.as_ref().and_then(IdColumns::chosen_by_key))?;
+            offsets.has_other_keys |=
+                self.id_columns.as_mut().is_some_and(|ids| *ids.has_other_keys.get_mut());
             let Some(delete_spec) = self.delete_spec()? else {
                 self.add_unpartitioned_spec(catalog).await?;
                 continue;

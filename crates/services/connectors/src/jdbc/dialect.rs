@@ -6,6 +6,9 @@ use connect::{Error, Result, Schema};
 use super::database::{Changes, InsertMode, TableId, Target};
 use crate::common::sql_datetime::{self, Zone};
 
+/// The schema parameter of a timestamp that is an instant.
+pub(crate) const WITH_TIME_ZONE: &str = "ottla.with_time_zone";
+
 /// A SQL dialect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
@@ -193,6 +196,9 @@ fn type_name(dialect: Dialect, schema: &Schema, key: bool) -> Result<String> {
         (Some(Logical::Date), ..) => "DATE",
         (Some(Logical::Time), _, PostgreSql | Sqlite) => "TIME",
         (Some(Logical::Time), _, MySql) => "TIME(6)",
+        (Some(Logical::Timestamp), _, PostgreSql) if schema.parameters.contains_key(WITH_TIME_ZONE) => {
+            "TIMESTAMPTZ"
+        }
         (Some(Logical::Timestamp), _, PostgreSql | Sqlite) => "TIMESTAMP",
         (Some(Logical::Timestamp), _, MySql) => "DATETIME(6)",
         (Some(Logical::Decimal(_)), _, Sqlite) => "NUMERIC",

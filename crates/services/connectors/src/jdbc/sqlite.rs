@@ -19,6 +19,7 @@ use crate::common::jdbc_url::Address;
 use crate::common::sql_datetime::{self, Zone};
 
 pub(crate) struct Sqlite {
+    path: Option<String>,
     /// Locked while a result set is read.
     connection: Arc<Mutex<Connection>>,
     zone: Zone,
@@ -45,7 +46,11 @@ pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
         connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0).map_err(|error| failed(&what, &error))?;
     }
     connection.busy_timeout(BUSY).map_err(|error| failed(&what, &error))?;
-    Ok(Sqlite { connection: Arc::new(Mutex::new(connection)), zone })
+    Ok(Sqlite {
+        path: connection.path().map(str::to_owned),
+        connection: Arc::new(Mutex::new(connection)),
+        zone,
+    })
 }
 
 fn failed(what: &str, error: &rusqlite::Error) -> Error {
@@ -111,6 +116,11 @@ impl Database for Sqlite {
     async fn columns(&mut self, table: &TableId) -> Result<Vec<TableColumn>> {
         columns(&lock(&self.connection), &table.name)
             .map_err(|error| failed(&format!("read the columns of {table}"), &error))
+    }
+
+    /// A table has no id, but the file tells databases apart.
+    async fn table_identity(&mut self, _table: &TableId) -> Result<Option<String>> {
+        Ok(self.path.clone())
     }
 
     async fn now(&mut self) -> Result<i64> {

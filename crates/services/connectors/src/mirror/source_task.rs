@@ -22,12 +22,15 @@ pub(super) const PARTITION: &str = "partition";
 pub(super) const OFFSET: &str = "offset";
 const TOPIC_ID: &str = "ottla.topic_id";
 
+const COPY_ID: &str = "ottla.copy_id";
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Mirrored {
     copy: Arc<str>,
     source_partition: Arc<OffsetMap>,
     identity: TopicIdentity,
+    /// It is read only if offset syncs are enabled, which need access to the target cluster too.
+    copy_identity: Option<TopicIdentity>,
     /// The position that the worker was last given.
     next: Option<i64>,
 }
@@ -44,10 +47,12 @@ impl Mirrored {
 
     fn advance(&mut self, next: i64) -> OffsetMap {
         self.next = Some(next);
-        OffsetMap::from_iter([
+        let mut offset = OffsetMap::from_iter([
             (OFFSET.to_owned(), (next - 1).into()),
             (TOPIC_ID.to_owned(), self.identity.to_string().into()),
-        ])
+        ]);
+        offset.extend(self.copy_identity.as_ref().map(|id| (COPY_ID.to_owned(), id.to_string().into())));
+        offset
     }
 
     fn copy(&self, record: &ConsumerRecord) -> SourceRecord {
@@ -77,6 +82,9 @@ struct Tracked {
     source: TopicPartition,
     sync: OffsetSync,
     is_changed: bool,
+    /// The copy's offset of the last delivery, and whether one has ever been lower than that before it.
+    last_delivered: i64,
+    has_regressed: bool,
 }
 
 /// The offsets of the copies, by their partition.
@@ -92,6 +100,8 @@ impl DeliveryListener for Deliveries {
             && partition[PARTITION] == tracked.source.partition.0
             && let Some(upstream) = offset[OFFSET].as_i64().filter(|_| metadata.offset.0 >= 0)
         {
+            tracked.has_regressed |=
+                std::mem::replace(&mut tracked.last_delivered, metadata.offset.0) >= metadata.offset.0;
             tracked.sync.mapping.add(upstream, metadata.offset.0);
             tracked.is_changed = true;
         }
@@ -119,23 +129,52 @@ fn assigned(config: &Config) -> Result<Vec<TopicPartition>> {
 }
 
 impl MirrorTask {
-    async fn load_syncs(&self, config: &Config) -> Result<Deliveries> {
+    async fn load_syncs(&mut self, config: &Config) -> Result<Deliveries> {
         let (mut reader, target, mut all) =
             (SyncReader::open(config).await?, admin(config, "target.cluster.").await?, HashMap::new());
         reader.catch_up().await?;
-        for (source, mirrored) in &self.partitions {
+        for (source, mirrored) in &mut self.partitions {
             let identities =
                 [mirrored.identity.clone(), TopicIdentity::fetch(target.cluster(), &mirrored.copy).await?];
+            if mirrored
+                .copy_identity
+                .replace(identities[1].clone())
+                .is_some_and(|earlier| !earlier.is_same_log(&identities[1]))
+            {
+                return Err(Error::fatal(format!(
+                    "the copy {} was recreated, and lacks the earlier records. To copy them again, stop the connector, \
+                     delete the copy, and delete the offsets of its partitions",
+                    mirrored.copy
+                )));
+            }
             let stored = reader.syncs.remove(source).filter(|sync| sync.applies_to(&identities));
             let sync = OffsetSync { identities: Some(identities), ..stored.unwrap_or_default() };
             let copy = TopicPartition { topic: mirrored.copy.clone(), partition: source.partition };
-            all.insert(copy, Tracked { source: source.clone(), sync, is_changed: false });
+            all.insert(
+                copy,
+                Tracked {
+                    source: source.clone(),
+                    sync,
+                    is_changed: false,
+                    last_delivered: -1,
+                    has_regressed: false,
+                },
+            );
         }
         Ok(Deliveries(all.into()))
     }
 
     async fn write_syncs(&self) -> Result<()> {
         let Some((writer, deliveries)) = &self.syncs else { return Ok(()) };
+        if let Some((copy, _)) = deliveries
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .find(|(_, tracked)| tracked.has_regressed)
+        {
+            return Err(Error::fatal(format!("the copy {copy} was truncated or recreated")));
+        }
         let take = |tracked: &mut Tracked| {
             std::mem::take(&mut tracked.is_changed).then(|| (tracked.source.clone(), tracked.sync.clone()))
         };
@@ -156,7 +195,7 @@ impl MirrorTask {
             let position = tokio::time::timeout(Duration::ZERO, consumer.position(name)).await;
             mirrored.check(&name.topic, TopicIdentity::of(consumer.cluster(), &name.topic))?;
             if let Ok(Ok(position)) = position
-                && position.0 > mirrored.next.unwrap_or(0)
+                && Some(position.0) > mirrored.next
             {
                 self.context.advance(mirrored.source_partition.clone(), mirrored.advance(position.0));
             }
@@ -201,8 +240,14 @@ impl SourceTask for MirrorTask {
                 None => {}
             }
             let next = next.filter(|_| stored_identity.is_some());
-            let mirrored =
-                Mirrored { copy: policy.copy(&name.topic).into(), source_partition, identity, next };
+            let copy_identity = stored.get(COPY_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
+            let mirrored = Mirrored {
+                copy_identity,
+                copy: policy.copy(&name.topic).into(),
+                source_partition,
+                identity,
+                next,
+            };
             mirrored.check(&name.topic, stored_identity)?;
             self.partitions.insert(name, mirrored);
         }

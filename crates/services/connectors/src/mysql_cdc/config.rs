@@ -81,7 +81,7 @@ const OWN_KEYS: &[ConfigKey] = &[
         .default("adaptive_time_microseconds")
         .validator(Validator::OneOfAnyCase(&["adaptive_time_microseconds", "connect"])),
     key("tombstones.on.delete", Type::Boolean, "Whether a delete is followed by a tombstone, so that compaction removes the key.").default("true"),
-    key("skipped.operations", Type::List, "Operations to skip: c, u, d, t, or none.").default("t").validator(Validator::OneOfAnyCase(&["c", "u", "d", "t", "none"])),
+    key("skipped.operations", Type::List, "Operations to skip: c, u, d, t, or none. Unless it is set, a truncation fails the task.").default("t").validator(Validator::OneOfAnyCase(&["c", "u", "d", "t", "none"])),
     key("max.batch.size", Type::Int, "Number of records at which a batch ends.").default("2048").validator(Validator::AtLeast(1)),
     key("poll.interval.ms", Type::Long, "How long one poll waits for changes.").default("500").validator(Validator::AtLeast(1)),
     key("schema.history.internal.*", Type::String, "Accepted for existing configurations: there is no schema history topic.").null(),

@@ -82,6 +82,18 @@ impl SchemaChange {
         Self { ddl, words, is_garbled, candidates, server_charset: server_charset.map(canonical_charset) }
     }
 
+    /// Adjusts for a statement that was logged with an error, because it had some effect before it failed.
+    pub(super) fn into_failed(mut self, dialect: Dialect) -> Self {
+        self.ddl = match self.ddl {
+            // CREATE OR REPLACE has dropped the old table.
+            Some(Ddl::CreateTable { name, if_absent: false, .. }) if dialect.is_mariadb => {
+                Some(Ddl::DropTables(vec![name]))
+            }
+            _ => None,
+        };
+        self
+    }
+
     fn mentions(&self, name: &str) -> bool {
         self.words.contains(&name.to_lowercase()) || self.is_garbled && !name.is_ascii()
     }

@@ -120,6 +120,13 @@ impl GtidSet {
         }
     }
 
+    /// Whether a MariaDB server wrote the last transaction of a domain itself, unknown to the server that wrote `next`.
+    pub(super) fn has_forked_on(&self, own_id: u64, next: &Gtid) -> bool {
+        let Gtid::MariaDb { domain, server, sequence } = next else { return false };
+        *server != own_id
+            && self.domains.get(domain).is_some_and(|last| last.0 == own_id && last.1 >= *sequence)
+    }
+
     /// Whether it has every transaction of `other`.
     pub(super) fn covers(&self, other: &Self) -> bool {
         other

@@ -20,6 +20,7 @@ pub(super) struct QueryEvent<'a> {
     pub(super) database: Cow<'a, str>,
     pub(super) sql: Cow<'a, str>,
     dialect: Dialect,
+    has_failed: bool,
     server_charset: Option<&'a str>,
 }
 
@@ -60,7 +61,7 @@ impl<'a> QueryEvent<'a> {
             _ => return None,
         };
         let mut body = event.body();
-        let (thread, _seconds, length, _error) =
+        let (thread, _seconds, length, error) =
             (body.little(4)?, body.little(4)?, body.byte()?, body.little(2)?);
         let (variables, _extra) = (body.little(2)?, body.take(extra)?);
         let (variables, database, _nul) =
@@ -75,8 +76,18 @@ impl<'a> QueryEvent<'a> {
         } else {
             text(body.0, client)
         };
+        // MySQL ends the statement that it generates for CREATE TABLE … SELECT this way, and always uses backslash escapes in it.
+        let is_generated = may_be_generated(body.0) && body.0.ends_with(b" START TRANSACTION");
+        let sql_mode = if is_generated { sql_mode & !Dialect::NO_BACKSLASH_ESCAPES } else { sql_mode };
         let (database, dialect) = (String::from_utf8_lossy(database), Dialect { is_mariadb, sql_mode });
-        Some(Self { thread, database, sql, dialect, server_charset: server.map(String::as_str) })
+        Some(Self {
+            thread,
+            database,
+            sql,
+            dialect,
+            has_failed: error != 0,
+            server_charset: server.map(String::as_str),
+        })
     }
 
     /// Classifies the statement, and parses it if it may change a table's definition.
@@ -84,10 +95,11 @@ impl<'a> QueryEvent<'a> {
         let statement = classify(&self.sql, &self.database, self.dialect);
         let is_change =
             matches!(statement, Statement::Ddl(_) | Statement::CreateAsSelect(_) | Statement::Unknown);
+        let change = is_change
+            .then(|| SchemaChange::parse(&self.sql, &self.database, self.dialect, self.server_charset));
         (
             statement,
-            is_change
-                .then(|| SchemaChange::parse(&self.sql, &self.database, self.dialect, self.server_charset)),
+            change.map(|change| if self.has_failed { change.into_failed(self.dialect) } else { change }),
         )
     }
 }

@@ -159,6 +159,8 @@ async fn by_gtids(
             break (Binlog::scan(settings, &Coordinates::start_of(&file)).await?, before);
         }
     };
+    let own_id =
+        connection.query("SELECT @@server_id").await?.first().and_then(|row| text(row, 0).parse().ok());
     let (mut first, mut skipped, mut skipping_from) = (None, Vec::<Range<Coordinates>>::new(), None);
     loop {
         let boundary = (binlog.end.clone(), binlog.last_event);
@@ -168,6 +170,11 @@ async fn by_gtids(
         }
         let gtid = event.as_ref().and_then(Gtid::of);
         if let Some(gtid) = gtid.as_ref().filter(|gtid| captured.contains(gtid, &seen)) {
+            if own_id.is_some_and(|id| seen.has_forked_on(id, gtid)) {
+                return gap(&format!(
+                    "it has a transaction of its own before {gtid}, in the same domain, which may not have been captured"
+                ));
+            }
             seen.insert(gtid);
             skipping_from = skipping_from.or(first.as_ref().map(|_| boundary.0));
             continue;

@@ -10,6 +10,7 @@ use super::columns::SqlType;
 use super::config::Settings;
 use super::pgoutput::Relation;
 use super::table::{Described, Table};
+use crate::common::cdc::config::SnapshotMode;
 use crate::common::postgres::{failed as postgres_failed, open as open_postgres};
 
 pub(super) struct Session {
@@ -78,8 +79,8 @@ impl Session {
         Ok(parents)
     }
 
-    /// Creates the publication if it is missing and `publication.autocreate.mode` allows it.
-    pub(super) async fn publish(&mut self) -> Result<()> {
+    /// Creates the publication if it is missing and `publication.autocreate.mode` allows it. If the stream `continues`, no snapshot follows.
+    pub(super) async fn publish(&mut self, continues: bool) -> Result<()> {
         let name = self.settings.publication.clone();
         let failed = |error: tokio_postgres::Error| {
             postgres_failed(&format!("prepare the publication {name}"), &error)
@@ -96,6 +97,9 @@ impl Session {
             is_via_root.is_some(),
             if self.settings.via_root { " WITH (publish_via_partition_root)" } else { "" },
         );
+        if continues && known && self.settings.publish == "filtered" {
+            self.check_new_tables_are_empty().await?;
+        }
         let quoted = quote(&name);
         let mut tables = self.tables().await?;
         tables.extend(self.complete_parents(&tables).await?);
@@ -124,28 +128,54 @@ impl Session {
         self.report_unpublished().await
     }
 
+    /// The chosen tables that the publication lacks, each with whether it has ever had rows.
+    async fn unpublished(&self) -> Result<Vec<(String, bool)>> {
+        let sql = "SELECT format('%I.%I', n.nspname, c.relname), COALESCE(pg_relation_size(c.oid) > 0, false) \
+                   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = ANY($2) \
+                   AND (n.nspname, c.relname) NOT IN (SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $1)";
+        let chosen: Vec<_> = self.tables().await?.iter().map(|table| table.0).collect();
+        let rows = self.client.query(sql, &[&self.settings.publication, &chosen]).await;
+        let rows = rows.map_err(|error| postgres_failed("read the publication", &error))?;
+        Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
+    }
+
+    async fn check_new_tables_are_empty(&self) -> Result<()> {
+        let Some((table, _)) = self.unpublished().await?.into_iter().find(|(_, has_rows)| *has_rows) else {
+            return Ok(());
+        };
+        Err(Error::fatal(format!(
+            "{table} has rows that were not captured, because it is not in the publication. Reset the connector's offsets \
+             to take a new snapshot. To continue without them, run ALTER PUBLICATION {} ADD TABLE {table}",
+            quote(&self.settings.publication)
+        )))
+    }
+
+    /// Handles tables that were created or replaced while the connector runs.
+    pub(super) async fn follow_publication(&mut self) -> Result<()> {
+        let is_checked = self.settings.publish == "filtered" || self.settings.selection.lists_tables();
+        if is_checked && !self.unpublished().await?.is_empty() {
+            self.publish(true).await?;
+        }
+        Ok(())
+    }
+
     async fn report_unpublished(&self) -> Result<()> {
-        let publication = &self.settings.publication;
-        let sql = "SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1";
-        let rows = self
-            .client
-            .query(sql, &[publication])
-            .await
-            .map_err(|error| postgres_failed("read the publication", &error))?;
-        let published: std::collections::HashSet<(&str, &str)> =
-            rows.iter().map(|row| (row.get(0), row.get(1))).collect();
-        let tables = self.tables().await?;
-        if tables.is_empty() {
+        if self.tables().await?.is_empty() {
             tracing::warn!(
                 "no table matches the include lists; partitions have their own names unless the publication has publish_via_partition_root"
             );
         }
-        for (_, schema, name) in
-            tables.iter().filter(|(_, schema, name)| !published.contains(&(schema, name)))
-        {
-            tracing::warn!(
-                "{schema}.{name} is not in the publication {publication}: its changes are not captured"
+        for (table, _) in self.unpublished().await? {
+            let text = format!(
+                "{table} is not in the publication {}: its changes are not captured",
+                self.settings.publication
             );
+            if self.settings.selection.lists_tables() && self.settings.snapshot != SnapshotMode::InitialOnly {
+                return Err(Error::fatal(format!(
+                    "{text}. Add it there, or remove it from table.include.list"
+                )));
+            }
+            tracing::warn!("{text}");
         }
         Ok(())
     }

@@ -95,7 +95,7 @@ const OWN_KEYS: &[ConfigKey] = &[
     key("tombstones.on.delete", Type::Boolean, "Whether a delete is followed by a tombstone, so that compaction removes the key.")
         .default("true")
         .shown(EVENTS, 3, Width::Short, "Change the behaviour of Debezium with regards to delete operations"),
-    key("skipped.operations", Type::List, "Operations to skip: c, u, d, t.").default("t"),
+    key("skipped.operations", Type::List, "Operations to skip: c, u, d, t. Unless it is set, a truncation fails the task.").default("t"),
     key("max.batch.size", Type::Int, "Maximum number of records per batch.").default("2048").validator(Validator::AtLeast(1)),
     key("max.queue.size", Type::Int, "Accepted for existing configurations.").default("8192"),
     key("poll.interval.ms", Type::Long, "How long one poll waits for changes.")

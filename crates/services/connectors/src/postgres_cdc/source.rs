@@ -98,7 +98,9 @@ impl CaptureTask {
         if settings.snapshot == SnapshotMode::InitialOnly && self.resume.is_some() {
             return Ok(Phase::Finished);
         }
-        session.publish().await?;
+        session
+            .publish(self.resume.is_some() && !(is_start && settings.snapshot == SnapshotMode::Always))
+            .await?;
         let slot = stream::Slot::open(settings, &mut session, self.resume.as_ref()).await?;
         self.identity = slot.identity.clone();
         if !slot.resumes {

@@ -109,6 +109,12 @@ impl Slot {
                 settings.slot
             )));
         }
+        if position.is_some_and(|position| position < confirmed) {
+            tracing::warn!(
+                "the offset is before the replication slot {}, which cannot go back",
+                settings.slot
+            );
+        }
         let resumes = position.is_some() && known.is_some() && !is_ahead;
         let position = position.unwrap_or(0).max(confirmed);
         let mut slot =
@@ -171,6 +177,7 @@ pub(super) struct Stream {
     seen: u64,
     /// The earliest time for the next offset without a record.
     idle_due: Instant,
+    publication_checked: Instant,
     heartbeat: Heartbeat,
     transactions: TransactionMetadata,
     /// The signals of the last transaction, and the snapshot for the first of them.
@@ -205,6 +212,7 @@ impl Stream {
             given: 0,
             seen: slot.position,
             idle_due: Instant::now(),
+            publication_checked: Instant::now(),
         })
     }
 
@@ -220,6 +228,10 @@ impl Stream {
     pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
         if self.is_paused() {
             return Box::pin(self.requested_rows()).await;
+        }
+        if !self.in_transaction && self.publication_checked.elapsed() >= self.settings.status_interval {
+            Box::pin(self.session.follow_publication()).await?;
+            self.publication_checked = Instant::now();
         }
         let (mut records, deadline) = (Vec::new(), Instant::now() + self.settings.patience);
         self.beat(&mut records).await?;
@@ -358,7 +370,13 @@ impl Stream {
                     })
                     .collect();
             }
-            Change::Truncate { .. } | Change::Other => return Ok(Vec::new()),
+            Change::Truncate { relations } => {
+                for table in relations.iter().filter_map(|relation| self.tables.get(relation)?.as_ref()) {
+                    self.settings.selection.check_truncation(&table.layout.namespace, &table.layout.name)?;
+                }
+                return Ok(Vec::new());
+            }
+            Change::Other => return Ok(Vec::new()),
             Change::Insert { relation, new } => (relation, "c", None, Some(new)),
             Change::Update { relation, old, new } => (relation, "u", old, Some(new)),
             Change::Delete { relation, old } => (relation, "d", Some(old), None),

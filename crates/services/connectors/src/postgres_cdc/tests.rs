@@ -88,7 +88,11 @@ async fn rows_come_first_and_then_each_change_once() {
     let Some(database) = Database::new().await else { return };
     database.run("CREATE TABLE orders (id int PRIMARY KEY, name text NOT NULL); INSERT INTO orders VALUES (1, 'one'), (2, 'two'); CREATE TABLE other (id int)").await;
     let offsets = StoredOffsets::default();
-    let only = [("table.include.list", "public.orders"), ("publication.autocreate.mode", "filtered")];
+    let only = [
+        ("table.include.list", "public.orders"),
+        ("skipped.operations", "t"),
+        ("publication.autocreate.mode", "filtered"),
+    ];
     let mut task = database.task(&offsets, &only).await.unwrap();
     // This row is never part of the snapshot, whenever that is read.
     database.run("INSERT INTO orders VALUES (3, 'three')").await;

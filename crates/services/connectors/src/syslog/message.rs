@@ -7,6 +7,7 @@ use connect::data::Map;
 use connect::{ConnectRecord, Result, Schema, SchemaRef, Struct, Value};
 use formats::data::calendar::Date;
 
+use super::cef;
 use crate::common::sql_datetime::{self, Zone};
 
 const MONTHS: [&str; 12] =
@@ -39,7 +40,12 @@ static VALUE: LazyLock<SchemaRef> = LazyLock::new(|| {
         ("timestamp", Schema::timestamp().optional()),
         ("receivedDate", Schema::timestamp().optional()),
     ];
-    Schema::structure(fields).named("io.confluent.connect.syslog.Message").into()
+    let extension = ("extension", Schema::map(Schema::string(), Schema::string()).optional());
+    Schema::structure(
+        fields.into_iter().chain(cef::HEADER_FIELDS.map(|name| (name, text()))).chain([extension]),
+    )
+    .named("io.confluent.connect.syslog.Message")
+    .into()
 });
 
 #[derive(Default)]
@@ -71,8 +77,9 @@ pub(super) fn record(
         None => ("UNKNOWN", Message { text: raw, ..Message::default() }),
     };
     let (peer, severity) = (peer.to_canonical().to_string(), priority.map(|(priority, _)| priority & 7));
-    let values = vec![
-        kind.into(),
+    let event = cef::parse(message.text);
+    let mut values = vec![
+        if event.is_some() { "CEF" } else { kind }.into(),
         message.text.into(),
         message.host.into(),
         message.version.into(),
@@ -89,6 +96,8 @@ pub(super) fn record(
         message.timestamp.map_or(Value::Null, Value::Timestamp),
         Value::Timestamp(now),
     ];
+    values.extend(event.into_iter().flatten());
+    values.resize(VALUE.fields().len(), Value::Null);
     let key = Struct::of(KEY.clone(), vec![peer.into()])?.into();
     Ok(ConnectRecord { key, ..ConnectRecord::new(topic.clone(), Struct::of(VALUE.clone(), values)?.into()) })
 }

@@ -73,6 +73,7 @@ pub(crate) struct Selection {
     /// `signal.data.collection`.
     signals: String,
     skipped: Vec<String>,
+    is_skipping_explicit: bool,
     masks: Vec<(Regex, Mask)>,
     namespaces: Choice,
     tables: Choice,
@@ -107,6 +108,7 @@ impl Selection {
                 .to_owned(),
             tombstones: config.boolean("tombstones.on.delete"),
             skipped: config.list("skipped.operations").iter().map(|one| one.to_ascii_lowercase()).collect(),
+            is_skipping_explicit: config.originals().contains_key("skipped.operations"),
             signals: config.string("signal.data.collection").replace('"', ""),
             masks: Mask::rules(config.originals())?,
             namespaces: Choice::of(config, namespace)?,
@@ -120,8 +122,22 @@ impl Selection {
         self.skipped.iter().any(|skipped| skipped == operation)
     }
 
+    /// Fails unless the user has chosen what a truncation does: if it is skipped, copies of the table keep their rows.
+    pub(crate) fn check_truncation(&self, namespace: &str, table: &str) -> Result<()> {
+        if self.is_skipping_explicit || self.is_signal_table(namespace, table) {
+            return Ok(());
+        }
+        Err(Error::fatal(format!(
+            "{namespace}.{table} was truncated, which copies of it would miss. Set skipped.operations to t to skip truncations, or to none to emit them"
+        )))
+    }
+
     pub(crate) fn takes_namespace(&self, namespace: &str) -> bool {
         self.namespaces.takes(namespace)
+    }
+
+    pub(crate) fn lists_tables(&self) -> bool {
+        !self.tables.include.is_empty()
     }
 
     pub(crate) fn takes_table(&self, namespace: &str, table: &str) -> bool {

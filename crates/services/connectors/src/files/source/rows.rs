@@ -124,9 +124,9 @@ impl Columns {
         Ok(Some((Self::new(separator, names), skipped + place + 1)))
     }
 
-    /// Converts a row. Returns `None` for an empty line.
-    pub(super) fn read(&self, text: &str) -> Result<Option<SchemaAndValue>> {
-        if text.trim().is_empty() {
+    /// Converts a row. Returns `None` for an empty line. A row that lacks its line break must have all cells, or the file may be cut short.
+    pub(super) fn read(&self, text: &str, is_unterminated: bool) -> Result<Option<SchemaAndValue>> {
+        if text.trim().is_empty() && !text.as_bytes().contains(&self.separator) {
             return Ok(None);
         }
         tables::check_quotes(text, self.separator).map_err(|(_, error)| Error::data(error.to_string()))?;
@@ -135,7 +135,7 @@ impl Columns {
         while cells.len() > self.names.len() && cells.last().is_some_and(String::is_empty) {
             cells.pop();
         }
-        if cells.len() > self.names.len() {
+        if cells.len() > self.names.len() || is_unterminated && cells.len() < self.names.len() {
             return Err(Error::data(format!(
                 "{} cells in a file of {} columns",
                 cells.len(),

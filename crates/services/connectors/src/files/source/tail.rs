@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use connect::{Error, OffsetMap, Result, SchemaAndValue, SourceTaskContext};
+use connect::{Error, OffsetMap, Result, SchemaAndValue};
 use serde_json::{Value as Json, json};
 
 use super::record_splitter::{Cutter, mark};
@@ -34,6 +34,9 @@ const FIRST: usize = 20;
 const QUIET: Duration = Duration::from_millis(1500);
 /// The same for a file that is being appended to, whose writer may flush in the middle of a line.
 const QUIET_WHILE_GROWING: Duration = Duration::from_secs(60);
+
+/// A file in the directory, and whether its name matches.
+pub(super) type Entry = (PathBuf, Metadata, bool);
 
 pub(super) struct Tail {
     path: PathBuf,
@@ -82,20 +85,18 @@ fn checksum(bytes: &[u8]) -> u64 {
     crc.sum().into()
 }
 
-/// Starts a file at its stored offset. A file whose name does not match is read only if it was left unfinished.
+pub(super) fn partition(wanted: &str, metadata: &Metadata) -> OffsetMap {
+    OffsetMap::from_iter([(FILE.to_owned(), wanted.into()), (NUMBER.to_owned(), number(metadata).into())])
+}
+
+/// Starts a file at `stored`, or at its beginning if that offset belongs to other content. Returns `None` if the file is gone.
 pub(super) fn begin(
     wanted: &str,
-    path: &Path,
-    metadata: &Metadata,
-    named: bool,
-    context: &SourceTaskContext,
+    (path, metadata, named): &Entry,
+    stored: Option<OffsetMap>,
     format: &Format,
 ) -> Result<Option<Tail>> {
-    let partition = OffsetMap::from_iter([
-        (FILE.to_owned(), wanted.into()),
-        (NUMBER.to_owned(), number(metadata).into()),
-    ]);
-    let stored = context.offset(&partition);
+    let partition = partition(wanted, metadata);
     let mut tail = Tail {
         path: path.to_owned(),
         number: number(metadata),
@@ -123,7 +124,7 @@ pub(super) fn begin(
         tail.resume(&stored)?;
         tail.close();
     }
-    Ok((named || (1..metadata.len()).contains(&tail.consumed())).then_some(tail))
+    Ok(Some(tail))
 }
 
 impl Tail {
@@ -205,7 +206,7 @@ impl Tail {
         self.begin = begin;
     }
 
-    fn consumed(&self) -> u64 {
+    pub(super) fn consumed(&self) -> u64 {
         self.position + self.taken as u64
     }
 
@@ -288,6 +289,9 @@ impl Tail {
     }
 
     fn parse(&self, bytes: &[u8]) -> Result<Option<SchemaAndValue>> {
+        if [b"\xff\xfe\0\0", b"\0\0\xfe\xff"].iter().any(|mark| self.begin.starts_with(*mark)) {
+            return Err(Error::data("UTF-32 is not supported"));
+        }
         let text = self.cutter.read(bytes).ok_or_else(|| {
             let name = self.cutter.encoding.name();
             Error::data(format!(
@@ -298,7 +302,9 @@ impl Tail {
             (Kind::Csv, _) if self.taken == self.buffer.len() && self.cut_terminated(bytes).is_none() => {
                 Err(Error::data("a quotation mark is never closed"))
             }
-            (Kind::Csv, Some(columns)) => columns.read(&text),
+            (Kind::Csv, Some(columns)) => {
+                columns.read(&text, self.taken == self.buffer.len() && self.buffer.ends_with(bytes))
+            }
             (Kind::Json, _) => rows::json(text),
             _ => Ok(Some(rows::line(text))),
         }

@@ -193,3 +193,21 @@ async fn many_files_need_few_descriptors() {
             <= 64
     );
 }
+
+#[tokio::test]
+async fn two_rotations_while_stopped_lose_no_line() {
+    for copies in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let (file, offsets) = (folder.path().join("a.log"), StoredOffsets::default());
+        std::fs::write(&file, "1\n").unwrap();
+        assert_eq!(start(&file, &offsets, &[]).await.all().await, ["1"]);
+        std::fs::write(&file, "1\n2\n").unwrap();
+        for (name, next) in [("a.log-01", "3\n"), ("a.log-02", "4\n")] {
+            let rotated = folder.path().join(name);
+            if copies { std::fs::copy(&file, rotated).map(drop) } else { std::fs::rename(&file, rotated) }
+                .unwrap();
+            std::fs::write(&file, next).unwrap();
+        }
+        assert_eq!(start(&file, &offsets, &[]).await.all().await, ["2", "3", "4"]);
+    }
+}

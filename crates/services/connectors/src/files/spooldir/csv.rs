@@ -52,10 +52,13 @@ impl Csv {
 
     /// Returns the next row that is not a blank line, with the number of its first line.
     pub(super) fn next(&mut self) -> Result<Option<(usize, Cells)>> {
-        while self.text.peek()?.is_some() {
+        while let Some(first) = self.text.peek()? {
             let line = self.lines + 1;
             let cells = self.row().map_err(|error| error.within(format!("line {line}")))?;
-            if cells.len() > 1 || cells.iter().flatten().any(|cell| !cell.trim().is_empty()) {
+            if cells.len() > 1
+                || Some(first) == self.quote
+                || cells.iter().flatten().any(|cell| !cell.trim().is_empty())
+            {
                 return Ok(Some((line, cells)));
             }
         }

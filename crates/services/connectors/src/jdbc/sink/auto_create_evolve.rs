@@ -141,6 +141,14 @@ impl Structure {
             columns = database.columns(table).await?;
             // The DDL may have failed only because another task ran it first.
             if let Some(absent) = new(&columns).first() {
+                let hint = "names are not quoted (quote.identifiers, quote.sql.identifiers), so none may be a reserved word";
+                let refused = refused.map(|error| {
+                    if writing.quoted || !error.to_string().contains("syntax") {
+                        error
+                    } else {
+                        error.within(hint)
+                    }
+                });
                 return Err(refused.unwrap_or_else(|| {
                     Error::fatal(format!("{name} has no column {} after it was added", absent.name))
                 }));

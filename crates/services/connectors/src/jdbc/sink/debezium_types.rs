@@ -6,7 +6,7 @@ use connect::{Schema, SchemaRef, Value};
 
 use super::rounding_check::Digits;
 use crate::common::sql_datetime::{self, Zone};
-use crate::jdbc::dialect::{Dialect, Writing};
+use crate::jdbc::dialect::{Dialect, WITH_TIME_ZONE, Writing};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
@@ -19,6 +19,8 @@ pub(super) enum Meaning {
     VariableScale,
     /// An interval in microseconds.
     Duration,
+    /// Little-endian bytes with this many bits.
+    Bits(usize),
 }
 
 impl Meaning {
@@ -36,6 +38,9 @@ impl Meaning {
             "io.debezium.time.ZonedTimestamp" => Self::ZonedMoment,
             "io.debezium.data.VariableScaleDecimal" => Self::VariableScale,
             "io.debezium.time.MicroDuration" => Self::Duration,
+            "io.debezium.data.Bits" => {
+                Self::Bits(schema.parameters.get("length")?.parse().ok().filter(|length| *length <= 1 << 16)?)
+            }
             _ => return None,
         })
     }
@@ -47,6 +52,7 @@ impl Meaning {
         match self {
             Self::Duration => kind == "interval",
             Self::VariableScale => true,
+            Self::Bits(_) => kind.trim_matches('"').split('(').next() == Some("bit"),
             _ => digits != Some(Digits::Integer),
         }
     }
@@ -57,9 +63,10 @@ impl Meaning {
             _ if let Kind::Array(element) = &given.kind => Schema::array(self.schema(element)),
             Self::Day => Schema::date(),
             Self::Time(_) => Schema::time(),
-            Self::Moment(_) | Self::ZonedMoment => Schema::timestamp(),
+            Self::Moment(_) => Schema::timestamp(),
+            Self::ZonedMoment => Schema::timestamp().parameter(WITH_TIME_ZONE, ""),
             Self::VariableScale => Schema::decimal(crate::common::schema_inference::SCALE_WITHOUT_LIMIT),
-            Self::Duration => return given.clone().into(),
+            Self::Duration | Self::Bits(_) => return given.clone().into(),
         };
         let mut default = given.default.clone();
         if let Some(value) = &mut default {
@@ -83,6 +90,12 @@ impl Meaning {
         };
         let meant = match (self, &*value) {
             (Self::Duration, Value::Int64(micros)) => Value::String(sql_datetime::write_time(*micros)),
+            (Self::Bits(length), Value::Bytes(bytes)) if writing.dialect == Dialect::PostgreSql => {
+                let digit =
+                    |index: usize| char::from(b'0' + (bytes.get(index / 8).unwrap_or(&0) >> (index % 8) & 1));
+                Value::String((0..length).rev().map(digit).collect())
+            }
+            (Self::Bits(_), Value::Bytes(bytes)) => Value::Bytes(bytes.iter().rev().copied().collect()),
             (Self::Day, Value::Int32(days)) => Value::Date(*days),
             (Self::Time(unit), value) if sqlite => {
                 let ms =

@@ -1,8 +1,9 @@
-//! Rejects numbers that PostgreSQL or MySQL would round without an error.
+//! Rejects numbers and timestamps that PostgreSQL or MySQL would round without an error.
 
 use connect::data::Decimal;
 use connect::{Error, Result, Value};
 
+use crate::common::sql_datetime;
 use crate::jdbc::database::Target;
 
 /// How many digits a column type keeps.
@@ -11,6 +12,8 @@ pub(super) enum Digits {
     Integer,
     Scale(i32),
     Double,
+    Single,
+    Date,
 }
 
 impl Digits {
@@ -22,6 +25,8 @@ impl Digits {
             "tinyint" | "smallint" | "mediumint" | "int" | "integer" | "bigint" => Some(Self::Integer),
             "numeric" | "decimal" => words.nth(1)?.parse().ok().map(Self::Scale),
             "double" => Some(Self::Double),
+            "real" | "float" => Some(Self::Single),
+            "date" => Some(Self::Date),
             _ => None,
         }
     }
@@ -32,7 +37,8 @@ impl Digits {
                 Some(Decimal::new(*number, 0))
             }
             (Value::Decimal(number), _) => Some(number.clone()),
-            (_, Self::Double) => None,
+            (_, Self::Double | Self::Date) | (Value::Float32(_), Self::Single) => None,
+            (Value::Float64(number), Self::Single) if f64::from(*number as f32) == *number => None,
             // Beyond 15 digits a double has only noise, as in 0.1 + 0.2.
             (Value::Float64(number), _) => format!("{number:.14e}").parse().ok(),
             (Value::Float32(number), _) => number.to_string().parse().ok(),
@@ -43,8 +49,14 @@ impl Digits {
             Self::Integer => number.rescaled(0).is_some(),
             Self::Scale(scale) => number.scale <= scale || number.rescaled(scale).is_some(),
             Self::Double => number.fits_f64(),
+            Self::Single => (number.to_f64() as f32).to_string().parse() == Ok(number.to_f64()),
+            Self::Date => true,
         });
-        if fits {
+        let clock = value
+            .as_str()
+            .filter(|_| self == Self::Date)
+            .and_then(|text| sql_datetime::read_time(text.get(11..)?));
+        if fits && clock.unwrap_or(0) == 0 {
             Ok(())
         } else {
             Err(Error::data(format!(

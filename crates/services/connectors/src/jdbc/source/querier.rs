@@ -246,7 +246,7 @@ impl Querier {
             && *self.identity.get_or_insert_with(|| current.clone()) != current
         {
             return Err(Error::fatal(format!(
-                "{table} is not the table that the offset belongs to: it was recreated or restored. Stop the connector, and set the offset to continue there, or reset it to read all rows"
+                "{table} is not the table that the offset belongs to: it was recreated, restored or moved. Stop the connector, and set the offset to continue there, or reset it to read all rows"
             )));
         }
         let now = if self.moments.is_empty() { 0 } else { database.now().await? };

@@ -100,3 +100,37 @@ async fn debeziums_sink_applies_change_events() {
         assert_eq!(place.rows("SELECT * FROM shop_t").await, ["1|u"]);
     }
 }
+
+#[tokio::test]
+async fn captured_values_are_neither_reversed_nor_cut() {
+    for place in Place::all().await.into_iter().filter(|place| !place.url.contains("sqlite")) {
+        let put = async |kind: &str, schema: Schema, value: Value| {
+            place.run(&format!("DROP TABLE IF EXISTS orders;\nCREATE TABLE orders (v {kind})")).await;
+            place
+                .sink(&[])
+                .await
+                .unwrap()
+                .put(&[typed(schema, value)])
+                .await
+                .map_err(|error| error.to_string())
+        };
+        put(
+            "bit(10)",
+            Schema::bytes().named("io.debezium.data.Bits").parameter("length", "10"),
+            Value::Bytes(vec![1, 2].into()),
+        )
+        .await
+        .unwrap();
+        assert_eq!(place.rows("SELECT COUNT(*) FROM orders WHERE v = b'1000000001'").await, ["1"]);
+        put("float4", Schema::float64(), 0.1.into()).await.unwrap();
+        assert!(
+            put("float4", Schema::float64(), 1_234_567.891.into()).await.unwrap_err().contains("rounded")
+        );
+        assert!(
+            put("date", Schema::int64().named("io.debezium.time.Timestamp"), 60_000_i64.into())
+                .await
+                .unwrap_err()
+                .contains("rounded")
+        );
+    }
+}

@@ -17,9 +17,7 @@ pub(super) fn alter(old: &TableDefinition, changes: &[Change]) -> Option<TableDe
             _ => {}
         }
     }
-    if default.zip(conversion).is_some_and(|(default, conversion)| default != conversion) {
-        return None;
-    }
+
     let charset = default.or(conversion).unwrap_or(&old.charset).clone();
     let (mut tracked, declared) = columns(old, changes)?;
     for (_, column) in tracked.iter_mut().filter(|(_, column)| column.is_string()) {
@@ -27,11 +25,16 @@ pub(super) fn alter(old: &TableDefinition, changes: &[Change]) -> Option<TableDe
             .charset
             .clone()
             .filter(|own| conversion.is_none() || own == "binary")
-            .unwrap_or_else(|| charset.clone());
+            .unwrap_or_else(|| conversion.unwrap_or(&charset).clone());
         let is_declared = declared.iter().any(|other| other.definition.name == column.name);
         let own = column.charset.replace(new.clone()).filter(|_| !is_declared);
         // The server does not convert existing labels: it reads their bytes in the new character set.
         for label in column.labels.iter_mut().filter(|_| own.as_ref() != Some(&new)) {
+            if is_declared
+                && !matches!(&*new, "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" | "binary")
+            {
+                *label = label.replace(|letter| letter > '\u{ffff}', "?");
+            }
             *label = decode(&new, &encode(own.as_ref().unwrap_or(&new), label)?).ok()?.into_owned();
         }
     }
@@ -55,7 +58,11 @@ fn columns<'a>(old: &TableDefinition, changes: &'a [Change]) -> Option<(Vec<Trac
             | Change::ReplaceColumn { name, if_present: true, .. }
             | Change::RenameColumn { name, if_present: true, .. }
                 if find(name).is_none() => {}
-            Change::AddColumn { column, if_absent: true } if find(&column.definition.name).is_some() => {}
+            Change::AddColumn { column, if_absent: true }
+                if find(&column.definition.name).is_some()
+                    || declared
+                        .iter()
+                        .any(|(_, other)| is_same(&other.definition.name, &column.definition.name)) => {}
             Change::AddColumn { column, .. } => declared.push((None, column)),
             Change::DropColumn { name, .. } => drop(kept[find(name)?].take()?),
             Change::RenameColumn { name, to, .. } => kept[find(name)?].as_mut()?.name.clone_from(to),
@@ -139,6 +146,13 @@ fn keys(
                 if column.is_primary || column.is_unique =>
             {
                 declared.iter().find(|other| std::ptr::eq(**other, column))?;
+                // IF NOT EXISTS applies to the column's key too.
+                if column.is_primary
+                    && !primary.is_empty()
+                    && matches!(change, Change::AddColumn { if_absent: true, .. })
+                {
+                    continue;
+                }
                 let columns = vec![column.definition.name.clone()];
                 if column.is_primary && !std::mem::replace(&mut primary, columns.clone()).is_empty() {
                     return None;

@@ -66,6 +66,11 @@ impl Stream {
         self.origin.thread = Some(event.thread as i64);
         let settings = self.settings.clone();
         let is_captured = |name: &Name| settings.takes_table(&name.database, &name.table);
+        if let Statement::Truncate(name) = &statement
+            && is_captured(name)
+        {
+            settings.selection.check_truncation(&name.database, &name.table)?;
+        }
         if change.is_some() {
             // Defaults can change without a change of the table map.
             self.definitions.clear();

@@ -161,3 +161,26 @@ fn mutated_messages_and_dates_do_not_panic() {
     }
     assert!((1000..49_000).contains(&accepted), "{accepted}");
 }
+
+#[tokio::test]
+async fn changes_that_would_be_missed_stop_the_task() {
+    for (change, expected) in [
+        ("TRUNCATE t".to_owned(), "was truncated"),
+        (format!("DROP TABLE t; {TABLE}"), "has rows that were not captured"),
+    ] {
+        let Some(database) = Database::new().await else { return };
+        database.run(TABLE).await;
+        let (offsets, settings) = (
+            StoredOffsets::default(),
+            [("publication.autocreate.mode", "filtered"), ("status.update.interval.ms", "50")],
+        );
+        let mut task = database.task(&offsets, &settings).await.unwrap();
+        changes(&mut *task, &offsets, 1).await;
+        task.poll().await.unwrap();
+        database.run(&change).await;
+        let error = crate::common::testing::polled(&mut *task, 1).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+        drop(task);
+        drop_slot(&database).await;
+    }
+}

@@ -143,3 +143,37 @@ async fn a_delete_that_could_miss_its_row_is_an_error() {
             .contains("is key.converter right")
     );
 }
+
+#[tokio::test]
+async fn a_key_that_is_not_the_id_is_remembered() {
+    let (lake, upserts) = (Lake::new().await, [("iceberg.tables.upsert-mode-enabled", "true")]);
+    let put = async |settings: &[(&str, &str)], mut change: SinkRecord| {
+        change.record.key.value = Value::map([("day", 19_723_i64)]);
+        lake.start("c/1", settings).await.unwrap().put(&[change]).await.map_err(|error| error.to_string())
+    };
+    put(&upserts, record(0, &[("day", "2024-01-01".into())])).await.unwrap();
+    let mut tombstone = record(1, &[]);
+    tombstone.record.value = SchemaAndValue::NULL;
+    assert!(put(&upserts, tombstone).await.unwrap_err().contains("is key.converter right"));
+    let delete = record(1, &[("_cdc", Value::map([("op", "D")]))]);
+    assert!(put(&upserts, delete.clone()).await.unwrap_err().contains("is a delete"));
+    let by_id = [("iceberg.tables.cdc-field", "_cdc.op"), ("iceberg.tables.default-id-columns", "id")];
+    assert!(put(&by_id, delete).await.unwrap_err().contains("message.key.columns"));
+}
+
+#[tokio::test]
+async fn a_column_that_was_just_added_loses_no_value() {
+    let (lake, fixed) = (Lake::new().await, [("iceberg.tables.evolve-schema-enabled", "false")]);
+    let mut task = lake.start("c/1", &fixed).await.unwrap();
+    task.put(&[record(0, &[])]).await.unwrap();
+    lake.start("c/1", &[("name", "other")])
+        .await
+        .unwrap()
+        .put(&[record(7, &[("c", "x".into())])])
+        .await
+        .unwrap();
+    let wider = [record(1, &[("c", "y".into())])];
+    task.put(&wider).await.unwrap_err();
+    lake.start("c/1", &fixed).await.unwrap().put(&wider).await.unwrap();
+    assert_eq!(lake.rows()[1], r#"{id: 1, c: "y"}"#);
+}

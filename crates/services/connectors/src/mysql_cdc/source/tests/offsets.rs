@@ -66,7 +66,7 @@ async fn another_binlog_is_refused_or_entered_by_gtid() {
         let mut database = Database::on(&server).await;
         if database
             .connection
-            .query("SELECT 1 WHERE if !database.connection.is_mariadb {gtid_mode = 'OFF'")
+            .query("SELECT 1 WHERE @@gtid_mode = 'OFF'")
             .await
             .is_ok_and(|rows| !rows.is_empty())
         {
