@@ -63,6 +63,9 @@ run({
     await user.click("customer.email");
     await user.page.getByRole("cell", { name: "user77@example.com", exact: true }).waitFor();
     await user.audit("record-expanded");
+    await user.fill({ filter: "id=77" });
+    await user.click("Search");
+    await user.sees("The search was a condition");
   },
 
   async "reach the record at which a group is stuck"(user) {
@@ -116,6 +119,8 @@ run({
     await user.open("/topic?name=accounts-dlt");
     await user.submit("Empty", {}, "Empty");
     assert.ok((await admin.fetchTopicOffsets("accounts-dlt")).every(({ low, high }) => low === high));
+    await producer.send({ topic: "new", messages: [{ partition: 0, value: Buffer.from("Müller", "latin1") }] });
+    await assert.rejects(call("records.produce", { topic: "new", source: { topic: "new", spans: [[0, 0, 1]] }, value: "M\ufffdller!", value_format: "text" }), /not UTF-8/);
   },
 
   async "produce from an example, and compare versions"(user) {
@@ -137,6 +142,7 @@ run({
   async "mend a connector with a wrong converter"(user) {
     await user.open("/connector-form");
     await user.sees("PostgreSQL CDC");
+    assert.equal(await user.page.getByText("Database sink", { exact: true }).count(), 1);
     await user.audit("connector-classes");
     const settings = { "connector.class": "FileStreamSink", topics: "payments", file: `${folder}/out`, "tasks.max": 1, "connection.url": "jdbc:postgresql://db/shop?user=app&password=hunter2" };
     await user.submit("Paste JSON", { json: JSON.stringify({ name: "archive", config: settings }) }, "Save");

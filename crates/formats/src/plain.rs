@@ -46,7 +46,15 @@ impl RecordType {
     /// Parses a `.proto` file that is in no registry. `imports` has names and texts, dependencies first.
     pub fn parse_proto(text: &str, imports: &[(String, String)]) -> Result<Arc<RegisteredSchema>> {
         let definition = Definition { kind: Kind::Protobuf, references: Vec::new(), schema: text.to_owned() };
-        Ok(RegisteredSchema::parse(RegisteredSchema::NO_ID, definition, imports.to_vec())?)
+        Self::parse_schema(definition, imports.to_vec())
+    }
+
+    /// Like [`Self::parse_proto`], for a schema of any kind.
+    pub fn parse_schema(
+        definition: Definition,
+        references: Vec<(String, String)>,
+    ) -> Result<Arc<RegisteredSchema>> {
+        Ok(RegisteredSchema::parse(RegisteredSchema::NO_ID, definition, references)?)
     }
 
     pub fn schema(&self) -> &Arc<RegisteredSchema> {
@@ -111,6 +119,31 @@ impl RecordType {
             self.print(record.slice(PREFIX..)).is_ok_and(|plain| objects(raw) > objects(&plain))
         };
         Ok(plain.or_else(|error| own_encoding().ok().filter(has_wrapper).ok_or(error))?.slice(PREFIX..))
+    }
+
+    /// Converts Avro's own JSON encoding to plain JSON. The text of other formats is unchanged.
+    pub fn convert_avro_json(&self, text: &str) -> Result<String> {
+        match self.schema.definition.kind {
+            Kind::Avro => self.print(crate::text::encode(&self.schema, text)?.slice(PREFIX..)),
+            _ => Ok(text.to_owned()),
+        }
+    }
+
+    /// The decimal places of a second in a top-level Avro field, if it is a timestamp finer than milliseconds.
+    pub fn timestamp_precision(&self, field: &str) -> Option<u32> {
+        use apache_avro::Schema as Avro;
+        fn precision(schema: &Avro) -> Option<u32> {
+            match schema {
+                Avro::TimestampMicros | Avro::LocalTimestampMicros => Some(6),
+                Avro::TimestampNanos | Avro::LocalTimestampNanos => Some(9),
+                Avro::Union(union) => union.variants().iter().find_map(precision),
+                _ => None,
+            }
+        }
+        let Schema::Avro(schema, _) = &*self.schema.codec.schema else { return None };
+        let schema: &Avro = schema;
+        let Avro::Record(record) = schema else { return None };
+        precision(&record.fields.iter().find(|own| own.name.eq_ignore_ascii_case(field))?.schema)
     }
 
     /// Its top-level fields.

@@ -102,6 +102,14 @@ fn parse_acl(row: &Json, clean: fn(&str) -> &str) -> Result<Acl> {
 /// # Errors
 /// An invalid ACL, or the cluster's reason to refuse it.
 pub async fn create_acls(session: &Session, rows: &[Json]) -> Result<()> {
+    for row in rows {
+        let Acl { resource_type, name, .. } = parse_acl(row, str::trim)?;
+        if resource_type == ResourceType::Topic && name != acl::WILDCARD && name.contains([',', '*']) {
+            return Err(Error::invalid(format!(
+                "No topic can have the name '{name}'. Give each topic its own ACL, or use a prefixed one."
+            )));
+        }
+    }
     create_cleaned_acls(session, rows, str::trim).await
 }
 
@@ -113,6 +121,18 @@ pub(crate) async fn create_listed_acls(session: &Session, rows: &[Json]) -> Resu
 async fn create_cleaned_acls(session: &Session, rows: &[Json], clean: fn(&str) -> &str) -> Result<()> {
     let acls = rows.iter().map(|row| parse_acl(row, clean)).collect::<Result<Vec<_>>>()?;
     Ok(session.admin().await?.create_acls(&acls).await?)
+}
+
+/// Returns those of these ACLs that exist.
+///
+/// # Errors
+/// Those of [`delete_acls`].
+pub async fn existing_acls(session: &Session, rows: &[Json]) -> Result<Vec<Json>> {
+    let wanted =
+        rows.iter().map(|row| parse_acl(row, |text| text).map(acl_row)).collect::<Result<Vec<_>>>()?;
+    let mut found = acls(session).await?;
+    found.retain(|row| wanted.contains(row));
+    if found.is_empty() { Err(Error::new(ErrorKind::NotFound, "There is no such ACL.")) } else { Ok(found) }
 }
 
 /// Deletes exactly these ACLs, and returns how many existed.

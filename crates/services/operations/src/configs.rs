@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use base::config::{BROKER, TOPIC};
 use client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceType};
 use client::{OffsetSpec, TopicPartition};
+use protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use serde_json::{Value as Json, json};
 
 use crate::snapshot::{self, Topics};
@@ -73,13 +76,17 @@ pub(crate) fn without_unit(name: &str, text: &str) -> Result<String> {
             .iter()
             .find(|(_, names)| unit != "M" && names.iter().any(|name| name.eq_ignore_ascii_case(unit)))?;
         let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
+        // The point of `1.000` may separate thousands.
+        if fraction.len() == 3 && whole != "0" || *size == 1 && !fraction.is_empty() {
+            return None;
+        }
         let product = i128::from(format!("{whole}{fraction}").parse::<u64>().ok()?) * i128::from(*size);
         i64::try_from(product / 10_i128.checked_pow(fraction.len() as u32)?).ok()
     };
     number().map(|number| number.to_string()).ok_or_else(|| {
         let names: Vec<_> = units.iter().map(|(_, names)| names[0]).collect();
         Error::invalid(format!(
-            "{name}: '{text}' is not a number with one of the units {}.",
+            "{name}: '{text}' is not an unambiguous number with one of the units {}.",
             names.join(", ")
         ))
     })
@@ -150,6 +157,35 @@ pub async fn set(session: &Session, kind: ResourceType, name: &str, changes: &Ch
     };
     let changes = changes.iter().map(change).collect::<Result<Vec<_>>>()?;
     Ok(session.admin().await?.alter_config(kind, name, &changes).await?)
+}
+
+/// Has the cluster check changes of a topic's configs without applying them.
+///
+/// # Errors
+/// Those of [`set`].
+pub async fn validate(session: &Session, topic: &str, changes: &Changes) -> Result<()> {
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    let config = |(name, text): (&String, &Option<String>)| {
+        let value = text.as_ref().map(|text| without_unit(name, text)).transpose()?;
+        Ok(AlterableConfig {
+            name: name.clone(),
+            config_operation: if value.is_some() { SET } else { DELETE },
+            value,
+        })
+    };
+    let resource = AlterConfigsResource {
+        resource_type: ResourceType::Topic.number(),
+        resource_name: topic.to_owned(),
+        configs: changes.iter().map(config).collect::<Result<_>>()?,
+    };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: true };
+    let cluster = session.admin().await?.cluster();
+    let response = cluster.retry("validating configs", || cluster.call_any(&request)).await?;
+    Ok(response
+        .responses
+        .into_iter()
+        .try_for_each(|row| client::Error::check(row.error_code, row.error_message))?)
 }
 
 /// Returns the `changes` in words, and in `deletes` a sentence about the records that they make the cluster delete.
@@ -267,7 +303,7 @@ mod tests {
                 (Ok(number), Some(shown))
             );
         }
-        for text in ["1M", "1GiB", "-1d", "d", "1,5h", "1h30m", "99999999999999w"] {
+        for text in ["1M", "1GiB", "-1d", "d", "1,5h", "1h30m", "1.000s", "0.5ms", "99999999999999w"] {
             assert!(without_unit("retention.ms", text).is_err(), "{text}");
         }
     }

@@ -122,6 +122,13 @@ pub async fn describe(session: &Session, name: &str) -> Result<Json> {
         None => group.lag(&topics, partition).filter(|lag| *lag == 0),
     };
     let mut found = summary(group, members.as_ref(), &topics);
+    let caught_up = unread.iter().filter(|(_, next)| next.is_none());
+    let markers: i64 = caught_up.filter_map(|(partition, _)| group.lag(&topics, partition)).sum();
+    if let Some(warnings) = found["warnings"].as_array_mut().filter(|_| markers > 0) {
+        warnings.push(
+            format!("Offsets in the lag that hold no record, such as transaction markers: {markers}.").into(),
+        );
+    }
     found["lag_ms"] = partitions.iter().filter_map(|partition| lag_ms(partition)).max().into();
     let offsets = partitions.iter().map(|partition| {
         json!({
@@ -179,7 +186,8 @@ impl FromStr for Position {
             ("latest", _) => Self::Latest,
             (text, Ok(count)) if text.starts_with(['+', '-']) => Self::Shift(count),
             (_, Ok(offset)) => Self::Offset(offset),
-            (text, _) => Self::Time(time::parse(text.trim_start_matches('@')).map_err(|_| {
+            (text, _) if text.starts_with('@') => Self::Time(time::parse_position(text)?),
+            (text, _) => Self::Time(time::parse(text).map_err(|_| {
                 Error::invalid(format!("'{text}' is not earliest, latest, an offset, a shift such as -10, a time such as 2026-01-31T12:00:00Z, or an age such as 15m."))
             })?),
         })

@@ -84,9 +84,10 @@ impl Backlog {
     pub fn warnings(&self) -> Vec<String> {
         let Self { uncommitted, deleted, offline, ahead, .. } = *self;
         let all = [ (ahead > 0).then(|| "A committed offset is beyond the end of its partition, so records may be skipped.".to_owned()),
-            (uncommitted > 0).then(|| format!("The lag is incomplete: partitions without a committed offset have up to {uncommitted} more records.")),
+            (uncommitted > 0).then(|| format!("The lag is incomplete: partitions without a committed offset have up to {uncommitted} more {}.", if uncommitted == 1 { "record" } else { "records" })),
             (offline > 0).then(|| format!("The lag is incomplete: it is unknown in {offline} partitions without a leader.")),
-            (deleted > 0).then(|| format!("Up to {deleted} records were deleted before the group committed them.")),
+            (deleted == 1).then(|| "A record or a transaction marker was deleted before the group committed it.".to_owned()),
+            (deleted > 1).then(|| format!("Up to {deleted} records were deleted before the group committed them.")),
         ];
         all.into_iter().flatten().collect()
     }

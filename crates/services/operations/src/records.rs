@@ -12,6 +12,7 @@ mod filter;
 mod format;
 mod frame;
 mod internal;
+mod json_conventions;
 mod limits;
 mod partitioning;
 #[cfg(feature = "services")]

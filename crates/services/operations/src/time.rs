@@ -44,6 +44,17 @@ pub fn parse(text: &str) -> Result<i64> {
         .ok_or_else(|| Error::invalid(format!("'{text}' is not a time. Use 2026-01-31T12:00:00Z, 2026-01-31, milliseconds, or an age such as 15m.")))
 }
 
+/// Like [`parse`] with an optional `@`, but refuses what evidently counts seconds or microseconds.
+pub(crate) fn parse_position(text: &str) -> Result<i64> {
+    let text = text.trim_start_matches('@');
+    match text.parse::<i64>() {
+        Ok(1_000_000_000..10_000_000_000 | 1_000_000_000_000_000..) => Err(Error::invalid(format!(
+            "The number after @ counts milliseconds, and {text} looks like another unit."
+        ))),
+        _ => parse(text),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,6 +11,24 @@ use serde_json::{Value as Json, json};
 use crate::snapshot::{self, Backlog, Topic, Topics};
 use crate::{Error, ErrorKind, Result, Session, configs, groups, records};
 
+const NEEDS_DELETE_POLICY: &str = "Only a topic whose cleanup.policy includes delete can be emptied";
+
+/// Refuses an internal topic, also under the names that Connect's state has in common deployments.
+///
+/// # Errors
+/// The topic is internal.
+pub fn check_not_internal(topic: &str) -> Result<()> {
+    // Those of Confluent's examples, Strimzi and Debezium.
+    const PREFIXES: [&str; 4] = ["docker-connect-", "_connect-", "connect-cluster-", "my_connect_"];
+    service::topic_log::check_not_internal(topic).map_err(|error| Error::invalid(error.to_string()))?;
+    match PREFIXES.iter().find_map(|prefix| topic.strip_prefix(prefix)) {
+        Some("configs" | "offsets" | "status" | "statuses") => Err(Error::invalid(format!(
+            "The topic {topic} is internal: Kafka Connect keeps its state there."
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Lists the topics. `records_estimate` is the span of offsets, which also counts compacted records and transaction markers.
 ///
 /// # Errors
@@ -139,6 +157,11 @@ pub async fn plan_truncation(session: &Session, name: &str, partitions: &[i32]) 
     let admin = session.admin().await?;
     let mut topics = Topics::from([(name.into(), snapshot::layout_of(admin, name).await?)]);
     snapshot::add_figures(admin, &mut topics).await?;
+    // A principal may delete records without the right to describe configs.
+    let settings = admin.describe_config(ResourceType::Topic, name, false).await.unwrap_or_default();
+    if configs::value(&settings, "cleanup.policy").is_some_and(|policy| policy.trim() == "compact") {
+        return Err(Error::invalid(format!("{NEEDS_DELETE_POLICY}.")));
+    }
     let (mut count, mut ends) = (0, Vec::new());
     for index in records::choose_partitions(name, &topics[name], partitions)? {
         let log = &topics[name].partitions[&index];
@@ -164,7 +187,7 @@ pub async fn truncate(session: &Session, name: &str, ends: &Json) -> Result<()> 
     session.admin().await?.delete_records(&before).await?.into_iter().try_for_each(|(partition, result)| {
         match result {
             Err(error) if error.code() == Some(client::ErrorCode::POLICY_VIOLATION) => {
-                Err(Error::from(error).at("Only a topic whose cleanup.policy includes delete can be emptied"))
+                Err(Error::from(error).at(NEEDS_DELETE_POLICY))
             }
             result => result.map(drop).map_err(|error| Error::from(error).at(partition)),
         }

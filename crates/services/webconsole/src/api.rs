@@ -19,7 +19,6 @@ use operations::{
 };
 use serde_json::{Value as Json, json};
 use service::http::{BodyError, RequestBody, Reservation, abort_when};
-use service::topic_log::check_not_internal;
 
 use crate::logins::{self, User};
 use crate::params::Params;
@@ -153,7 +152,7 @@ pub(crate) fn body_error(error: BodyError) -> Error {
 
 /// Returns the name of a topic that the console may change.
 pub(crate) fn ordinary(topic: &str) -> Result<&str> {
-    check_not_internal(topic)
+    topics::check_not_internal(topic)
         .map(|()| topic)
         .map_err(|error| Error::new(ErrorKind::Denied, error.to_string()))
 }

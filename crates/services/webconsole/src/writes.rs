@@ -20,10 +20,12 @@ fn options(params: &Params) -> Result<WriteOptions> {
     (values.proto, values.message) = params.proto();
     let header = |pair: &Json| Some(RecordHeader::new(pair[0].as_str()?, pair[1].as_str()?.to_owned()));
     options.deleted_key = text("key").filter(|_| params.0.get("value") == Some(&Json::Null));
+    options.key = text("key").filter(|_| !params.0["source"].is_object());
     options.headers = params.list("headers").iter().filter_map(header).collect();
     (options.partition, options.partitioner) = (params.number("partition")?, params.parsed("partitioner")?);
     (options.timestamps, options.raw, options.is_dry_run) =
         (params.parsed("timestamps")?, params.flag("raw"), params.flag("dry_run"));
+    options.adds_versions = params.flag("add_versions");
     Ok(options)
 }
 
@@ -66,6 +68,7 @@ pub(crate) async fn import(session: &Session, params: &Params, body: Body) -> Re
     (reading.name, reading.file_type) = (params.text("file")?.to_owned(), params.parsed("file_type")?);
     [reading.sheet, reading.encoding, reading.key_field, reading.separator] =
         ["sheet", "encoding", "key_field", "separator"].map(|name| params.optional(name).map(str::to_owned));
+    reading.header_row = params.number("header_row")?;
     for (column, kind) in params.map("column_types") {
         reading.column_types.set(&column, &kind.unwrap_or_default())?;
     }

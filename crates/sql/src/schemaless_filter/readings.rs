@@ -4,7 +4,7 @@ use ::formats::data::time::{nanos_of_milli, show_timestamp, time_of_day, timesta
 
 use super::{Column, Scalar, Shape, typed};
 use crate::data::value::Value;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::syntax::expression::{Comparison, Expression};
 
 /// How a column is converted for one comparison.
@@ -17,6 +17,8 @@ pub(super) enum Reading {
     /// Milliseconds since the epoch.
     Millis,
     Number,
+    /// Text that is ordered against a quoted number with this many digits before the point.
+    Digits(usize),
     /// A field that is compared with words, and so must be no object, nor a time if the order counts.
     Words {
         is_ordered: bool,
@@ -43,6 +45,11 @@ fn canonical(text: &str) -> Option<(Clock, String)> {
     Some((clock, format!("{}{:06}", show_timestamp(millis), nanos_of_milli(text)?)))
 }
 
+/// The digits before the point of a number, or zero if it is negative. Only numbers of one width are in order as text.
+fn width(text: &str) -> Option<usize> {
+    text.parse::<f64>().is_ok_and(f64::is_finite).then(|| text.bytes().take_while(u8::is_ascii_digit).count())
+}
+
 impl Reading {
     pub(super) fn apply(self, shape: Shape, value: &Value) -> Result<(Shape, Value), String> {
         let text = |text: String| ((Scalar::String, false), Value::text(text));
@@ -54,6 +61,14 @@ impl Reading {
             },
             (Self::TimeOrText, Value::String(own)) if let Some((_, time)) = canonical(own) => text(time),
             (Self::Number, Value::String(own)) if own.parse::<f64>().is_ok_and(f64::is_finite) => typed(own)?,
+            (Self::Digits(digits), Value::String(own))
+                if width(own).is_some_and(|own| own != digits || own == 0) =>
+            {
+                return Err(format!(
+                    "'{own:.60}' would be ordered as text; compare CAST(… AS DOUBLE) with a number without quotes"
+                ));
+            }
+            (Self::Digits(_), _) => return Self::Words { is_ordered: true }.apply(shape, value),
             (Self::Words { is_ordered: true }, Value::String(own)) if canonical(own).is_some() => {
                 return Err(format!(
                     "'{own}' is a time; write the other one like '2026-01-31 09:00' or '09:00'"
@@ -85,9 +100,15 @@ pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>) -> Result<E
             .iter()
             .find_map(|one| if let Expression::String(text) = one { Some(canonical(text)?.0) } else { None });
         let are_texts = literals.iter().all(|one| matches!(one, Expression::String(_)));
+        let digits = literals
+            .iter()
+            .filter_map(|one| if let Expression::String(text) = one { width(text) } else { None })
+            .reduce(|a, b| if a == b { a } else { 0 });
+        let has_seconds = literals.iter().any(|one| matches!(one, Expression::Integer(1_000_000_000..)));
         let reading = match clock.filter(|_| are_texts) {
             Some(clock) if !is_equality => Reading::Time(clock),
             Some(_) => Reading::TimeOrText,
+            None if !is_equality && let Some(digits) = digits => Reading::Digits(digits),
             None if literals.is_empty() => Reading::TimeOrText,
             None if literals.iter().all(|one| is_number(one)) => Reading::Number,
             None if literals
@@ -103,6 +124,11 @@ pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>) -> Result<E
                 Expression::String(text) => canonical(text).map(|(_, time)| Expression::String(time)),
                 Expression::Slot(slot) => {
                     let reading = match (&columns[*slot], reading) {
+                        (Column::Time, _) if has_seconds => {
+                            return Err(Error::statement(
+                                "ROWTIME counts milliseconds, not seconds".to_owned(),
+                            ));
+                        }
                         (Column::Time, _) if clock == Some(Clock::Instant) => Reading::Millis,
                         (Column::Key(path) | Column::Value(path), Reading::Number) if !path.is_empty() => {
                             return Ok(None);

@@ -106,7 +106,11 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.rows(acls.rows(), COLUMNS)
         }
         Command::Delete { acls, dry_run } => {
-            let rows = acls.rows().into();
+            let rows = match output.is_confirmed() && !dry_run.dry_run {
+                true => acls.rows(),
+                false => access::existing_acls(session, &acls.rows()).await?,
+            }
+            .into();
             if dry_run.stops(output, &rows, &table(&rows, COLUMNS), "Delete these ACLs")? {
                 return Ok(());
             }

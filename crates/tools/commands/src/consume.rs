@@ -76,9 +76,6 @@ impl Command {
                 "Use --last COUNT for the newest records, or --from end for those that arrive from now on.",
             ));
         }
-        if let Start::Time(1_000_000_000..10_000_000_000) = self.from {
-            output::warn("--from is a time in 1970. The number after @ counts milliseconds, not seconds.");
-        }
         let mut query = Query::default();
         query.start = if self.last.is_some() { Start::Newest } else { self.from };
         (query.limit, query.follow) = (self.last.or(self.count), self.follows());
@@ -151,9 +148,12 @@ impl Printer<'_> {
         if let Some(error) = &decoded.error {
             self.warn_once("values that cannot be decoded are printed in hexadecimal", record, error);
         }
-        if !is_key && decoder.is_stray(&decoded) {
+        if decoded.is_lossy() {
+            self.warn_once("bytes that are not UTF-8 were replaced", record, "-o json keeps them");
+        }
+        if decoder.is_stray(&decoded, is_key) {
             self.warn_once(
-                "some values are binary, and are printed as numbers or in hexadecimal",
+                "some keys or values are binary, and are printed as numbers or in hexadecimal",
                 record,
                 "-o json names the format",
             );
@@ -178,7 +178,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     }
     let mut scans = VecDeque::new();
     for topic in &command.topics {
-        scans.push_back((Scan::open(session, command.query(topic)?).await?, None));
+        scans.push_back((Scan::open(session, command.query(topic)?).await?, None, 0));
     }
     let mut printer = Printer {
         export: command.export.then(|| Export::new(session)),
@@ -189,10 +189,17 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         warnings: BTreeSet::new(),
     };
     let (mut page, mut outcome) = (Vec::new(), Ok(()));
-    while let Some((scan, trouble)) = scans.front_mut() {
+    while let Some((scan, trouble, told)) = scans.front_mut() {
         let records = if printer.left > 0 { scan.next().await? } else { None };
         if std::mem::replace(trouble, scan.trouble()) != *trouble {
             output::warn(trouble.as_deref().unwrap_or("The topic can be read again."));
+        }
+        // A topic that is followed has no end at which to warn.
+        if command.follows() && records.is_some() {
+            let warnings = scan.warnings();
+            if std::mem::replace(told, warnings.len()) < warnings.len() {
+                warnings.iter().for_each(output::warn);
+            }
         }
         match records {
             Some(records) if command.is_page() => page.extend(records),

@@ -123,6 +123,11 @@ pub(crate) fn first_records(preview: &Json) -> String {
     }
 }
 
+/// Formats a number of records.
+pub(crate) fn counted(count: impl std::fmt::Display) -> String {
+    format!("{count} record{}", if count.to_string() == "1" { "" } else { "s" })
+}
+
 /// Prints a message to standard error.
 pub(crate) fn warn(text: impl AsRef<str>) {
     eprintln!("ottla: {}", printable(text.as_ref(), false));

@@ -7,7 +7,7 @@ mod file;
 mod file;
 mod input;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use client::{Record, RecordHeader};
@@ -15,7 +15,7 @@ use operations::records::{Destination, Format, Partitioner, Timestamps, WriteOpt
 use operations::{Error, Result, Session};
 use serde_json::json;
 
-use crate::output::{DryRun, Output, first_records, warn};
+use crate::output::{DryRun, Output, counted, first_records, warn};
 
 #[derive(Args)]
 pub(crate) struct Command {
@@ -49,6 +49,9 @@ pub(crate) struct Command {
     /// For an export: keep its schema ids, and accept another format than the topic has
     #[arg(long, requires = "file", hide = !crate::HAS_SERVICES)]
     raw: bool,
+    /// For an export: let its schemas become the latest versions of subjects that exist
+    #[arg(long, requires = "file", conflicts_with = "raw", hide = !crate::HAS_SERVICES)]
+    add_versions: bool,
     #[command(flatten)]
     internal: crate::topic::Internal,
     #[command(flatten)]
@@ -87,11 +90,26 @@ struct EncodingFlags {
     /// Like --message, for keys
     #[arg(long, value_name = "NAME", hide = !crate::HAS_SERVICES)]
     key_message: Option<String>,
+    /// The input is in Avro's JSON encoding, as kafka-avro-console-consumer prints it
+    #[arg(long, hide = !crate::HAS_SERVICES)]
+    avro_json: bool,
 }
 
 /// Parses `NAME=VALUE`, or `NAME:VALUE` as rpk has it.
 fn header(text: &str) -> Result<(String, String), String> {
-    crate::pair(text).or_else(|_| crate::pair(&text.replacen(':', "=", 1)))
+    match text.split_once('=') {
+        // This equals sign is part of a URL, or the padding of Base64.
+        Some((name, value)) if name.contains("://") || name.contains(':') && ["", "="].contains(&value) => {}
+        Some(_) => return crate::pair(text),
+        None => {}
+    }
+    crate::pair(&text.replacen(':', "=", 1))
+}
+
+/// Whether a value is how kcat or curl would name a file or standard input.
+fn names_input(value: &str) -> bool {
+    let path = Path::new(value.strip_prefix('@').unwrap_or(value));
+    path == Path::new("-") || path.extension().is_some() && path.is_file()
 }
 
 impl Command {
@@ -103,6 +121,11 @@ impl Command {
         (values.format, values.schema_id) = (flags.value_format, flags.schema_id);
         (values.subject, values.message) = (flags.subject.clone(), flags.message.clone());
         values.proto = flags.proto.as_deref().map(crate::proto_file::read).transpose()?;
+        (keys.is_avro_json, values.is_avro_json) = (flags.avro_json, flags.avro_json);
+        if flags.avro_json && values.format == Format::Auto {
+            values.format = Format::Registry;
+        }
+        options.adds_versions = self.add_versions;
         options.deleted_key = self.key.clone().filter(|_| self.tombstone);
         options.headers =
             self.header.iter().map(|(name, value)| RecordHeader::new(name, value.clone())).collect();
@@ -146,6 +169,17 @@ pub(crate) fn split_key<'a>(line: &'a str, separator: &str) -> Option<(&'a str, 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let topic = command.topic.as_str();
     command.internal.check(topic)?;
+    if let Some(value) = &command.value
+        && command.encoding.value_format == Format::Auto
+        && names_input(value)
+    {
+        return Err(Error::invalid(format!(
+            "Read '{value}' with --file, or choose a --value-format to write the name itself."
+        )));
+    }
+    for (name, _) in command.header.iter().filter(|(name, _)| name.contains(':')) {
+        warn(format!("The header's name is '{name}', because the equals sign ends it."));
+    }
     let mut destination = Destination::open(session, topic, command.options()?).await?;
     let is_single = command.tombstone || command.value.is_some();
     let checked = if is_single {
@@ -164,7 +198,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                 output,
                 &preview,
                 &first_records(&preview),
-                &format!("Write {} records to {topic}", records.len()),
+                &format!("Write {} to {topic}", counted(records.len())),
             )
             .map(drop);
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use operations::{Error, Result, Session, schemas};
+use operations::{Error, ErrorKind, Result, Session, schemas};
 use serde_json::{Value as Json, json};
 
 use crate::io_error;
@@ -89,6 +89,13 @@ impl Schema {
     }
 }
 
+/// The registry accepts checks and settings for any name, also a misspelled one.
+async fn warn_if_unknown(session: &Session, subject: &str) {
+    if schemas::get(session, subject, None).await.is_err_and(|error| error.kind == ErrorKind::NotFound) {
+        crate::output::warn(format!("The subject {subject} has no versions."));
+    }
+}
+
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
         Command::List => output.rows(schemas::list(session).await?, "name type version id"),
@@ -108,10 +115,12 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::Check(schema) => {
             let (kind, text) = schema.read()?;
             schemas::check(session, &schema.subject, &kind, &text, &schema.reference.into()).await?;
+            warn_if_unknown(session, &schema.subject).await;
             output.done(json!({"compatible": true}), "The schema is compatible.")
         }
         Command::Compatibility { subject, level } => {
             schemas::set_compatibility(session, &subject, &level).await?;
+            warn_if_unknown(session, &subject).await;
             output.done(json!({"name": subject}), &format!("Set the compatibility of {subject}."))
         }
         Command::Delete { subject, version, dry_run } => {

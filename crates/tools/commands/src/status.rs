@@ -63,6 +63,9 @@ fn show(arguments: &Arguments, console: &mut Console) -> Result<()> {
         Ok(Facts::new(Vec::new(), health))
     })?;
     console.line(format_args!("{}", facts.draw().trim_end()));
+    console.flush();
+    console
+        .error(format_args!("Connectors, queries and groups were not checked; see the console's overview."));
     if facts.cluster.troubles().is_empty() { Ok(()) } else { Err(Failure::Said) }
 }
 

@@ -6,7 +6,7 @@ use operations::records::{Partitioner, Query, Replay, Start, WriteOptions};
 use operations::{Error, Result, Session, configs, topics};
 use serde_json::{Value as Json, json};
 
-use crate::output::{DryRun, Output, fields, first_records, table, warn, warn_of_lag};
+use crate::output::{DryRun, Output, counted, fields, first_records, table, warn, warn_of_lag};
 
 #[derive(Args)]
 pub(crate) struct Internal {
@@ -17,7 +17,7 @@ pub(crate) struct Internal {
 
 impl Internal {
     pub(crate) fn check(&self, topic: &str) -> Result<()> {
-        match service::topic_log::check_not_internal(topic) {
+        match topics::check_not_internal(topic) {
             Err(error) if !self.internal => {
                 Err(Error::invalid(format!("{error} To change it anyway, add --internal.")))
             }
@@ -126,6 +126,9 @@ pub(crate) struct ReplayFlags {
     /// Send records even if those of the target have another format
     #[arg(long)]
     raw: bool,
+    /// Go on if the filter cannot test some records, or names a field that none has
+    #[arg(long)]
+    ignore_filter_warnings: bool,
     #[command(flatten)]
     internal: Internal,
     #[command(flatten)]
@@ -145,7 +148,12 @@ async fn replay(flags: ReplayFlags, session: &Session, output: &Output) -> Resul
     (options.partitioner, options.raw) = (flags.partitioner, flags.raw);
     let (replay, effect) = Replay::plan(session, query, flags.to.as_deref(), options).await?;
     crate::consume::print_warnings(&effect);
-    let action = format!("Send {} records of {} again", effect["records"], flags.name);
+    if effect["is_filter_doubtful"] == true && !flags.ignore_filter_warnings {
+        return Err(Error::invalid(
+            "Nothing was sent. Correct the filter, or pass --ignore-filter-warnings.",
+        ));
+    }
+    let action = format!("Send {} of {} again", counted(&effect["records"]), flags.name);
     if flags.dry_run.stops(output, &effect, &first_records(&effect), &action)? {
         return Ok(());
     }
@@ -163,6 +171,9 @@ async fn configure(
     output: &Output,
 ) -> Result<()> {
     let effect = configs::effect(session, ResourceType::Topic, name, &changes).await?;
+    if dry_run.dry_run {
+        configs::validate(session, name, &changes).await?;
+    }
     let (action, deletes) =
         (format!("Set {}", effect["changes"].as_str().unwrap_or_default()), effect["deletes"].as_str());
     let is_dry_run = match deletes {
@@ -230,6 +241,9 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
         Command::Config { name, changes, reset, internal, dry_run } => {
             internal.check(&name)?;
+            if let Some((twice, _)) = changes.iter().find(|(config, _)| reset.contains(config)) {
+                return Err(Error::invalid(format!("{twice} cannot be both set and reset.")));
+            }
             let changes = changes
                 .into_iter()
                 .map(|(name, value)| (name, Some(value)))
@@ -240,6 +254,11 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             internal.check(&name)?;
             let before =
                 operations::snapshot::layout_of(session.admin().await?, &name).await?.partitions.len();
+            if dry_run.dry_run && i64::from(count) <= before as i64 {
+                return Err(Error::invalid(format!(
+                    "The number of partitions can only grow, and {name} has {before}."
+                )));
+            }
             let action = format!(
                 "Raise the partitions of {name} from {before} to {count}, which sends keys to other partitions"
             );
@@ -256,7 +275,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::Truncate { name, partition, internal, dry_run } => {
             internal.check(&name)?;
             let plan = topics::plan_truncation(session, &name, &partition).await?;
-            let records = format!("about {} records of {name}", plan["records"]);
+            let records = format!("about {} of {name}", counted(&plan["records"]));
             if dry_run.stops(output, &plan, "", &format!("Delete {records}"))? {
                 return Ok(());
             }

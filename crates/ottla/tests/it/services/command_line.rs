@@ -168,6 +168,7 @@ async fn an_old_record_keeps_its_type_its_partition_and_its_order() {
     shell.run("seq -f k%g:old 600 | ottla produce grown -K:; ottla topic partitions grown 5");
     shell.run(r#"ottla consume grown -k k1 -o json | sed 's/"old"/null/' | ottla produce grown -f -"#);
     shell.prints("ottla consume grown -k k1 -o json | cut -d, -f2 | uniq | wc -l", "1");
+    shell.prints("for k in k2 k3 k4; do ottla produce grown old -k $k &> said; ottla consume grown -k $k -o json; done | cut -d, -f2,5 | uniq | wc -l", "3");
     shell.run("seq -f k%g:new 600 | ottla produce grown -K: --partitioner murmur2");
     shell.refuses("ottla topic replay grown --to merged --yes", "out of order");
     shell.run("ottla consume grown --export | ottla produce merged -f -");
@@ -294,10 +295,17 @@ async fn an_import_or_replay_is_checked_before_its_first_record() {
         file.display()
     ));
     other.refuses("ottla topic create copy; ottla produce copy --file o.jsonl -b $BROKER", "--registry-url");
-    other.check("ottla produce copy --file o.jsonl --dry-run &> shown; ottla schema list", true, |text| {
-        !text.contains("copy")
-    });
-    other.says("ottla produce copy --file o.jsonl; ottla schema get copy-value; ottla consume copy", value);
+    other.refuses("ottla produce copy --file o.jsonl", "subject money lacks");
+    other.says("ottla produce copy --file o.jsonl --add-versions --dry-run", value);
+    other.check(
+        "ottla produce copy --file o.jsonl --add-versions --dry-run &> shown; ottla schema list",
+        true,
+        |text| !text.contains("copy"),
+    );
+    other.says(
+        "ottla produce copy --file o.jsonl --add-versions; ottla schema get copy-value; ottla consume copy",
+        value,
+    );
     shell.refuses("ottla topic replay old --to orders --yes", "--raw");
 }
 
@@ -329,6 +337,155 @@ async fn deletions_are_counted_first_and_lag_says_what_it_cannot_know() {
     until(30, async || shell.platform.read("out").lines().count()).await;
     shell.run("ottla connector stop out; for _ in {1..300}; do ottla connector offsets out | grep :30 && exit; sleep 0.2; done; false");
     shell.prints("ottla connector reset out --yes > reset; ottla connector offsets out -o json", "[]");
+}
+
+#[tokio::test]
+async fn json_and_text_keep_the_conventions_of_their_topic() {
+    let shell = Shell::start(&[]).await;
+    shell.run("ottla topic create json wrapped latin; ottla topic create placed copy -p 4");
+    shell.run(r#"ottla produce json -k '{"id": 1, "in": "\u00fc"}' '{"zip":"01067","n":1}'"#);
+    shell.run(r#"ottla produce json -k '{"id": 2, "in": "a"}' '{"text":"a\tb"}'"#);
+    for key in [r#"{"id":3,"in":"a"}"#, r#"{"in": "a", "id": 3}"#, r#"{"id": 1, "in": "ü"}"#] {
+        shell.refuses(&format!("ottla produce json -k '{key}' --tombstone --dry-run"), "spells them");
+    }
+    shell
+        .refuses("ottla consume json -o json | tr -d ' ' | ottla produce json -f - --dry-run", "spells them");
+    shell.run(r#"ottla produce json -k '{"id":3,"in":"a"}' {} --key-format json"#);
+    shell.refuses("ottla produce json '{zip:1' --dry-run", "invalid JSON");
+    shell.says("printf 'zip,n\n24103,2' > a.csv; ottla produce json -f a.csv", "Wrote");
+    shell.prints("ottla consume json --last 1", r#"{"zip":"24103","n":2}"#);
+    shell.refuses("printf 'zip,n\n1,007' > a.csv; ottla produce json -f a.csv", "--column-type");
+    shell.says("ottla consume json --grep 'a\tb'", "text");
+    shell.run(r#"for n in 1 2; do ottla produce wrapped '{"schema":null,"payload":1}'; done"#);
+    shell.refuses("ottla produce wrapped {}", "schema and payload");
+
+    shell.run("seq -f k%g:v 3 | ottla produce latin -K:");
+    shell.send(Record::new("latin").key(&b"K\xf6ln"[..]).value("v")).await;
+    shell.says("ottla consume latin -K:", "are binary");
+    shell.says("ottla consume latin -K: --key-format text", "not UTF-8");
+    shell.says("ottla consume latin --key-format text -o json", "4bf66c6e");
+    shell.prints("ottla consume latin --grep KÖLN", "v");
+
+    shell.run("for p in 0 1 2 3; do seq -f $p%g:v 9 | ottla produce placed -K: -p $p; done");
+    shell.run("ottla consume placed -o json | ottla produce copy -f -; diff <(ottla consume placed -p 1 -K:) <(ottla consume copy -p 1 -K:)");
+}
+
+#[tokio::test]
+async fn input_with_two_readings_is_refused() {
+    let shell = Shell::start(&[]).await;
+    shell.run("ottla topic create t h");
+    let import = |text: &str, flags: &str| format!("printf '{text}' | ottla produce t --dry-run {flags}");
+    let csv = "-f - --file-type csv";
+    for (text, flags, cause) in [
+        ("ann,2024-01-01\nbo,2024-01-02", csv, "--header-row 1"),
+        ("ann,5\nbo,6", csv, "--header-row 1"),
+        ("name\nDoe, J\nRoe, K\nPoe, L", csv, "--header-row"),
+        ("id,n\na,1\nid,n\nb,2", csv, "line 3 repeats"),
+        ("a", "-f - --sheet x", "workbook"),
+        ("{\"a\":1}\n{\"a\":", "-f -", "invalid JSON"),
+        ("{\n\"a\":1\n}", "", "several lines"),
+        (r#"{"topic":"a","partition":0,"offset":1,"ts":1,"payload":"v"}"#, "", "kcat"),
+        (r#"{"key":null,"value":"v","headers":[],"value_format":"text"}"#, "", "whole record"),
+    ] {
+        shell.refuses(&import(text, flags), cause);
+    }
+    for (text, flags, result) in [
+        ("ann,5\nbo,6", "-f - --header-row 1", r#"{"ann":"bo","5":6}"#),
+        ("city,2024\nKiel,6", csv, r#""2024":6"#),
+        (",a,b\n,1,2", csv, r#"{"a":1,"b":2}"#),
+        ("id,n\na,1\nTotal,1", csv, "like a total"),
+        ("id,n\n,1", "-f - --separator , --key-field id", "have no key"),
+        ("a\\rb\n", "-f -", "Write 1 record to"),
+    ] {
+        shell.says(&import(text, flags), result);
+    }
+    for value in ["a.csv", "@a.csv", "-"] {
+        shell.refuses(&format!("touch a.csv; ottla produce t {value}"), "--file");
+    }
+    shell.says(
+        "ottla produce h v -H 'url:http://a/?b=c' -H sig:YQ==; ottla consume h --export",
+        r#"[["url","http://a/?b=c"],["sig","YQ=="]]"#,
+    );
+}
+
+#[tokio::test]
+async fn a_copy_respects_the_schemas_of_its_target() {
+    let shell = Shell::start(&[]).await;
+    shell.run("ottla topic create orders users named newer bare bytes times");
+    shell.register("orders-value", avro("Order", json!({"id": "long"}))).await;
+    shell.register("users-value", avro("User", json!({"name": "string"}))).await;
+    shell.register("newer-value", avro("Order", json!({"id": "long", "note": "string"}))).await;
+    shell.register("named-Order", avro("Order", json!({"id": "long"}))).await;
+    shell
+        .run(r#"ottla produce orders '{"id":1}'; ottla consume orders --export | ottla produce orders -f -"#);
+    shell.refuses("ottla topic replay orders --to users --yes", "avro User");
+    shell.run("ottla topic replay orders --to newer --yes");
+    shell.refuses(r#"ottla produce named '{"id":1}'"#, "named-Order");
+    shell.refuses("ottla consume orders --export | ottla produce newer -f -", "--add-versions");
+    shell.refuses("ottla consume orders --export -b $BROKER | ottla produce bare -f -", "--raw");
+    shell.says("ottla schema get users-value > a.avsc; ottla schema check user-value a.avsc", "no versions");
+
+    let price = json!({"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2});
+    shell.register("bytes-value", avro("B", json!({"b": "bytes", "p": price}))).await;
+    shell.refuses(r#"ottla produce bytes '{"b":"test","p":"1"}'"#, "--avro-json");
+    shell.says(
+        r#"ottla produce bytes '{"b":"test","p":"1"}' --avro-json; ottla consume bytes"#,
+        r#"{"b":"dGVzdA==","p":0.49}"#,
+    );
+
+    let time = |unit: &str| json!(["null", {"type": "long", "logicalType": format!("timestamp-{unit}")}]);
+    shell.register("times-value", avro("T", json!({"a": time("millis"), "b": time("micros")}))).await;
+    let import = |row: &str| format!("printf 'a,b\n{row}' | ottla produce times -f - --separator ,");
+    shell.run(&import("1772361000000,1772361000000000\n2026-03-01,2026-03-01"));
+    for row in ["46023,", "1772361000,", ",1772361000000"] {
+        shell.refuses(&import(row), "--column-type");
+    }
+}
+
+#[tokio::test]
+async fn a_doubtful_filter_or_an_impossible_change_is_reported() {
+    let shell = Shell::start(&[]).await;
+    shell.run("ottla topic create t out dead tx; ottla topic create c docker-connect-offsets -c cleanup.policy=compact");
+    shell.run(r#"printf '%s\n' '2:{"n":2}' '3:{"n":"3"}' | ottla produce t -K:"#);
+    shell.run("ottla produce dead v -H __connect.errors.topic=t -H kafka_dlt-original-topic=out");
+    shell.says("ottla consume t -w 'typo IS NULL'", "field TYPO");
+    shell.run(r#""$OTTLA" consume t -f -w 'n > 1' &> said & trap "kill $!" EXIT; timeout 60 sh -c 'until grep -s tested said; do sleep 0.1; done'"#);
+    for (command, cause) in [
+        ("topic replay t --to out -y -w 'n > 1'", "--ignore-filter-warnings"),
+        ("topic replay t --to out -y -w 'typo IS NULL'", "--ignore-filter-warnings"),
+        ("topic replay t --to out -y --from @1972361000", "milliseconds"),
+        ("topic replay dead --dry-run", "disagree"),
+        ("group reset g -t t -y --to @1972361000", "milliseconds"),
+        ("consume t -w 'ROWTIME > 1972361000'", "milliseconds"),
+        ("consume t -w \"ROWKEY > '10'\"", "ordered as text"),
+        ("topic delete docker-connect-offsets -y", "--internal"),
+        ("topic config c retention.ms=1d --reset retention.ms", "both"),
+        ("topic config c retention.bytes=1.000MB", "unambiguous"),
+        ("topic config t cleanup.policy=none --dry-run", "cleanup.policy"),
+        ("topic config t retention.mss=1 --dry-run", "retention.mss"),
+        ("topic partitions t 1 --dry-run", "only grow"),
+        ("topic truncate c --dry-run", "cleanup.policy"),
+        ("user delete nobody --dry-run", "does not exist"),
+        ("acl delete nobody read --topic t --dry-run", "uthorizer"),
+        ("acl create bob read --deny --topic 'pay*'", "prefixed"),
+    ] {
+        shell.refuses(&format!("ottla {command}"), cause);
+    }
+    shell.says("ottla topic replay t --to out -y -w 'n > 1' --ignore-filter-warnings", "again: 1.");
+    shell.check(
+        "ottla topic config t retention.ms=1d --reset segment.ms --dry-run > said; ottla topic describe t",
+        true,
+        |text| !text.contains("retention"),
+    );
+
+    let mut producer = Producer::builder(&shell.platform.kafka).transactional("tx").await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    transaction.send(Record::new("tx").value("v")).await.unwrap().await.unwrap();
+    transaction.commit().await.unwrap();
+    shell.says(
+        "ottla consume tx -f -n 1; ottla group reset done -t tx --to 1 -y; ottla group describe done",
+        "transaction markers: 1.",
+    );
 }
 
 #[tokio::test]
@@ -373,6 +530,7 @@ fn the_default_node_is_quiet_and_every_command_has_help_and_a_profile() {
         expect 1 --sql-url ottla sql --execute 'SHOW TOPICS;'
         expect 1 ottla.services ottla schema list
         expect 0 healthy ottla status -b localhost
+        expect 0 'were not checked' ottla status -b localhost
         kill $!; wait $!; : > server.log; ottla server /dev/null >> server.log 2>&1 &
         expect 0 ottla.services timeout 60 sh -c 'until grep ottla.services server.log; do sleep 0.1; done'"#;
     let Some(output) = crate::manual::run_isolated(tempfile::tempdir().unwrap().path(), script) else {

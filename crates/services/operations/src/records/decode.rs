@@ -40,6 +40,11 @@ impl<'a> Decoded<'a> {
         Self { decoder: format.name(), format, text: text.into(), schema_id: None, error: None, schema: None }
     }
 
+    /// Whether bytes that are not UTF-8 were replaced.
+    pub fn is_lossy(&self) -> bool {
+        self.format == Format::Text && matches!(self.text, Cow::Owned(_))
+    }
+
     /// Whether the text is a JSON value.
     pub fn is_json(&self) -> bool {
         self.format == Format::Json
@@ -50,7 +55,7 @@ impl<'a> Decoded<'a> {
 
 /// Decodes the records of a topic. Its pairs are for keys and for values.
 pub struct Decoder {
-    schemas: SchemaDecoder,
+    pub(super) schemas: SchemaDecoder,
     formats: [Format; 2],
     /// The binary format that the topic's records have, although single ones may look like text or have a schema id.
     usual: [Option<Format>; 2],
@@ -105,10 +110,10 @@ impl Decoder {
         });
     }
 
-    /// Whether a value is binary although those of its topic are not, so that its text would be written back as text.
-    pub fn is_stray(&self, value: &Decoded<'_>) -> bool {
-        self.formats[1] == Format::Auto
-            && self.usual[1].is_none()
+    /// Whether a key or value is binary although those of its topic are not, so that its text would be written back as text.
+    pub fn is_stray(&self, value: &Decoded<'_>, is_key: bool) -> bool {
+        self.formats[usize::from(!is_key)] == Format::Auto
+            && self.usual(is_key).is_none()
             && value.error.is_none()
             && (value.format == Format::Hex || value.format.width().is_some())
     }

@@ -12,10 +12,11 @@ use serde_json::{Value as Json, json};
 
 use super::encode::{Encoder, Encoding, Printed};
 use super::frame::{Frame, Parts, part_name};
+use super::json_conventions::JsonConventions;
 use super::limits::{self, Limits};
 use super::partitioning::Partitioning;
 use super::sample::Sample;
-use super::{Choice, Decoded, Decoder, Format, Partitioner};
+use super::{Choice, Decoded, Decoder, Format, Partitioner, registry};
 use crate::{Error, ErrorKind, Result, Session, snapshot, time};
 
 /// The records that a preview shows.
@@ -63,6 +64,8 @@ pub struct WriteOptions {
     pub timestamps: Option<Timestamps>,
     /// Whether copied records keep their bytes, whatever the topic and its registry have.
     pub raw: bool,
+    /// Whether an import may add versions to subjects that exist.
+    pub adds_versions: bool,
     /// Whether the records will only be shown, so that no schema may be registered.
     pub is_dry_run: bool,
 }
@@ -76,7 +79,10 @@ pub struct Destination<'a> {
     pub(super) decoder: Decoder,
     /// Decodes previews, if the topic's own decoder would misread them.
     pub(super) previewer: Option<Decoder>,
-    sample: Sample,
+    pub(super) sample: Sample,
+    conventions: JsonConventions,
+    /// A subject of `TopicRecordNameStrategy`, if the topic has no values yet.
+    record_subject: Option<String>,
     /// What [`outline`] gives for the keys and for the values of the sample.
     outlines: [BTreeSet<Format>; 2],
     /// Whether an empty outline has been filled in from the registry.
@@ -116,8 +122,20 @@ impl<'a> Destination<'a> {
                     .at(format!("Choose a --value-format, because the records of {topic} cannot be read")));
             }
         };
-        if let Some(key) =
-            options.deleted_key.as_ref().filter(|_| !sample.is_complete && !sample.records.is_empty())
+        let partitioning = |sample: &Sample| {
+            let keys =
+                sample.records.iter().filter_map(|record| Some((record.key.as_ref()?, record.partition.0)));
+            Partitioning::infer(keys, layout.partitions.len().max(1))
+        };
+        // The hash does not show where an older key is after partitions were added.
+        let unplaced_key = options.key.as_ref().filter(|_| {
+            options.partition.is_none() && options.partitioner.is_none() && partitioning(&sample).has_grown
+        });
+        if let Some(key) = options
+            .deleted_key
+            .as_ref()
+            .or(unplaced_key)
+            .filter(|_| !sample.is_complete && !sample.records.is_empty())
         {
             sample.add_key(session, topic, key, options.choices[0].format).await?;
         }
@@ -136,13 +154,17 @@ impl<'a> Destination<'a> {
         decoder.learn(&sample);
         let formats = options.choices.each_ref().map(|choice| choice.format);
         let previewer = (formats != [Format::Auto; 2]).then(|| Decoder::new(session, topic, formats));
-        let keys =
-            sample.records.iter().filter_map(|record| Some((record.key.as_ref()?, record.partition.0)));
+        let record_subject = match options.choices[1].is_open() && sample.records.is_empty() {
+            true => registry::record_subject(session, topic).await,
+            false => None,
+        };
         Ok(Self {
             session,
             topic: topic.into(),
             options,
-            partitioning: Partitioning::infer(keys, layout.partitions.len().max(1)),
+            partitioning: partitioning(&sample),
+            conventions: JsonConventions::of(&sample),
+            record_subject,
             outlines: [true, false].map(|is_key| {
                 sample
                     .records
@@ -182,11 +204,18 @@ impl<'a> Destination<'a> {
         let (format, id) = (printed.format, (is_key, printed));
         if !self.encoders.contains_key(&id) {
             let chosen = &self.options.choices[usize::from(!is_key)];
-            let choice = if chosen.is_open() { &Choice { format, ..Choice::default() } } else { chosen };
+            let choice = if chosen.is_open() { &Choice { format, ..chosen.clone() } } else { chosen };
             let mut encoder =
                 Encoder::new(self.session, &self.topic, is_key, choice, &self.sample, &mut self.decoder)?;
             if chosen.is_open() && format == Format::Registry {
                 encoder.narrow(self.session, &self.topic, &id.1)?;
+            }
+            if let Some(subject) =
+                self.record_subject.as_ref().filter(|_| !is_key && encoder.candidates[0].schema().is_none())
+            {
+                return Err(Error::invalid(format!(
+                    "The registry has the subject {subject} for this topic. Choose a --subject or a --value-format."
+                )));
             }
             if encoder.is_irregular() {
                 self.note(format!(
@@ -205,7 +234,16 @@ impl<'a> Destination<'a> {
     /// # Errors
     /// The text does not fit, or the encoding is unclear.
     pub fn set(&mut self, record: &mut Record, is_key: bool, text: &str) -> Result<()> {
-        self.encoder(is_key, Printed::default())?.encode(text).map(|encoded| encoded.put(record, is_key))
+        self.set_printed(record, is_key, text, Printed::default())
+    }
+
+    fn set_printed(&mut self, record: &mut Record, is_key: bool, text: &str, printed: Printed) -> Result<()> {
+        let encoded = self.encoder(is_key, printed)?.encode(text)?;
+        if !is_key && self.options.choices[1].is_open() {
+            self.conventions.check_value(&encoded.data)?;
+        }
+        encoded.put(record, is_key);
+        Ok(())
     }
 
     /// Like [`Self::set`] for the edited text of `original`, which keeps its type, or stays binary.
@@ -219,6 +257,13 @@ impl<'a> Destination<'a> {
         text: &str,
         original: &Decoded<'_>,
     ) -> Result<()> {
+        if text.contains(char::REPLACEMENT_CHARACTER)
+            && (original.format == Format::Hex || original.format.width().is_some())
+        {
+            return Err(Error::invalid(
+                "The original is not UTF-8, so its text lacks some bytes. Edit it as hexadecimal.",
+            ));
+        }
         let printed = match &original.schema {
             Some(typed) => {
                 Printed { format: Format::Registry, schema_id: typed.number(), type_name: typed.name() }
@@ -228,7 +273,7 @@ impl<'a> Destination<'a> {
             }
             None => Printed::default(),
         };
-        self.encoder(is_key, printed)?.encode(text).map(|encoded| encoded.put(record, is_key))
+        self.set_printed(record, is_key, text, printed)
     }
 
     /// Encodes and admits a record.
@@ -259,6 +304,16 @@ impl<'a> Destination<'a> {
                 "It is a whole record. Import it with --file -, or store it as a value with --value-format json.",
             ));
         }
+        if is_open && super::envelope::is_foreign(line) {
+            return Err(Error::invalid(
+                "It is a whole record as kcat or rpk print it. Copy records with `consume --export`, or choose a --value-format to store it as a value.",
+            ));
+        }
+        if is_open && ["{", "[", "[{"].contains(&line.trim_end()) {
+            return Err(Error::invalid(
+                "It begins JSON of several lines. Read that with --file - --file-type json, or choose --value-format text.",
+            ));
+        }
         self.record(key, Some(line))
     }
 
@@ -270,6 +325,13 @@ impl<'a> Destination<'a> {
         if let Some(key) = self.options.key.clone() {
             self.set(&mut record, true, &key)?;
             record.partition = None;
+        }
+        if let Some(key) = &record.key
+            && self.options.choices[0].is_open()
+            && !self.options.raw
+            && self.partitioning.seen_in(key).is_empty()
+        {
+            self.conventions.check_key(key)?;
         }
         record.headers.extend(self.options.headers.iter().cloned());
         record.timestamp = record.timestamp.filter(|_| self.options.timestamps != Some(Timestamps::Now));
@@ -333,15 +395,10 @@ impl<'a> Destination<'a> {
         Ok(partition)
     }
 
-    /// Refuses to copy from a topic whose keys or values have none of this one's formats.
+    /// Refuses to copy from a topic whose keys or values have none of this one's formats and types.
     pub(super) fn check_source(&mut self, source: &mut Self) -> Result<()> {
         for is_key in [true, false] {
-            let [own, other] = [&mut *self, &mut *source].map(|Self { sample, decoder, .. }| {
-                let names = sample
-                    .with(is_key)
-                    .filter_map(|(record, _)| Some(decoder.decode_start(record, is_key, 0)?.decoder));
-                BTreeSet::from_iter(names.map(|name| if name == "json" { "text" } else { name }))
-            });
+            let (own, other) = (self.types(is_key), source.types(is_key));
             if let Some((own, other)) =
                 own.first().zip(other.first()).filter(|_| own.is_disjoint(&other) && !self.options.raw)
             {
@@ -349,6 +406,25 @@ impl<'a> Destination<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The formats and types of the sample, or else of the topic's subject.
+    fn types(&mut self, is_key: bool) -> BTreeSet<String> {
+        // A key's schema id is part of its identity.
+        let title = |typed: &registry::Typed| if is_key { typed.title() } else { typed.type_title() };
+        let decoded =
+            self.sample.with(is_key).filter_map(|(record, _)| self.decoder.decode_start(record, is_key, 0));
+        let mut found = BTreeSet::from_iter(decoded.map(|one| match &one.schema {
+            Some(typed) => title(typed),
+            None if one.format == Format::Json => Format::Text.name().to_owned(),
+            None => one.decoder.to_owned(),
+        }));
+        if found.is_empty()
+            && let Ok(encoder) = self.encoder(is_key, Printed::default())
+        {
+            found.extend(encoder.candidates.iter().filter_map(Encoding::schema).map(title));
+        }
+        found
     }
 
     fn foreign_format(&self, is_key: bool, found: &str, usual: &str) -> Error {
@@ -409,9 +485,10 @@ impl<'a> Destination<'a> {
         if !std::mem::replace(&mut self.knows_subjects, true) {
             for (index, is_key) in [true, false].into_iter().enumerate() {
                 if self.outlines[index].is_empty()
-                    && self
-                        .encoder(is_key, Printed::default())
-                        .is_ok_and(|own| own.candidates[0].schema().is_some())
+                    && (!is_key && self.record_subject.is_some()
+                        || self
+                            .encoder(is_key, Printed::default())
+                            .is_ok_and(|own| own.candidates[0].schema().is_some()))
                 {
                     self.outlines[index].insert(Format::Registry);
                 }

@@ -40,6 +40,8 @@ pub struct Choice {
     pub message: Option<String>,
     /// The schema of records that have no schema id.
     pub proto: Option<ProtoFile>,
+    /// Whether the text for an Avro schema is in Avro's own JSON encoding.
+    pub is_avro_json: bool,
 }
 
 impl Choice {
@@ -95,9 +97,10 @@ pub(super) enum Encoding {
 }
 
 impl Encoding {
-    fn encode(&self, text: &str) -> Result<Encoded> {
+    fn encode(&self, text: &str, is_avro_json: bool) -> Result<Encoded> {
         match self {
             Self::Plain(format) => Ok(Encoded { data: format.encode(text)?, header: None }),
+            Self::Schema(typed) if is_avro_json => typed.encode_avro_json(text),
             Self::Schema(typed) => typed.encode(text),
         }
     }
@@ -118,6 +121,8 @@ impl Encoding {
 #[derive(Default)]
 pub(super) struct Encoder {
     is_key: bool,
+    is_avro_json: bool,
+    is_format_chosen: bool,
     /// Not empty. The preferred version of a type comes first.
     pub(super) candidates: Vec<Encoding>,
     /// The keys of the sample.
@@ -143,7 +148,9 @@ impl Encoder {
         sample: &Sample,
         decoder: &mut Decoder,
     ) -> Result<Self> {
-        let (part, mut encoder) = (part_name(is_key), Self { is_key, ..Self::default() });
+        let (part, mut encoder) =
+            (part_name(is_key), Self { is_key, is_avro_json: choice.is_avro_json, ..Self::default() });
+        encoder.is_format_chosen = choice.format != Format::Auto;
         let widths: BTreeSet<_> = sample.with(is_key).map(|(_, bytes)| bytes.len()).collect();
         if is_key {
             encoder.existing = sample.records.iter().filter_map(|record| Encoded::of(record, true)).collect();
@@ -284,7 +291,7 @@ impl Encoder {
 
     /// Encodes one key or value.
     pub(super) fn encode(&self, text: &str) -> Result<Encoded> {
-        if let Some(known) = self.irregular.get(text) {
+        if let Some(known) = self.irregular.get(text).filter(|_| !self.is_avro_json) {
             return Ok(known.clone());
         }
         let part = part_name(self.is_key);
@@ -310,7 +317,7 @@ impl Encoder {
     fn choose(&self, text: &str) -> Result<Encoded> {
         let (mut fitting, mut errors) = (Vec::new(), Vec::new());
         for candidate in &self.candidates {
-            match candidate.encode(text) {
+            match candidate.encode(text, self.is_avro_json) {
                 Ok(encoded) => fitting.push((candidate, encoded)),
                 Err(error) => errors.push((candidate, error)),
             }
@@ -335,6 +342,12 @@ impl Encoder {
                 reasons.join("; nor ")
             )));
         };
+        if !self.is_format_chosen && first.schema().is_some_and(|typed| typed.has_two_readings(text, encoded))
+        {
+            return Err(Error::invalid(format!(
+                "The {part} has other bytes or decimals in Avro's own JSON encoding. Choose --avro-json, or --{part}-format registry for plain JSON."
+            )));
+        }
         // Versions of a value's type are equivalent.
         let is_version = |other: &Encoding| {
             !self.is_key && first.schema().zip(other.schema()).is_some_and(|(a, b)| a.name() == b.name())

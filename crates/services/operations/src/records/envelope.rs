@@ -6,8 +6,9 @@ use client::ConsumerRecord;
 use serde_json::{Value as Json, json};
 
 use super::decode::header_value;
+use super::format::hex;
 use super::frame::part_name;
-use super::{Decoder, Format};
+use super::{Decoded, Decoder, Format, Parts};
 
 /// A line break in valid JSON is never inside a string.
 pub(super) fn on_one_line(json: &str) -> String {
@@ -19,6 +20,8 @@ pub fn line(decoder: &mut Decoder, record: &ConsumerRecord) -> String {
     let mut encodings = String::new();
     let [key, value] = [true, false].map(|is_key| {
         let Some(found) = decoder.decode(record, is_key) else { return "null".to_owned() };
+        let exact = record.part(is_key).filter(|_| found.is_lossy());
+        let found = exact.map_or(found, |bytes| Decoded::new(Format::Hex, hex(bytes)));
         let mut add =
             |name: &str, value: Json| _ = write!(encodings, r#","{}_{name}":{value}"#, part_name(is_key));
         add("format", found.decoder.into());
@@ -54,6 +57,19 @@ pub(super) fn is_line(text: &str) -> bool {
     [r#""value_format""#, r#""key_format""#, r#""key":null,"value":null"#]
         .iter()
         .any(|mark| text.contains(mark))
-        && serde_json::from_str::<Json>(text)
-            .is_ok_and(|line| line["offset"].is_number() && line["headers"].is_array())
+        && serde_json::from_str::<Json>(text).is_ok_and(|line| {
+            line.get("key").and(line.get("value")).is_some()
+                && (line["offset"].is_number() || line["headers"].is_array())
+        })
+}
+
+/// Whether a text is a record as `kcat -J` or `rpk topic consume` print it.
+pub(super) fn is_foreign(text: &str) -> bool {
+    text.starts_with(r#"{"topic":"#)
+        && serde_json::from_str::<Json>(text).is_ok_and(|line| {
+            [["ts", "payload"], ["timestamp", "value"]].iter().any(|[time, value]| {
+                line.get(value).is_some()
+                    && ["partition", "offset", time].iter().all(|name| line[name].is_number())
+            })
+        })
 }

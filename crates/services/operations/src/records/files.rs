@@ -4,6 +4,7 @@
 
 mod column_types;
 mod copies;
+mod header;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -63,6 +64,8 @@ pub struct Options {
     pub encoding: Option<String>,
     /// The separator of CSV: one ASCII character, `tab` or `\t`.
     pub separator: Option<String>,
+    /// The number of a table's header line or row, from 1.
+    pub header_row: Option<usize>,
     /// The column or field whose value is the key.
     pub key_field: Option<String>,
     /// The types of a table's columns, where neither the topic's schema nor the cells should decide.
@@ -103,6 +106,9 @@ pub fn records(destination: &mut Destination<'_>, bytes: &[u8], mut options: Opt
         _ => {
             let mut record = |text: &str| {
                 let key = options.key_field.as_ref().map(|field| key(text, field)).transpose()?.flatten();
+                if key.is_none() && options.key_field.is_some() {
+                    destination.note("The key field of some records is empty, so they have no key.");
+                }
                 if is_text {
                     destination.record(key.as_deref(), Some(text))
                 } else {
@@ -150,8 +156,11 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
             tables::workbook::rows(bytes, options.sheet.as_deref()).map_err(Error::invalid)?,
             "row",
             false,
-            &options.column_types,
+            options,
         );
+    }
+    if options.sheet.is_some() {
+        return Err(Error::invalid("--sheet applies only to a workbook"));
     }
     if bytes.starts_with(&[0x1f, 0x8b]) {
         return Err(Error::invalid("the file is compressed with gzip; unpack it first"));
@@ -162,9 +171,12 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
     }
     let separator = options.separator.as_deref().map(parse_separator).transpose()?;
     let by_name = options.name.rsplit_once('.').and_then(|(_, extension)| extension.parse().ok());
-    let by_name = separator.map(|_| FileType::Csv).or(by_name);
+    let by_name = (separator.is_some() || options.header_row.is_some()).then_some(FileType::Csv).or(by_name);
     let by_content = || {
-        if text.trim_start().starts_with(['{', '[']) && json(&text, true).is_ok() {
+        let start = String::from_iter(text.chars().filter(|letter| !letter.is_whitespace()).take(3));
+        if start.trim_start_matches('[').starts_with("{\"")
+            || start.starts_with(['{', '[']) && json(&text, true).is_ok()
+        {
             FileType::Json
         } else {
             FileType::Text
@@ -181,14 +193,14 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
         FileType::Excel if text.trim_start().starts_with('<') => {
             Err(Error::invalid("the file is HTML or XML, not a workbook; save it as .xlsx or .csv"))
         }
-        FileType::Csv | FileType::Excel => table::csv(&text, separator, &options.column_types),
+        FileType::Csv | FileType::Excel => table::csv(&text, separator, options),
         FileType::Json => {
             json(&text, ![".jsonl", ".ndjson"].iter().any(|end| options.name.to_lowercase().ends_with(end)))
         }
         FileType::Text => {
-            let text = text.replace("\r\n", "\n");
+            let end = if text.contains('\n') { '\n' } else { '\r' };
             let values = (1..)
-                .zip(text.split(['\n', '\r']))
+                .zip(text.split(end).map(|line| line.trim_end_matches('\r')))
                 .filter(|(_, line)| !line.is_empty())
                 .map(|(number, line)| (number, line.to_owned()));
             Ok(Contents { values: values.collect(), unit: "line", notes: Vec::new() })

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::{ConsumerRecord, Record};
-use formats::RegistryClient;
-use formats::plain::Portable;
+use formats::plain::{Portable, RecordType};
+use formats::{RegistryClient, SchemaChoice};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::encode::Encoded;
 use super::frame::{Frame, SchemaId, part_name};
 use super::registry::{Typed, subjects};
-use super::{Decoder, Destination, Format};
-use crate::{Error, Result, Session};
+use super::{Decoder, Destination};
+use crate::{Error, ErrorKind, Result, Session};
 
 /// Stands for the topic in a subject.
 const TOPIC: &str = "{topic}";
@@ -22,6 +22,37 @@ struct Definition {
     subject: String,
     #[serde(flatten)]
     schema: Portable,
+}
+
+/// The members of an exported schema.
+#[derive(Deserialize)]
+struct Members {
+    definition: formats::Definition,
+    #[serde(default)]
+    referenced: Vec<(Reference, formats::Definition)>,
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    name: String,
+    subject: String,
+}
+
+/// Refuses a schema that would replace the latest version of a subject, which producers may use.
+fn check_version(registry: &RegistryClient, subject: &str, definition: &formats::Definition) -> Result<()> {
+    let latest = match registry.resolve(subject, &SchemaChoice::Latest).map_err(Error::from) {
+        Err(error) if error.kind == ErrorKind::NotFound => return Ok(()),
+        latest => latest?,
+    };
+    // A lookup fails if the references have other versions here.
+    if latest.definition.schema == definition.schema
+        || registry.resolve(subject, &SchemaChoice::Lookup(definition.clone())).is_ok()
+    {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "The subject {subject} lacks a schema of the export. --add-versions makes it the latest version, if it is compatible."
+    )))
 }
 
 fn field(is_key: bool) -> &'static str {
@@ -69,6 +100,8 @@ pub(super) struct Importer {
     /// Whether the key and the value of each record have a schema.
     uses: Vec<[bool; 2]>,
     has_bare_ids: bool,
+    /// An id whose schema the export tried to include, but could not.
+    missing_id: Option<SchemaId>,
 }
 
 impl Importer {
@@ -79,7 +112,10 @@ impl Importer {
             let given = &line[field(is_key)];
             if given.is_null() {
                 // Eight bytes are more likely a number.
-                self.has_bare_ids |= frame.is_in_header || frame.rest.len() != 3;
+                if frame.is_in_header || frame.rest.len() != 3 {
+                    self.has_bare_ids = true;
+                    self.missing_id = self.missing_id.or(line.get("partitions").map(|_| frame.id));
+                }
                 continue;
             }
             let known = self.definitions.entry((frame.id, is_key)).or_default();
@@ -104,6 +140,14 @@ impl Importer {
     }
 
     pub(super) fn check(&self, destination: &mut Destination<'_>) -> Result<()> {
+        if let Some(SchemaId::Number(id)) = self.missing_id.filter(|_| !self.has_schemas())
+            && destination.session.registry().is_ok_and(|registry| registry.schema(id).is_ok())
+        {
+            return Err(Error::invalid(format!(
+                "The export lacks schema {id}, which may be another one here. Export with --registry-url, or pass --raw if the registry is the same."
+            )));
+        }
+        let mut previewer = Decoder::new(destination.session, &destination.topic, Default::default());
         if self.has_bare_ids {
             destination.note("The export has schema ids without their schemas. These records can be decoded only with the registry of their source.");
         }
@@ -112,10 +156,20 @@ impl Importer {
             let definition = definition.as_ref().ok_or_else(|| {
                 Error::invalid(format!("The file lacks the line that defines schema {id}. {hint}."))
             })?;
-            destination.session.registry().map_err(|error| {
+            let registry = destination.session.registry().map_err(|error| {
                 Error::new(error.kind, format!("The export has schemas. {error} {hint}."))
             })?;
             let subject = definition.subject.replace(TOPIC, &destination.topic);
+            let Members { definition, referenced } = serde_json::from_value(json!(definition.schema))
+                .map_err(|error| Error::invalid(error.to_string()))?;
+            if !destination.options.adds_versions {
+                check_version(&registry, &subject, &definition)?;
+                referenced
+                    .iter()
+                    .try_for_each(|(reference, own)| check_version(&registry, &reference.subject, own))?;
+            }
+            let texts = referenced.into_iter().map(|(reference, own)| (reference.name, own.schema));
+            previewer.schemas.define(*id, RecordType::parse_schema(definition, texts.collect())?);
             destination.note(format!(
                 "The {} schema {id} of the export becomes the latest version of {subject}, unless that subject has it already.",
                 part_name(*is_key)
@@ -123,14 +177,7 @@ impl Importer {
         }
         // Until they are mapped, the ids may mean other schemas.
         if self.has_schemas() && destination.options.is_dry_run {
-            let formats = [true, false].map(|is_key| {
-                if self.definitions.keys().any(|(_, own)| *own == is_key) {
-                    Format::Hex
-                } else {
-                    Format::Auto
-                }
-            });
-            destination.previewer = Some(Decoder::new(destination.session, &destination.topic, formats));
+            destination.previewer = Some(previewer);
         }
         Ok(())
     }

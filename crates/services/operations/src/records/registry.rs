@@ -59,9 +59,27 @@ impl Typed {
         }
     }
 
+    /// Its format and name, which all its versions share.
+    pub(super) fn type_title(&self) -> String {
+        self.name().map_or_else(|| self.kind().to_owned(), |name| format!("{} {name}", self.kind()))
+    }
+
     pub(super) fn title(&self) -> String {
-        let parts = [Some(self.kind().to_owned()), self.name(), self.id.map(|id| format!("(schema {id})"))];
-        parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+        self.id.map_or_else(|| self.type_title(), |id| format!("{} (schema {id})", self.type_title()))
+    }
+
+    /// Whether Avro's own JSON encoding gives a text another meaning, and it is not as `consume` prints it.
+    pub(super) fn has_two_readings(&self, text: &str, encoded: &Encoded) -> bool {
+        let definition = &self.record_type.schema().definition;
+        definition.kind == Kind::Avro
+            && (!definition.references.is_empty()
+                || ["bytes", "fixed"].iter().any(|kind| definition.schema.contains(kind)))
+            && self.encode_avro_json(text).is_ok_and(|other| other != *encoded)
+            && !self.prints_as(text)
+    }
+
+    pub(super) fn encode_avro_json(&self, text: &str) -> Result<Encoded> {
+        self.encode(&self.record_type.convert_avro_json(text)?)
     }
 
     pub(super) fn describe(&self, session: &Session) -> Json {
@@ -122,6 +140,11 @@ impl SchemaDecoder {
         Self { registry: session.registry(), schemas: BTreeMap::new(), unknown_ids: [0; 2] }
     }
 
+    /// Uses this schema for an id, whatever the registry has.
+    pub(super) fn define(&mut self, id: SchemaId, schema: Arc<RegisteredSchema>) {
+        self.schemas.insert(id, Ok(schema));
+    }
+
     pub(super) fn decode(
         &mut self,
         frame: Frame,
@@ -161,6 +184,19 @@ impl SchemaDecoder {
 pub(super) fn subjects(topic: &str, is_key: bool, name: Option<String>) -> Vec<String> {
     let by_name = name.into_iter().flat_map(|name| [format!("{topic}-{name}"), name]);
     [format!("{topic}-{}", part_name(is_key))].into_iter().chain(by_name).collect()
+}
+
+/// Finds a subject that is named after the topic and one of its own types. [`writable_types`] reports an unavailable registry.
+pub(super) async fn record_subject(session: &Session, topic: &str) -> Option<String> {
+    let (registry, prefix) = (session.registry().ok()?, format!("{topic}-"));
+    let all = session.get(Service::Registry, &format!("/subjects?subjectPrefix={prefix}")).await.ok()?;
+    all.as_array()?.iter().filter_map(Json::as_str).find_map(|subject| {
+        let name = subject.strip_prefix(&prefix).filter(|name| !name.contains('-'))?;
+        let types = RecordType::all(&registry.resolve(subject, &SchemaChoice::Latest).ok()?, None);
+        let is_default = ["key", "value"].contains(&name);
+        (!is_default && types.iter().any(|one| one.name().as_deref() == Some(name)))
+            .then(|| subject.to_owned())
+    })
 }
 
 /// Returns the types that may be written, the preferred version of each first. `seen` are those of the topic's records.

@@ -14,14 +14,15 @@ use super::{Destination, Query, Scan, Start, WriteOptions, Writer};
 use crate::{Error, Result, Session};
 
 /// The prefixes of the headers `topic` and `partition`, in which Connect, Kafka Streams and Spring name the origin of a dead letter.
-const ORIGINS: [&str; 4] = ["__connect.errors.", "__streams.errors.", SPRING_RETRY, "kafka_dlt-original-"];
+const ORIGINS: [&[&str]; 3] =
+    [&["__connect.errors."], &["__streams.errors."], &[SPRING_RETRY, "kafka_dlt-original-"]];
 /// Each retry topic may append these headers again, with its own name.
 const SPRING_RETRY: &str = "kafka_original-";
 const TARGETS_MAX: usize = 100;
 
-/// The topic and partition that the headers of a dead letter name.
+/// The topic and partition that the headers of a dead letter name, unless those of two frameworks disagree.
 pub(super) fn origin(record: &ConsumerRecord) -> Option<(String, Option<i32>)> {
-    ORIGINS.into_iter().find_map(|prefix| {
+    let with_prefix = |prefix: &str| {
         let header = |name: &str| {
             let mut all = record
                 .headers
@@ -34,7 +35,10 @@ pub(super) fn origin(record: &ConsumerRecord) -> Option<(String, Option<i32>)> {
             _ => std::str::from_utf8(&bytes).ok()?.parse().ok(),
         });
         Some((String::from_utf8(header("topic")?.into()).ok()?, partition.filter(|index| *index >= 0)))
-    })
+    };
+    let mut origins =
+        ORIGINS.into_iter().filter_map(|prefixes| prefixes.iter().copied().find_map(with_prefix));
+    origins.next().filter(|first| origins.all(|other| other.0 == first.0))
 }
 
 /// A replay that has been checked.
@@ -98,7 +102,7 @@ impl<'a> Replay<'a> {
         let topics: Json = replay.destinations.keys().cloned().collect();
         Ok((
             replay,
-            json!({"records": count, "first": first, "topics": topics, "spans": spans, "warnings": warnings}),
+            json!({"records": count, "first": first, "topics": topics, "spans": spans, "warnings": warnings, "is_filter_doubtful": scan.is_filter_doubtful()}),
         ))
     }
 
@@ -107,14 +111,13 @@ impl<'a> Replay<'a> {
         let chosen = self.target.clone().map(|topic| (topic, Some(record.partition.0)));
         let (topic, partition) = chosen.or_else(|| origin(record)).ok_or_else(|| {
             at(Error::invalid(
-                "The record has no header that names its original topic. Name a target topic with --to.",
+                "The record has no header that names its original topic, or several that disagree. Name a target topic with --to.",
             ))
         })?;
         if !self.destinations.contains_key(&topic) {
             // Any producer can write such a header.
             if self.target.is_none() {
-                service::topic_log::check_not_internal(&topic)
-                    .map_err(|error| Error::invalid(error.to_string()))?;
+                crate::topics::check_not_internal(&topic)?;
             }
             if self.destinations.len() == TARGETS_MAX {
                 return Err(Error::invalid(format!(

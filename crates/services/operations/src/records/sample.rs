@@ -98,7 +98,9 @@ impl Sample {
         {
             found.extend(records.into_iter().map(|record| ((record.partition, record.key.clone()), record)));
         }
-        self.records.splice(..0, found.into_values());
+        let mut found = Vec::from_iter(found.into_values());
+        found.sort_by_key(|record| Reverse(record.timestamp));
+        self.records.splice(..0, found);
         Ok(())
     }
 

@@ -54,7 +54,7 @@ impl FromStr for Start {
             ("end" | "latest", _) => Self::End,
             (_, Ok(offset)) => Self::Offset(offset.try_into().unwrap_or(i64::MAX)),
             (text, _) if let Ok(count) = text.parse::<i64>() => Self::BeforeEnd(count.saturating_abs()),
-            (text, _) => Self::Time(time::parse(text.trim_start_matches('@'))?),
+            (text, _) => Self::Time(time::parse_position(text)?),
         })
     }
 }
@@ -234,17 +234,26 @@ impl Scan {
         self.status.as_ref()?.borrow().trouble.clone()
     }
 
+    fn unseen_field(&self) -> Option<String> {
+        let Matcher { predicate, scanned, skipped, .. } = &self.matcher;
+        predicate.as_ref().filter(|_| scanned > skipped)?.unseen_field()
+    }
+
+    /// Whether the filter could not test some records, or names a field that none had.
+    pub(super) fn is_filter_doubtful(&self) -> bool {
+        self.matcher.skipped > 0 || self.unseen_field().is_some()
+    }
+
     /// Why the result may lack records that the user expects.
     pub fn warnings(&self) -> Vec<String> {
-        let Matcher { predicate, scanned, skipped, reason, .. } = &self.matcher;
+        let Matcher { skipped, reason, .. } = &self.matcher;
         let untested = reason
             .as_ref()
             .map(|reason| format!("Records that could not be tested: {skipped}. The first is at {reason}"));
-        let unseen = predicate
-            .as_ref()
-            .filter(|_| self.matched == 0 && scanned > skipped)
-            .and_then(Filter::unseen_field);
-        let unseen = unseen.map(|name| format!("No record has the field {name}. Text needs single quotes."));
+        let unseen = self.unseen_field().map(|name| match self.matched {
+            0 => format!("No record has the field {name}. Text needs single quotes."),
+            _ => format!("No record that was read has the field {name}, so it counted as null."),
+        });
         let held_back = (self.held_back > 0)
             .then(|| format!("Offsets behind an open transaction, which were not read: {}.", self.held_back));
         let floats = ["key", "value"]

@@ -11,7 +11,11 @@ use crate::{Error, Result};
 
 const LETTERS_MAX: usize = 1000;
 
-pub(super) struct TextSearch(Regex);
+pub(super) struct TextSearch {
+    pattern: Regex,
+    /// Whether the text has other bytes in Latin-1 than in UTF-8.
+    has_accents: bool,
+}
 
 /// A pattern for a letter in both cases, also as JSON escapes it.
 fn spellings(letter: char) -> String {
@@ -22,6 +26,7 @@ fn spellings(letter: char) -> String {
             forms.extend([escaped.to_lowercase(), escaped]);
         }
         forms.extend("\"\\/".contains(letter).then(|| format!("\\{letter}")));
+        forms.extend("\t\n\r".contains(letter).then(|| letter.escape_default().to_string()));
         forms.insert(form);
     }
     format!("(?:{})", forms.iter().map(|form| regex::escape(form)).collect::<Vec<_>>().join("|"))
@@ -35,13 +40,22 @@ impl TextSearch {
             )));
         }
         Regex::new(&text.chars().map(spellings).collect::<String>())
-            .map(Self)
+            .map(|pattern| Self {
+                pattern,
+                has_accents: text.contains(|letter| ('\u{a0}'..='ÿ').contains(&letter)),
+            })
             .map_err(|error| Error::invalid(error.to_string()))
+    }
+
+    fn is_in_latin1(&self, bytes: &[u8]) -> bool {
+        std::str::from_utf8(bytes).is_err()
+            && !bytes.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace())
+            && self.pattern.is_match(String::from_iter(bytes.iter().copied().map(char::from)).as_bytes())
     }
 
     /// Binary data is searched both as it is shown and as it is stored. The error is why a record without a match was not decoded.
     pub(super) fn matches(&self, record: &ConsumerRecord, decoder: &mut Decoder) -> Result<bool, String> {
-        let (has, mut error) = (|bytes: &[u8]| self.0.is_match(bytes), None);
+        let (has, mut error) = (|bytes: &[u8]| self.pattern.is_match(bytes), None);
         for is_key in [false, true] {
             let Some(bytes) = record.part(is_key) else { continue };
             let decoded =
@@ -53,7 +67,7 @@ impl TextSearch {
                     has(decoded.text.as_bytes()) || decoded.format == super::Format::Hex && has(bytes)
                 },
             );
-            if is_found {
+            if is_found || self.has_accents && self.is_in_latin1(bytes) {
                 return Ok(true);
             }
         }

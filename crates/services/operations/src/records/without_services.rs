@@ -67,6 +67,18 @@ pub(super) mod registry {
             match *self {}
         }
 
+        pub(crate) fn type_title(&self) -> String {
+            match *self {}
+        }
+
+        pub(crate) fn has_two_readings(&self, _: &str, _: &Encoded) -> bool {
+            match *self {}
+        }
+
+        pub(crate) fn encode_avro_json(&self, _: &str) -> Result<Encoded> {
+            match *self {}
+        }
+
         pub(crate) fn title(&self) -> String {
             match *self {}
         }
@@ -86,6 +98,10 @@ pub(super) mod registry {
         pub(crate) fn prints_as(&self, _: &str) -> bool {
             match *self {}
         }
+    }
+
+    pub(in crate::records) fn record_subject(_: &Session, _: &str) -> std::future::Ready<Option<String>> {
+        std::future::ready(None)
     }
 
     pub(in crate::records) fn printed_type(_: &Session, _: &str, _: bool, _: &Printed) -> Option<Typed> {

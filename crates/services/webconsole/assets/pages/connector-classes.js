@@ -6,6 +6,7 @@ const CLASSES = new Map([
   ["MariaDb", ["MariaDB CDC", "Streams the changes in MariaDB's binary log."]],
   ["JdbcSource", ["Database source", "Polls tables or a query for new and changed rows."]],
   ["JdbcSink", ["Database sink", "Inserts or updates a row for each record."]],
+  ["io.debezium.connector.jdbc.JdbcSinkConnector", ["Database sink (Debezium)", "Writes rows, with the settings of Debezium's connector."]],
   ["S3Sink", ["S3 sink", "Writes records as files to an object store."]],
   ["S3Source", ["S3 source", "Reads the files of an object store."]],
   ["IcebergSink", ["Iceberg sink", "Writes records to Apache Iceberg tables."]],
@@ -37,6 +38,7 @@ const CLASSES = new Map([
 /** An unknown class is named by its words. @param {string} [name] @returns {{title: string, about: string, rank: number}} */
 export function describeClass(name) {
   const short = (name ?? "").split(".").at(-1).replace(/(.)Connector$/, "$1");
-  const [title, about] = CLASSES.get(short) ?? [short.replace(/([a-z\d])([A-Z])/g, "$1 $2"), ""];
-  return { title, about, rank: [...CLASSES.keys(), short].indexOf(short) };
+  const key = CLASSES.has(name) ? name : short;
+  const [title, about] = CLASSES.get(key) ?? [short.replace(/([a-z\d])([A-Z])/g, "$1 $2"), ""];
+  return { title, about, rank: [...CLASSES.keys(), key].indexOf(key) };
 }

@@ -29,7 +29,7 @@ export function chooseProto(topic) {
 /** The server's messages name flags of the command line. The fields have the same names. @param {Error} error @returns {never} */
 function inFormTerms(error) {
   const label = (_, flag) => `“${flag === "to" ? "Target topic" : flag[0].toUpperCase() + flag.slice(1).replaceAll("-", " ")}”`;
-  throw new Error(error.message.replace(/--((?:key-|value-)?(?:format|subject|message|schema-id)|partition(?:er)?|timestamps|raw|file-type|separator|to)\b/g, label));
+  throw new Error(error.message.replace(/--((?:key-|value-)?(?:format|subject|message|schema-id)|partition(?:er)?|timestamps|raw|file-type|separator|header-row|add-versions|column-type|to)\b/g, label));
 }
 
 const grown = (label, name, options = {}) => field(label, name, { size: "grow", ...options });
@@ -106,9 +106,9 @@ export function importFile(topic) {
     field("File", "file", { type: "file", required: true, hint: "An export, CSV, Excel, JSON, or lines of text. Nothing is written unless the whole file is valid." }),
     h("div.row", {}, grown("Key column or field", "key_field", { placeholder: "none" }), grown("Sheet", "sheet", { placeholder: "the only one" })),
     h("div.row", {}, grown("File type", "file_type", { choices: types }), grown("Timestamps", "timestamps", { choices: { "": "Keep, unless expired", keep: "Keep", now: "Now" } })),
-    h("div.row", {}, grown("Encoding", "encoding", { placeholder: "detected, or such as shift_jis" }), grown("Separator", "separator", { placeholder: "detected" })),
+    h("div.row", {}, grown("Encoding", "encoding", { placeholder: "detected, or such as shift_jis" }), grown("Separator", "separator", { placeholder: "detected" }), grown("Header row", "header_row", { placeholder: "detected" })),
     field("Column types", "column_types", { rows: 2, placeholder: "zip=text", hint: "text, number or boolean. By default the topic's schema or the cells decide." }),
-    encodingOptions({}, raw()),
+    encodingOptions({}, raw(), field("Add versions: an export's schemas may become the latest of their subjects", "add_versions", { type: "checkbox" })),
   ];
   previewed(`Import into ${topic}`, content, async ({ file, ...values }) => {
     const run = (dry_run) => upload("records.import", { ...values, topic, file: file.name, column_types: Object.fromEntries(pairs(values.column_types)), dry_run }, file).catch(inFormTerms);

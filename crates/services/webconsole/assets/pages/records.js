@@ -159,6 +159,7 @@ export function records(topic) {
     if (last && isCount) sentence = hasMore ? `Stopped after counting ${plural(last.matched, "record")}.` : `Exactly ${plural(last.matched, "record")}.`;
     else if (last && isSearch && !isLive) sentence = `${plural(rows.length, "match").replace("matchs", "matches")}; ${hasMore ? `${plural(last.unread, "offset")} not searched yet` : "everything was searched"}.`;
     if (last?.is_text_search) sentence += " The search was for text, in keys, values and headers.";
+    else if (query.filter && rows.length > 0) sentence += " The search was a condition; quotes make it text.";
     const buttons = [
       hasMore && !isCount && button(isSearch ? "Search further" : "Load more", () => scan({ spans: last.spans })),
       !isLive && button("Count", () => scan({ count: true })),

@@ -22,6 +22,9 @@ pub(super) struct FileFlags {
     /// The separator of CSV, such as ';' or tab [default: detected]
     #[arg(long, value_name = "CHARACTER", requires = "file")]
     separator: Option<String>,
+    /// The line or row that has the names of the columns [default: detected]
+    #[arg(long, value_name = "NUMBER", requires = "file")]
+    header_row: Option<usize>,
     /// The sheet of a workbook
     #[arg(long, requires = "file")]
     sheet: Option<String>,
@@ -45,6 +48,7 @@ impl FileFlags {
         (options.file_type, options.sheet, options.key_field) =
             (self.file_type, self.sheet.clone(), self.key_field.clone());
         (options.encoding, options.separator) = (self.encoding.clone(), self.separator.clone());
+        options.header_row = self.header_row;
         self.column_type.iter().try_for_each(|(column, kind)| options.column_types.set(column, kind))?;
         files::records(destination, &read(file)?, options).map(Some)
     }

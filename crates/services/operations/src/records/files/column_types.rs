@@ -1,8 +1,9 @@
-//! The types that the user or the topic's schema gives the columns of a table.
+//! The types that the user or the topic gives the columns of a table.
 
 use std::collections::BTreeMap;
 
 use formats::data::types::SqlType;
+use serde_json::{Map, Value as Json};
 
 use crate::records::Destination;
 use crate::{Error, Result};
@@ -11,9 +12,13 @@ use crate::{Error, Result};
 pub(super) enum ColumnType {
     Text,
     Number,
+    /// A number that cannot be a code such as `007`.
+    PlainNumber,
     Boolean,
     /// Text. A number could count days from any date.
     Date,
+    /// Text, or a number since the epoch in a unit with this many decimal places of a second.
+    Timestamp(u32),
 }
 
 /// The types of some columns.
@@ -50,15 +55,43 @@ impl ColumnTypes {
             .encoder(false, Default::default())
             .into_iter()
             .flat_map(|encoder| &encoder.candidates);
-        for field in candidates.filter_map(|one| one.schema()).flat_map(|typed| typed.record_type.fields()) {
+        let types = candidates.filter_map(|one| Some(&one.schema()?.record_type));
+        for (own, field) in types.flat_map(|own| own.fields().into_iter().map(move |field| (own, field))) {
             let kind = match field.kind {
                 SqlType::String | SqlType::Bytes => ColumnType::Text,
-                SqlType::Double | SqlType::Decimal { .. } => ColumnType::Number,
+                SqlType::Timestamp => ColumnType::Timestamp(3),
+                SqlType::Bigint if let Some(places) = own.timestamp_precision(&field.name) => {
+                    ColumnType::Timestamp(places)
+                }
+                SqlType::Integer | SqlType::Double | SqlType::Decimal { .. } => ColumnType::Number,
                 SqlType::Date => ColumnType::Date,
                 _ => continue,
             };
             self.of_schema.entry(fold(&field.name)).or_insert(kind);
         }
+        if self.of_schema.is_empty() {
+            self.add_values(destination);
+        }
+    }
+
+    /// Without a schema, a field keeps the type that it has in all JSON values of the topic.
+    fn add_values(&mut self, destination: &Destination<'_>) {
+        let objects = destination
+            .sample
+            .with(false)
+            .filter_map(|(_, bytes)| serde_json::from_slice::<Map<String, Json>>(bytes).ok());
+        let mut kinds = BTreeMap::new();
+        for (name, value) in objects.flatten() {
+            let kind = match value {
+                Json::Null => continue,
+                Json::String(_) => Some(ColumnType::Text),
+                Json::Number(_) => Some(ColumnType::PlainNumber),
+                Json::Bool(_) => Some(ColumnType::Boolean),
+                _ => None,
+            };
+            kinds.entry(fold(&name)).or_insert(kind).take_if(|known| Some(*known) != kind);
+        }
+        self.of_schema.extend(kinds.into_iter().filter_map(|(name, kind)| Some((name, kind?))));
     }
 
     pub(super) fn check_names(&self, columns: &[String]) -> Result<()> {

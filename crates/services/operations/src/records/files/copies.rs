@@ -90,7 +90,10 @@ pub(super) fn of_envelopes(
                 destination.check_outline(&record)?;
                 return destination.admit(record);
             }
-            record.partition = None;
+            // Keys that were placed by hand have no other evidence.
+            if own.has_keys() || source.partitioner.is_some() {
+                record.partition = None;
+            }
         }
         destination.admit_copy(record, &source)
     };

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
-use tables::{Row, check_quotes, header, records, unambiguous_separator, without_empty_end};
+use tables::{Row, check_quotes, records, unambiguous_separator, without_empty_end};
 
-use super::Contents;
-use super::column_types::{ColumnType, ColumnTypes};
+use super::column_types::ColumnType;
+use super::{Contents, Options, header};
 use crate::{Error, Result};
 
-pub(super) fn csv(text: &str, chosen: Option<u8>, types: &ColumnTypes) -> Result<Contents> {
+pub(super) fn csv(text: &str, chosen: Option<u8>, options: &Options) -> Result<Contents> {
     // Excel names the separator in a first line.
     let (named, text, lines_before) = match text.strip_prefix("sep=").map(str::as_bytes) {
         Some([separator @ ..0x80, b'\r' | b'\n', ..]) => {
@@ -40,7 +40,7 @@ pub(super) fn csv(text: &str, chosen: Option<u8>, types: &ColumnTypes) -> Result
         .iter()
         .map(|(line, record)| (*line, without_empty_end(record.iter().map(str::to_owned).collect())))
         .collect();
-    let header = header(&trimmed);
+    let header = header::find(&trimmed, options.header_row, "line")?;
     if let Some((_, names)) = trimmed.get(header)
         && let Some((line, short)) = rows[header..].iter().find(|(_, record)| record.len() < names.len())
     {
@@ -59,7 +59,7 @@ pub(super) fn csv(text: &str, chosen: Option<u8>, types: &ColumnTypes) -> Result
             .map(|(line, _)| (*line, Vec::new())),
     );
     trimmed.sort_by_key(|(line, _)| *line);
-    objects(trimmed, "line", separator == b';', types)
+    objects(trimmed, "line", separator == b';', options)
 }
 
 /// The reader's position is before the empty lines that it skips.
@@ -73,9 +73,10 @@ pub(super) fn objects(
     rows: Vec<Row>,
     unit: &'static str,
     decimal_comma: bool,
-    types: &ColumnTypes,
+    options: &Options,
 ) -> Result<Contents> {
-    let (titles, rest) = rows.split_at(header(&rows));
+    let types = &options.column_types;
+    let (titles, rest) = rows.split_at(header::find(&rows, options.header_row, unit)?);
     let Some(((header_number, header), rows)) = rest.split_first().filter(|(_, rows)| !rows.is_empty())
     else {
         return Err(Error::invalid("the table has no rows below its header"));
@@ -89,11 +90,8 @@ pub(super) fn objects(
             "{unit} {header_number}: the header has the column '{twice}' twice"
         )));
     }
-    // Years may head columns, but hardly the first.
-    if header.first().is_some_and(|cell| number(cell, decimal_comma).is_some()) {
-        return Err(Error::invalid(format!(
-            "{unit} {header_number} begins with a number, but the table needs a header with the names of its columns"
-        )));
+    if let Some((number, _)) = rows.iter().find(|(_, cells)| header.len() > 1 && cells == header) {
+        return Err(Error::invalid(format!("{unit} {number} repeats the header")));
     }
     if let Some((number, cells)) = rows.iter().find(|(_, cells)| cells.len() > names.len()) {
         return Err(Error::invalid(format!(
@@ -111,6 +109,9 @@ pub(super) fn objects(
     if let Some(name) = header.iter().find(|cell| number(cell, decimal_comma).is_some()) {
         notes.push(format!("The first {unit} was taken as the header, although '{name}' is a number."));
     }
+    if let Some((number, _)) = rows.last().filter(|(_, cells)| is_total(cells)) {
+        notes.push(format!("The {unit} {number} looks like a total, and becomes a record too."));
+    }
     let is_plain = |cell: &str| number(cell, decimal_comma).is_some();
     let has_commas = decimal_comma
         && rows.iter().flat_map(|(_, cells)| cells).any(|cell| cell.contains(',') && is_plain(cell));
@@ -126,10 +127,12 @@ pub(super) fn objects(
                     ColumnType::Text => true,
                     ColumnType::Date => any_number(cell, decimal_comma).is_none(),
                     ColumnType::Number => any_number(cell, decimal_comma).is_some() && !(is_ambiguous && may_have_thousands(cell)),
+                    ColumnType::PlainNumber => is_plain(cell) && !(is_ambiguous && may_have_thousands(cell)),
+                    ColumnType::Timestamp(places) => any_number(cell, decimal_comma).is_none() || is_epoch_time(cell, places),
                     ColumnType::Boolean => boolean(cell).is_some(),
                 };
                 return match cells().find(|(_, cell)| !fits(cell)) {
-                    Some((row, cell)) => Err(Error::invalid(format!("{unit} {row}: '{cell:.40}' does not clearly fit the type of the column '{}'", names[index]))),
+                    Some((row, cell)) => Err(Error::invalid(format!("{unit} {row}: '{cell:.40}' does not clearly fit the type of the column '{}'; --column-type decides", names[index]))),
                     None => Ok(kind != ColumnType::Text),
                 };
             }
@@ -140,9 +143,15 @@ pub(super) fn objects(
             Ok(cells().all(|(_, cell)| boolean(cell).is_some()))
         })
         .collect::<Result<_>>()?;
+    // A margin beside the table has neither a name nor cells.
+    let is_used = Vec::from_iter(header.iter().enumerate().map(|(index, name)| {
+        !name.trim().is_empty()
+            || rows.iter().any(|(_, cells)| cells.get(index).is_some_and(|cell| !cell.is_empty()))
+    }));
     let names: Vec<String> = names.into_iter().map(|name| Json::from(name).to_string()).collect();
     let object = |(number, cells): &Row| {
-        let members = names.iter().zip(&is_literal).enumerate().map(|(index, (name, is_literal))| {
+        let columns = names.iter().zip(&is_literal).enumerate().filter(|(index, _)| is_used[*index]);
+        let members = columns.map(|(index, (name, is_literal))| {
             let cell = cells.get(index).map(String::as_str).filter(|cell| !cell.is_empty());
             format!(
                 "{name}:{}",
@@ -154,6 +163,18 @@ pub(super) fn objects(
         (*number, format!("{{{}}}", members.collect::<Vec<_>>().join(",")))
     };
     Ok(Contents { values: rows.iter().map(object).collect(), unit, notes })
+}
+
+fn is_total(cells: &[String]) -> bool {
+    let label = cells.iter().map(|cell| cell.trim().trim_end_matches(':')).find(|cell| !cell.is_empty());
+    label.is_some_and(|label| ["total", "totals", "grand total", "sum"].contains(&&*label.to_lowercase()))
+}
+
+/// Whether a number is a time from 1973 to 5138 in this unit, and therefore in no other.
+fn is_epoch_time(cell: &str, places: u32) -> bool {
+    cell.trim()
+        .parse::<i64>()
+        .is_ok_and(|time| (100_000_000..100_000_000_000).contains(&(time / 10_i64.pow(places))))
 }
 
 /// Whether a number looks like `1.200`.
@@ -180,7 +201,7 @@ fn any_number(cell: &str, decimal_comma: bool) -> Option<String> {
 }
 
 /// Returns the JSON of a plain decimal number. `007` and `1e5` are more likely to be codes.
-fn number(cell: &str, decimal_comma: bool) -> Option<String> {
+pub(super) fn number(cell: &str, decimal_comma: bool) -> Option<String> {
     let text = if decimal_comma { cell.trim().replace(',', ".") } else { cell.trim().to_owned() };
     let bare = text.strip_prefix('-').unwrap_or(&text);
     let (whole, fraction) = bare.split_once('.').unwrap_or((bare, "0"));

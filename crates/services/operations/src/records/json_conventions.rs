@@ -1,0 +1,92 @@
+//! What the JSON of a topic has in common although no schema demands it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::LazyLock;
+
+use regex::Regex;
+use serde_json::Value as Json;
+
+use super::format::check_json;
+use super::sample::Sample;
+use crate::{Error, Result};
+
+/// Matches a scalar, or a member's name as the first group.
+static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"("(?:[^"\\]|\\.)*" *:)|"(?:[^"\\]|\\.)*"|[0-9A-Za-z.+-]+"#).expect("it is valid")
+});
+
+#[derive(Default)]
+pub(super) struct JsonConventions {
+    /// The text of each key.
+    keys: HashMap<Json, String>,
+    /// For each set of member names, a key of each layout.
+    layouts: HashMap<Vec<u8>, BTreeMap<String, String>>,
+    are_values_json: bool,
+    are_values_wrapped: bool,
+}
+
+/// Parses an object or array, which may follow the id of a JSON schema.
+fn parse_key(bytes: &[u8]) -> Option<(Json, &str)> {
+    let ([0, _, _, _, _, json @ ..] | json) = bytes;
+    let text = std::str::from_utf8(json).ok().filter(|text| text.starts_with(['{', '[']))?;
+    Some((serde_json::from_str(text).ok()?, text))
+}
+
+/// Returns JSON without its scalars, and a signature of that which ignores order and spaces.
+fn layout(json: &str) -> (String, Vec<u8>) {
+    let layout = TOKEN.replace_all(json, "$1").into_owned();
+    let mut signature = Vec::from_iter(layout.bytes().filter(|byte| !byte.is_ascii_whitespace()));
+    signature.sort_unstable();
+    (layout, signature)
+}
+
+/// Whether a value is in the envelope of Connect's `JsonConverter`.
+fn is_wrapped(bytes: &[u8]) -> bool {
+    serde_json::from_slice::<BTreeMap<String, serde::de::IgnoredAny>>(bytes)
+        .is_ok_and(|members| members.keys().eq(["payload", "schema"]))
+}
+
+fn is_json(bytes: &[u8]) -> bool {
+    std::str::from_utf8(bytes).is_ok_and(|text| check_json(text).is_ok())
+}
+
+impl JsonConventions {
+    pub(super) fn of(sample: &Sample) -> Self {
+        let values = || sample.with(false).map(|(_, bytes)| bytes);
+        let all = |test: fn(&[u8]) -> bool| values().next().is_some() && values().all(test);
+        let mut found =
+            Self { are_values_json: all(is_json), are_values_wrapped: all(is_wrapped), ..Self::default() };
+        for (key, text) in sample.with(true).filter_map(|(_, bytes)| parse_key(bytes)) {
+            let (layout, signature) = layout(text);
+            found.layouts.entry(signature).or_default().insert(layout, text.to_owned());
+            found.keys.insert(key, text.to_owned());
+        }
+        found
+    }
+
+    /// Refuses a new key that the topic's producers would write with other spaces, escapes or order of members.
+    pub(super) fn check_key(&self, bytes: &[u8]) -> Result<()> {
+        let Some((key, text)) = Some(bytes).filter(|_| !self.keys.is_empty()).and_then(parse_key) else {
+            return Ok(());
+        };
+        let (layout, signature) = layout(text);
+        let similar = self.layouts.get(&signature).filter(|known| !known.contains_key(&layout));
+        match self.keys.get(&key).or_else(|| similar?.values().next()).filter(|example| *example != text) {
+            Some(example) => Err(Error::invalid(format!(
+                "Kafka compares keys as bytes, and the topic spells them like {example:.200}. Use the same spaces and order, or choose a --key-format, or --raw for a copy."
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn check_value(&self, bytes: &[u8]) -> Result<()> {
+        let problem = if self.are_values_json && bytes.starts_with(b"{") && !is_json(bytes) {
+            "is invalid JSON, unlike those of the topic"
+        } else if self.are_values_wrapped && !is_wrapped(bytes) {
+            "lacks the members schema and payload, which those of the topic have"
+        } else {
+            return Ok(());
+        };
+        Err(Error::invalid(format!("The value {problem}. --value-format text writes it anyway.")))
+    }
+}
