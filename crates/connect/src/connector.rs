@@ -149,7 +149,7 @@ pub trait SinkTask: Send {
     }
 
     /// The tables or other destinations that it has open, each with an id that changes when it is recreated. The worker then fails the
-    /// task until its offsets are changed, because the new one lacks the earlier records.
+    /// task until its offsets are reset, because the new one lacks the earlier records.
     fn destinations(&self) -> Vec<(&str, &str)> {
         Vec::new()
     }

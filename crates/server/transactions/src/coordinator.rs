@@ -10,6 +10,7 @@ mod timeouts;
 use std::collections::{BTreeMap, HashMap};
 
 use base::error_code::ErrorCode;
+use base::ids::Offset;
 use base::time::Now;
 use machine::{Soft, Ticket, TimerChange, View};
 
@@ -33,6 +34,9 @@ pub struct TransactionCoordinator {
     /// Transactions in PrepareCommit or PrepareAbort, with the partitions that still lack a marker. An entry
     /// outlives its last marker, so that the Complete record can be appended again if its append fails.
     pending_markers: BTreeMap<TransactionalId, Ending>,
+    /// For each of those, the log end offset when its markers were last requested. The request waits until that
+    /// offset is committed, so a rollback below it drops the request.
+    markers_requested_at: HashMap<TransactionalId, Offset>,
     /// AddPartitionsToTxn requests for the next transaction, parked until the previous one completes.
     parked: BTreeMap<TransactionalId, Vec<AddPartitionsRequest>>,
 }
@@ -56,20 +60,21 @@ struct Context<'a> {
     transactions: &'a Transactions,
     /// The coordinator epoch: the leader epoch of the `__transaction_state` partition.
     epoch: i32,
+    log_end: Offset,
     now: Now,
 }
 
 impl<'a> Context<'a> {
     fn new(view: &View<'a, Transactions>, now: Now) -> Self {
-        Self { transactions: view.hard, epoch: view.epoch.0, now }
+        Self { transactions: view.hard, epoch: view.epoch.0, log_end: view.next_offset, now }
     }
 }
 
 impl TransactionCoordinator {
     /// Creates a coordinator that is not the leader yet.
     pub fn new(settings: Settings) -> Self {
-        let (epoch_bumps, pending_markers, parked) = Default::default();
-        Self { settings, epoch_bumps, pending_markers, parked }
+        let (epoch_bumps, pending_markers, markers_requested_at, parked) = Default::default();
+        Self { settings, epoch_bumps, pending_markers, markers_requested_at, parked }
     }
 
     /// Returns the current settings.
@@ -145,12 +150,15 @@ impl Soft for TransactionCoordinator {
     fn resigned(&mut self) -> Vec<Ticket> {
         self.epoch_bumps.clear();
         self.pending_markers.clear();
+        self.markers_requested_at.clear();
         let parked = std::mem::take(&mut self.parked);
         parked.into_values().flatten().map(|request| request.ticket).collect()
     }
 
     fn restored(&mut self, view: View<'_, Transactions>, now: Now) -> Decision {
         let context = Context::new(&view, now);
+        // Only dropped requests are repeated: a second one in flight could end the producer's next transaction.
+        self.pending_markers.retain(|id, _| self.markers_requested_at.get(id) <= Some(&context.log_end));
         self.prune_pending_markers(context);
         // Where all markers are written, the Complete record may have been rolled back: schedule it again.
         let all_written = self.pending_markers.iter().filter(|(_, ending)| ending.untold.is_empty());

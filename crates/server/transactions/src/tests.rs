@@ -54,6 +54,12 @@ impl Harness {
         let words: Vec<&str> = step.split(' ').collect();
         let id = TransactionalId::from(ID);
         match words[..] {
+            ["another", "id", "inits"] => self.submit(Verb::InitProducerId {
+                id: "other".into(),
+                timeout_ms: 60_000,
+                had: None,
+                fresh: Some(ProducerId(7)),
+            }),
             ["init", ref had @ ..] => {
                 let had = had.first().map(|had| producer(had));
                 self.submit(Verb::InitProducerId { id, timeout_ms: 60_000, had, fresh: None });
@@ -239,6 +245,26 @@ fn unwritten_markers_are_retried_also_after_a_failover() {
         ("markers lost", ""),
         ("wait 100", "> commit 1000/1 in 1"),
         ("another leads", "> commit 1000/1 in 1"),
+        ("markers written", ""),
+        ("state", "CompleteCommit 1000/1"),
+    ]);
+}
+
+#[test]
+fn a_rollback_repeats_only_the_marker_requests_that_it_drops() {
+    Harness::new(2).check(&[
+        ("init", "1000/0"),
+        ("add 1000/0 2 0", "NONE"),
+        ("end 1000/0 2 commit", "> commit 1000/1 in 1, 1000/1"),
+        ("markers lost", ""),
+        ("nothing is committed", ""),
+        ("another id inits", ""),
+        ("wait 100", ""),
+        ("the append fails", "AppendFailed, > commit 1000/1 in 1"),
+        ("another id inits", ""),
+        ("the append fails", "AppendFailed"),
+        ("all is committed", ""),
+        ("wait 100", ""),
         ("markers written", ""),
         ("state", "CompleteCommit 1000/1"),
     ]);

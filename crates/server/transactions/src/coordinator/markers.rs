@@ -29,6 +29,7 @@ impl TransactionCoordinator {
             untold: prepared.parts().collect(),
         };
         self.pending_markers.insert(id.clone(), ending.clone());
+        self.markers_requested_at.insert(id.clone(), context.log_end);
         decision.effects.push(WriteMarkers { id: id.clone(), ending });
     }
 
@@ -63,6 +64,7 @@ impl TransactionCoordinator {
         match self.pending_markers.get(id) {
             Some(ending) if ending.untold.is_empty() => self.complete(context, id),
             Some(ending) => {
+                self.markers_requested_at.insert(id.clone(), context.log_end);
                 let effects = vec![WriteMarkers { id: id.clone(), ending: ending.clone() }];
                 Decision { effects, ..Decision::nothing() }
             }
@@ -92,6 +94,7 @@ impl TransactionCoordinator {
                 transaction.state.is_ending() && transaction.producer == ending.producer
             })
         });
+        self.markers_requested_at.retain(|id, _| self.pending_markers.contains_key(id));
     }
 }
 
