@@ -86,7 +86,7 @@ async fn each_change_of_a_database_arrives_in_another() {
     put(&worker, "jdbc-sink", &sink);
 
     let copy = open(server.port, "inventory").await;
-    let all = "SELECT id, email, born FROM customers ORDER BY id";
+    let all = "SELECT id, email, born AT TIME ZONE 'UTC' FROM customers ORDER BY id";
     let sally = "1|sally@example.com|2000-01-01 00:00:00.000001";
     wait_for(&copy, all, &[sally, "2|george@example.com|-"], &worker).await;
     admin
