@@ -84,11 +84,8 @@ def upserts():
         until(path, lambda method=method, path=path: succeeds(method, f"lake/{path}"), 60, 0.5)
     for name in ("db.plain", "db.by_id", "db.by_state"):
         until(f"{name} in Iceberg's reader", lambda name=name: java_rows(catalog().load_table(name).metadata_location, "id", "state", "price", "note") == expected(), 120, 5)
-    assert clickhouse("db.plain") == clickhouse("db.by_id") == expected()
-    # ClickHouse does not apply the deletes of an unpartitioned spec to partitioned files.
-    written = catalog().load_table("db.by_state").current_snapshot().summary["total-records"]
-    return (f"after {result} and a rollback, Iceberg's reader returns the {len(expected())} rows of all three tables, and ClickHouse of two; "
-            f"of the third it returns {len(clickhouse('db.by_state'))} of the {written} rows ever written")
+    assert clickhouse("db.plain") == clickhouse("db.by_id") == clickhouse("db.by_state") == expected()
+    return f"after {result} and a rollback, Iceberg's reader and ClickHouse return the {len(expected())} rows of all three tables"
 
 
 def plugin():

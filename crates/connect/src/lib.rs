@@ -19,6 +19,7 @@ pub mod config;
 mod config_providers;
 mod connector;
 mod connector_config;
+pub mod consumer_position;
 pub mod converter;
 pub mod data;
 pub mod distributed;

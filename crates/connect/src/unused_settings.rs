@@ -33,7 +33,7 @@ const CONNECTOR_GUARDS: &[(&str, &[&str])] = &[
     ("field.name.adjustment.mode", &["none"]),
     ("truncate.handling.mode", &["skip"]),
     ("database.initial.statements", &[]),
-    ("database.ssl*", &[]),
+    ("database.ssl*", &["false", "disable", "disabled", "prefer", "preferred"]),
     ("driver.ssl*", &[]),
     ("gtid.source.*", &[]),
     ("include.query", &["false"]),

@@ -11,6 +11,8 @@ mod read;
 mod schema;
 mod write;
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -95,6 +97,7 @@ pub(super) fn make(config: &Config) -> Result<Box<dyn Converter>> {
         },
         numeric: config.string("decimal.format").eq_ignore_ascii_case("NUMERIC"),
         defaults: config.boolean("replace.null.with.default"),
+        capacity: AtomicUsize::new(0),
         read: Mutex::default(),
         written: Mutex::default(),
     }))
@@ -133,6 +136,8 @@ struct JsonConverter {
     /// `logical.format=text`. The key is not in the table, which REST lists as Apache Kafka does.
     text: bool,
     defaults: bool,
+    /// The expected size of the next document.
+    capacity: AtomicUsize,
     /// Caches the last schema read, as JSON and parsed. Most topics have only one.
     read: Mutex<Option<(Value, SchemaRef)>>,
     /// Caches the last schema written.
@@ -144,7 +149,7 @@ impl Converter for JsonConverter {
         if data.schema.is_none() && data.value.is_null() {
             return Ok(None);
         }
-        let mut json = Vec::with_capacity(128);
+        let mut json = Vec::with_capacity(self.capacity.load(Relaxed));
         let writer = write::Writer { numeric: self.numeric, text: self.text, defaults: self.defaults };
         let schema = data.schema.as_ref();
         if !self.schemas || self.fixed.is_some() {
@@ -152,7 +157,7 @@ impl Converter for JsonConverter {
                 return Ok(None);
             }
             writer.value(&mut json, schema.map(|schema| &**schema), &data.value)?;
-            return Ok(Some(json.into()));
+            return Ok(Some(self.finish(json)));
         }
         json.extend_from_slice(br#"{"schema":"#);
         match schema {
@@ -162,7 +167,7 @@ impl Converter for JsonConverter {
         json.extend_from_slice(br#","payload":"#);
         writer.value(&mut json, schema.map(|schema| &**schema), &data.value)?;
         json.push(b'}');
-        Ok(Some(json.into()))
+        Ok(Some(self.finish(json)))
     }
 
     fn read(&self, _topic: &str, bytes: Option<&Bytes>) -> Result<SchemaAndValue> {
@@ -195,6 +200,11 @@ impl Converter for JsonConverter {
 }
 
 impl JsonConverter {
+    fn finish(&self, json: Vec<u8>) -> Bytes {
+        self.capacity.store((json.len() + 64).min(16 << 10), Relaxed);
+        json.into()
+    }
+
     fn typed(&self, schema: SchemaRef, payload: Value) -> Result<SchemaAndValue> {
         let value = payload::typed(&schema, payload, self.defaults)?;
         Ok(SchemaAndValue { schema: Some(schema), value })

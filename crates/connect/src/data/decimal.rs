@@ -47,6 +47,9 @@ impl Decimal {
 
     /// Returns the same number with another scale, or `None` if digits would be lost.
     pub fn rescaled(&self, scale: i32) -> Option<Self> {
+        if scale == self.scale {
+            return Some(self.clone());
+        }
         if scale.abs_diff(self.scale) > DIGITS_MAX {
             return None;
         }
@@ -109,15 +112,53 @@ impl FromStr for Decimal {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        formats::data::decimal::parse(text, DIGITS_MAX)
-            .and_then(Self::from_big)
+        parse_short(text)
+            .or_else(|| formats::data::decimal::parse(text, DIGITS_MAX).and_then(Self::from_big))
             .ok_or_else(|| Error::data(format!("{text} is not a decimal number")))
     }
+}
+
+/// Parses plain digits that fit 64 bits, without arbitrary-precision arithmetic.
+fn parse_short(text: &str) -> Option<Decimal> {
+    let (sign, digits) = text.strip_prefix('-').map_or((1, text), |digits| (-1, digits));
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    if whole.is_empty() || digits.len() > 18 {
+        return None;
+    }
+    let append =
+        |number: i64, digit: u8| digit.is_ascii_digit().then(|| number * 10 + i64::from(digit - b'0'));
+    Some(Decimal::new(
+        sign * whole.bytes().chain(fraction.bytes()).try_fold(0, append)?,
+        fraction.len() as i32,
+    ))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_numbers_parse_like_long_ones() {
+        for text in [
+            "0",
+            "-0.00",
+            "-1.50",
+            "007.",
+            "999999999999999999",
+            "9999999999999999999",
+            "1.2.3",
+            "-",
+            "--1",
+            "1e2",
+            ".5",
+        ] {
+            assert_eq!(
+                text.parse().ok(),
+                formats::data::decimal::parse(text, DIGITS_MAX).and_then(Decimal::from_big),
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn numbers_read_and_write_as_java_does() {

@@ -206,7 +206,12 @@ impl Fields {
 
     /// Returns the index of a field.
     pub fn index_of(&self, name: &str) -> Option<usize> {
-        self.0.get_index_of(name)
+        // Comparing a few names is faster than hashing one.
+        if self.0.len() <= 16 {
+            self.0.keys().position(|own| **own == *name)
+        } else {
+            self.0.get_index_of(name)
+        }
     }
 
     /// Iterates over names and schemas in order.

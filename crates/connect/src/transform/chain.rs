@@ -46,7 +46,9 @@ impl Chain {
     /// # Errors
     /// An alias without a type, an unknown type, or an invalid value.
     pub fn parse(properties: &Properties) -> Result<Self> {
-        let links = aliases(properties, "transforms").into_iter().map(|alias| link(properties, &alias));
+        let aliases = aliases(properties, "transforms");
+        let links =
+            aliases.iter().enumerate().map(|(index, alias)| link(properties, alias, aliases.get(index + 1)));
         Ok(Self { links: links.collect::<Result<_>>()? })
     }
 
@@ -101,7 +103,14 @@ fn with_prefix(error: Error, prefix: &str, keys: &[&[ConfigKey]]) -> Error {
     Error::new(error.kind(), text)
 }
 
-fn link(properties: &Properties, alias: &str) -> Result<Link> {
+/// Returns the outermost field that a transform reads, if it is `ExtractField$Value`.
+fn extracted_field(properties: &Properties, alias: &str) -> Option<String> {
+    let own = below(properties, &format!("transforms.{alias}."));
+    own.get("type").filter(|class| class.trim().ends_with("ExtractField$Value"))?;
+    own.get("field")?.trim().split('.').next().map(str::to_owned)
+}
+
+fn link(properties: &Properties, alias: &str, next: Option<&String>) -> Result<Link> {
     let prefix = format!("transforms.{alias}.");
     let mut own = below(properties, &prefix);
     let common = Config::parse(&[&[TYPE], APPLIED], &own)
@@ -109,6 +118,11 @@ fn link(properties: &Properties, alias: &str) -> Result<Link> {
     let class = common.string("type");
     let plugin = TransformPlugin::find(class).ok_or_else(|| not_found(class, &prefix))?;
     own.insert(TYPE.name.to_owned(), plugin.class.to_owned());
+    if let Some(field) = next.and_then(|next| extracted_field(properties, next))
+        && !plugin.is_external()
+    {
+        own.insert(super::extract_new_record_state::NEXT_FIELD.to_owned(), field);
+    }
     let transform = plugin.make(&own).map_err(|error| with_prefix(error, &prefix, &[plugin.keys]))?;
     let predicate = match common.string("predicate") {
         "" => None,

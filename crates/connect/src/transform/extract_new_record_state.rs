@@ -20,12 +20,22 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("add.fields.prefix", "Prefix of the added names.").default("__"),
     key("add.headers", "Like add.fields, but adds headers."),
     key("add.headers.prefix", "Prefix of the added names.").default("__"),
+    key("add.source.fields", "Older setting for fields of the source to add to the row. With it, deletes are dropped by default."),
+    ConfigKey::new("operation.header", Type::Boolean, Importance::Low, "Older setting that adds the header __debezium-operation. With it, deletes are dropped by default.").null(),
+    ConfigKey::new("drop.deletes", Type::Boolean, Importance::Low, "Older setting for delete.handling.mode: drop (true) or none (false).").default("true"),
     key("route.by.field", "The field of the row that names the topic."),
 ];
 
+/// The settings of the versions that drop deletes and tombstones by default.
+const OLDER_KEYS: [&str; 5] =
+    ["drop.tombstones", "delete.handling.mode", "add.source.fields", "operation.header", "drop.deletes"];
+
+/// Set by the chain: the field that the next transform extracts from the value.
+pub(super) const NEXT_FIELD: &str = "ottla.next.field";
+
 const fn key(name: &'static str, doc: &'static str) -> ConfigKey {
     let kind = match name.as_bytes() {
-        b"add.fields" | b"add.headers" => Type::List,
+        b"add.fields" | b"add.source.fields" | b"add.headers" => Type::List,
         _ => Type::String,
     };
     ConfigKey::new(name, kind, Importance::Medium, doc).null()
@@ -54,6 +64,7 @@ struct ExtractNewRecordState {
     fields: Added,
     headers: Added,
     route: Option<String>,
+    next_field: Option<String>,
     /// Caches the last envelope schema with the resulting row schema.
     last: Option<(SchemaRef, SchemaRef)>,
 }
@@ -71,15 +82,14 @@ pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
         "rewrite" => (Deleted::Rewrite, false),
         "rewrite-with-tombstone" => (Deleted::Rewrite, true),
         "delete-to-tombstone" => (Deleted::Tombstone, false),
-        "" if config.originals().contains_key("drop.tombstones")
-            || config.originals().contains_key("delete.handling.mode") =>
-        {
+        "" if OLDER_KEYS.iter().any(|key| config.originals().contains_key(*key)) => {
             let deleted = match config.string("delete.handling.mode") {
                 "rewrite" => Deleted::Rewrite,
                 "none" => Deleted::Tombstone,
+                "" if !config.boolean("drop.deletes") => Deleted::Tombstone,
                 _ => Deleted::Drop,
             };
-            (deleted, config.string("drop.tombstones").trim() == "false")
+            (deleted, config.string("drop.tombstones").trim().eq_ignore_ascii_case("false"))
         }
         _ => (Deleted::Tombstone, true),
     };
@@ -91,14 +101,27 @@ pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
         };
         config.list(key).iter().map(one).collect()
     };
+    let (mut fields, mut headers) = (added("add.fields"), added("add.headers"));
+    fields.extend(
+        config
+            .list("add.source.fields")
+            .iter()
+            .map(|name| (vec!["source".to_owned(), name.clone()], format!("__{name}"))),
+    );
+    if config.boolean("operation.header") {
+        headers.push((vec!["op".to_owned()], "__debezium-operation".to_owned()));
+    }
     Ok(Box::new(ExtractNewRecordState {
-        deduplicates: deleted == Deleted::Tombstone && config.optional("delete.handling.mode").is_none(),
+        next_field: config.originals().get(NEXT_FIELD).cloned(),
+        deduplicates: deleted == Deleted::Tombstone
+            && config.optional("delete.handling.mode").is_none()
+            && config.boolean("drop.deletes"),
         last_delete: None,
         has_warned: false,
         deleted,
         tombstones,
-        fields: added("add.fields"),
-        headers: added("add.headers"),
+        fields,
+        headers,
         route: config.optional("route.by.field").filter(|name| !name.is_empty()).map(str::to_owned),
         last: None,
     }))
@@ -109,16 +132,15 @@ const DELETED: &str = "__deleted";
 /// Looks a field up in the envelope, and then in its `source`.
 fn find(envelope: &SchemaAndValue, path: &[String]) -> Option<SchemaAndValue> {
     let walk = |path: &mut dyn Iterator<Item = &str>| {
-        let mut data = envelope.clone();
+        let (mut schema, mut value) = (envelope.schema.as_ref(), &envelope.value);
         for name in path {
-            let schema = data.schema.as_ref().and_then(|schema| schema.fields().get(name).cloned());
-            let is_in_null = data.value.is_null() && schema.is_some() == data.schema.is_some();
-            data = SchemaAndValue {
-                schema,
-                value: if is_in_null { Value::Null } else { data.value.field(name)?.clone() },
-            };
+            let inner = schema.and_then(|schema| schema.fields().get(name));
+            if !value.is_null() || inner.is_some() != schema.is_some() {
+                value = value.field(name)?;
+            }
+            schema = inner;
         }
-        Some(data)
+        Some(SchemaAndValue { schema: schema.cloned(), value: value.clone() })
     };
     let own = walk(&mut path.iter().map(String::as_str));
     own.or_else(|| walk(&mut std::iter::once("source").chain(path.iter().map(String::as_str))))
@@ -140,6 +162,14 @@ impl Transform for ExtractNewRecordState {
             return Ok(Some(record));
         };
         let gone = operation == "d";
+        let row = envelope.value.field(if gone { "before" } else { "after" }).unwrap_or(&Value::Null);
+        // Debezium's transform does not unwrap a schemaless event, so a chain that was written for it does that itself.
+        if let (None, Some(name)) = (&envelope.schema, &self.next_field)
+            && envelope.value.field(name).is_some()
+            && row.field(name).is_none()
+        {
+            return Ok(Some(record));
+        }
         if operation == "t" || gone && self.deleted == Deleted::Drop {
             return Ok(None);
         }
@@ -149,7 +179,7 @@ impl Transform for ExtractNewRecordState {
         for (path, name) in &self.headers {
             record.headers.add(name.clone(), find(envelope, path).unwrap_or(SchemaAndValue::NULL));
         }
-        let row = envelope.value.field(if gone { "before" } else { "after" }).cloned().unwrap_or_default();
+
         if let Some(topic) = self.route.as_deref().and_then(|field| row.field(field)).and_then(Value::as_str)
         {
             record.topic = Arc::from(topic);
@@ -157,7 +187,7 @@ impl Transform for ExtractNewRecordState {
         record.value = if gone && self.deleted == Deleted::Tombstone || row.is_null() {
             SchemaAndValue::NULL
         } else {
-            self.row(&record.value, row, gone)?
+            self.row(&record.value, row.clone(), gone)?
         };
         Ok(Some(record))
     }
@@ -231,6 +261,46 @@ mod tests {
     fn change(operation: &str, before: Value, after: Value) -> Value {
         let source = Value::map([("table", Value::from("orders")), ("lsn", Value::Int64(7))]);
         Value::map([("op", Value::from(operation)), ("before", before), ("after", after), ("source", source)])
+    }
+
+    #[test]
+    fn settings_of_debezium_1_have_its_defaults() {
+        let event = |operation| change(operation, Value::map([("id", 1)]), Value::map([("id", 2)]));
+        check(&[("add.source.fields", "lsn")], event("u"), Some("shop.public.orders {id=2, __lsn=7}"));
+        check(&[("add.source.fields", "lsn")], event("d"), None);
+        check(&[("drop.deletes", "false")], event("d"), Some("shop.public.orders null"));
+        let config =
+            Config::parse(&[KEYS], &[("operation.header".to_owned(), "true".to_owned())].into()).unwrap();
+        let record = ConnectRecord::new("t", SchemaAndValue::schemaless(event("u")));
+        let record = make(&config, Part::Record).unwrap().apply(record, None).unwrap().unwrap();
+        assert!(
+            record
+                .headers
+                .iter()
+                .any(|header| header.key == "__debezium-operation" && header.value.value == "u".into())
+        );
+    }
+
+    #[test]
+    fn a_schemaless_event_is_left_to_a_transform_that_extracts_its_row() {
+        for (field, expected) in [("after", "{id=1, source=2}"), ("id", "1"), ("source", "2")] {
+            let settings = [
+                ("", "a,b"),
+                (".a.type", "ExtractNewRecordState"),
+                (".b.type", "ExtractField$Value"),
+                (".b.field", field),
+            ];
+            let mut chain = crate::transform::Chain::parse(
+                &settings.map(|(name, value)| (format!("transforms{name}"), value.to_owned())).into(),
+            )
+            .unwrap();
+            let event =
+                SchemaAndValue::schemaless(change("c", Value::Null, Value::map([("id", 1), ("source", 2)])));
+            assert_eq!(
+                chain.apply(ConnectRecord::new("t", event), None).unwrap().unwrap().value.value.to_string(),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -166,7 +166,7 @@ pub(crate) fn consumer(
     let mut options = Secured::from(ConsumerOptions::new(""));
     options.client.client_id = client_id.to_owned();
     options.group.group_id = Some(group_of(name));
-    options.auto_offset_reset = AutoOffsetReset::Earliest;
+    options.auto_offset_reset = AutoOffsetReset::None;
     apply(settings(worker, connector, Client::Consumer)?, |name, value| options.set(name, value))?;
     options.group.enable_auto_commit = false;
     Ok(options)

@@ -12,9 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use base::ids::Offset;
-use client::{
-    Admin, Consumer, ConsumerRecord, OffsetAndMetadata, RebalanceListener, Record, Told, TopicPartition,
-};
+use client::{Admin, Consumer, ConsumerRecord, RebalanceListener, Record, Told, TopicPartition};
 use security::quota::QuotaType;
 use service::http::Operation;
 use tokio::sync::{Mutex, watch};
@@ -62,11 +60,8 @@ const LAST_PUT: Duration = Duration::from_secs(1);
 /// Runs the task until it stops or fails.
 pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
     let (name, client_id) = (&task.setup.id.connector, format!("connector-consumer-{}", task.setup.id));
-    let mut options = client_configs::consumer(&task.setup.worker, &task.setup.connector, name, &client_id)?;
+    let options = client_configs::consumer(&task.setup.worker, &task.setup.connector, name, &client_id)?;
     let has_reset_policy = client_configs::has_reset_policy(&task.setup.worker, &task.setup.connector)?;
-    if !has_reset_policy {
-        options.auto_offset_reset = client::AutoOffsetReset::None;
-    }
     let group = options.group.group_id.clone().filter(|_| options.client.client_id == client_id);
     let mut consumer = options.build().await?;
     if let Some(group) = group {
@@ -384,7 +379,7 @@ impl Core {
         }
         let offsets: HashMap<_, _> = news
             .iter()
-            .map(|(partition, offset)| (partition.clone(), OffsetAndMetadata::new(Offset(*offset))))
+            .map(|(partition, offset)| (partition.clone(), positions::to_commit(*offset)))
             .collect();
         match consumer.commit_offsets(offsets).await {
             Ok(()) => {

@@ -5,6 +5,7 @@
 //! no batch spans partitions.
 
 mod oauth;
+mod replacements;
 mod reporter;
 mod sink;
 

@@ -18,6 +18,7 @@ mod manifest;
 mod metadata;
 mod offsets;
 mod partition;
+mod partition_index;
 mod rows;
 mod sink;
 mod snapshot;

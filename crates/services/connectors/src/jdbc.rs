@@ -18,6 +18,7 @@ mod sqlite;
 #[cfg(test)]
 mod tests;
 mod types;
+mod url_parameters;
 
 use std::time::Duration;
 
@@ -128,8 +129,12 @@ struct Connecting {
 
 impl Connecting {
     fn of(config: &Config) -> Result<Self> {
+        let address = config.string(URL.name).parse().map_err(Error::config)?;
+        for name in url_parameters::check(&address)? {
+            tracing::warn!("the parameter {name} of connection.url has no effect");
+        }
         Ok(Self {
-            address: config.string(URL.name).parse().map_err(Error::config)?,
+            address,
             login: Login::new(config.optional(USER.name), config.optional(PASSWORD.name)),
             zone: config.string(TIMEZONE.name).parse().map_err(Error::config)?,
             attempts: config.size(ATTEMPTS.name).max(1),

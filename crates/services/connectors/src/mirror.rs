@@ -19,6 +19,7 @@ mod offset_translation;
 mod replication_policy;
 mod source;
 mod source_task;
+mod topic_acls;
 
 use std::time::Duration;
 

@@ -120,6 +120,10 @@ impl<'de> Visitor<'de> for Json<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> std::result::Result<Value, A::Error> {
         let mut map = Map::new();
         while let Some(key) = access.next_key::<String>()? {
+            // Most rows would outgrow the smallest table at once.
+            if map.is_empty() {
+                map.reserve(7);
+            }
             map.insert(Value::String(key), access.next_value_seed(self)?);
         }
         Ok(Value::Map(Box::new(map)))

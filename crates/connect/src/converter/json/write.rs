@@ -30,10 +30,12 @@ impl Writer {
         match value {
             Value::Null => return self.null(json, schema),
             Value::Boolean(value) => write!(json, "{value}"),
-            Value::Int8(value) => write!(json, "{value}"),
-            Value::Int16(value) => write!(json, "{value}"),
-            Value::Int32(value) | Value::Date(value) | Value::Time(value) => write!(json, "{value}"),
-            Value::Int64(value) | Value::Timestamp(value) => write!(json, "{value}"),
+            Value::Int8(value) => return integer(json, (*value).into()),
+            Value::Int16(value) => return integer(json, (*value).into()),
+            Value::Int32(value) | Value::Date(value) | Value::Time(value) => {
+                return integer(json, (*value).into());
+            }
+            Value::Int64(value) | Value::Timestamp(value) => return integer(json, *value),
             Value::Float32(value) if value.is_finite() => write!(json, "{value:?}"),
             Value::Float64(value) if value.is_finite() => write!(json, "{value:?}"),
             Value::Float32(value) => write!(json, "\"{}\"", java_float((*value).into())),
@@ -121,6 +123,10 @@ pub(super) fn separate(json: &mut Vec<u8>, index: usize) {
     if index > 0 {
         json.push(b',');
     }
+}
+
+fn integer(json: &mut Vec<u8>, number: i64) -> Result<()> {
+    serde_json::to_writer(json, &number).map_err(|error| Error::data(error.to_string()))
 }
 
 pub(super) fn string(json: &mut Vec<u8>, text: &str) -> Result<()> {

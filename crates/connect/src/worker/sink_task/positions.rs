@@ -1,12 +1,20 @@
 //! Keeps a sink from skipping records that were deleted before it read them. Unless the user sets `auto.offset.reset`, its consumer has no
 //! reset policy, and only a partition without a committed offset starts at the beginning.
 
-use std::time::Duration;
-
-use client::{Consumer, ErrorCode, TopicPartition};
+use client::{Consumer, ErrorCode, OffsetAndMetadata, TopicPartition};
 
 use super::Core;
+use crate::consumer_position;
 use crate::error::{Error, Result};
+
+/// The metadata of committed offsets that cover trailing transaction markers. Those of Apache Kafka and earlier releases have none.
+const COVERS_MARKERS: &str = "ottla.position";
+
+pub(super) fn to_commit(offset: i64) -> OffsetAndMetadata {
+    let mut committed = OffsetAndMetadata::new(offset.into());
+    COVERS_MARKERS.clone_into(&mut committed.metadata);
+    committed
+}
 
 impl Core {
     pub(super) async fn seek_new_partitions(
@@ -26,16 +34,31 @@ impl Core {
         if !new.is_empty() {
             consumer.seek_to_beginning(&new)?;
         }
+        let foreign = |partition: &TopicPartition| {
+            committed.get(partition)?.as_ref().filter(|stored| stored.metadata != COVERS_MARKERS)
+        };
+        let unmarked: Vec<_> = partitions.iter().filter(|one| foreign(one).is_some()).cloned().collect();
+        if unmarked.is_empty() {
+            return Ok(());
+        }
+        for (partition, start) in consumer.beginning_offsets(&unmarked).await? {
+            if let Some(stored) = foreign(&partition).filter(|stored| stored.offset < start) {
+                consumer.seek(
+                    &partition,
+                    consumer_position::resume_at(&partition, stored.offset.0, start.0).into(),
+                )?;
+            }
+        }
         Ok(())
     }
 
     /// Counts trailing transaction markers as read, so that their expiry does not look like a loss of records.
     pub(super) async fn pass_markers(&mut self, consumer: &Consumer) {
         for (partition, committed) in &self.committed {
-            if let Ok(Ok(position)) = tokio::time::timeout(Duration::ZERO, consumer.position(partition)).await
-                && position.0 > *self.taken.get(partition).unwrap_or(committed)
+            if let Some(position) = consumer_position::current(consumer, partition).await
+                && position > *self.taken.get(partition).unwrap_or(committed)
             {
-                self.read.insert(partition.clone(), position.0);
+                self.read.insert(partition.clone(), position);
             }
         }
     }

@@ -171,3 +171,48 @@ async fn a_mirror_stops_when_its_copy_is_deleted() {
     rig.reset("Source-a");
     assert_eq!(read_topic(&rig.node.address, "a.t", 5).await.concat(), "01234");
 }
+
+#[tokio::test]
+async fn a_sink_offset_of_an_earlier_release_passes_an_expired_marker() {
+    let (rig, partition) = (Rig::start().await, TopicPartition::new("t", 0));
+    let mut producer = Producer::builder(&rig.node.address).transactional("p").await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    transaction.send(Record::new("t").value("x")).await.unwrap().await.unwrap();
+    transaction.commit().await.unwrap();
+    rig.produce(2).await;
+    rig.admin
+        .alter_consumer_group_offsets("connect-out", &[(partition.clone(), 1.into())].into())
+        .await
+        .unwrap();
+    rig.admin.delete_records(&[(partition, 2.into())].into()).await.unwrap();
+    rig.put(
+        "out",
+        json!({"connector.class": "FileStreamSink", "topics": "t", "file": rig.folder.path().join("out")}),
+    );
+    rig.await_text("out", "offsets", r#""kafka_offset":4"#);
+}
+
+#[tokio::test]
+async fn a_mirror_stays_stopped_at_a_truncated_copy() {
+    let rig = Rig::start().await;
+    rig.produce(5).await;
+    rig.mirror("Source", "a");
+    rig.await_text("Source-a", "offsets", r#"{"offset":4}"#);
+    rig.stop("Source-a");
+    // A broker cannot be asked to truncate, so an offset sync claims that the copy had seven records.
+    let id =
+        async |topic| connect::TopicIdentity::fetch(rig.admin.cluster(), topic).await.unwrap().to_string();
+    let runs = json!([id("t").await, id("a.t").await, [[0, 2, 5]]]).to_string();
+    let mut sync = Record::new("mm2-offset-syncs.a.internal").key("\0\u{1}t\0\0\0\0").value(vec![0_u8; 16]);
+    sync.headers.push(client::RecordHeader { key: "ottla.runs".into(), value: Some(runs.into()) });
+    let producer = Producer::builder(&rig.node.address).build().await.unwrap();
+    producer.send(sync).await.unwrap().await.unwrap();
+    rig.produce(5).await;
+    for _ in 0..2 {
+        rig.worker.ask("PUT", "/connectors/Source-a/resume", "");
+        rig.await_text("Source-a", "status", "the copy a.t-0 was truncated");
+        rig.stop("Source-a");
+    }
+    rig.reset("Source-a");
+    assert_eq!(read_topic(&rig.node.address, "a.t", 20).await.concat(), "01234".repeat(4));
+}

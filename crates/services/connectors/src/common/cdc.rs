@@ -1,5 +1,6 @@
 //! Debezium-compatible change data capture: the parts that do not depend on the database.
 
+pub(crate) mod binary_encoding;
 pub(crate) mod column_masking;
 pub(crate) mod config;
 pub(crate) mod envelope;
@@ -9,6 +10,7 @@ pub(crate) mod name_adjustment;
 pub(crate) mod offsets;
 pub(crate) mod record_layout;
 pub(crate) mod signal;
+pub(crate) mod snapshot_scope;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod transaction_metadata;

@@ -11,6 +11,7 @@
 mod keys_and_headers;
 mod partitioner;
 mod schema_projection;
+mod superseded_files;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -31,6 +32,7 @@ use super::object_formats::{self, Body, Format};
 use super::object_storage::{self, Store};
 use keys_and_headers::Companions;
 use partitioner::Layout;
+use superseded_files::SupersededFiles;
 
 pub(crate) const KEYS: &[ConfigKey] = joined!(object_storage::KEYS, S3, FILES);
 
@@ -64,6 +66,12 @@ const S3: &[ConfigKey] = &[
         .default("io.confluent.connect.s3.format.json.JsonFormat")
         .validator(Validator::Check(|name| Format::parse(name).map(drop))),
     object_formats::SEPARATOR,
+    key(
+        "format.bytearray.extension",
+        Type::String,
+        "The extension of objects in ByteArrayFormat, such as .txt.",
+    )
+    .null(),
     key("s3.compression.type", Type::String, "none or gzip, for JSON and bytes.")
         .default("none")
         .validator(Validator::OneOfAnyCase(&["none", "gzip"])),
@@ -111,6 +119,8 @@ pub(crate) struct Backend {
     pub(crate) keys: &'static [ConfigKey],
     pub(crate) validate: fn(&mut Validation),
     pub(crate) open: fn(&Config) -> Result<Store>,
+    /// Whether a file's name has its last offset after the first, and the extension that Confluent's HDFS sink gives it.
+    pub(crate) has_hdfs_names: bool,
 }
 
 pub(crate) struct ObjectSink(pub(crate) Backend);
@@ -157,6 +167,7 @@ pub(crate) struct ObjectSinkTask {
     store: Option<Store>,
     layout: Option<Layout>,
     format: Format,
+    extension: String,
     flush_size: usize,
     /// `rotate.interval.ms`, in record time. `schedule` is in wall-clock time.
     interval: Option<i64>,
@@ -175,6 +186,7 @@ pub(crate) struct ObjectSinkTask {
 #[derive(Default)]
 struct Partition {
     objects: Vec<Object>,
+    superseded: SupersededFiles,
     /// The offset after the last buffered record. A retried `put` redelivers earlier ones, which are skipped.
     next: i64,
 }
@@ -208,6 +220,17 @@ impl SinkTask for ObjectSinkTask {
         let config = &Config::parse(&[KEYS], &own)?;
         self.layout = Some(Layout::of(config)?);
         self.format = Format::of(config)?;
+        self.extension = match (config.optional("format.bytearray.extension"), self.format) {
+            (Some(own), Format::Raw) => own.to_owned(),
+            (Some(own), Format::RawGzip) => format!("{own}.gz"),
+            (_, Format::Raw)
+                if self.backend.has_hdfs_names && config.string("format.class").ends_with("StringFormat") =>
+            {
+                ".txt".to_owned()
+            }
+            (_, Format::Parquet(_)) if self.backend.has_hdfs_names => ".parquet".to_owned(),
+            _ => self.format.extension().to_owned(),
+        };
         self.flush_size = config.size("flush.size");
         self.interval = Some(config.int("rotate.interval.ms")).filter(|interval| *interval > 0);
         let schedule =
@@ -302,6 +325,7 @@ impl ObjectSinkTask {
             store: None,
             layout: None,
             format: Format::default(),
+            extension: String::new(),
             flush_size: 0,
             interval: None,
             schedule: None,
@@ -409,13 +433,12 @@ impl ObjectSinkTask {
         };
         for object in &partition.objects {
             let routed = TopicPartition { topic: object.topic.clone(), partition: name.partition };
+            let prefix = layout.prefix(&routed, &name.topic, &object.folder);
+            let offsets = layout.offsets(object.first, self.backend.has_hdfs_names.then_some(object.last));
             for (extension, bytes) in object.companions.encode(&self.companions)? {
-                store
-                    .put(&layout.path(&routed, &name.topic, &object.folder, object.first, extension), bytes)
-                    .await?;
+                store.put(&format!("{prefix}{offsets}{extension}"), bytes).await?;
             }
-            let path =
-                layout.path(&routed, &name.topic, &object.folder, object.first, self.format.extension());
+            let path = format!("{prefix}{offsets}{}", self.extension);
             let bytes = object.body.encoded(self.format).map_err(|error| error.within(&path))?;
             let tags = self.tags.clone().map(|mut tags| {
                 for (name, number) in [
@@ -428,6 +451,18 @@ impl ObjectSinkTask {
                 tags
             });
             store.put_tagged(&path, bytes, tags.unwrap_or_default()).await?;
+            if self.backend.has_hdfs_names {
+                partition
+                    .superseded
+                    .delete(
+                        store,
+                        &path,
+                        &prefix,
+                        [&self.extension, self.format.extension()],
+                        object.first..=object.last,
+                    )
+                    .await?;
+            }
         }
         partition.objects.clear();
         self.context.request_commit();

@@ -74,9 +74,21 @@ pub(crate) enum Store {
 pub(crate) trait WriteOnlyStore: Send + Sync {
     /// Creates or replaces a file atomically.
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()>;
+
+    /// Returns the names of the files in a directory, without the directory.
+    async fn list(&self, directory: &str) -> Result<Vec<String>>;
+
+    /// Deletes a file, if it exists.
+    async fn delete(&self, name: &str) -> Result<()>;
 }
 
 impl Store {
+    /// Returns the directory of a `file:` URL.
+    pub(crate) fn local(url: &str) -> Option<Self> {
+        let folder = url.strip_prefix("file:")?;
+        Some(Self::Folder(folder.strip_prefix("//").unwrap_or(folder).into()))
+    }
+
     pub(crate) fn s3(builder: AmazonS3Builder) -> Result<Self> {
         let retry = RetryConfig { retry_timeout: RETRY_TIME, ..RetryConfig::default() };
         Ok(Self::Objects(Box::new(builder.with_retry(retry).build().map_err(unusable)?)))
@@ -104,7 +116,13 @@ impl Store {
                 list_files(root, directory, &mut all)
                     .map_err(|error| Error::fatal(format!("cannot list {}: {error}", path.display())))?
             }
-            Self::WriteOnly(_) => return Err(Error::fatal("files in this store cannot be listed")),
+            Self::WriteOnly(store) => {
+                let listed = |file| Listed {
+                    name: Path::new(directory).join::<String>(file).to_string_lossy().into_owned(),
+                    version: String::new(),
+                };
+                all.extend(store.list(directory).await?.into_iter().map(listed));
+            }
             Self::Objects(store) => {
                 let prefix =
                     Key::parse(directory).map_err(|error| Error::config(format!("{directory}: {error}")))?;
@@ -147,6 +165,25 @@ impl Store {
                 }
                 file.rewind().map(|()| Some(file)).map_err(local)
             }
+        }
+    }
+
+    /// Deletes a file of a file system, if it exists.
+    pub(crate) async fn delete(&self, name: &str) -> Result<()> {
+        match self {
+            Self::Folder(folder) => {
+                let path = allowed(folder, name)?;
+                match std::fs::remove_file(&path)
+                    .and_then(|()| File::open(path.parent().unwrap_or(folder))?.sync_all())
+                {
+                    Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                        Err(Error::fatal(format!("cannot delete {name}: {error}")))
+                    }
+                    _ => Ok(()),
+                }
+            }
+            Self::WriteOnly(store) => store.delete(name).await,
+            Self::Objects(_) => Err(Error::fatal("connectors do not delete objects")),
         }
     }
 
@@ -242,14 +279,13 @@ fn write(file: &Path, part: &Path, bytes: &[u8]) -> std::io::Result<()> {
 /// Opens the store that the configuration names.
 pub(crate) fn open(config: &Config, Encryption { algorithm, key }: Encryption<'_>) -> Result<Store> {
     let address = config.string("store.url");
-    if let Some(folder) = address.strip_prefix("file:") {
+    if let Some(folder) = Store::local(address) {
         if !algorithm.is_empty() {
             return Err(Error::config(
                 "a local directory has no server-side encryption (s3.ssea.name, aws.s3.sse.algorithm)",
             ));
         }
-        let folder = folder.strip_prefix("//").unwrap_or(folder);
-        return Ok(Store::Folder(folder.into()));
+        return Ok(folder);
     }
     let bucket = config.string("s3.bucket.name");
     if bucket.is_empty() {

@@ -1,7 +1,7 @@
 //! PostgreSQL connections, errors and text formats, for the JDBC and CDC connectors.
 
 use connect::{Error, Result};
-use tokio_postgres::config::SslMode;
+use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -22,9 +22,21 @@ pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
     if let Some(password) = login.password.as_deref().or_else(|| parameter("password")) {
         config.password(password);
     }
-    if let Some(schema) = parameter("currentschema") {
-        config.options(format!("-c search_path={}", schema.replace(' ', "")));
+    let search_path =
+        parameter("currentschema").map(|schema| format!("-c search_path={}", schema.replace(' ', "")));
+    let options: Vec<_> = parameter("options").into_iter().chain(search_path.as_deref()).collect();
+    if !options.is_empty() {
+        config.options(options.join(" "));
     }
+    config.target_session_attrs(match parameter("targetservertype") {
+        Some("primary" | "master") => TargetSessionAttrs::ReadWrite,
+        Some("secondary" | "slave") => TargetSessionAttrs::ReadOnly,
+        None | Some("any") => TargetSessionAttrs::Any,
+        Some(other) => {
+            tracing::warn!("targetServerType={other} has no effect: the hosts are tried in order");
+            TargetSessionAttrs::Any
+        }
+    });
     let asked = parameter("sslmode").unwrap_or(match parameter("ssl") {
         Some("" | "true") => "verify-full",
         _ => "prefer",

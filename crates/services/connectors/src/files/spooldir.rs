@@ -217,8 +217,12 @@ impl Running {
         if error.kind() != ErrorKind::Data || self.context.is_preview() {
             return Err(error);
         }
-        let message =
-            format!("{error}. The file was moved to {}", self.directory.move_to_errors(file)?.display());
+        let target = self.directory.move_to_errors(file)?;
+        let message = if target == file.path {
+            error.to_string()
+        } else {
+            format!("{error}. The file was moved to {}", target.display())
+        };
         if self.settings.halts {
             return Err(Error::config(message));
         }

@@ -12,7 +12,7 @@ use crate::common::object_storage::Store;
 const KEYS: &[ConfigKey] = joined!(HDFS_KEYS, FILES);
 
 const HDFS_KEYS: &[ConfigKey] = &[
-    key("hdfs.url", Type::String, "The NameNode's WebHDFS address, such as webhdfs://host:9870 or swebhdfs://host:9871, with an optional directory.").null(),
+    key("hdfs.url", Type::String, "The NameNode's WebHDFS address, such as webhdfs://host:9870 or swebhdfs://host:9871, with an optional directory; or a local directory, file:///data.").null(),
     key("store.url", Type::String, "The newer name of hdfs.url.").null(),
     key("hdfs.user", Type::String, "The user that writes the files; by default $HADOOP_USER_NAME or the worker's user.").null(),
     key("format.class", Type::String, FORMATS).default("io.confluent.connect.hdfs.avro.AvroFormat").validator(Validator::Check(|name| Format::parse(name).map(drop))),
@@ -27,15 +27,20 @@ pub(crate) const PLUGIN: Plugin = Plugin {
     tasks: Tasks::Sink(|| Box::new(ObjectSinkTask::new(BACKEND))),
 };
 
-const BACKEND: Backend = Backend { keys: KEYS, validate, open };
+const BACKEND: Backend = Backend { keys: KEYS, validate, open, has_hdfs_names: true };
 
 fn validate(validation: &mut Validation) {
     let url = validation.value("store.url").or_else(|| validation.value("hdfs.url")).unwrap_or_default();
-    if let Err(error) = webhdfs::root(&url) {
+    if let Err(error) = webhdfs::root(&url)
+        && Store::local(&url).is_none()
+    {
         validation.error("hdfs.url", error.to_string());
     }
 }
 
 fn open(config: &Config) -> Result<Store> {
+    if let Some(folder) = Store::local(config.optional("store.url").unwrap_or(config.string("hdfs.url"))) {
+        return Ok(folder);
+    }
     Ok(Store::WriteOnly(Box::new(WebHdfs::of(config)?)))
 }

@@ -1,13 +1,15 @@
 //! Tests the HDFS sink against a mock NameNode and DataNode.
 
 use crate::common::object_sink::testing::{record, safe};
-use crate::common::testing::{http_server, sink};
+use crate::common::testing::{files, http_server, sink};
 
 #[tokio::test]
 async fn an_hdfs_file_is_renamed_only_after_its_upload_succeeded() {
     let mut uploads = vec![201, 403];
     let (data_node, uploaded) = http_server(move |_, _| (uploads.pop().unwrap(), String::new())).await;
-    let location = format!(r#"{{"Location": "{data_node}/webhdfs/v1/x"}}"#);
+    let location = format!(
+        r#"{{"Location": "{data_node}/webhdfs/v1/x", "FileStatuses": {{"FileStatus": [{{"pathSuffix": "t+0+0000000000.json"}}]}}}}"#
+    );
     let respond = move |line: &str, _: &[u8]| {
         (200, if line.contains("op=RENAME") { String::new() } else { location.clone() })
     };
@@ -27,7 +29,7 @@ async fn an_hdfs_file_is_renamed_only_after_its_upload_succeeded() {
         (safe(&mut *task, 1).await, &*uploaded.lock().unwrap()[1].1),
         (1, "{\"id\":0,\"city\":\"Köln\"}\n".as_bytes())
     );
-    let rename = "PUT /webhdfs/v1/lake/topics/t/partition%3D0/.t%2B0%2B0000000000.json.part?op=RENAME&destination=%2Flake%2Ftopics%2Ft%2Fpartition%3D0%2Ft%2B0%2B0000000000.json";
+    let rename = "PUT /webhdfs/v1/lake/topics/t/partition%3D0/.t%2B0%2B0000000000%2B0000000000.json.part?op=RENAME&destination=%2Flake%2Ftopics%2Ft%2Fpartition%3D0%2Ft%2B0%2B0000000000%2B0000000000.json";
     assert_eq!(requests.lock().unwrap()[2].0, format!("{rename}&renameoptions=OVERWRITE&user.name=a%26b"));
 }
 
@@ -35,7 +37,7 @@ async fn an_hdfs_file_is_renamed_only_after_its_upload_succeeded() {
 async fn an_offset_is_committed_only_after_the_rename_has_happened() {
     let (yes, no) = (r#"{"boolean":true}"#, r#"{"boolean":false}"#);
     let cases: [(&[&str], _, _); 3] = [
-        (&[no, yes], 1, "CREATE RENAME GETFILESTATUS DELETE RENAME"),
+        (&[no, yes], 1, "CREATE RENAME GETFILESTATUS DELETE RENAME LISTSTATUS DELETE"),
         (&[no, no], 0, "CREATE RENAME GETFILESTATUS DELETE RENAME"),
         (&["<html>Log in</html>"], 0, "CREATE RENAME"),
     ];
@@ -44,7 +46,7 @@ async fn an_offset_is_committed_only_after_the_rename_has_happened() {
         let mut renames: Vec<_> = renames.iter().rev().map(|text| (*text).to_owned()).collect();
         let (url, requests) = http_server(move |line, _| match line.contains("op=RENAME") {
             true => (200, renames.pop().unwrap()),
-            false => (200, format!(r#"{{"Location": "{data_node}/webhdfs/v1/x"}}"#)),
+            false => (200, format!(r#"{{"Location": "{data_node}/webhdfs/v1/x", "FileStatuses": {{"FileStatus": [{{"pathSuffix": "t+0+0000000000.json"}}]}}}}"#)),
         })
         .await;
         let settings = [("hdfs.url", &*url), ("flush.size", "1"), ("format.class", "JsonFormat")];
@@ -54,5 +56,32 @@ async fn an_offset_is_committed_only_after_the_rename_has_happened() {
         let operations: Vec<_> =
             requests.iter().filter_map(|(line, _)| line.split(['=', '&']).nth(1)).collect();
         assert_eq!(operations.join(" "), expected);
+    }
+}
+
+#[tokio::test]
+async fn records_that_are_written_again_replace_their_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let (url, directory) =
+        (format!("file://{}", folder.path().display()), folder.path().join("topics/t/partition=0"));
+    std::fs::create_dir_all(&directory).unwrap();
+    // A file of an earlier release, and one in another format.
+    for name in ["t+0+2.bin", "t+0+9+9.txt", "t+0+0+0.avro"] {
+        std::fs::write(directory.join(name), "").unwrap();
+    }
+    for (size, expected) in [("2", "t+0+0+1.txt t+0+2+3.txt"), ("4", "t+0+0+3.txt")] {
+        let settings = [
+            ("hdfs.url", &*url),
+            ("flush.size", size),
+            ("format.class", "StringFormat"),
+            ("filename.offset.zero.pad.width", "1"),
+        ];
+        let mut records = [0, 1, 2, 3].map(record);
+        records.iter_mut().for_each(|one| one.record.value = connect::SchemaAndValue::schemaless("x"));
+        sink(&super::SINK, &settings).await.unwrap().put(&records).await.unwrap();
+        assert_eq!(
+            files(&directory).into_keys().collect::<Vec<_>>().join(" "),
+            format!("t+0+0+0.avro {expected} t+0+9+9.txt")
+        );
     }
 }

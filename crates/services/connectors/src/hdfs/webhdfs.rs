@@ -9,6 +9,8 @@ use service::http::{self, Client, Method, RequestBuilder, Url};
 use crate::common::object_storage::WriteOnlyStore;
 
 const API: &str = "/webhdfs/v1";
+/// Enough for a listing of 200,000 files.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct WebHdfs {
@@ -25,7 +27,9 @@ pub(super) fn root(address: &str) -> Result<Url> {
         _ => None,
     };
     scheme.and_then(|url| Url::parse(&url).ok()).ok_or_else(|| {
-        Error::config("hdfs.url must be the NameNode's WebHDFS address, such as webhdfs://host:9870")
+        Error::config(
+            "hdfs.url must be the NameNode's WebHDFS address, such as webhdfs://host:9870, or a file: URL",
+        )
     })
 }
 
@@ -40,7 +44,7 @@ fn default_user() -> Option<String> {
 }
 
 async fn send(request: RequestBuilder) -> Result<Json> {
-    let (status, body) = crate::common::http::fetch(request.timeout(TIMEOUT), 1 << 20).await?;
+    let (status, body) = crate::common::http::fetch(request.timeout(TIMEOUT), RESPONSE_BYTES_MAX).await?;
     let is_empty = body.trim_ascii().is_empty();
     let body: Json = serde_json::from_slice(&body).unwrap_or_default();
     let [class, message] =
@@ -73,6 +77,10 @@ impl WebHdfs {
         })
     }
 
+    fn path(&self, name: &str) -> String {
+        format!("{}/{}", self.root.path().trim_end_matches('/'), name.trim_start_matches('/'))
+    }
+
     fn request(&self, method: Method, path: &str, parameters: &[(&str, &str)]) -> RequestBuilder {
         let mut url = self.root.clone();
         url.set_path(&format!(
@@ -96,8 +104,22 @@ impl WebHdfs {
 
 #[async_trait]
 impl WriteOnlyStore for WebHdfs {
+    async fn list(&self, directory: &str) -> Result<Vec<String>> {
+        let listing = send(self.request(Method::GET, &self.path(directory), &[("op", "LISTSTATUS")])).await?;
+        let files = listing["FileStatuses"]["FileStatus"]
+            .as_array()
+            .ok_or_else(|| Error::retriable(format!("HDFS does not list {directory}")))?;
+        Ok(files.iter().filter_map(|file| file["pathSuffix"].as_str().map(str::to_owned)).collect())
+    }
+
+    async fn delete(&self, name: &str) -> Result<()> {
+        send(self.request(Method::DELETE, &self.path(name), &[("op", "DELETE"), ("recursive", "false")]))
+            .await
+            .map(drop)
+    }
+
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
-        let path = format!("{}/{}", self.root.path().trim_end_matches('/'), name.trim_start_matches('/'));
+        let path = self.path(name);
         let (folder, file) = path.rsplit_once('/').unwrap_or_default();
         let hidden = format!("{folder}/.{file}.part");
         // The NameNode names the DataNode that takes the bytes.
@@ -120,7 +142,7 @@ impl WriteOnlyStore for WebHdfs {
         }
         // The old file is deleted only while its replacement exists.
         send(self.request(Method::GET, &hidden, &[("op", "GETFILESTATUS")])).await?;
-        send(self.request(Method::DELETE, &path, &[("op", "DELETE"), ("recursive", "false")])).await?;
+        self.delete(name).await?;
         let is_renamed = self.rename(&hidden, &path).await?;
         is_renamed
             .then_some(())

@@ -16,13 +16,14 @@ use service::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, 
 use service::http::{Method, StatusCode};
 
 use super::oauth::OAuth;
+use super::replacements::{self, Replacements};
 use super::reporter::Reporter;
 use super::{oauth, reporter};
 use crate::common::config_keys::{joined, key};
 use crate::common::http::{Answer, Http};
 use crate::common::tls::{self, Trust};
 
-const KEYS: &[ConfigKey] = joined!(REQUESTS, oauth::KEYS, reporter::KEYS);
+const KEYS: &[ConfigKey] = joined!(REQUESTS, replacements::KEYS, oauth::KEYS, reporter::KEYS);
 
 /// The settings of both Confluent's and Aiven's HTTP sinks. Where both have one, either name works.
 const REQUESTS: &[ConfigKey] = &[
@@ -144,6 +145,7 @@ struct HttpSinkTask {
     http: Option<Http>,
     oauth: Option<OAuth>,
     reporter: Reporter,
+    replacements: Replacements,
     format: Format,
     skips_rejected: bool,
     retried: Vec<RangeInclusive<u16>>,
@@ -244,6 +246,7 @@ impl SinkTask for HttpSinkTask {
         self.on_null = config.string("behavior.on.null.values").to_ascii_lowercase();
         self.oauth = OAuth::of(config, &client, patience)?;
         self.reporter = Reporter::of(config).await?;
+        self.replacements = Replacements::of(config)?;
         self.skips_rejected = !config.string("behavior.on.error").eq_ignore_ascii_case("fail");
         self.retried = status_ranges(config.string("retry.on.status.codes")).map_err(Error::config)?;
         self.format = match &*config.string("request.body.format").to_ascii_lowercase() {
@@ -398,18 +401,19 @@ impl HttpSinkTask {
         self.taken.insert(record.origin.clone(), record.offset);
     }
 
-    fn body(&self, records: &[&SinkRecord]) -> Bytes {
+    fn body(&self, records: &[&SinkRecord]) -> Result<Bytes> {
         let text = |record: &&SinkRecord| match (self.format, &record.record.value.value) {
             (Format::String, value) | (Format::ByValue, value @ Value::String(_)) => value.to_string(),
             (_, value) => crate::common::json::text(value),
         };
-        match &self.around {
-            None => records.iter().map(text).collect::<String>().into(),
-            Some([prefix, separator, suffix]) => {
-                let all = records.iter().map(text).collect::<Vec<_>>().join(separator);
-                format!("{prefix}{all}{suffix}").into()
-            }
-        }
+        let texts = records
+            .iter()
+            .map(|record| self.replacements.apply(text(record), &record.record))
+            .collect::<Result<Vec<_>>>()?;
+        Ok(match &self.around {
+            None => texts.concat().into(),
+            Some([prefix, separator, suffix]) => format!("{prefix}{}{suffix}", texts.join(separator)).into(),
+        })
     }
 
     async fn send(&mut self, records: &[&SinkRecord]) -> Result<Outcome> {
@@ -426,7 +430,7 @@ impl HttpSinkTask {
             "idempotency-key",
             key.parse().map_err(|_| Error::data(format!("{key} cannot be a header")))?,
         );
-        let body = self.body(records);
+        let body = self.body(records)?;
         let url = self.url_of(first);
         let http = self.http.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
         if let Err(error) = url.and_then(|url| http.retarget(&url)) {
@@ -550,6 +554,20 @@ mod tests {
     fn record(partition: i32, offset: i64) -> SinkRecord {
         let value = SchemaAndValue::schemaless(Value::map([("id", offset)]));
         SinkRecord::new(ConnectRecord::new("t", value), TopicPartition::new("t", partition), offset)
+    }
+
+    #[tokio::test]
+    async fn each_record_is_rewritten_before_it_joins_a_batch() {
+        let (address, seen) = server(&[200]).await;
+        let settings = [
+            ("batch.max.size", "2"),
+            ("regex.patterns", r".*(\d).*~$"),
+            ("regex.replacements", "${topic}:$1~${key}"),
+        ];
+        let mut records = [record(0, 1), record(0, 2)];
+        records[1].record.key.value = "$9".into();
+        task(&address, &settings).await.put(&records).await.unwrap();
+        assert_eq!(*seen.lock().unwrap(), ["POST /in?a=b t-0-1-2 - [t:1,t:2$9]"]);
     }
 
     #[tokio::test]

@@ -49,9 +49,7 @@ impl WriteMode {
         let operation = match &self.cdc_field {
             None if !self.upserts => return Ok((!value.is_null()).then_some(Operation::Append)),
             _ if value.is_null() => Operation::Delete,
-            None if field_at(value, "_cdc.op").and_then(Value::as_str) == Some("D") => {
-                return Err(Error::data("the record is a delete; set iceberg.tables.cdc-field=_cdc.op"));
-            }
+            None if field_at(value, "_cdc.op").and_then(Value::as_str) == Some("D") => Operation::Delete,
             None => Operation::Upsert,
             Some(field) => {
                 match &*field_at(value, field).unwrap_or(&Value::Null).to_string().to_ascii_lowercase() {

@@ -77,35 +77,10 @@ impl<'a> Files<'a> {
         content: DataContentType,
         schema: &SchemaRef,
         spec: &PartitionSpec,
-        rows: &[&Value],
+        partitions: Partitioned<'_>,
         overrides: &Properties,
     ) -> Result<Vec<DataFile>> {
         let arrow = Arc::new(schema_to_arrow_schema(schema).map_err(failed)?);
-        let mut partitions = IndexMap::<Struct, Vec<&Value>>::new();
-        if spec.is_unpartitioned() {
-            partitions.insert(spec.fields().iter().map(|_| None).collect(), rows.to_vec());
-        } else {
-            let (hourly, in_hours) = days_as_hours(spec, schema)?;
-            let calculator = PartitionValueCalculator::try_new(&hourly, schema).map_err(failed)?;
-            for rows in rows.chunks(BATCH_ROWS) {
-                let values = calculator.calculate(&arrays::batch(&arrow, rows)?).map_err(failed)?;
-                for (row, value) in rows
-                    .iter()
-                    .zip(arrow_struct_to_literal(&values, calculator.partition_type()).map_err(failed)?)
-                {
-                    let Some(Literal::Struct(partition)) = value else {
-                        return Err(Error::fatal("a row has no partition"));
-                    };
-                    let partition = partition.into_iter().zip(&in_hours).map(|value| match value {
-                        (Some(Literal::Primitive(PrimitiveLiteral::Int(hours))), true) => {
-                            Some(Literal::date(hours.div_euclid(24)))
-                        }
-                        (value, _) => value,
-                    });
-                    partitions.entry(partition.collect()).or_default().push(row);
-                }
-            }
-        }
         // One row group, because the file's bounds would leave out any group whose statistics are truncated.
         let properties = WriterProperties::builder()
             .set_compression(self.compression(overrides)?)
@@ -134,6 +109,43 @@ impl<'a> Files<'a> {
         }
         Ok(files)
     }
+}
+
+/// Rows by their partition.
+pub(super) type Partitioned<'a> = IndexMap<Struct, Vec<&'a Value>>;
+
+pub(super) fn partitioned<'a>(
+    schema: &SchemaRef,
+    spec: &PartitionSpec,
+    rows: &[&'a Value],
+) -> Result<Partitioned<'a>> {
+    let arrow = Arc::new(schema_to_arrow_schema(schema).map_err(failed)?);
+    let mut partitions = Partitioned::new();
+    if spec.is_unpartitioned() {
+        partitions.insert(spec.fields().iter().map(|_| None).collect(), rows.to_vec());
+    } else {
+        let (hourly, in_hours) = days_as_hours(spec, schema)?;
+        let calculator = PartitionValueCalculator::try_new(&hourly, schema).map_err(failed)?;
+        for rows in rows.chunks(BATCH_ROWS) {
+            let values = calculator.calculate(&arrays::batch(&arrow, rows)?).map_err(failed)?;
+            for (row, value) in rows
+                .iter()
+                .zip(arrow_struct_to_literal(&values, calculator.partition_type()).map_err(failed)?)
+            {
+                let Some(Literal::Struct(partition)) = value else {
+                    return Err(Error::fatal("a row has no partition"));
+                };
+                let partition = partition.into_iter().zip(&in_hours).map(|value| match value {
+                    (Some(Literal::Primitive(PrimitiveLiteral::Int(hours))), true) => {
+                        Some(Literal::date(hours.div_euclid(24)))
+                    }
+                    (value, _) => value,
+                });
+                partitions.entry(partition.collect()).or_default().push(row);
+            }
+        }
+    }
+    Ok(partitions)
 }
 
 /// Replaces the days of timestamps with hours, and returns which fields those are. The crate's day is wrong in the last second of each day before 1970.

@@ -3,7 +3,7 @@
 use connect::{Error, Result};
 use iceberg::spec::{
     DataFile, Manifest, ManifestContentType, ManifestFile, ManifestWriter, ManifestWriterBuilder,
-    PartitionSpec, SchemaRef,
+    PartitionSpec, Schema, SchemaRef,
 };
 
 use super::data_files::{Files, random_name};
@@ -43,7 +43,7 @@ impl NewFiles {
         for index in self.mergeable(list, &store.table.metadata)?.into_iter().rev() {
             let path = &list[index].manifest_path;
             match Manifest::parse_avro(&store.download(path).await?) {
-                Ok(manifest) if self.can_copy_partitions(&manifest) => {
+                Ok(manifest) if has_readable_partitions(&manifest, &self.spec, &self.schema) => {
                     copy_entries(&manifest, &list.remove(index), &mut writer)?
                 }
                 Ok(_) => {}
@@ -75,14 +75,13 @@ impl NewFiles {
             Vec::new()
         })
     }
+}
 
-    /// Their type differs after a source column was widened. The reader finds partition values by name, and returns null for a name that
-    /// another writer has escaped.
-    fn can_copy_partitions(&self, manifest: &Manifest) -> bool {
-        manifest.metadata().partition_spec().fields().iter().all(|field| is_avro_name(&field.name))
-            && self.spec.partition_type(manifest.metadata().schema()).ok()
-                == self.spec.partition_type(&self.schema).ok()
-    }
+/// Their type differs after a source column was widened. The reader finds partition values by name, and returns null for a name that
+/// another writer has escaped.
+pub(super) fn has_readable_partitions(manifest: &Manifest, spec: &PartitionSpec, schema: &Schema) -> bool {
+    manifest.metadata().partition_spec().fields().iter().all(|field| is_avro_name(&field.name))
+        && spec.partition_type(manifest.metadata().schema()).ok() == spec.partition_type(schema).ok()
 }
 
 /// The entries keep their sequence numbers, which decide the deletes that apply to them.

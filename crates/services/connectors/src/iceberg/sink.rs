@@ -4,6 +4,7 @@
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::TopicPartition;
@@ -134,6 +135,12 @@ const KEYS: &[ConfigKey] = &[
     .default(""),
     key("iceberg.table.*.id-columns", Type::String, "The same for one table.").null(),
     key(
+        "iceberg.tables.global-deletes-enabled",
+        Type::Boolean,
+        "Whether one delete file serves all partitions. It saves files, but ClickHouse ignores it.",
+    )
+    .default("false"),
+    key(
         "iceberg.tables.write-props.write.parquet.compression-*",
         Type::String,
         "Overrides the table's codec or level.",
@@ -208,7 +215,7 @@ async fn alter_tables(
 }
 
 /// The configured tables, each with the values of the route field that it takes.
-fn routes(config: &Config) -> Result<Vec<(String, Option<Regex>)>> {
+fn routes(config: &Config) -> Result<Vec<(Arc<str>, Option<Regex>)>> {
     let (tables, has_field) =
         (config.list("iceberg.tables"), config.optional("iceberg.tables.route-field").is_some());
     if config.boolean("iceberg.tables.dynamic-enabled") != (tables.is_empty() && has_field)
@@ -227,7 +234,7 @@ fn routes(config: &Config) -> Result<Vec<(String, Option<Regex>)>> {
             )));
         }
         let pattern = pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose();
-        Ok((table.clone(), pattern.map_err(|error| Error::config(error.to_string()))?))
+        Ok((table.as_str().into(), pattern.map_err(|error| Error::config(error.to_string()))?))
     };
     tables.iter().map(route).collect()
 }
@@ -238,7 +245,8 @@ struct IcebergTask {
     context: SinkTaskContext,
     catalog: Option<Catalog>,
     mode: WriteMode,
-    routes: Vec<(String, Option<Regex>)>,
+    route_field: Option<String>,
+    routes: Vec<(Arc<str>, Option<Regex>)>,
     tables: BTreeMap<String, Table>,
     /// The offset after the last buffered record. A retried `put` redelivers earlier ones, which are skipped.
     taken: BTreeMap<TopicPartition, i64>,
@@ -251,8 +259,8 @@ struct IcebergTask {
 }
 
 impl IcebergTask {
-    fn targets(&self, record: &SinkRecord) -> Result<Vec<String>> {
-        let Some(field) = self.config.optional("iceberg.tables.route-field") else {
+    fn targets(&self, record: &SinkRecord) -> Result<Vec<Arc<str>>> {
+        let Some(field) = &self.route_field else {
             return Ok(self.routes.iter().map(|(table, _)| table.clone()).collect());
         };
         if record.record.value.value.is_null() {
@@ -263,7 +271,7 @@ impl IcebergTask {
         let value = field_at(&record.record.value.value, field);
         if self.routes.is_empty() {
             let value = value.ok_or_else(|| Error::data(format!("the route field {field} has no value")))?;
-            return Ok(vec![value.to_string().to_lowercase()]);
+            return Ok(vec![value.to_string().to_lowercase().into()]);
         }
         let Some(value) = value.map(ToString::to_string) else { return Ok(Vec::new()) };
         Ok(self
@@ -308,7 +316,7 @@ impl IcebergTask {
         let value = &record.record.value.value;
         let Some(operation) = self.mode.operation(value)? else { return Ok(()) };
         // A tombstone cannot be routed, but a delete just before it has already removed the row.
-        if self.config.optional("iceberg.tables.route-field").is_some() {
+        if self.route_field.is_some() {
             let previous = self.last_deletes.remove(&record.origin);
             if value.is_null() && previous.is_some_and(|(_, key)| key == record.record.key.value) {
                 return Ok(());
@@ -329,12 +337,12 @@ impl IcebergTask {
             );
         }
         for name in targets {
-            if !self.tables.contains_key(&name) {
+            if !self.tables.contains_key(&*name) {
                 Box::pin(self.open_or_create(&name, record, operation))
                     .await
                     .map_err(|error| error.within(&name))?;
             }
-            if let (Some(table), Some(catalog)) = (self.tables.get_mut(&name), &mut self.catalog) {
+            if let (Some(table), Some(catalog)) = (self.tables.get_mut(&*name), &mut self.catalog) {
                 table.add(record, operation, catalog).await.map_err(|error| error.within(&name))?;
             }
         }
@@ -375,6 +383,7 @@ impl SinkTask for IcebergTask {
             catalog: Some(Catalog::open(config).await?),
             routes: routes(config)?,
             mode: WriteMode::of(config),
+            route_field: config.optional("iceberg.tables.route-field").map(str::to_owned),
             config: config.clone(),
             context,
             ..Self::default()

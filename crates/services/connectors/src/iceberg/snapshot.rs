@@ -2,7 +2,8 @@
 
 use connect::Result;
 use iceberg::spec::{
-    FormatVersion, ManifestContentType, ManifestList, ManifestListWriter, SnapshotSummaryCollector,
+    FormatVersion, ManifestContentType, ManifestFile, ManifestList, ManifestListWriter,
+    SnapshotSummaryCollector,
 };
 use serde_json::{Value as Json, json};
 
@@ -20,6 +21,16 @@ pub(super) fn unchanged(metadata: &Json, current: &Json) -> Json {
     ])
 }
 
+pub(super) async fn current_manifests(store: &Files<'_>) -> Result<Vec<ManifestFile>> {
+    let Some(current) = lineage(&store.table.metadata)?.first().copied() else { return Ok(Vec::new()) };
+    let bytes = store.download(current["manifest-list"].as_str().unwrap_or_default()).await?;
+    Ok(ManifestList::parse_with_version(&bytes, FormatVersion::V2)
+        .map_err(failed)?
+        .consume_entries()
+        .into_iter()
+        .collect())
+}
+
 /// Stores the manifests and their list, and returns the commit's requirements and updates.
 pub(super) async fn prepare(
     added: &[NewFiles],
@@ -30,13 +41,7 @@ pub(super) async fn prepare(
     let parent = lineage(metadata)?.first().copied().unwrap_or(&Json::Null);
     let id = (u128::from_be_bytes(crate::common::random::random_bytes()) >> 65) as i64;
     let sequence = metadata["last-sequence-number"].as_i64().unwrap_or(0) + 1;
-    let mut manifests = Vec::new();
-    if !parent.is_null() {
-        let bytes = store.download(parent["manifest-list"].as_str().unwrap_or_default()).await?;
-        manifests.extend(
-            ManifestList::parse_with_version(&bytes, FormatVersion::V2).map_err(failed)?.consume_entries(),
-        );
-    }
+    let mut manifests = current_manifests(store).await?;
     for files in added {
         files.add_to(&mut manifests, id, store).await?;
     }

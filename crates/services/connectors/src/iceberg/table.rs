@@ -15,10 +15,11 @@ pub(super) use schema_changes::create;
 
 use super::catalog::{Catalog, Loaded};
 use super::changes::{IdColumns, Operation};
-use super::data_files::Files;
+use super::data_files::{Files, partitioned};
 use super::manifest::NewFiles;
 use super::metadata::{Layout, elements, typed_spec};
 use super::offsets::Offsets;
+use super::partition_index::PartitionIndex;
 use super::rows::Converter;
 use super::snapshot;
 use super::types::NameMatcher;
@@ -62,6 +63,8 @@ pub(super) struct Table {
     context: SinkTaskContext,
     evolves: bool,
     is_cdc: bool,
+    has_global_deletes: bool,
+    partition_index: PartitionIndex,
     ignores_case: bool,
     id_names: Vec<String>,
     write_properties: Properties,
@@ -99,6 +102,8 @@ impl Table {
             connector,
             context: context.clone(),
             is_cdc: !config.string("iceberg.tables.cdc-field").is_empty(),
+            has_global_deletes: config.boolean("iceberg.tables.global-deletes-enabled"),
+            partition_index: PartitionIndex::default(),
             evolves: config.boolean("iceberg.tables.evolve-schema-enabled"),
             ignores_case: config.boolean("iceberg.tables.schema-case-insensitive"),
             id_names: id_names.split_terminator(',').map(|name| name.trim().to_owned()).collect(),
@@ -197,7 +202,11 @@ impl Table {
             .filter(|loaded| loaded.metadata["table-uuid"] == self.loaded.metadata["table-uuid"]);
         let before =
             std::mem::replace(&mut self.loaded, loaded.ok_or_else(|| Error::fatal("the table was dropped"))?);
-        if before.metadata["partition-specs"] != self.loaded.metadata["partition-specs"] {
+        let has_changed = |name: &str| before.metadata[name] != self.loaded.metadata[name];
+        // Another commit may have put an id into a partition for which no delete is staged.
+        if has_changed("partition-specs")
+            || has_changed("current-snapshot-id") && !self.ids_determine_partition()
+        {
             self.staged.clear();
         }
         let stored = Offsets::read(&self.loaded.metadata, &self.connector)?;
@@ -303,6 +312,13 @@ impl Table {
                 Offsets::read(&self.loaded.metadata, &self.connector)?.has_other_keys.into();
             self.id_columns = Some(columns);
         }
+        if let Some(columns) = &self.id_columns
+            && !self.is_cdc
+            && row.is_none()
+            && !record.value.value.is_null()
+        {
+            columns.check_within(&record.key.value, &self.converter())?;
+        }
         let id = self
             .id_columns
             .as_ref()
@@ -334,13 +350,16 @@ impl Table {
             offsets.keep_key_columns(self.id_columns.as_ref().and_then(IdColumns::chosen_by_key))?;
             offsets.has_other_keys |=
                 self.id_columns.as_mut().is_some_and(|ids| *ids.has_other_keys.get_mut());
-            let Some(delete_spec) = self.delete_spec()? else {
+            let delete_spec = self.delete_spec()?;
+            if delete_spec.is_none() && self.has_global_deletes {
                 self.add_unpartitioned_spec(catalog).await?;
                 continue;
-            };
+            }
             let files = Files::new(catalog, &self.loaded);
             if self.staged.is_empty() {
-                self.staged = self.stage(delete_spec, &files).await?;
+                let mut index = std::mem::take(&mut self.partition_index);
+                self.staged = self.stage(delete_spec, &mut index, &files).await?;
+                self.partition_index = index;
             }
             let ends: Vec<_> = self
                 .changes
@@ -359,25 +378,37 @@ impl Table {
         Err(Error::retriable("other writers keep committing to the table"))
     }
 
-    /// Returns the spec for deletes, or `None` if the table lacks it. A delete applies only to its own partition, unless its spec has no fields.
-    /// The table's spec therefore serves only if an id determines the partition of every row that the table has.
+    /// Whether an id determines the partition of every row that the table has.
+    fn ids_determine_partition(&self) -> bool {
+        self.id_columns.as_ref().is_none_or(|ids| {
+            elements(&self.loaded.metadata["partition-specs"]).count() == 1
+                && self
+                    .layout
+                    .spec
+                    .fields()
+                    .iter()
+                    .all(|field| ids.schema.field_by_id(field.source_id).is_some())
+        })
+    }
+
+    /// Returns the spec in which an id needs only one delete, if there is one. A delete applies only to its own partition, unless its spec has no fields.
     fn delete_spec(&self) -> Result<Option<PartitionSpec>> {
-        let (specs, own) = (&self.loaded.metadata["partition-specs"], &self.layout.spec);
-        let determine_partition = |ids: &IdColumns| {
-            elements(specs).count() == 1
-                && own.fields().iter().all(|field| ids.schema.field_by_id(field.source_id).is_some())
-        };
-        if self.id_columns.as_ref().is_none_or(determine_partition) {
-            return Ok(Some(own.clone()));
+        if self.ids_determine_partition() {
+            return Ok(Some(self.layout.spec.clone()));
         }
-        elements(specs)
-            .find(|spec| elements(&spec["fields"]).next().is_none())
+        elements(&self.loaded.metadata["partition-specs"])
+            .find(|spec| self.has_global_deletes && elements(&spec["fields"]).next().is_none())
             .map(|spec| typed_spec(spec, &self.layout.schema))
             .transpose()
     }
 
     /// Stores the files of the waiting changes. Deletes apply only to earlier commits, so only the last change of each id is written.
-    async fn stage(&self, delete_spec: PartitionSpec, store: &Files<'_>) -> Result<Vec<NewFiles>> {
+    async fn stage(
+        &self,
+        delete_spec: Option<PartitionSpec>,
+        index: &mut PartitionIndex,
+        store: &Files<'_>,
+    ) -> Result<Vec<NewFiles>> {
         let (Layout { schema, spec, .. }, mut staged) = (&self.layout, Vec::new());
         let mut changes: Vec<_> = self.changes.values().flatten().collect();
         if let Some(columns) = &self.id_columns {
@@ -389,26 +420,42 @@ impl Table {
                 .collect::<IndexMap<_, _>>()
                 .into_iter()
                 .unzip();
-            let files = store
-                .write(
-                    DataContentType::EqualityDeletes,
-                    &columns.schema,
-                    &delete_spec,
-                    &ids,
-                    &self.write_properties,
-                )
-                .await?;
-            staged.push(NewFiles {
-                content: ManifestContentType::Deletes,
-                schema: schema.clone(),
-                spec: delete_spec,
-                files,
-            });
+            let deletes = match delete_spec {
+                Some(spec) => vec![(spec.clone(), partitioned(&columns.schema, &spec, &ids)?)],
+                None => index.locate(&ids, columns.schema.as_struct().fields()[0].id, schema, store).await?,
+            };
+            for (spec, ids) in deletes {
+                if ids.is_empty() {
+                    continue;
+                }
+                let files = store
+                    .write(
+                        DataContentType::EqualityDeletes,
+                        &columns.schema,
+                        &spec,
+                        ids,
+                        &self.write_properties,
+                    )
+                    .await?;
+                staged.push(NewFiles {
+                    content: ManifestContentType::Deletes,
+                    schema: schema.clone(),
+                    spec,
+                    files,
+                });
+            }
         }
         let rows: Vec<_> = changes.iter().map(|change| &change.row).filter(|row| !row.is_null()).collect();
         if !rows.is_empty() {
-            let files =
-                store.write(DataContentType::Data, schema, spec, &rows, &self.write_properties).await?;
+            let files = store
+                .write(
+                    DataContentType::Data,
+                    schema,
+                    spec,
+                    partitioned(schema, spec, &rows)?,
+                    &self.write_properties,
+                )
+                .await?;
             staged.push(NewFiles {
                 content: ManifestContentType::Data,
                 schema: schema.clone(),

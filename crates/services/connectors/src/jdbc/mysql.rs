@@ -5,6 +5,7 @@ mod tls;
 use std::sync::Arc;
 
 use self::tls::Encryption;
+pub(super) use self::tls::is_store_parameter;
 use connect::{Error, Result, Schema, Value, async_trait};
 use mysql_async::consts::{ColumnFlags, ColumnType as Wire};
 use mysql_async::prelude::Queryable;
@@ -28,6 +29,7 @@ pub(crate) struct MySql {
     session_zone: Zone,
     /// `zeroDateTimeBehavior=convertToNull`: date columns are optional even if declared NOT NULL.
     zero_dates_are_null: bool,
+    has_one_host: bool,
 }
 
 /// The server's limit.
@@ -42,6 +44,15 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Connects to the first reachable host.
 pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Result<MySql> {
     let parameter = |name: &str| address.parameters.get(name).map(String::as_str);
+    let mut session = super::url_parameters::session_statements(address)?;
+    session.extend(
+        [
+            "SET time_zone='+00:00', autocommit=1",
+            "SET NAMES utf8mb4",
+            "SET SESSION sql_mode=CONCAT(@@sql_mode,',STRICT_ALL_TABLES')",
+        ]
+        .map(str::to_owned),
+    );
     let mut refused = Error::config("no host is named");
     for (host, port) in &address.hosts {
         let port = port.unwrap_or(3306);
@@ -53,11 +64,7 @@ pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Res
             .db_name((!address.database.is_empty()).then_some(&*address.database))
             .prefer_socket(false)
             .client_found_rows(true)
-            .init(vec![
-                "SET time_zone='+00:00'".to_owned(),
-                "SET NAMES utf8mb4".to_owned(),
-                "SET SESSION sql_mode=CONCAT(@@sql_mode,',STRICT_ALL_TABLES')".to_owned(),
-            ]);
+            .init(session.clone());
         let what = format!("connect to MySQL at {host}:{port}");
         let encryption = Encryption::of(address)?;
         match tokio::time::timeout(login.timeout, open(options, encryption, (host, port), zone)).await {
@@ -66,6 +73,7 @@ pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Res
                     .is_some_and(|value| value.replace('_', "").eq_ignore_ascii_case("convertToNull"));
                 return Ok(MySql {
                     conn: Arc::new(Mutex::new(conn)),
+                    has_one_host: address.hosts.len() == 1,
                     zone,
                     session_zone,
                     zero_dates_are_null,
@@ -197,6 +205,16 @@ impl Database for MySql {
         Ok(rows.into_iter().map(column).collect())
     }
 
+    /// A table has no id, but its server has. Replicas have none, because a load balancer may alternate between them.
+    async fn table_identity(&mut self, _table: &TableId) -> Result<Option<String>> {
+        let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', 'innodb_read_only', 'server_id', 'server_uuid')";
+        let rows: Vec<(String, String)> =
+            self.conn.lock().await.query(sql).await.map_err(|error| failed("identify the server", &error))?;
+        let value = |name: &str| rows.iter().find(|(own, _)| own == name).map(|(_, value)| value.clone());
+        let is_replica = rows.iter().any(|(_, value)| value == "ON");
+        Ok(value("server_uuid").or_else(|| value("server_id")).filter(|_| !is_replica && self.has_one_host))
+    }
+
     async fn now(&mut self) -> Result<i64> {
         let now: std::result::Result<Option<String>, _> =
             self.conn.lock().await.query_first("SELECT CAST(UTC_TIMESTAMP(6) AS CHAR)").await;
@@ -242,8 +260,15 @@ impl Database for MySql {
                     Ok(None) => break Ok(()),
                     Err(error) => break Err(failed(&what, &error)),
                 };
-                let full =
-                    sender.add(read_row(&row, &columns, &kinds, &moments, &query.reading, session_zone));
+                let full = sender.add(read_row(
+                    &row,
+                    &columns,
+                    &kinds,
+                    &moments,
+                    &query.reading,
+                    session_zone,
+                    zero_dates_are_null,
+                ));
                 if let Some(full) = full
                     && !sender.send(full).await
                 {
@@ -322,14 +347,14 @@ fn read_row(
     moments: &[usize],
     reading: &Reading,
     session_zone: Zone,
+    zero_dates_are_null: bool,
 ) -> Row {
     let zone = |column| if is_instant(column) { session_zone } else { reading.zone };
     let values = row.iter().zip(columns).zip(kinds).map(|((cell, column), kind)| {
         let reading = &Reading { zone: zone(column), ..*reading };
         Ok(match cell {
             Sql::NULL => Value::Null,
-            // BIT(1) arrives as a byte. An invalid date arrives as zeros, and becomes null as in the JDBC
-            // drivers.
+            // BIT(1) arrives as a byte.
             Sql::Bytes(bytes)
                 if column.column_type() == Wire::MYSQL_TYPE_BIT && *kind == ColumnType::Int8 =>
             {
@@ -339,6 +364,12 @@ fn read_row(
                 if matches!(kind, ColumnType::Date | ColumnType::Timestamp)
                     && bytes.starts_with(b"0000-00-00") =>
             {
+                if !zero_dates_are_null {
+                    return Err(Error::data(format!(
+                        "column {}: 0000-00-00 needs zeroDateTimeBehavior=CONVERT_TO_NULL in connection.url",
+                        column.name_str()
+                    )));
+                }
                 Value::Null
             }
             Sql::Bytes(bytes) => kind

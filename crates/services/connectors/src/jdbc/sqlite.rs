@@ -27,6 +27,9 @@ pub(crate) struct Sqlite {
 
 /// The busy timeout: how long to wait for another writer.
 const BUSY: Duration = Duration::from_secs(10);
+/// The pragmas that a URL can set.
+pub(super) const PRAGMAS: &[&str] =
+    &["busy_timeout", "foreign_keys", "journal_mode", "recursive_triggers", "synchronous"];
 
 /// Opens the database file, and creates it if it does not exist.
 pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
@@ -46,6 +49,9 @@ pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
         connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0).map_err(|error| failed(&what, &error))?;
     }
     connection.busy_timeout(BUSY).map_err(|error| failed(&what, &error))?;
+    for (name, value) in address.parameters.iter().filter(|(name, _)| PRAGMAS.contains(&name.as_str())) {
+        connection.pragma_update(None, name, value).map_err(|error| failed(&what, &error))?;
+    }
     Ok(Sqlite {
         path: connection.path().map(str::to_owned),
         connection: Arc::new(Mutex::new(connection)),

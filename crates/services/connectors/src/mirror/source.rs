@@ -35,6 +35,7 @@ const KEYS: &[ConfigKey] = &[
         .default("600"),
     key("heartbeats.replication.enabled", Type::Boolean, "Whether heartbeat topics are copied, whatever topics and topics.exclude say.").default("true"),
     key("sync.topic.configs.enabled", Type::Boolean, "Whether topic configs are copied to the mirrored topics.").default("true"),
+    key("sync.topic.acls.enabled", Type::Boolean, "Whether the copies get the ACLs that name their source topics, except for the permission to write.").default("false"),
     key("config.properties.exclude", Type::List, "Topic configs that are not copied.")
         .default("follower\\.replication\\.throttled\\.replicas,leader\\.replication\\.throttled\\.replicas,message\\.timestamp\\.difference\\.max\\.ms,log\\.message\\.timestamp\\.before\\.max\\.ms,log\\.message\\.timestamp\\.after\\.max\\.ms,message\\.timestamp\\.type,unclean\\.leader\\.election\\.enable,min\\.insync\\.replicas"),
     key("consumer.poll.timeout.ms", Type::Long, "Timeout of a poll of the source cluster.").default("1000").validator(Validator::AtLeast(1)),
@@ -76,6 +77,9 @@ async fn follow(
     policy: &Policy,
     topics: &BTreeMap<Arc<str>, i32>,
 ) -> Result<()> {
+    if config.boolean("sync.topic.acls.enabled") {
+        super::topic_acls::sync(source, target, policy).await?;
+    }
     let excluded = excluded(config, "config.properties")?;
     let there: BTreeSet<_> = target.list_topics(true).await?.into_iter().collect();
     let mut replicas = i16::try_from(config.int("replication.factor")).unwrap_or(i16::MAX);

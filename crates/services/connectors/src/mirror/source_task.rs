@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use client::{AutoOffsetReset, Consumer, ConsumerOptions, ConsumerRecord, RecordMetadata, TopicPartition};
 use connect::{
     Config, ConnectRecord, DeliveryListener, Error, OffsetMap, Result, Schema, SchemaAndValue, SchemaRef,
-    SourceRecord, SourceTask, SourceTaskContext, TopicIdentity, Value, async_trait,
+    SourceRecord, SourceTask, SourceTaskContext, TopicIdentity, Value, async_trait, consumer_position,
 };
 
 use super::admin;
@@ -23,6 +23,8 @@ pub(super) const OFFSET: &str = "offset";
 const TOPIC_ID: &str = "ottla.topic_id";
 
 const COPY_ID: &str = "ottla.copy_id";
+/// Keeps the task failing through its restarts, until a user sets or deletes the offset.
+const COPY_TRUNCATED: &str = "ottla.copy_truncated";
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Mirrored {
@@ -33,6 +35,7 @@ struct Mirrored {
     copy_identity: Option<TopicIdentity>,
     /// The position that the worker was last given.
     next: Option<i64>,
+    is_copy_truncated: bool,
 }
 
 impl Mirrored {
@@ -51,6 +54,7 @@ impl Mirrored {
             (OFFSET.to_owned(), (next - 1).into()),
             (TOPIC_ID.to_owned(), self.identity.to_string().into()),
         ]);
+        offset.extend(self.is_copy_truncated.then(|| (COPY_TRUNCATED.to_owned(), true.into())));
         offset.extend(self.copy_identity.as_ref().map(|id| (COPY_ID.to_owned(), id.to_string().into())));
         offset
     }
@@ -148,6 +152,12 @@ impl MirrorTask {
                 )));
             }
             let stored = reader.syncs.remove(source).filter(|sync| sync.applies_to(&identities));
+            // An offset that a user has set accepts the copy as it is.
+            let last_run = stored
+                .as_ref()
+                .filter(|sync| sync.identities.is_some() && mirrored.next.is_some())
+                .and_then(|sync| sync.mapping.0.last());
+            let last_delivered = last_run.map_or(-1, |run| run.downstream + run.length - 1);
             let sync = OffsetSync { identities: Some(identities), ..stored.unwrap_or_default() };
             let copy = TopicPartition { topic: mirrored.copy.clone(), partition: source.partition };
             all.insert(
@@ -156,7 +166,7 @@ impl MirrorTask {
                     source: source.clone(),
                     sync,
                     is_changed: false,
-                    last_delivered: -1,
+                    last_delivered,
                     has_regressed: false,
                 },
             );
@@ -164,19 +174,40 @@ impl MirrorTask {
         Ok(Deliveries(all.into()))
     }
 
+    /// Notes in their offsets which copies have lost records. Returns whether any have.
+    fn mark_truncated_copies(&mut self) -> bool {
+        let Some((_, deliveries)) = &self.syncs else { return false };
+        let mut has_any = false;
+        for tracked in deliveries.0.lock().unwrap_or_else(PoisonError::into_inner).values() {
+            if tracked.has_regressed
+                && let Some(mirrored) = self.partitions.get_mut(&tracked.source)
+                && let Some(next) = mirrored.next
+            {
+                (mirrored.is_copy_truncated, has_any) = (true, true);
+                self.context.advance(mirrored.source_partition.clone(), mirrored.advance(next));
+            }
+        }
+        has_any
+    }
+
+    fn check_copies(&self) -> Result<()> {
+        let Some((source, mirrored)) =
+            self.partitions.iter().find(|(_, mirrored)| mirrored.is_copy_truncated)
+        else {
+            return Ok(());
+        };
+        Err(Error::fatal(format!(
+            "the copy {}-{} was truncated or recreated. Stop the connector, and set the offset of {source} to before the first record that the copy lacks",
+            mirrored.copy, source.partition
+        )))
+    }
+
     async fn write_syncs(&self) -> Result<()> {
         let Some((writer, deliveries)) = &self.syncs else { return Ok(()) };
-        if let Some((copy, _)) = deliveries
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .find(|(_, tracked)| tracked.has_regressed)
-        {
-            return Err(Error::fatal(format!("the copy {copy} was truncated or recreated")));
-        }
+
         let take = |tracked: &mut Tracked| {
-            std::mem::take(&mut tracked.is_changed).then(|| (tracked.source.clone(), tracked.sync.clone()))
+            (std::mem::take(&mut tracked.is_changed) && !tracked.has_regressed)
+                .then(|| (tracked.source.clone(), tracked.sync.clone()))
         };
         let changed: Vec<_> = deliveries
             .0
@@ -192,12 +223,12 @@ impl MirrorTask {
     async fn advance_positions(&mut self) -> Result<()> {
         let Some(consumer) = &self.consumer else { return Ok(()) };
         for (name, mirrored) in &mut self.partitions {
-            let position = tokio::time::timeout(Duration::ZERO, consumer.position(name)).await;
+            let position = consumer_position::current(consumer, name).await;
             mirrored.check(&name.topic, TopicIdentity::of(consumer.cluster(), &name.topic))?;
-            if let Ok(Ok(position)) = position
-                && Some(position.0) > mirrored.next
+            if let Some(position) = position
+                && Some(position) > mirrored.next
             {
-                self.context.advance(mirrored.source_partition.clone(), mirrored.advance(position.0));
+                self.context.advance(mirrored.source_partition.clone(), mirrored.advance(position));
             }
         }
         Ok(())
@@ -230,11 +261,11 @@ impl SourceTask for MirrorTask {
             let stored_identity = stored.get(TOPIC_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
             let identity = TopicIdentity::fetch(consumer.cluster(), &name.topic).await?;
             // Offsets without an id do not cover the marker that ends the last copied transaction.
-            let after_marker = starts
-                .get(&name)
-                .map(|start| start.0)
-                .filter(|start| stored_identity.is_none() && Some(start - 1) == next);
-            match after_marker.or(next) {
+            let start = starts.get(&name).filter(|_| stored_identity.is_none());
+            match next {
+                Some(next) if let Some(start) = start => {
+                    consumer.seek(&name, consumer_position::resume_at(&name, next, start.0).into())?
+                }
                 Some(next) => consumer.seek(&name, next.into())?,
                 None if is_strict => consumer.seek_to_beginning(std::slice::from_ref(&name))?,
                 None => {}
@@ -243,6 +274,7 @@ impl SourceTask for MirrorTask {
             let copy_identity = stored.get(COPY_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
             let mirrored = Mirrored {
                 copy_identity,
+                is_copy_truncated: stored.contains_key(COPY_TRUNCATED),
                 copy: policy.copy(&name.topic).into(),
                 source_partition,
                 identity,
@@ -260,6 +292,11 @@ impl SourceTask for MirrorTask {
     }
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
+        self.check_copies()?;
+        // The worker drops the offsets of a poll that fails, so the next one does.
+        if self.mark_truncated_copies() {
+            return Ok(Vec::new());
+        }
         if self.synced_at.is_none_or(|time| time.elapsed() >= SYNC_INTERVAL) {
             self.write_syncs().await?;
             self.advance_positions().await?;

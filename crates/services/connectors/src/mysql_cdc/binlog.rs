@@ -24,6 +24,7 @@ pub(super) mod event {
     pub(crate) const WRITE_ROWS_V1: u8 = 23;
     pub(crate) const DELETE_ROWS_V1: u8 = 25;
     pub(crate) const INCIDENT: u8 = 26;
+    pub(crate) const ROWS_QUERY: u8 = 29;
     pub(crate) const WRITE_ROWS: u8 = 30;
     pub(crate) const DELETE_ROWS: u8 = 32;
     pub(crate) const GTID: u8 = 33;
@@ -33,6 +34,7 @@ pub(super) mod event {
     pub(crate) const PARTIAL_UPDATE_ROWS: u8 = 39;
     pub(crate) const TRANSACTION_PAYLOAD: u8 = 40;
     pub(crate) const TAGGED_GTID: u8 = 42;
+    pub(crate) const ANNOTATE_ROWS: u8 = 160;
     pub(crate) const MARIADB_GTID: u8 = 162;
     pub(crate) const MARIADB_GTID_LIST: u8 = 163;
     pub(crate) const COMPRESSED_QUERY: u8 = 165;
@@ -170,12 +172,13 @@ impl Binlog {
         mut connection: Connection,
         server_id: u32,
         from: &Coordinates,
+        wants_statements: bool,
     ) -> Result<Self> {
         // With this value, the events before the first format description have no checksum.
         let options = "SET @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE', @mariadb_slave_capability = 4, \
             @master_heartbeat_period = 10000000000, @source_heartbeat_period = 10000000000";
         connection.query(options).await?;
-        connection.dump(server_id, &from.file, from.offset).await?;
+        connection.dump(server_id, &from.file, from.offset, wants_statements).await?;
         Ok(Self {
             connection,
             has_checksums: None,
@@ -188,7 +191,7 @@ impl Binlog {
 
     /// Opens another connection, for [`Self::next_before`].
     pub(super) async fn scan(settings: &Settings, from: &Coordinates) -> Result<Self> {
-        Self::follow(Connection::open(settings).await?, 0, from).await
+        Self::follow(Connection::open(settings).await?, 0, from, false).await
     }
 
     pub(super) fn is_mariadb(&self) -> bool {

@@ -89,43 +89,63 @@ pub(super) async fn columns(connection: &mut Connection, database: &str, table: 
     Ok(columns)
 }
 
-/// The catalog shows characters outside the Basic Multilingual Plane as `?`. This has the server convert the number of each such label.
+/// Has MySQL convert the numbers of a column's labels. Returns no rows on MySQL 5.7, which has no recursive queries.
+async fn converted_labels(
+    connection: &mut Connection,
+    table: &str,
+    name: &str,
+    is_set: bool,
+    count: usize,
+) -> Result<Vec<TextRow>> {
+    let number = if is_set { "1 << n" } else { "n + 1" };
+    // The first member of a recursive query determines the types of its columns.
+    let sql = format!(
+        "WITH RECURSIVE c (v, n) AS (SELECT t.{name}, CAST(0 AS UNSIGNED) FROM (SELECT 1) one LEFT JOIN {table} t ON FALSE \
+         UNION ALL SELECT {number}, n + 1 FROM c WHERE n < {count}) \
+         SELECT /*+ SET_VAR(cte_max_recursion_depth = 70000) */ v FROM c WHERE n > 0 ORDER BY n"
+    );
+    match connection.query(&sql).await {
+        Err(error) if has_code(&error, &[1064]) => Ok(Vec::new()),
+        rows => rows,
+    }
+}
+
+/// The catalog shows invalid bytes and characters outside the Basic Multilingual Plane as `?`, and MySQL's omits an incomplete last
+/// character. This has the server convert the number of each label that may be affected.
 async fn restore_labels(connection: &mut Connection, table: &str, column: &mut Column) -> Result<()> {
     let (name, is_set) = (quote(&column.name), matches!(column.kind, Type::Set(_)));
     let (Type::Enum(labels) | Type::Set(labels)) = &mut column.kind else { return Ok(()) };
-    for (index, label) in labels.iter_mut().enumerate().filter(|(_, label)| label.contains('?')) {
+    let mut converted = match connection.is_mariadb {
+        true => Vec::new(),
+        false => converted_labels(connection, table, &name, is_set, labels.len()).await?,
+    }
+    .into_iter();
+    for (index, label) in labels.iter_mut().enumerate() {
         let number = if is_set { 1_u64 << (index % 64) } else { index as u64 + 1 };
-        let rows = if connection.is_mariadb {
-            connection
-                .query(&format!(
-                    "BEGIN NOT ATOMIC DECLARE v TYPE OF {table}.{name} DEFAULT {number}; SET @label = v; END"
-                ))
-                .await?;
-            connection.query("SELECT @label").await
-        } else {
-            // The first member of a recursive query determines the type of its column.
-            let seed = format!("SELECT t.{name} FROM (SELECT 1) one LEFT JOIN {table} t ON FALSE");
-            connection.query(&format!("WITH RECURSIVE c (v) AS ({seed} UNION ALL SELECT {number} FROM c WHERE v IS NULL) SELECT v FROM c WHERE v IS NOT NULL")).await
-        };
-        let rows = match rows {
-            // MySQL 5.7 has no recursive queries.
-            Err(error) if has_code(&error, &[1064]) => {
-                connection
-                    .query(&format!("SELECT {name} FROM {table} WHERE {name} = {number} LIMIT 1"))
-                    .await?
+        let row = match converted.next() {
+            Some(row) => Some(row),
+            None if !label.contains('?') => continue,
+            None if connection.is_mariadb => {
+                connection.query(&format!("BEGIN NOT ATOMIC DECLARE v TYPE OF {table}.{name} DEFAULT {number}; SET @label = v; END")).await?;
+                connection.query("SELECT @label").await?.pop()
             }
-            rows => rows?,
+            None => connection
+                .query(&format!("SELECT {name} FROM {table} WHERE {name} = {number} LIMIT 1"))
+                .await?
+                .pop(),
         };
-        let visible = |text: &str| text.replace(|letter| letter == '?' || letter > '\u{ffff}', "");
-        let exact = rows.first().map(|row| text(row, 0)).filter(|exact| visible(exact) == visible(label));
-        let exact = exact.ok_or_else(|| {
+        let is_hidden = |letter| letter == char::REPLACEMENT_CHARACTER || letter > '\u{ffff}';
+        let agrees = |exact: &String| {
+            exact == label || exact.contains(is_hidden) && exact.replace(is_hidden, "?").starts_with(&**label)
+        };
+        let exact = row.map(|row| text(&row, 0).to_owned()).filter(agrees).ok_or_else(|| {
             Error::fatal(format!(
                 "the server does not reveal the label '{label}' of {table}.{name} until a row has it"
             ))
         })?;
         // A default is shown in the same way.
-        column.default.take_if(|default| default.contains('?') && exact != label);
-        exact.clone_into(label);
+        column.default.take_if(|default| (default.contains('?') || default == label) && exact != *label);
+        *label = exact;
     }
     Ok(())
 }

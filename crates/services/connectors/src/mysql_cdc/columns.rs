@@ -9,6 +9,7 @@ use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
 use formats::data::calendar::Date;
 
 use super::cursor::Cursor;
+use crate::common::cdc::binary_encoding::BinaryEncoding;
 use crate::common::cdc::types::{Decimals, POINT};
 use crate::common::random::uuid;
 use crate::common::sql_datetime::{self, Zone};
@@ -19,8 +20,11 @@ const DAY_MICROS: i64 = 86_400_000_000;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Modes {
     pub(super) decimals: Decimals,
+    pub(super) binary: Option<BinaryEncoding>,
     pub(super) connect_times: bool,
     pub(super) precise_unsigned: bool,
+    /// Whether an invalid date is null, or the epoch in a NOT NULL column, instead of an error.
+    pub(super) replaces_invalid_dates: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -72,7 +76,7 @@ pub(super) struct Column {
 }
 
 /// A value as the server sends it, before it is converted.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Cell<'a> {
     Null,
     /// The text protocol's form.
@@ -119,6 +123,7 @@ impl Type {
             Self::Bit(1) => Schema::boolean(),
             Self::Bit(length) => named(Schema::bytes(), "data.Bits").parameter("length", length.to_string()),
             Self::Text(_) | Self::Inet(_) => Schema::string(),
+            Self::Binary(_) if modes.binary.is_some() => Schema::string(),
             Self::Binary(_) => Schema::bytes(),
             Self::Enum(labels) => {
                 let escaped: Vec<_> = labels.iter().map(|label| label.replace(',', "\\,")).collect();
@@ -152,6 +157,11 @@ impl Column {
         let text = |bytes| std::str::from_utf8(bytes).map_err(|_| invalid());
         Ok(match (&self.kind, cell) {
             (_, Cell::Null) => Value::Null,
+            (_, Cell::InvalidDate) if !modes.replaces_invalid_dates => {
+                return Err(Error::data(
+                    "a date such as 0000-00-00 has no value; database.zeroDateTimeBehavior=CONVERT_TO_NULL replaces it",
+                ));
+            }
             (_, Cell::InvalidDate) if self.required => return self.value(&Cell::Micros(0), modes),
             (_, Cell::InvalidDate) => Value::Null,
             (Type::Text(charset), Cell::Bytes(bytes)) => Value::String(decode(charset, bytes)?.into_owned()),
@@ -187,7 +197,10 @@ impl Column {
             (Type::Bit(_), Cell::Bytes(bits) | Cell::Text(bits)) => {
                 bits.iter().rev().copied().collect::<Vec<u8>>().into()
             }
-            (Type::Binary(length), Cell::Bytes(bytes) | Cell::Text(bytes)) => padded(bytes, *length).into(),
+            (Type::Binary(length), Cell::Bytes(bytes) | Cell::Text(bytes)) => match modes.binary {
+                Some(encoding) => encoding.encode(&padded(bytes, *length)).into(),
+                None => padded(bytes, *length).into(),
+            },
             (Type::Enum(_), Cell::Number(0)) => "".into(),
             (Type::Enum(labels), Cell::Number(index)) => {
                 labels.get(*index as usize - 1).ok_or_else(invalid)?.as_str().into()

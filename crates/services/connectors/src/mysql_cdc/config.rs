@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Type, Validator};
-use connect::{OffsetMap, Result, Schema, SchemaRef};
+use connect::{Error, OffsetMap, Result, Schema, SchemaRef};
 
 use super::columns::Modes;
 use crate::common::cdc::config::{SnapshotMode, key, patterns};
 use crate::common::cdc::envelope;
 use crate::common::cdc::heartbeat::{self, Heartbeat};
-use crate::common::cdc::include_exclude::Selection;
+use crate::common::cdc::include_exclude::{self, Selection};
 use crate::common::cdc::offsets::SERVER;
 use crate::common::cdc::signal;
 use crate::common::cdc::transaction_metadata::{self, TransactionMetadata};
@@ -21,7 +21,7 @@ use crate::common::tls::{self, Trust};
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "sys", "performance_schema", "information_schema"];
 
 pub(super) const KEYS: &[ConfigKey] =
-    joined!(OWN_KEYS, signal::KEYS, heartbeat::KEYS, transaction_metadata::KEYS);
+    joined!(OWN_KEYS, include_exclude::KEYS, signal::KEYS, heartbeat::KEYS, transaction_metadata::KEYS);
 
 const OWN_KEYS: &[ConfigKey] = &[
     key("database.hostname", Type::String, "Host name of the database server."),
@@ -64,10 +64,10 @@ const OWN_KEYS: &[ConfigKey] = &[
      schema_only). With never, the connector starts at the oldest binlog.")
         .default("initial")
         .validator(Validator::OneOfAnyCase(&["initial", "initial_only", "when_needed", "always", "no_data", "schema_only", "recovery", "schema_only_recovery", "never"])),
-    key("snapshot.locking.mode", Type::String, "Whether writes are blocked for the moment in which a MySQL snapshot begins (minimal), or not (none). \
-     MariaDB needs no lock.")
+    key("snapshot.locking.mode", Type::String, "Whether writes are blocked for the moment in which a MySQL snapshot begins (minimal), until it ends (extended), or not (none). \
+        MariaDB needs no minimal lock.")
         .default("minimal")
-        .validator(Validator::OneOfAnyCase(&["minimal", "none"])),
+        .validator(Validator::OneOfAnyCase(&["minimal", "extended", "none"])),
     key("snapshot.lock.timeout.ms", Type::Long, "How long a snapshot waits for its lock.").default("10000").validator(Validator::AtLeast(1)),
     key("include.schema.changes", Type::Boolean, "Whether DDL statements are written to the topic named topic.prefix.").default("true"),
     key("decimal.handling.mode", Type::String, "Representation of DECIMAL: an exact decimal (precise), a double or a string.")
@@ -80,6 +80,13 @@ const OWN_KEYS: &[ConfigKey] = &[
      milliseconds (connect).")
         .default("adaptive_time_microseconds")
         .validator(Validator::OneOfAnyCase(&["adaptive_time_microseconds", "connect"])),
+    key("database.zeroDateTimeBehavior", Type::String, "Whether a date such as 0000-00-00 is an error, or becomes null, and 1970-01-01 in a NOT NULL column.")
+        .default("EXCEPTION")
+        .validator(Validator::OneOfAnyCase(&["EXCEPTION", "CONVERT_TO_NULL", "convertToNull"])),
+    key("include.query", Type::Boolean, "Whether source.query has the statement of a change. MySQL logs it with binlog_rows_query_log_events=ON.").default("false"),
+    key("topic.naming.strategy", Type::String, "How topics are named: by prefix, database and table.")
+        .null()
+        .validator(Validator::OneOf(&["io.debezium.schema.DefaultTopicNamingStrategy", "io.debezium.schema.SchemaTopicNamingStrategy"])),
     key("tombstones.on.delete", Type::Boolean, "Whether a delete is followed by a tombstone, so that compaction removes the key.").default("true"),
     key("skipped.operations", Type::List, "Operations to skip: c, u, d, t, or none. Unless it is set, a truncation fails the task.").default("t").validator(Validator::OneOfAnyCase(&["c", "u", "d", "t", "none"])),
     key("max.batch.size", Type::Int, "Number of records at which a batch ends.").default("2048").validator(Validator::AtLeast(1)),
@@ -109,6 +116,8 @@ pub(super) struct Settings {
     pub(super) tolerates_gap: bool,
     /// `None` if the snapshot takes no lock.
     pub(super) lock_timeout: Option<Duration>,
+    pub(super) keeps_lock: bool,
+    pub(super) includes_query: bool,
     pub(super) schema_changes: bool,
     pub(super) modes: Modes,
     pub(super) batch: usize,
@@ -124,6 +133,9 @@ impl Settings {
     pub(super) fn of(config: &Config, label: &'static str) -> Result<Self> {
         let word = |name: &str| config.string(name).to_ascii_lowercase();
         let (selection, snapshot) = (Selection::of(config, KEYS, "database")?, word("snapshot.mode"));
+        if config.boolean("include.query") && selection.hides_columns() {
+            return Err(Error::config("include.query would expose the values of masked or excluded columns"));
+        }
         let mut stores = tls::renamed(
             config,
             &[
@@ -174,14 +186,18 @@ impl Settings {
             tolerates_gap: snapshot == "when_needed",
             lock_timeout: (word("snapshot.locking.mode") != "none")
                 .then(|| config.millis("snapshot.lock.timeout.ms")),
+            keeps_lock: word("snapshot.locking.mode") == "extended",
+            includes_query: config.boolean("include.query"),
             schema_changes: config.boolean("include.schema.changes"),
             modes: Modes {
+                binary: selection.binary,
                 decimals: match &*word("decimal.handling.mode") {
                     "double" => Decimals::Double,
                     "string" => Decimals::Text,
                     _ => Decimals::Precise,
                 },
                 connect_times: word("time.precision.mode") == "connect",
+                replaces_invalid_dates: word("database.zeroDateTimeBehavior") != "exception",
                 precise_unsigned: word("bigint.unsigned.handling.mode") == "precise",
             },
             batch: config.size("max.batch.size"),

@@ -268,14 +268,21 @@ impl Connection {
     }
 
     /// Requests the binlog. Each payload is then a zero byte and an event.
-    pub(super) async fn dump(&mut self, server_id: u32, file: &str, offset: u32) -> Result<()> {
+    pub(super) async fn dump(
+        &mut self,
+        server_id: u32,
+        file: &str,
+        offset: u32,
+        wants_statements: bool,
+    ) -> Result<()> {
         self.sequence = 0;
         self.send(
             &[
                 &[COM_BINLOG_DUMP][..],
                 &offset.to_le_bytes(),
-                // BINLOG_DUMP_NON_BLOCK
-                &u16::from(server_id == 0).to_le_bytes(),
+                // BINLOG_DUMP_NON_BLOCK, and MariaDB's BINLOG_SEND_ANNOTATE_ROWS_EVENT
+                &(u16::from(server_id == 0) | u16::from(wants_statements && self.is_mariadb) << 1)
+                    .to_le_bytes(),
                 &server_id.to_le_bytes(),
                 file.as_bytes(),
             ]

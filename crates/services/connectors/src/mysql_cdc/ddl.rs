@@ -60,6 +60,7 @@ pub(super) struct SchemaChange {
     words: HashSet<String>,
     /// Whether some text could not be decoded, and so may be any name that is not ASCII.
     is_garbled: bool,
+    may_be_generated: bool,
     /// The tables that it may create, if it did not parse.
     candidates: Vec<TableName>,
     /// The default character set of a new database.
@@ -79,7 +80,14 @@ impl SchemaChange {
             (0..all.len()).filter(|index| ddl.is_none() && all[*index].is("TABLE|EXISTS|RENAME|TO|AS"));
         let candidates =
             before_names.filter_map(|index| Tokens(&all[index + 1..]).table_name(database)).collect();
-        Self { ddl, words, is_garbled, candidates, server_charset: server_charset.map(canonical_charset) }
+        Self {
+            ddl,
+            words,
+            is_garbled,
+            may_be_generated: may_be_generated(sql.as_bytes()),
+            candidates,
+            server_charset: server_charset.map(canonical_charset),
+        }
     }
 
     /// Adjusts for a statement that was logged with an error, because it had some effect before it failed.
@@ -168,7 +176,10 @@ impl SchemaChange {
             Ddl::CreateTable { name, changes, .. } => {
                 let charset = default_charset(changes).or(definitions.charsets.get(&name.0)).cloned();
                 let empty = charset.map(|charset| TableDefinition { charset, ..TableDefinition::default() });
-                put(definitions, name, empty.and_then(|empty| alter::alter(&empty, changes)).map(Arc::new));
+                let table = empty
+                    .and_then(|empty| alter::alter(&empty, changes))
+                    .filter(|table| !(self.may_be_generated && may_have_cut_labels(table, definitions)));
+                put(definitions, name, table.map(Arc::new));
             }
             Ddl::AlterTable { changes, .. } if changes.is_empty() => {}
             Ddl::AlterTable { name, changes } => {
@@ -198,10 +209,34 @@ pub(super) fn may_be_generated(sql: &[u8]) -> bool {
 /// A generated statement has `?` for characters outside the Basic Multilingual Plane, and backslash escapes in any `sql_mode`.
 fn may_have_inexact_labels(ddl: &Ddl, sql: &str, dialect: Dialect) -> bool {
     let Ddl::CreateTable { changes, .. } = ddl else { return false };
-    let is_inexact = |label: &String| {
-        label.contains('?') || label.contains('\\') && dialect.has(Dialect::NO_BACKSLASH_ESCAPES)
+    let is_inexact = |column: &ColumnDefinition| {
+        let has = |letter| column.labels.iter().any(|label| label.contains(letter));
+        // Every byte of latin1 is a character in that plane.
+        has('?')
+            && column.charset.as_ref().or(default_charset(changes)).is_none_or(|charset| charset != "latin1")
+            || has('\\') && dialect.has(Dialect::NO_BACKSLASH_ESCAPES)
     };
-    may_be_generated(sql.as_bytes()) && changes.iter().any(|change| matches!(change, Change::AddColumn { column, .. } if column.definition.labels.iter().any(is_inexact)))
+    may_be_generated(sql.as_bytes())
+        && changes.iter().any(
+            |change| matches!(change, Change::AddColumn { column, .. } if is_inexact(&column.definition)),
+        )
+}
+
+/// MySQL's generated statement ends a label before an incomplete character, which a conversion of the copied table may have left.
+fn may_have_cut_labels(table: &TableDefinition, definitions: &Definitions) -> bool {
+    let known = definitions
+        .tables
+        .values()
+        .flatten()
+        .flat_map(|other| &other.columns)
+        .flat_map(|column| &column.labels);
+    let cut: HashSet<_> =
+        known.filter_map(|label| Some(label.split_once(char::REPLACEMENT_CHARACTER)?.0)).collect();
+    table
+        .columns
+        .iter()
+        .flat_map(|column| &column.labels)
+        .any(|label| label.is_empty() || cut.contains(&**label))
 }
 
 fn default_charset(changes: &[Change]) -> Option<&String> {

@@ -41,7 +41,13 @@ pub fn mysql_binlog(is_mariadb: bool, query: &[u8], table_map: &[u8], rows: &[u8
     let known = definitions.tables.into_values().flatten().next().unwrap_or_default();
     map.fits(&known, &charsets, is_mariadb);
     let (columns, encodings) = map.columns(&known.columns, &charsets, is_mariadb).ok()?;
-    let modes = Modes { decimals: Decimals::Precise, connect_times: false, precise_unsigned: true };
+    let modes = Modes {
+        decimals: Decimals::Precise,
+        connect_times: false,
+        precise_unsigned: true,
+        binary: None,
+        replaces_invalid_dates: true,
+    };
     let (mut rows, mut count) = (Cursor(rows), 0);
     // A row without columns consumes no input.
     while !rows.0.is_empty() && !encodings.is_empty() {

@@ -76,18 +76,21 @@ impl<'a> QueryEvent<'a> {
         } else {
             text(body.0, client)
         };
-        // MySQL ends the statement that it generates for CREATE TABLE … SELECT this way, and always uses backslash escapes in it.
-        let is_generated = may_be_generated(body.0) && body.0.ends_with(b" START TRANSACTION");
-        let sql_mode = if is_generated { sql_mode & !Dialect::NO_BACKSLASH_ESCAPES } else { sql_mode };
+
         let (database, dialect) = (String::from_utf8_lossy(database), Dialect { is_mariadb, sql_mode });
-        Some(Self {
-            thread,
-            database,
-            sql,
-            dialect,
-            has_failed: error != 0,
-            server_charset: server.map(String::as_str),
-        })
+        let server_charset = server.map(String::as_str);
+        let mut query = Self { thread, database, sql, dialect, has_failed: error != 0, server_charset };
+        if body.0.ends_with(b" START TRANSACTION") {
+            query.mark_transactional();
+        }
+        Some(query)
+    }
+
+    /// The only CREATE TABLE in a transaction is the one that the server generates for CREATE TABLE … SELECT. It always has backslash escapes.
+    pub(super) fn mark_transactional(&mut self) {
+        if may_be_generated(self.sql.as_bytes()) {
+            self.dialect.sql_mode &= !Dialect::NO_BACKSLASH_ESCAPES;
+        }
     }
 
     /// Classifies the statement, and parses it if it may change a table's definition.

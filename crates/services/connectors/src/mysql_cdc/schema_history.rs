@@ -46,7 +46,8 @@ pub(super) struct UniqueKey {
     pub(super) name: String,
     /// Empty if they are unknown.
     pub(super) columns: Vec<String>,
-    /// Whether it has a prefix or an expression in place of a whole column.
+    /// Whether it has a prefix or an expression in place of a whole column, or may not exist: IF NOT EXISTS also yields to a
+    /// non-unique key of its name, and those are not tracked.
     pub(super) is_partial: bool,
 }
 

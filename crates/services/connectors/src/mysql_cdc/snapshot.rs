@@ -22,6 +22,8 @@ const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
 
 pub(super) struct Snapshot {
     connection: Connection,
+    /// Holds the lock of `snapshot.locking.mode=extended`.
+    locker: Option<Connection>,
     settings: Arc<Settings>,
     context: SourceTaskContext,
     position: Position,
@@ -84,12 +86,13 @@ impl Snapshot {
         context: SourceTaskContext,
     ) -> Result<Self> {
         prepare(&mut connection).await?;
+        let mut kept = None;
         let at = match settings.lock_timeout {
             _ if settings.starts_at_oldest => Position::oldest(&mut connection).await?,
             _ if settings.snapshot == SnapshotMode::Never || context.is_preview() => {
                 Position::newest(&mut connection).await?
             }
-            _ if connection.is_mariadb => {
+            _ if connection.is_mariadb && !settings.keeps_lock => {
                 connection.query(BEGIN).await?;
                 Position::of_snapshot(&mut connection).await?
             }
@@ -98,7 +101,11 @@ impl Snapshot {
                 connection.query(BEGIN).await?;
                 // Read on the locking connection, so that its success proves that the lock was still held.
                 let position = Position::newest(&mut locker).await?;
-                locker.query("UNLOCK TABLES").await?;
+                if settings.keeps_lock {
+                    kept = Some(locker);
+                } else {
+                    locker.query("UNLOCK TABLES").await?;
+                }
                 position
             }
             None => {
@@ -128,7 +135,7 @@ impl Snapshot {
         if !server.logs_column_names && !context.is_preview() {
             position.complete_history(&settings).await?;
         }
-        Ok(Self::new(connection, settings, context, position, tables))
+        Ok(Self { locker: kept, ..Self::new(connection, settings, context, position, tables) })
     }
 
     /// Begins the snapshot that a signal before `position` has requested.
@@ -169,6 +176,7 @@ impl Snapshot {
         let expected = tables.iter().map(|table| table.estimated_rows).sum();
         Self {
             request: None,
+            locker: None,
             connection,
             settings,
             context,
@@ -233,6 +241,7 @@ impl Snapshot {
         }
         let partition = &self.settings.partition;
         if self.is_finished {
+            self.locker = None;
             if let Some(mut last) = self.held.take() {
                 envelope::mark_last(&mut last.value.value)?;
                 records.push(last);
@@ -268,6 +277,10 @@ impl Snapshot {
         {
             return Ok(());
         }
+        let scope = &self.settings.selection.snapshot;
+        if self.request.is_none() && !scope.takes(database, name) {
+            return Ok(());
+        }
         let mut columns = catalog::columns(connection, database, name).await?;
         catalog::add_key(connection, database, name, &mut columns).await?;
         // The text of a FLOAT has only six digits, and that of a DOUBLE(M,D) is rounded.
@@ -275,8 +288,11 @@ impl Snapshot {
             quote(&column.name)
                 + if matches!(column.kind, Type::Float | Type::Double) { " + 0e0" } else { "" }
         });
-        let filter = self.request.as_ref().map(|request| request.filter(database, name)).unwrap_or_default();
-        let sql = format!("SELECT {} FROM {}{filter}", list.collect::<Vec<_>>().join(", "), path(listed));
+        let from = match &self.request {
+            Some(request) => path(listed) + &request.filter(database, name),
+            None => scope.subquery(database, name).unwrap_or_else(|| path(listed)),
+        };
+        let sql = format!("SELECT {} FROM {from}", list.collect::<Vec<_>>().join(", "));
         self.open = Some(Table::new(database, name, columns, &self.settings)?);
         connection
             .start_query(&sql)

@@ -103,7 +103,8 @@ impl Stream {
     ) -> Result<Self> {
         let charsets = catalog::charsets(&mut connection).await?;
         Ok(Self {
-            binlog: Binlog::follow(connection, settings.server_id, &position.at).await?,
+            binlog: Binlog::follow(connection, settings.server_id, &position.at, settings.includes_query)
+                .await?,
             transactions: settings.transactions.clone(),
             stored_history: StoredHistory::new(context.clone(), settings.partition.clone()),
             heartbeat: settings.heartbeat.clone(),
@@ -311,6 +312,12 @@ impl Stream {
                 self.rows(header.kind - event::WRITE_ROWS, true, body)?
             }
             event::XID => self.commit()?,
+            event::ROWS_QUERY | event::ANNOTATE_ROWS if self.settings.includes_query => {
+                // MySQL's begins with a length that may have overflowed.
+                let text =
+                    body.0.get(usize::from(header.kind == event::ROWS_QUERY)..).ok_or_else(malformed)?;
+                self.origin.query = Some(String::from_utf8_lossy(text).into_owned());
+            }
             event::QUERY | event::COMPRESSED_QUERY if self.binlog.in_uncommitted_alter => self.commit()?,
             event::QUERY | event::COMPRESSED_QUERY | event::EXECUTE_LOAD_QUERY => self.query(header).await?,
             event::ANONYMOUS_GTID => (self.origin.gtid, self.committed.gtids) = (None, None),
@@ -377,6 +384,7 @@ impl Stream {
         self.committed_records = Some(self.records.len()).filter(|count| *count > 0);
         (self.in_transaction, self.open) = (false, Open::default());
         self.tables.clear();
+        self.origin.query = None;
         Ok(())
     }
 
@@ -417,6 +425,12 @@ impl Stream {
                 is_present.then(|| read_row(&mut body, &mapped.encodings).ok_or_else(malformed)).transpose()
             };
             let (old, new) = (image(has_before)?, image(has_after)?);
+            if let (Some(old), Some(new), true) = (&old, &new, self.settings.selection.skips_unchanged)
+                && layout.all_columns(|index| old.get(index) == new.get(index))
+            {
+                self.origin.row += 1;
+                continue;
+            }
             match (
                 old.as_deref().map(|cells| table.row(cells)).transpose(),
                 new.as_deref().map(|cells| table.row(cells)).transpose(),

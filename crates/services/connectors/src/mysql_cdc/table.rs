@@ -28,11 +28,11 @@ impl Table {
                 column.kind,
                 Type::Bit(_) | Type::Binary(_) | Type::Point | Type::Geometry | Type::Vector
             );
-            let default = column
-                .default
-                .as_ref()
-                .filter(|_| is_readable)
-                .and_then(|text| column.value(&Cell::Text(text.as_bytes()), modes).ok());
+            let default = column.default.as_ref().filter(|_| is_readable).and_then(|text| {
+                column
+                    .value(&Cell::Text(text.as_bytes()), Modes { replaces_invalid_dates: true, ..modes })
+                    .ok()
+            });
             // As in Debezium, a default such as CURRENT_TIMESTAMP appears as the epoch. It lets a schema with the new column read older records.
             let default = default.or_else(|| {
                 column.has_computed_time.then(|| column.value(&Cell::Micros(0), modes).ok()).flatten()
@@ -88,6 +88,8 @@ pub(super) struct Origin {
     /// The index of the row in its event.
     pub(super) row: i32,
     pub(super) thread: Option<i64>,
+    /// The statement that changed the row.
+    pub(super) query: Option<String>,
 }
 
 impl Origin {
@@ -110,7 +112,7 @@ impl Origin {
             i64::from(self.offset).into(),
             self.row.into(),
             self.thread.into(),
-            Value::Null,
+            self.query.as_deref().into(),
         ];
         Struct::of(settings.source.clone(), values)
     }

@@ -13,6 +13,9 @@ use super::table::{Described, Table};
 use crate::common::cdc::config::SnapshotMode;
 use crate::common::postgres::{failed as postgres_failed, open as open_postgres};
 
+/// A table's OID, schema and name.
+type Listed = (u32, String, String);
+
 pub(super) struct Session {
     pub(super) client: Client,
     pub(super) settings: Arc<Settings>,
@@ -32,7 +35,7 @@ impl Session {
     }
 
     /// The chosen tables, by name, each with its OID. A partitioned table replaces its partitions if it is published through its root.
-    pub(super) async fn tables(&self) -> Result<Vec<(u32, String, String)>> {
+    pub(super) async fn tables(&self) -> Result<Vec<Listed>> {
         let sql = "WITH roots AS (SELECT c.oid FROM pg_publication_tables p JOIN pg_namespace n ON n.nspname = p.schemaname \
                    JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = p.tablename WHERE p.pubname = $1 AND c.relkind = 'p') \
                    SELECT c.oid, n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
@@ -46,14 +49,12 @@ impl Session {
             .map_err(|error| postgres_failed("list the tables", &error))?;
         let tables = rows.iter().map(|row| (row.get(0), row.get(1), row.get(2)));
         Ok(tables
-            .filter(|(_, schema, name): &(u32, String, String)| {
-                self.settings.selection.takes_table(schema, name)
-            })
+            .filter(|(_, schema, name): &Listed| self.settings.selection.takes_table(schema, name))
             .collect())
     }
 
     /// The chosen partitioned tables whose partitions are all among `tables`. Publishing them includes future partitions.
-    async fn complete_parents(&self, tables: &[(u32, String, String)]) -> Result<Vec<(u32, String, String)>> {
+    async fn complete_parents(&self, tables: &[Listed]) -> Result<Vec<Listed>> {
         let sql = "SELECT c.oid, n.nspname::text, c.relname::text, \
                    NOT EXISTS (SELECT FROM pg_partition_tree(c.oid) WHERE isleaf AND relid::oid <> ALL($1)) \
                    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'p' \
@@ -81,6 +82,10 @@ impl Session {
 
     /// Creates the publication if it is missing and `publication.autocreate.mode` allows it. If the stream `continues`, no snapshot follows.
     pub(super) async fn publish(&mut self, continues: bool) -> Result<()> {
+        self.publish_tables(self.tables().await?, continues).await
+    }
+
+    async fn publish_tables(&self, mut tables: Vec<Listed>, continues: bool) -> Result<()> {
         let name = self.settings.publication.clone();
         let failed = |error: tokio_postgres::Error| {
             postgres_failed(&format!("prepare the publication {name}"), &error)
@@ -97,11 +102,14 @@ impl Session {
             is_via_root.is_some(),
             if self.settings.via_root { " WITH (publish_via_partition_root)" } else { "" },
         );
-        if continues && known && self.settings.publish == "filtered" {
-            self.check_new_tables_are_empty().await?;
+        if known && self.settings.publish != "filtered" {
+            return self.report_unpublished(&tables).await;
+        }
+        if continues && known {
+            self.check_new_tables_are_empty(&tables).await?;
         }
         let quoted = quote(&name);
-        let mut tables = self.tables().await?;
+
         tables.extend(self.complete_parents(&tables).await?);
         let tables = || -> Result<String> {
             if tables.is_empty() {
@@ -116,7 +124,7 @@ impl Session {
         let sql = match (self.settings.publish.as_str(), known) {
             ("filtered", true) => format!("ALTER PUBLICATION {quoted} SET TABLE {}", tables()?),
             ("filtered", false) => format!("CREATE PUBLICATION {quoted} FOR TABLE {}{options}", tables()?),
-            (_, true) => return self.report_unpublished().await,
+
             ("disabled", false) => {
                 return Err(Error::fatal(format!(
                     "there is no publication {name}, and publication.autocreate.mode=disabled forbids creating it"
@@ -125,22 +133,24 @@ impl Session {
             _ => format!("CREATE PUBLICATION {quoted} FOR ALL TABLES{options}"),
         };
         self.client.batch_execute(&sql).await.map_err(failed)?;
-        self.report_unpublished().await
+        // The new publication decides whether partitions are listed, or their roots.
+        self.report_unpublished(&self.tables().await?).await
     }
 
     /// The chosen tables that the publication lacks, each with whether it has ever had rows.
-    async fn unpublished(&self) -> Result<Vec<(String, bool)>> {
+    async fn unpublished(&self, tables: &[Listed]) -> Result<Vec<(String, bool)>> {
         let sql = "SELECT format('%I.%I', n.nspname, c.relname), COALESCE(pg_relation_size(c.oid) > 0, false) \
                    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = ANY($2) \
                    AND (n.nspname, c.relname) NOT IN (SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $1)";
-        let chosen: Vec<_> = self.tables().await?.iter().map(|table| table.0).collect();
+        let chosen: Vec<_> = tables.iter().map(|table| table.0).collect();
         let rows = self.client.query(sql, &[&self.settings.publication, &chosen]).await;
         let rows = rows.map_err(|error| postgres_failed("read the publication", &error))?;
         Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
     }
 
-    async fn check_new_tables_are_empty(&self) -> Result<()> {
-        let Some((table, _)) = self.unpublished().await?.into_iter().find(|(_, has_rows)| *has_rows) else {
+    async fn check_new_tables_are_empty(&self, tables: &[Listed]) -> Result<()> {
+        let Some((table, _)) = self.unpublished(tables).await?.into_iter().find(|(_, has_rows)| *has_rows)
+        else {
             return Ok(());
         };
         Err(Error::fatal(format!(
@@ -153,19 +163,23 @@ impl Session {
     /// Handles tables that were created or replaced while the connector runs.
     pub(super) async fn follow_publication(&mut self) -> Result<()> {
         let is_checked = self.settings.publish == "filtered" || self.settings.selection.lists_tables();
-        if is_checked && !self.unpublished().await?.is_empty() {
-            self.publish(true).await?;
+        if !is_checked {
+            return Ok(());
+        }
+        let tables = self.tables().await?;
+        if !self.unpublished(&tables).await?.is_empty() {
+            self.publish_tables(tables, true).await?;
         }
         Ok(())
     }
 
-    async fn report_unpublished(&self) -> Result<()> {
-        if self.tables().await?.is_empty() {
+    async fn report_unpublished(&self, tables: &[Listed]) -> Result<()> {
+        if tables.is_empty() {
             tracing::warn!(
                 "no table matches the include lists; partitions have their own names unless the publication has publish_via_partition_root"
             );
         }
-        for (table, _) in self.unpublished().await? {
+        for (table, _) in self.unpublished(tables).await? {
             let text = format!(
                 "{table} is not in the publication {}: its changes are not captured",
                 self.settings.publication
@@ -199,6 +213,7 @@ impl Session {
             .collect();
         let mut table = self.table(relation.id, &relation.schema, &relation.name, columns).await?;
         table.identity_has_key = table.layout.key.iter().all(|index| relation.columns[*index].key);
+        table.identity_is_full = table.layout.all_columns(|index| relation.columns[index].key);
         if !table.identity_has_key {
             tracing::warn!(
                 "the replica identity of {}.{} does not cover its key, so deletes have no key: use REPLICA IDENTITY FULL",

@@ -3,6 +3,7 @@
 use connect::data::Decimal;
 use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
 
+use crate::common::cdc::binary_encoding::BinaryEncoding;
 use crate::common::cdc::types::{Decimals, POINT, named};
 use crate::common::hex::read_hex;
 use crate::common::postgres::split_array;
@@ -12,12 +13,16 @@ use crate::common::sql_datetime::{self, Zone};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Times {
     Adaptive,
+    /// Like `Adaptive`, but a TIME always has microseconds.
+    AdaptiveMicros,
     Connect,
 }
 
 /// `interval.handling.mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Durations {
+    /// The setting is absent: months are an error, because they have no fixed length.
+    ExactMicros,
     Micros,
     Text,
 }
@@ -26,6 +31,7 @@ pub(super) enum Durations {
 #[derive(Clone, Debug)]
 pub(super) struct Forms {
     pub(super) decimals: Decimals,
+    pub(super) binary: Option<BinaryEncoding>,
     pub(super) times: Times,
     pub(super) durations: Durations,
     pub(super) unavailable: String,
@@ -54,6 +60,7 @@ enum Reader {
     Float64,
     Text,
     Bytes,
+    EncodedBytes(BinaryEncoding),
     /// With this scale.
     Decimal(i32),
     /// With the scale of each value.
@@ -73,7 +80,7 @@ enum Reader {
     /// With this many fractional digits.
     ZonedMoment(usize),
     ZonedTime,
-    Duration,
+    Duration(Durations),
     Bit,
     Bits,
     Array(Box<Reader>),
@@ -128,11 +135,16 @@ impl Form {
                 }
                 None => form(variable_scale(), Reader::VariableScale),
             },
+            "bytea" if let Some(encoding) = forms.binary => {
+                form(Schema::string(), Reader::EncodedBytes(encoding))
+            }
             "bytea" => form(Schema::bytes(), Reader::Bytes),
             "date" if connect => form(Schema::date(), Reader::ConnectDate),
             "date" => form(named(Schema::int32(), "io.debezium.time.Date"), Reader::Date),
             "time" if connect => form(Schema::time(), Reader::ConnectTime),
-            "time" if fraction <= 3 => form(named(Schema::int32(), "io.debezium.time.Time"), Reader::TimeMs),
+            "time" if fraction <= 3 && forms.times == Times::Adaptive => {
+                form(named(Schema::int32(), "io.debezium.time.Time"), Reader::TimeMs)
+            }
             "time" => form(named(Schema::int64(), "io.debezium.time.MicroTime"), Reader::TimeMicros),
             "timetz" => form(named(Schema::string(), "io.debezium.time.ZonedTime"), Reader::ZonedTime),
             "timestamp" if connect => form(Schema::timestamp(), Reader::ConnectMoment),
@@ -149,7 +161,10 @@ impl Form {
             "interval" if forms.durations == Durations::Text => {
                 form(named(Schema::string(), "io.debezium.time.Interval"), Reader::Text)
             }
-            "interval" => form(named(Schema::int64(), "io.debezium.time.MicroDuration"), Reader::Duration),
+            "interval" => form(
+                named(Schema::int64(), "io.debezium.time.MicroDuration"),
+                Reader::Duration(forms.durations),
+            ),
             "bit" if kind.modifier <= 1 => form(Schema::boolean(), Reader::Bit),
             "bit" | "varbit" => {
                 let length = if kind.modifier < 0 { i32::MAX } else { kind.modifier };
@@ -169,7 +184,11 @@ impl Form {
     pub(super) fn read(&self, text: &str) -> Result<Value> {
         self.reader.read(text).ok_or_else(|| {
             let shown: String = text.chars().take(100).collect();
-            let help = if shown.starts_with("{{") { ": arrays must have one dimension" } else { "" };
+            let help = if shown.starts_with("{{") {
+                ": arrays must have one dimension"
+            } else {
+                self.reader.advice()
+            };
             Error::data(format!("cannot convert {shown} to {:?}{help}", self.reader))
         })
     }
@@ -177,15 +196,17 @@ impl Form {
     /// Returns the placeholder for an unchanged TOAST value, which the server does not send.
     pub(super) fn unavailable(&self, placeholder: &str) -> Result<Value> {
         let scalar = |reader: &Reader| match reader {
-            Reader::Text | Reader::Hstore | Reader::ZonedMoment(_) | Reader::ZonedTime => {
-                Some(Value::from(placeholder))
-            }
+            Reader::Text
+            | Reader::Hstore
+            | Reader::EncodedBytes(_)
+            | Reader::ZonedMoment(_)
+            | Reader::ZonedTime => Some(Value::from(placeholder)),
             Reader::Bytes | Reader::Bits => Some(Value::from(placeholder.as_bytes().to_vec())),
             _ => None,
         };
         let element = |reader: &Reader, byte: u8| match reader {
             Reader::Date | Reader::TimeMs => Some(Value::Int32(byte.into())),
-            Reader::TimeMicros | Reader::MomentMs | Reader::MomentMicros | Reader::Duration => {
+            Reader::TimeMicros | Reader::MomentMs | Reader::MomentMicros | Reader::Duration(_) => {
                 Some(Value::Int64(byte.into()))
             }
             Reader::Boolean | Reader::Bit | Reader::VariableScale => None,
@@ -212,10 +233,10 @@ impl Form {
             | Reader::TimeMicros
             | Reader::MomentMs
             | Reader::MomentMicros
-            | Reader::Duration => Value::Int64(0),
+            | Reader::Duration(_) => Value::Int64(0),
             Reader::Float32 => Value::Float32(0.0),
             Reader::Float64 => Value::Float64(0.0),
-            Reader::Text => Value::from(""),
+            Reader::EncodedBytes(_) | Reader::Text => Value::from(""),
             Reader::Bytes | Reader::Bits => Value::from(Vec::<u8>::new()),
             Reader::Decimal(scale) => Value::Decimal(Decimal::new(0, *scale)),
             Reader::Money(of) => of.read("0").unwrap_or_default(),
@@ -248,6 +269,18 @@ fn variable(number: &Decimal) -> Value {
 }
 
 impl Reader {
+    /// Names the setting for values that it cannot read.
+    fn advice(&self) -> &'static str {
+        match self {
+            Self::Decimal(_) | Self::VariableScale => ": set decimal.handling.mode to string or double",
+            Self::Duration(_) => {
+                ": set interval.handling.mode to string, or to numeric for months of average length"
+            }
+            Self::Array(of) => of.advice(),
+            _ => "",
+        }
+    }
+
     fn read(&self, text: &str) -> Option<Value> {
         let moment = || sql_datetime::read_timestamp(text, Zone::default());
         Some(match self {
@@ -259,11 +292,10 @@ impl Reader {
             Self::Float64 => Value::Float64(text.parse().ok()?),
             Self::Text => Value::from(text),
             Self::Bytes => Value::from(read_hex(text.strip_prefix("\\x")?)?),
+            Self::EncodedBytes(encoding) => encoding.encode(&read_hex(text.strip_prefix("\\x")?)?).into(),
             Self::Hstore => read_hstore(text)?,
             Self::Point => read_point(text)?,
-            Self::Decimal(_) | Self::VariableScale if matches!(text, "NaN" | "Infinity" | "-Infinity") => {
-                Value::Null
-            }
+
             Self::Decimal(scale) => Value::Decimal(text.parse::<Decimal>().ok()?.rescaled(*scale)?),
             Self::VariableScale => variable(&text.parse().ok()?),
             Self::Money(of) => of.read(&text.replace(['$', ','], ""))?,
@@ -286,7 +318,10 @@ impl Reader {
             Self::ZonedTime => {
                 Value::String(sql_datetime::write_time(sql_datetime::read_zoned_time(text)?) + "Z")
             }
-            Self::Duration => Value::Int64(read_duration(text)?),
+            Self::Duration(Durations::ExactMicros) if text.split('T').next()?.contains(['Y', 'M']) => {
+                return None;
+            }
+            Self::Duration(_) => Value::Int64(read_duration(text)?),
             Self::Bit => Value::Boolean(text == "1"),
             Self::Bits => {
                 // The text has the most significant bit first, and the bytes are little-endian.
@@ -364,6 +399,7 @@ mod tests {
         let forms = |decimals, times| Forms {
             decimals,
             times,
+            binary: None,
             durations: Durations::Micros,
             unavailable: "?".to_owned(),
         };

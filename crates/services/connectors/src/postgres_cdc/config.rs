@@ -8,7 +8,7 @@ use connect::config::{Config, ConfigKey, Type, Validator, Width};
 use super::columns::{Durations, Forms, Times};
 use crate::common::cdc::config::{SnapshotMode, key, patterns};
 use crate::common::cdc::heartbeat::{self, Heartbeat};
-use crate::common::cdc::include_exclude::Selection;
+use crate::common::cdc::include_exclude::{self, Selection};
 use crate::common::cdc::signal;
 use crate::common::cdc::transaction_metadata::{self, TransactionMetadata};
 use crate::common::cdc::types::Decimals;
@@ -19,7 +19,7 @@ const POSTGRES: &str = "Postgres";
 const EVENTS: &str = "Events";
 
 pub(super) const KEYS: &[ConfigKey] =
-    joined!(OWN_KEYS, signal::KEYS, heartbeat::KEYS, transaction_metadata::KEYS);
+    joined!(OWN_KEYS, include_exclude::KEYS, signal::KEYS, heartbeat::KEYS, transaction_metadata::KEYS);
 
 const OWN_KEYS: &[ConfigKey] = &[
     key("database.hostname", Type::String, "Host name of the database server.").shown(POSTGRES, 1, Width::Medium, "Hostname"),
@@ -87,7 +87,7 @@ const OWN_KEYS: &[ConfigKey] = &[
         .default("adaptive")
         .validator(Validator::OneOfAnyCase(&["adaptive", "adaptive_time_microseconds", "connect"]))
         .shown(EVENTS, 2, Width::Short, "Time Precision"),
-    key("interval.handling.mode", Type::String, "Representation of INTERVAL: a number of microseconds, or a string.")
+    key("interval.handling.mode", Type::String, "Representation of INTERVAL: a number of microseconds, or a string. Unless it is set, one with months is an error.")
         .default("numeric")
         .validator(Validator::OneOfAnyCase(&["numeric", "string"])),
     key("unavailable.value.placeholder", Type::String, "Placeholder for an unchanged large (TOAST) value, which the server does not send.")
@@ -167,20 +167,23 @@ impl Settings {
                 _ => SnapshotMode::Initial,
             },
             forms: Forms {
+                binary: selection.binary,
                 decimals: match &*word("decimal.handling.mode") {
                     "double" => Decimals::Double,
                     "string" => Decimals::Text,
                     _ => Decimals::Precise,
                 },
-                times: if word("time.precision.mode") == "connect" {
-                    Times::Connect
-                } else {
-                    Times::Adaptive
+                times: match &*word("time.precision.mode") {
+                    "connect" => Times::Connect,
+                    "adaptive" => Times::Adaptive,
+                    _ => Times::AdaptiveMicros,
                 },
                 durations: if word("interval.handling.mode") == "string" {
                     Durations::Text
-                } else {
+                } else if config.originals().contains_key("interval.handling.mode") {
                     Durations::Micros
+                } else {
+                    Durations::ExactMicros
                 },
                 unavailable: text("unavailable.value.placeholder"),
             },

@@ -24,21 +24,21 @@ pub(super) struct RelationColumn {
 
 /// One message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum Change<'a> {
     Relation(Relation),
     Insert {
         relation: u32,
-        new: Vec<Cell>,
+        new: Vec<Cell<'a>>,
     },
     /// `old` is the whole old row or only its key, if the server sends it.
     Update {
         relation: u32,
-        old: Option<Vec<Cell>>,
-        new: Vec<Cell>,
+        old: Option<Vec<Cell<'a>>>,
+        new: Vec<Cell<'a>>,
     },
     Delete {
         relation: u32,
-        old: Vec<Cell>,
+        old: Vec<Cell<'a>>,
     },
     Truncate {
         relations: Vec<u32>,
@@ -76,7 +76,7 @@ impl<'a> Reader<'a> {
         Some(text)
     }
 
-    fn row(&mut self) -> Option<Vec<Cell>> {
+    fn row(&mut self) -> Option<Vec<Cell<'a>>> {
         let count = self.short()?;
         let mut cells = Vec::with_capacity(count.into());
         for _ in 0..count {
@@ -85,7 +85,7 @@ impl<'a> Reader<'a> {
                 b'u' => Cell::Unchanged,
                 b't' => {
                     let length = self.int()?;
-                    Cell::Text(String::from_utf8_lossy(self.bytes(length as usize)?).into_owned())
+                    Cell::Text(String::from_utf8_lossy(self.bytes(length as usize)?))
                 }
                 _ => return None,
             });
@@ -95,12 +95,12 @@ impl<'a> Reader<'a> {
 }
 
 /// Reads a message.
-pub(super) fn read(bytes: &[u8]) -> Result<Change> {
+pub(super) fn read(bytes: &[u8]) -> Result<Change<'_>> {
     let mut reader = Reader(bytes);
     read_change(&mut reader).ok_or_else(|| Error::fatal("the server sent a change that cannot be read"))
 }
 
-fn read_change(reader: &mut Reader<'_>) -> Option<Change> {
+fn read_change<'a>(reader: &mut Reader<'a>) -> Option<Change<'a>> {
     Some(match reader.byte()? {
         b'R' => {
             let (id, schema, name) = (reader.int()?, reader.text()?, reader.text()?);
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn a_message_that_is_cut_anywhere_is_an_error_and_no_panic() {
         let mut update = b"U\0\0\0\x07K\0\x02t\0\0\0\x011nN\0\x02t\0\0\0\x012u".to_vec();
-        let text = |text: &str| Cell::Text(text.to_owned());
+        let text = |text: &str| Cell::Text(text.to_owned().into());
         let expect = Change::Update {
             relation: 7,
             old: Some(vec![text("1"), Cell::Null]),

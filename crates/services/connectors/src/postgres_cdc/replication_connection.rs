@@ -26,6 +26,10 @@ const POSTGRES_EPOCH: i64 = 946_684_800_000_000;
 /// Session options that fix the text formats of values.
 const OPTIONS: &str = "-c DateStyle=ISO -c IntervalStyle=iso_8601 -c bytea_output=hex -c extra_float_digits=1 -c TimeZone=UTC -c lc_monetary=C";
 
+const READ_BYTES: usize = 128 << 10;
+/// The pause after a short read. The server sends each change by itself, and a wake-up for each would cost more than decoding it.
+const COALESCE_TIME: Duration = Duration::from_millis(1);
+
 /// An event of the replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
@@ -89,25 +93,27 @@ impl Log {
         self.socket.flush().await.map_err(|error| broken(&error))
     }
 
-    /// Returns the type and body of the next message. It is cancellation safe.
+    /// Returns the type and body of the next message, if it has arrived.
+    fn buffered(&mut self) -> Result<Option<(u8, Bytes)>> {
+        let Some(&[kind, a, b, c, d]) = self.received.first_chunk() else { return Ok(None) };
+        let length = (u32::from_be_bytes([a, b, c, d]) as usize).checked_sub(4).ok_or_else(malformed)?;
+        if self.received.len() - 5 < length {
+            return Ok(None);
+        }
+        self.received.advance(5);
+        Ok(Some((kind, self.received.split_to(length).freeze())))
+    }
+
+    /// Waits for the next message. It is cancellation safe.
     async fn receive(&mut self) -> Result<(u8, Bytes)> {
         loop {
-            if let Some(length) = self.received.get(1..5) {
-                let length =
-                    u32::from_be_bytes(length.try_into().expect("the slice has four bytes")) as usize;
-                if length < 4 {
-                    return Err(malformed());
-                }
-                if self.received.len() > length {
-                    let mut message = self.received.split_to(length + 1);
-                    let kind = message[0];
-                    message.advance(5);
-                    return Ok((kind, message.freeze()));
-                }
-                self.received.reserve(length + 1 - self.received.len());
+            if let Some(message) = self.buffered()? {
+                return Ok(message);
             }
-            let read = self.socket.read_buf(&mut self.received).await.map_err(|error| broken(&error))?;
-            if read == 0 {
+            if self.received.capacity() - self.received.len() < READ_BYTES / 8 {
+                self.received.reserve(READ_BYTES);
+            }
+            if self.socket.read_buf(&mut self.received).await.map_err(|error| broken(&error))? == 0 {
                 return Err(Error::retriable("the server has closed the replication connection"));
             }
         }
@@ -202,7 +208,7 @@ impl Log {
                 _ => {}
             }
         }
-        let (sender, events) = mpsc::channel(settings.batch.max(16));
+        let (sender, events) = mpsc::channel(16);
         let (applied, safe) = watch::channel(confirmed);
         let interval = settings.status_interval;
         let task = tokio::spawn(async move {
@@ -210,39 +216,45 @@ impl Log {
                 let _ = sender.send(Err(error)).await;
             }
         });
-        Ok(Reader { events, applied, task })
+        Ok(Reader { events, batch: Default::default(), applied, task })
     }
 
     async fn follow(
         &mut self,
-        events: &mpsc::Sender<Result<Event>>,
+        events: &mpsc::Sender<Result<Vec<Event>>>,
         mut safe: watch::Receiver<u64>,
         interval: Duration,
     ) -> Result<()> {
         let mut due = Instant::now() + interval;
-        let mut waiting = std::collections::VecDeque::new();
+        let (mut waiting, mut bytes) = (Vec::new(), 0);
         loop {
             let full = !waiting.is_empty();
             tokio::select! {
                 permit = events.reserve(), if full => {
                     let Ok(permit) = permit else { return Ok(()) };
-                    if let Some(event) = waiting.pop_front() {
-                        permit.send(Ok(event));
+                    permit.send(Ok(std::mem::take(&mut waiting)));
+                    if std::mem::take(&mut bytes) < READ_BYTES / 16 {
+                        tokio::time::sleep(COALESCE_TIME).await;
                     }
                 }
                 message = self.receive(), if !full => {
-                    let (kind, body) = message?;
-                    match kind {
-                        b'd' => {
-                            let (event, asked) = read_event(body)?;
-                            waiting.extend(event);
-                            if asked {
-                                due = Instant::now();
+                    let mut next = Some(message?);
+                    while let Some((kind, body)) = next {
+                        bytes += body.len();
+                        match kind {
+                            b'd' => {
+                                let (event, asked) = read_event(body)?;
+                                waiting.extend(event);
+                                if asked {
+                                    due = Instant::now();
+                                }
                             }
+                            b'E' => return Err(refused("read the replication stream", &body)),
+                            b'c' => return Err(Error::retriable("the server has ended the replication stream")),
+                            _ => {}
                         }
-                        b'E' => return Err(refused("read the replication stream", &body)),
-                        b'c' => return Err(Error::retriable("the server has ended the replication stream")),
-                        _ => {}
+                        // An error waits until the changes before it are delivered.
+                        next = if self.received.starts_with(b"d") { self.buffered()? } else { None };
                     }
                 }
                 changed = safe.changed() => if changed.is_err() { return Ok(()) },
@@ -323,7 +335,7 @@ fn read_event(mut body: Bytes) -> Result<(Option<Event>, bool)> {
                 let lsn = body.try_get_u64()?;
                 body.try_get_u64()?;
                 body.try_get_u64()?;
-                let mut data = body.clone();
+                let mut data = &body[..];
                 let event = match data.try_get_u8()? {
                     b'B' => {
                         data.try_get_u64()?;
@@ -335,7 +347,7 @@ fn read_event(mut body: Bytes) -> Result<(Option<Event>, bool)> {
                         data.try_get_u64()?;
                         Event::Commit { end: data.try_get_u64()? }
                     }
-                    _ => Event::Change { lsn, data: body.clone() },
+                    _ => Event::Change { lsn, data: std::mem::take(&mut body) },
                 };
                 (Some(event), false)
             }
@@ -363,18 +375,24 @@ fn status(position: u64) -> Vec<u8> {
 
 /// The receiving end of the replication stream.
 pub(super) struct Reader {
-    events: mpsc::Receiver<Result<Event>>,
+    events: mpsc::Receiver<Result<Vec<Event>>>,
+    batch: std::vec::IntoIter<Event>,
     applied: watch::Sender<u64>,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl Reader {
-    /// Returns the next event. It is cancellation safe.
-    pub(super) async fn next(&mut self) -> Result<Event> {
-        self.events
-            .recv()
-            .await
-            .unwrap_or_else(|| Err(Error::retriable("the replication stream has stopped")))
+    /// Returns the next event of the current batch.
+    pub(super) fn buffered(&mut self) -> Option<Event> {
+        self.batch.next()
+    }
+
+    /// Waits for the next batch, once the current one is empty. It is cancellation safe.
+    pub(super) async fn fill(&mut self) -> Result<()> {
+        let batch =
+            self.events.recv().await.ok_or_else(|| Error::retriable("the replication stream has stopped"))?;
+        self.batch = batch?.into_iter();
+        Ok(())
     }
 
     /// Confirms an LSN, which lets the server discard the WAL before it.

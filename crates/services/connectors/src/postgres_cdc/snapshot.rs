@@ -58,6 +58,8 @@ impl Snapshot {
         let mut tables = session.tables().await?;
         if let Some(request) = &request {
             request.select(&mut tables, |(_, schema, name)| format!("{schema}.{name}"));
+        } else {
+            tables.retain(|(_, schema, name)| session.settings.selection.snapshot.takes(schema, name));
         }
         tables.reverse();
         let numbers: Vec<u32> = tables.iter().map(|(number, ..)| *number).collect();
@@ -132,9 +134,14 @@ impl Snapshot {
                 let is_partitioned: bool =
                     kind.map_err(|error| postgres_failed("read the catalog", &error))?.get(0);
                 let only = if is_partitioned { "" } else { "ONLY " };
-                let filter =
-                    self.request.as_ref().map(|request| request.filter(&schema, &name)).unwrap_or_default();
-                let sql = format!("SELECT {columns} FROM {only}{}.{}{filter}", quote(&schema), quote(&name));
+                let whole = format!("{only}{}.{}", quote(&schema), quote(&name));
+                let from = match &self.request {
+                    Some(request) => whole + &request.filter(&schema, &name),
+                    None => {
+                        self.session.settings.selection.snapshot.subquery(&schema, &name).unwrap_or(whole)
+                    }
+                };
+                let sql = format!("SELECT {columns} FROM {from}");
                 let rows = self.session.client.simple_query_raw(&sql).await;
                 let rows = rows.map_err(|error| postgres_failed(&format!("read {schema}.{name}"), &error))?;
                 self.open = Some((table, Box::pin(rows)));
@@ -149,7 +156,7 @@ impl Snapshot {
                     continue;
                 }
             };
-            let cell = |index: usize| row.get(index).map_or(Cell::Null, |text| Cell::Text(text.to_owned()));
+            let cell = |index: usize| row.get(index).map_or(Cell::Null, |text| Cell::Text(text.into()));
             let cells: Vec<_> = (0..row.len()).map(cell).collect();
             let row = match table.row(&cells, &self.session.settings.forms.unavailable) {
                 Ok(row) => row,

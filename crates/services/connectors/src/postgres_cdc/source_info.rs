@@ -1,5 +1,6 @@
 //! The `source` block of a PostgreSQL change event.
 
+use std::fmt::Write;
 use std::sync::{Arc, LazyLock};
 
 use connect::{Result, Schema, SchemaRef, Struct, Value};
@@ -38,10 +39,12 @@ pub(super) static SOURCE: LazyLock<SchemaRef> = LazyLock::new(|| {
 /// The `source` of a PostgreSQL change.
 pub(super) fn source(table: &Layout, origin: &Origin) -> Result<Struct> {
     let lsn = |lsn: u64| Value::Int64(i64::try_from(lsn).unwrap_or(i64::MAX));
-    let sequence = {
-        let last = origin.last_commit.map_or("null".to_owned(), |lsn| format!("\"{lsn}\""));
-        format!("[{last},\"{}\"]", origin.lsn)
-    };
+    let mut sequence = String::with_capacity(48);
+    match origin.last_commit {
+        Some(last) => write!(sequence, r#"["{last}","{}"]"#, origin.lsn),
+        None => write!(sequence, r#"[null,"{}"]"#, origin.lsn),
+    }
+    .expect("a string takes any text");
     let source = vec![
         Value::from(env!("CARGO_PKG_VERSION")),
         Value::from("postgresql"),

@@ -236,11 +236,15 @@ impl Stream {
         let (mut records, deadline) = (Vec::new(), Instant::now() + self.settings.patience);
         self.beat(&mut records).await?;
         while records.len() < self.settings.batch && !self.is_paused() {
+            if let Some(event) = self.log.buffered() {
+                self.take(event, &mut records).await?;
+                continue;
+            }
             // Wait for the first change, then add only those that have already arrived.
             let deadline =
                 if records.is_empty() { deadline } else { Instant::now() + Duration::from_millis(1) };
-            let Ok(event) = tokio::time::timeout_at(deadline, self.log.next()).await else { break };
-            self.take(event?, &mut records).await?;
+            let Ok(filled) = tokio::time::timeout_at(deadline, self.log.fill()).await else { break };
+            filled?;
         }
         Ok(records)
     }
@@ -347,7 +351,7 @@ impl Stream {
         Some(offset(self.seen, None, self.origin.micros))
     }
 
-    async fn change(&mut self, change: Change) -> Result<Vec<ConnectRecord>> {
+    async fn change(&mut self, change: Change<'_>) -> Result<Vec<ConnectRecord>> {
         let skipped = |operation: &str| self.settings.selection.skips(operation);
         let (relation, operation, old, new) = match change {
             Change::Relation(relation) => {
@@ -387,7 +391,7 @@ impl Stream {
         }
         let placeholder = &self.settings.forms.unavailable;
         // Take unchanged TOAST values from the old row, if it was sent.
-        let new = new.map(|new| match &old {
+        let new: Option<Vec<_>> = new.map(|new| match &old {
             Some(old) => new
                 .into_iter()
                 .zip(old)
@@ -397,8 +401,15 @@ impl Stream {
                 .collect(),
             None => new,
         });
-        let row =
-            |cells: &Option<Vec<Cell>>| cells.as_ref().map(|cells| table.row(cells, placeholder)).transpose();
+        if let (Some(old), Some(new), true) = (&old, &new, self.settings.selection.skips_unchanged)
+            && table.identity_is_full
+            && table.layout.all_columns(|index| old.get(index) == new.get(index))
+        {
+            return Ok(Vec::new());
+        }
+        let row = |cells: &Option<Vec<Cell<'_>>>| {
+            cells.as_ref().map(|cells| table.row(cells, placeholder)).transpose()
+        };
         let (mut before, after) = match (row(&old), row(&new)) {
             (Ok(before), Ok(after)) => (before, after),
             (Err(error), _) | (_, Err(error)) => {
@@ -411,7 +422,8 @@ impl Stream {
         if let Some(before) = before.as_mut().filter(|_| !table.identity_has_key) {
             before.key = None;
         }
-        let (source, mut records) = (source_info::source(&table.layout, &self.origin)?, Vec::new());
+        let (source, mut records) =
+            (source_info::source(&table.layout, &self.origin)?, Vec::with_capacity(1));
         envelope::change(
             &table.layout,
             (before, after),

@@ -1,6 +1,8 @@
 //! A PostgreSQL table: converts its rows, which the server sends as text.
 
-use connect::{ConnectRecord, Error, Result, Value};
+use std::borrow::Cow;
+
+use connect::{ConnectRecord, Result, Value};
 
 use super::columns::{Form, SqlType};
 use super::config::Settings;
@@ -24,15 +26,17 @@ pub(super) struct Table {
     columns: Vec<(Described, Form)>,
     /// Whether the replica identity covers the key. If not, the key of an old row is unknown.
     pub(super) identity_has_key: bool,
+    /// Whether it covers all captured columns.
+    pub(super) identity_is_full: bool,
 }
 
 /// A value as the server sends it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Cell {
+pub(super) enum Cell<'a> {
     Null,
     /// A TOAST value that did not change.
     Unchanged,
-    Text(String),
+    Text(Cow<'a, str>),
 }
 
 impl Table {
@@ -57,21 +61,21 @@ impl Table {
             &settings.selection,
             &source_info::SOURCE,
         )?;
-        Ok(Self { layout, columns: described.into_iter().zip(forms).collect(), identity_has_key: true })
+        Ok(Self {
+            layout,
+            columns: described.into_iter().zip(forms).collect(),
+            identity_has_key: true,
+            identity_is_full: true,
+        })
     }
 
     /// Converts a row. An old row may have values only in the columns of the replica identity.
-    pub(super) fn row(&self, cells: &[Cell], placeholder: &str) -> Result<Row> {
+    pub(super) fn row(&self, cells: &[Cell<'_>], placeholder: &str) -> Result<Row> {
         let Layout { namespace, name, .. } = &self.layout;
         let read = |index: usize| {
             let (described, form) = &self.columns[index];
             let value = match cells.get(index) {
-                Some(Cell::Text(text)) => form.read(text).and_then(|value| match value {
-                    Value::Null if described.required => Err(Error::data(format!(
-                        "{text} in a NOT NULL column needs decimal.handling.mode=string or double"
-                    ))),
-                    value => Ok(value),
-                }),
+                Some(Cell::Text(text)) => form.read(text),
                 Some(Cell::Unchanged) => form.unavailable(placeholder),
                 _ if described.required => Ok(form.nothing()),
                 _ => Ok(Value::Null),
@@ -81,9 +85,9 @@ impl Table {
         self.layout.row(read, |index| cells.get(index) == Some(&Cell::Unchanged))
     }
 
-    pub(super) fn as_text(&self, cells: &[Cell]) -> ConnectRecord {
+    pub(super) fn as_text(&self, cells: &[Cell<'_>]) -> ConnectRecord {
         self.layout.dead_letter(|index| match cells.get(index)? {
-            Cell::Text(text) => Some(text.clone()),
+            Cell::Text(text) => Some(text.to_string()),
             _ => None,
         })
     }

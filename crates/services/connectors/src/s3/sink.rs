@@ -17,7 +17,8 @@ pub(crate) const PLUGIN: Plugin = Plugin {
     tasks: Tasks::Sink(|| Box::new(ObjectSinkTask::new(BACKEND))),
 };
 
-const BACKEND: Backend = Backend { keys: KEYS, validate: object_storage::check_bucket, open };
+const BACKEND: Backend =
+    Backend { keys: KEYS, validate: object_storage::check_bucket, open, has_hdfs_names: false };
 
 fn open(config: &Config) -> Result<Store> {
     let encryption =

@@ -49,6 +49,11 @@ pub(super) fn parse(text: &str) -> Option<Vec<Value>> {
     Some(values)
 }
 
+/// Returns the severity of a parsed event, if it is a number and not a word.
+pub(super) fn severity(event: &[Value]) -> Option<i32> {
+    event.get(HEADER_FIELDS.len() - 1)?.as_str()?.trim().parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     #[test]
@@ -58,6 +63,7 @@ mod tests {
             super::Value::Array(values).to_string(),
             "[a|b, p, 1, 100, n, High, {msg=x = y\n, url=/?q=1, é=}]"
         );
+        assert_eq!(super::severity(&super::parse("CEF:0|a|p|1|100|n|10|").unwrap()), Some(10));
         assert!(super::parse("CEF:0|a|b").is_none());
     }
 }

@@ -76,14 +76,15 @@ pub(super) fn record(
             .map_or_else(|| ("RFC3164", rfc3164(rest, now, zone)), |message| ("RFC5424", message)),
         None => ("UNKNOWN", Message { text: raw, ..Message::default() }),
     };
-    let (peer, severity) = (peer.to_canonical().to_string(), priority.map(|(priority, _)| priority & 7));
+    let (peer, level) = (peer.to_canonical().to_string(), priority.map(|(priority, _)| priority & 7));
     let event = cef::parse(message.text);
+    let severity = event.as_deref().and_then(cef::severity);
     let mut values = vec![
         if event.is_some() { "CEF" } else { kind }.into(),
         message.text.into(),
         message.host.into(),
         message.version.into(),
-        severity.into(),
+        level.into(),
         message.app.filter(|_| message.version.is_none()).into(),
         priority.map(|(priority, _)| priority >> 3).into(),
         severity.into(),
@@ -222,10 +223,11 @@ mod tests {
         ] {
             let parsed = parse(raw);
             parsed.value.check(&VALUE).unwrap();
+            assert_eq!(parsed.value.field("severity"), Some(&Value::Null));
             let fields = [
                 "type",
                 "facility",
-                "severity",
+                "level",
                 "host",
                 "appName",
                 "processId",

@@ -40,7 +40,7 @@ impl Heartbeat {
             config.optional("heartbeat.topics.prefix").unwrap_or(config.string("topic.heartbeat.prefix"));
         Self {
             interval: config.millis("heartbeat.interval.ms"),
-            topic: topic_name(&format!("{prefix}.{server}")).into(),
+            topic: topic_name(&[prefix, server].join(config.string("topic.delimiter"))).into(),
             server: server.to_owned(),
             query: Some(config.string("heartbeat.action.query").to_owned()).filter(|query| !query.is_empty()),
             last: None,

@@ -1,11 +1,21 @@
 //! The settings that all CDC connectors share: which tables, columns and operations are captured, and under which name.
 
-use connect::config::{Config, ConfigKey, Properties};
+use connect::config::{Config, ConfigKey, Properties, Type};
 use connect::{Error, Result};
 use formats::regex::Regex;
 
+use super::binary_encoding::{self, BinaryEncoding};
 use super::column_masking::Mask;
+use super::config::key;
 use super::name_adjustment::Adjustment;
+use super::snapshot_scope::{self, SnapshotScope};
+use crate::common::config_keys::joined;
+
+pub(crate) const KEYS: &[ConfigKey] = joined!(snapshot_scope::KEYS, RECORD_KEYS);
+const RECORD_KEYS: &[ConfigKey] = &[binary_encoding::KEY,
+key("topic.delimiter", Type::String, "What replaces the dots between the parts of topic names.").default("."),
+key("skip.messages.without.change", Type::Boolean, "Whether an update that changes no captured column is skipped. PostgreSQL needs REPLICA IDENTITY FULL for it.").default("false"),
+];
 
 /// Returns the key that is invalid in a way that its own validator cannot see, and the reason.
 pub(crate) fn check(
@@ -68,6 +78,10 @@ pub(crate) fn whole(pattern: &str) -> Result<Regex> {
 pub(crate) struct Selection {
     pub(crate) prefix: String,
     pub(crate) tombstones: bool,
+    pub(crate) delimiter: String,
+    pub(crate) skips_unchanged: bool,
+    pub(crate) snapshot: SnapshotScope,
+    pub(crate) binary: Option<BinaryEncoding>,
     pub(crate) field_names: Adjustment,
     pub(crate) schema_names: Adjustment,
     /// `signal.data.collection`.
@@ -106,6 +120,10 @@ impl Selection {
                 .or_else(|| config.optional("database.server.name"))
                 .unwrap_or_default()
                 .to_owned(),
+            delimiter: config.string("topic.delimiter").to_owned(),
+            skips_unchanged: config.boolean("skip.messages.without.change"),
+            snapshot: SnapshotScope::of(config)?,
+            binary: BinaryEncoding::of(config),
             tombstones: config.boolean("tombstones.on.delete"),
             skipped: config.list("skipped.operations").iter().map(|one| one.to_ascii_lowercase()).collect(),
             is_skipping_explicit: config.originals().contains_key("skipped.operations"),
@@ -153,6 +171,11 @@ impl Selection {
     pub(crate) fn is_signal_table(&self, namespace: &str, table: &str) -> bool {
         self.signal_table()
             .is_some_and(|own| own.0.eq_ignore_ascii_case(namespace) && own.1.eq_ignore_ascii_case(table))
+    }
+
+    /// Whether any column may be masked or left out.
+    pub(crate) fn hides_columns(&self) -> bool {
+        !(self.masks.is_empty() && self.columns.include.is_empty() && self.columns.exclude.is_empty())
     }
 
     /// The mask for `namespace.table.column`.

@@ -102,7 +102,7 @@ impl Layout {
             let default = default.clone().filter(|value| *required && mask.is_none() && !value.is_null());
             (&*names[*index], Schema { optional: !required, default, ..(*schema).clone() })
         });
-        let topic = topic_name(&format!("{}.{namespace}.{name}", selection.prefix));
+        let topic = topic_name(&[&selection.prefix, namespace, name].join(&selection.delimiter));
         let prefix = selection.schema_names.schema(&topic);
         let value_schema: SchemaRef =
             Schema::structure(value_fields).named(format!("{prefix}.Value")).optional().into();
@@ -139,6 +139,11 @@ impl Layout {
             key: if key.is_empty() { None } else { Some(Struct::of(self.key_schema.clone(), key)?) },
             value: Struct::of(self.value_schema.clone(), value)?,
         })
+    }
+
+    /// Whether `holds` is true for the index of each column of the key and the value.
+    pub(crate) fn all_columns(&self, holds: impl Fn(usize) -> bool) -> bool {
+        self.key.iter().copied().chain(self.value.iter().map(|(index, _)| *index)).all(holds)
     }
 
     /// The dead letter for a row that cannot be converted, without its masked and excluded columns.

@@ -52,7 +52,8 @@ pub(crate) struct TransactionMetadata {
 
 impl TransactionMetadata {
     pub(crate) fn of(config: &Config, prefix: &str) -> Self {
-        let topic = topic_name(&format!("{prefix}.{}", config.string("topic.transaction")));
+        let topic =
+            topic_name(&[prefix, config.string("topic.transaction")].join(config.string("topic.delimiter")));
         let topic = config.boolean("provide.transaction.metadata").then(|| topic.into());
         Self { topic, id: String::new(), total: 0, counts: IndexMap::new() }
     }

@@ -137,24 +137,23 @@ impl Layout {
         Ok((folder, time))
     }
 
+    /// Returns a name up to its offsets.
+    ///
     /// The directory has the topic after transforms. The file name has the `origin` topic, to which the offset belongs, so that
     /// topics that are routed to one directory cannot overwrite each other.
-    pub(super) fn path(
-        &self,
-        partition: &TopicPartition,
-        origin: &str,
-        folder: &str,
-        first: i64,
-        extension: &str,
-    ) -> String {
+    pub(super) fn prefix(&self, partition: &TopicPartition, origin: &str, folder: &str) -> String {
         let (topic, file) = (&partition.topic, &self.file);
-        let name = format!(
-            "{origin}{file}{}{file}{first:0width$}{extension}",
-            partition.partition,
-            width = self.digits
-        );
+        let name = format!("{origin}{file}{}{file}", partition.partition);
         let parts = [&*self.top, topic, folder, &name];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&self.folder)
+    }
+
+    pub(super) fn offsets(&self, first: i64, last: Option<i64>) -> String {
+        let width = self.digits;
+        match last {
+            Some(last) => format!("{first:0width$}{}{last:0width$}", self.file),
+            None => format!("{first:0width$}"),
+        }
     }
 }
 

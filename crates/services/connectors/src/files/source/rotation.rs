@@ -5,10 +5,21 @@ use connect::{Result, SourceTaskContext};
 use super::rows::Format;
 use super::tail::{self, Entry, Tail};
 
-/// Whether a name is that of `current` with a number or a date appended, as in `app.log.1`.
-fn is_rotated_name((path, ..): &Entry, (current, ..): &Entry) -> bool {
-    let suffix = path.as_os_str().as_encoded_bytes().strip_prefix(current.as_os_str().as_encoded_bytes());
-    suffix.is_some_and(|suffix| suffix.iter().all(|byte| byte.is_ascii_digit() || b".-_".contains(byte)))
+fn name((path, ..): &Entry) -> &[u8] {
+    path.as_os_str().as_encoded_bytes()
+}
+
+/// Returns the entries that have the name `current` with a number or a date appended, as in `app.log.1`. `candidates` are sorted by name.
+fn rotations(current: &[u8], candidates: &[usize], entries: &[Entry]) -> Vec<usize> {
+    let first = candidates.partition_point(|index| name(&entries[*index]) < current);
+    let mut found: Vec<_> = candidates[first..]
+        .iter()
+        .map_while(|index| Some((*index, name(&entries[*index]).strip_prefix(current)?)))
+        .filter(|(_, suffix)| suffix.iter().all(|byte| byte.is_ascii_digit() || b".-_".contains(byte)))
+        .map(|(index, _)| index)
+        .collect();
+    found.sort_unstable();
+    found
 }
 
 /// Starts the files with a matching name, and the rotated ones that have unread records. `entries` are sorted by modification time.
@@ -24,17 +35,14 @@ pub(super) fn begin_all(
         .map(|entry| tail::begin(wanted, entry, stored(entry), format))
         .collect::<Result<Vec<_>>>()?;
     let position = |tail: &Option<Tail>| tail.as_ref().map_or(0, Tail::consumed);
-    let (named, others): (Vec<_>, Vec<_>) = (0..entries.len()).partition(|index| entries[*index].2);
+    let (named, mut others): (Vec<_>, Vec<_>) = (0..entries.len()).partition(|index| entries[*index].2);
+    others.sort_unstable_by_key(|index| name(&entries[*index]));
     let mut is_wanted: Vec<_> = entries.iter().map(|entry| entry.2).collect();
     for current in named {
         if position(&tails[current]) > 0 {
             continue;
         }
-        let rotated: Vec<_> = others
-            .iter()
-            .copied()
-            .filter(|index| is_rotated_name(&entries[*index], &entries[current]))
-            .collect();
+        let rotated = rotations(name(&entries[current]), &others, entries);
         // After a copy and a truncation, the offset of the current file fits the copy.
         for &index in &rotated {
             if position(&tails[index]) == 0 {

@@ -103,11 +103,13 @@ impl Directory {
         if policy.starts_with("MOVE") && config.string("finished.path").is_empty() {
             return Err(Error::config("finished.path: set it, or set cleanup.policy to DELETE or NONE"));
         }
-        if let Some(name) = ["finished.path", "error.path"]
-            .into_iter()
-            .find(|name| path(name) == input && (policy.starts_with("MOVE") || *name == "error.path"))
+        if policy == "MOVEBYDATE"
+            && path("finished.path") == input
+            && config.boolean("input.path.walk.recursively")
         {
-            return Err(Error::config(format!("{name}: it must differ from input.path")));
+            return Err(Error::config(
+                "finished.path: it must differ from input.path, or the moved files would be read again",
+            ));
         }
         let pattern = Regex::new(&format!("^(?:{})$", config.string("input.file.pattern")));
         Ok(Self {
@@ -215,8 +217,12 @@ impl Directory {
         self.move_into(file, &self.errors)
     }
 
-    /// An earlier file of the same name is kept, and this one gets a number.
+    /// An earlier file of the same name is kept, and this one gets a number. Within the input directory, a file stays where it is, because under
+    /// another name it would be read again.
     fn move_into(&self, file: &SpoolFile, folder: &Path) -> Result<PathBuf> {
+        if folder == self.input {
+            return Ok(file.path.clone());
+        }
         let first = folder.join(if self.keeps_path {
             &file.name
         } else {

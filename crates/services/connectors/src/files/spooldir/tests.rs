@@ -309,3 +309,19 @@ async fn a_row_of_empty_cells_within_a_table_is_a_record() {
         ["{a=1,b=2}", "{a=,b=}", "{a=3,b=4}"]
     );
 }
+
+#[tokio::test]
+async fn a_file_that_would_move_onto_itself_stays() {
+    let spool = Spool::with(&[("a", b"1\n"), ("b", b"2\n")]);
+    let input = spool.folder.path().join("in").display().to_string();
+    let mut task = spool.task(&LINES, &[("finished.path", &input), ("error.path", &input)]).await;
+    store(&spool.offsets, &polled(&mut *task, 2).await.unwrap(), &spool.context);
+    let stored: Vec<_> =
+        spool.offsets.all().into_iter().map(|(partition, offset)| (Arc::new(partition), offset)).collect();
+    assert!(stored.iter().all(|(_, offset)| offset.contains_key("finished")));
+    task.commit(&stored).await.unwrap();
+    for _ in 0..10 {
+        assert_eq!(task.poll().await.unwrap(), []);
+    }
+    assert!(spool.has("in/a") && spool.has("in/b"));
+}

@@ -25,6 +25,10 @@ const STORES: [(&str, &[&str]); 5] = [
     ("ssl.key.password", &["keypassword"]),
 ];
 
+pub(crate) fn is_store_parameter(name: &str) -> bool {
+    STORES.iter().any(|(_, names)| names.contains(&name))
+}
+
 const HEADER: usize = 4;
 /// The request for TLS is the start of the handshake response, with the capability CLIENT_SSL.
 const TLS_REQUEST: usize = 32;

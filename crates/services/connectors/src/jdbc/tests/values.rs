@@ -6,6 +6,7 @@ use connect::{ConnectRecord, Schema, SinkRecord, StoredOffsets, Struct, Value};
 use testkit::Random;
 
 use super::{Place, carried, record};
+use crate::jdbc::database::Query;
 
 const UPSERT: &[(&str, &str)] = &[
     ("auto.create", "true"),
@@ -239,4 +240,45 @@ async fn mysql_times_survive_without_time_zone_tables() {
 async fn mysql_prefers_tls() {
     let Some(place) = Place::mysql().await else { return };
     assert!(place.rows("SHOW STATUS LIKE 'Ssl_version'").await[0].contains("TLS"));
+}
+
+#[tokio::test]
+async fn the_url_sets_up_the_session() {
+    for mut place in Place::all().await {
+        let (parameter, query) = match place.url.split(':').nth(1).unwrap() {
+            "sqlite" => ("busy_timeout=77", "SELECT * FROM pragma_busy_timeout"),
+            "postgresql" => (
+                "options=-c%20a.b=77&currentSchema=public&targetServerType=primary",
+                "SELECT current_setting('a.b')",
+            ),
+            _ => ("sessionVariables=@a=1;lock_wait_timeout=77", "SELECT @@lock_wait_timeout"),
+        };
+        place.url = format!("{}?{parameter}", place.url);
+        assert_eq!(place.rows(query).await, ["77"], "{}", place.url);
+    }
+}
+
+#[tokio::test]
+async fn a_zero_date_is_null_only_if_the_url_says_so() {
+    let Some(mut place) = Place::mariadb().await else { return };
+    place.run("CREATE TABLE t (d DATE);\nINSERT INTO t VALUES ('0000-00-00')").await;
+    for parameter in ["", "?zeroDateTimeBehavior=convertToNull"] {
+        place.url += parameter;
+        let mut rows = place
+            .open()
+            .await
+            .select(Query { sql: "SELECT d FROM t".to_owned(), ..Query::default() })
+            .await
+            .unwrap();
+        assert_eq!(rows.batches.recv().await.unwrap().unwrap()[0].error.is_some(), parameter.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn tables_on_two_mysql_servers_have_different_identities() {
+    let (Some(one), Some(other)) = tokio::join!(Place::mysql(), Place::mariadb()) else { return };
+    let identity =
+        async |place: &Place| place.open().await.table_identity(&Default::default()).await.unwrap().unwrap();
+    assert_eq!(identity(&one).await, identity(&one).await);
+    assert_ne!(identity(&one).await, identity(&other).await);
 }

@@ -1,5 +1,7 @@
 //! Applies the clauses of CREATE TABLE or ALTER TABLE to a definition.
 
+use std::collections::HashSet;
+
 use super::{Change, NewColumn, Placement, is_same};
 use crate::mysql_cdc::columns::decode;
 use crate::mysql_cdc::schema_history::{ColumnDefinition, TableDefinition, UniqueKey};
@@ -35,10 +37,18 @@ pub(super) fn alter(old: &TableDefinition, changes: &[Change]) -> Option<TableDe
             {
                 *label = label.replace(|letter| letter > '\u{ffff}', "?");
             }
-            *label = decode(&new, &encode(own.as_ref().unwrap_or(&new), label)?).ok()?.into_owned();
+            let bytes = encode(own.as_ref().unwrap_or(&new), label)?;
+            *label = match decode(&new, &bytes) {
+                // A SELECT returns the invalid bytes too.
+                Err(_) if new == "utf8mb4" => String::from_utf8_lossy(&bytes).into_owned(),
+                text => text.ok()?.into_owned(),
+            };
         }
+        let mut damaged = column.labels.iter().filter(|label| label.contains(char::REPLACEMENT_CHARACTER));
+        let mut distinct = HashSet::new();
+        damaged.all(|label| distinct.insert(label)).then_some(())?;
     }
-    let (primary, unique_keys) = keys(old, changes, &tracked, &declared)?;
+    let (primary, unique_keys) = keys(old, changes, &tracked)?;
     let columns = tracked.into_iter().map(|(_, column)| {
         let key = primary.iter().position(|name| *name == column.name).map(|index| index as i32);
         ColumnDefinition { key, ..column }
@@ -88,7 +98,7 @@ fn columns<'a>(old: &TableDefinition, changes: &'a [Change]) -> Option<(Vec<Trac
         };
         columns.insert(index, (*origin, column.definition.clone()));
     }
-    let mut names = std::collections::HashSet::new();
+    let mut names = HashSet::new();
     let are_distinct = columns.iter().all(|(_, column)| names.insert(column.name.to_lowercase()));
     are_distinct.then(|| (columns, declared.into_iter().map(|(_, column)| column).collect()))
 }
@@ -98,7 +108,6 @@ fn keys(
     old: &TableDefinition,
     changes: &[Change],
     columns: &[Tracked],
-    declared: &[&NewColumn],
 ) -> Option<(Vec<String>, Vec<UniqueKey>)> {
     // A key follows a renamed column, and passes to a new column with the name of a dropped one.
     let successor = |name: &String| {
@@ -142,17 +151,21 @@ fn keys(
             Change::AddUniqueKey(key) => {
                 add_key(&mut unique, UniqueKey { columns: resolve(&key.columns)?, ..key.clone() })
             }
-            Change::AddColumn { column, .. } | Change::ReplaceColumn { column, .. }
+            // The condition applies to the column's key separately, and refers to the old table's keys.
+            Change::AddColumn { column, if_absent: true }
+            | Change::ReplaceColumn { column, if_present: true, .. }
                 if column.is_primary || column.is_unique =>
             {
-                declared.iter().find(|other| std::ptr::eq(**other, column))?;
-                // IF NOT EXISTS applies to the column's key too.
-                if column.is_primary
-                    && !primary.is_empty()
-                    && matches!(change, Change::AddColumn { if_absent: true, .. })
-                {
-                    continue;
+                let name = &column.definition.name;
+                let columns = resolve(std::slice::from_ref(name))?;
+                if column.is_primary && primary.is_empty() && !old.has_primary_key() {
+                    primary.clone_from(&columns);
                 }
+                if column.is_unique && !old.unique_keys.iter().any(|key| is_same(&key.name, name)) {
+                    add_key(&mut unique, UniqueKey { columns, is_partial: true, ..UniqueKey::default() });
+                }
+            }
+            Change::AddColumn { column, .. } | Change::ReplaceColumn { column, .. } => {
                 let columns = vec![column.definition.name.clone()];
                 if column.is_primary && !std::mem::replace(&mut primary, columns.clone()).is_empty() {
                     return None;
@@ -183,6 +196,7 @@ fn add_key(keys: &mut Vec<UniqueKey>, mut key: UniqueKey) {
 /// Returns `None` unless the character set is known to have all characters of the text.
 fn encode(charset: &str, text: &str) -> Option<Vec<u8>> {
     match charset {
+        _ if text.contains(char::REPLACEMENT_CHARACTER) => None,
         "utf8mb3" | "ucs2" if text.chars().any(|letter| letter > '\u{ffff}') => None,
         "utf8mb4" | "utf8mb3" | "binary" => Some(text.into()),
         "ucs2" | "utf16" => Some(text.encode_utf16().flat_map(u16::to_be_bytes).collect()),

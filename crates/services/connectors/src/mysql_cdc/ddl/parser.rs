@@ -98,9 +98,9 @@ fn create(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option<Dd
     let is_unique = input.accept("UNIQUE");
     input.accept("FULLTEXT|SPATIAL|VECTOR");
     input.require("INDEX")?;
-    let key_name = key_name(input)?;
+    let head = key_head(input)?;
     input.require("ON")?;
-    let (name, key) = (input.table_name(database)?, key_parts(input, key_name)?);
+    let (name, key) = (input.table_name(database)?, key_parts(input, head)?);
     options(input)?;
     Some(Ddl::AlterTable {
         name,
@@ -149,10 +149,15 @@ fn element(input: &mut Tokens<'_>, if_absent: bool, dialect: Dialect) -> Option<
         symbol = input.identifier()?;
     }
     let mut key = |input: &mut Tokens<'_>| {
-        let name = key_name(input)?;
-        key_parts(input, if name.is_empty() { std::mem::take(&mut symbol) } else { name })
+        let mut head = key_head(input)?;
+        if head.name.is_empty() {
+            head.name = std::mem::take(&mut symbol);
+        }
+        key_parts(input, head)
     };
-    if input.accept("PRIMARY KEY") {
+    if input.starts_with("PRIMARY KEY IF") {
+        return None;
+    } else if input.accept("PRIMARY KEY") {
         return Some(vec![Change::AddPrimaryKey(key(input)?.columns)]);
     } else if input.accept_any(&["UNIQUE INDEX|KEY", "UNIQUE"]) {
         return Some(vec![Change::AddUniqueKey(key(input)?)]);
@@ -170,16 +175,16 @@ fn element(input: &mut Tokens<'_>, if_absent: bool, dialect: Dialect) -> Option<
     Some(Vec::new())
 }
 
-/// Returns the empty string if the key has no name.
-fn key_name(input: &mut Tokens<'_>) -> Option<String> {
-    input.accept("IF NOT EXISTS");
+/// Reads what precedes the columns of a key. Its name may be empty.
+fn key_head(input: &mut Tokens<'_>) -> Option<UniqueKey> {
+    let is_partial = input.accept("IF NOT EXISTS");
     let name = if input.starts_with("(|USING") { String::new() } else { input.identifier()? };
     input.accept("USING|TYPE BTREE|HASH|RTREE");
-    Some(name)
+    Some(UniqueKey { name, columns: Vec::new(), is_partial })
 }
 
-fn key_parts(input: &mut Tokens<'_>, name: String) -> Option<UniqueKey> {
-    let mut is_partial = false;
+fn key_parts(input: &mut Tokens<'_>, head: UniqueKey) -> Option<UniqueKey> {
+    let UniqueKey { name, mut is_partial, .. } = head;
     let parts = input.parenthesized_list(|input| {
         let column = input.identifier();
         is_partial |= input.group().is_some();

@@ -15,6 +15,7 @@ use crate::common::testing::DEADLINE;
 mod generated;
 mod history;
 mod offsets;
+mod settings;
 mod statements;
 
 struct Database {
@@ -341,7 +342,13 @@ async fn the_snapshot_and_the_binlog_agree_on_every_type() {
             types.iter().map(|(_, literal, _)| format!(", {literal}")).collect::<String>()
         );
         database.run(&format!("CREATE TABLE t (b INT, a INT{columns}, PRIMARY KEY (a, b)); {insert}")).await;
-        let mut task = database.start(&[("bigint.unsigned.handling.mode", "precise")]).await.unwrap();
+        let mut task = database
+            .start(&[
+                ("bigint.unsigned.handling.mode", "precise"),
+                ("database.zeroDateTimeBehavior", "convertToNull"),
+            ])
+            .await
+            .unwrap();
         if !database.connection.is_mariadb {
             database.run("SET binlog_transaction_compression = ON").await;
         }

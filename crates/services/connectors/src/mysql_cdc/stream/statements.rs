@@ -61,7 +61,11 @@ impl Stream {
     }
 
     pub(super) async fn query(&mut self, raw: &Event) -> Result<()> {
-        let event = QueryEvent::read(raw, &self.charsets, self.binlog.is_mariadb()).ok_or_else(malformed)?;
+        let mut event =
+            QueryEvent::read(raw, &self.charsets, self.binlog.is_mariadb()).ok_or_else(malformed)?;
+        if self.in_transaction {
+            event.mark_transactional();
+        }
         let ((statement, change), sql) = (event.parse(), &event.sql.to_string());
         self.origin.thread = Some(event.thread as i64);
         let settings = self.settings.clone();

@@ -162,7 +162,7 @@ fn use_unique_key(columns: &mut [Column], known: &TableDefinition, current: &[Co
     let keys = known
         .unique_keys
         .iter()
-        .filter(|key| !key.is_partial)
+        .filter(|key| !key.is_partial || !preferred.is_empty() && key.columns == preferred)
         .map(|key| if key.columns.is_empty() { &preferred } else { &key.columns });
     let Some(key) = keys.filter(|key| key.iter().all(is_usable)).min_by_key(|key| **key != preferred) else {
         return;

@@ -104,7 +104,7 @@ async fn values_and_defaults_are_those_of_debezium() {
     let Some(database) = Database::new().await else { return };
     database.run("CREATE EXTENSION hstore;
              CREATE TABLE t (n numeric(9,2), z timestamptz, h hstore, i timestamp, p point, ok boolean NOT NULL DEFAULT false);
-             INSERT INTO t VALUES ('NaN', '2024-01-01 01:02:03Z', 'a=>1,b=>NULL', 'infinity', '(1,2)')").await;
+             INSERT INTO t VALUES (NULL, '2024-01-01 01:02:03Z', 'a=>1,b=>NULL', 'infinity', '(1,2)')").await;
     let records = database.task(&StoredOffsets::default(), &[]).await.unwrap().poll().await.unwrap();
     let Some(Value::Struct(row)) = records[0].record.value.value.field("after") else { panic!("a row") };
     let expected = r#"Struct{z=2024-01-01T01:02:03.000000Z,h={"a":"1","b":null},i=9223372036825200000,p=Struct{x=1.0,y=2.0,"#;
@@ -127,4 +127,43 @@ async fn a_filtered_publication_includes_later_partitions() {
         &["t2 {id=2} c null {id=2}"],
     )
     .await;
+}
+
+#[tokio::test]
+async fn settings_narrow_the_snapshot_and_the_updates() {
+    let setup = "CREATE TABLE t (b bytea, n int); INSERT INTO t VALUES ('a', 1), ('b', 2); ALTER TABLE t REPLICA IDENTITY FULL; CREATE TABLE u AS SELECT time(0) '00:00:01' n";
+    let settings = [
+        ("snapshot.select.statement.overrides", "public.t"),
+        ("snapshot.select.statement.overrides.public.t", "SELECT * FROM t WHERE n = 2"),
+        ("snapshot.include.collection.list", "public.t"),
+        ("binary.handling.mode", "base64"),
+        ("column.exclude.list", "public.t.n"),
+        ("skip.messages.without.change", "true"),
+        ("topic.delimiter", "_"),
+        ("time.precision.mode", "adaptive_time_microseconds"),
+    ];
+    check(
+        setup,
+        &settings,
+        "UPDATE t SET n = 3; INSERT INTO u TABLE u",
+        &["shop_public_t null r null {b=Yg==}", "shop_public_u null c null {n=1000000}"],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_value_that_its_type_would_change_needs_a_setting() {
+    for (value, setting, expected) in [
+        ("'NaN'::numeric", ("decimal.handling.mode", "string"), "NaN"),
+        ("interval '1 month'", ("interval.handling.mode", "numeric"), "2629800000000"),
+    ] {
+        let (Some(database), setup) = (Database::new().await, format!("CREATE TABLE t AS SELECT {value} v"))
+        else {
+            return;
+        };
+        database.run(&setup).await;
+        let error = database.task(&StoredOffsets::default(), &[]).await.unwrap().poll().await.unwrap_err();
+        assert!(error.to_string().contains(setting.0), "{error}");
+        check(&setup, &[setting], "", &[&format!("t null r null {{v={expected}}}")]).await;
+    }
 }

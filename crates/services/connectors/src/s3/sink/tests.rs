@@ -355,3 +355,18 @@ async fn older_records_take_the_newer_schema() {
         [[0, 1, 2, 3].map(|a| format!("{{a: {a}, b: null}}"))]
     );
 }
+
+#[tokio::test]
+async fn objects_of_bytes_have_the_configured_extension() {
+    let (folder, mut one) = (tempfile::tempdir().unwrap(), record(0));
+    let url = format!("file://{}", folder.path().display());
+    let settings = [
+        ("store.url", &*url),
+        ("flush.size", "1"),
+        ("format.class", "ByteArrayFormat"),
+        ("format.bytearray.extension", ".csv"),
+    ];
+    one.record.value = connect::SchemaAndValue::schemaless("x");
+    crate::common::testing::sink(&super::PLUGIN, &settings).await.unwrap().put(&[one]).await.unwrap();
+    assert!(folder.path().join("topics/t/partition=0/t+0+0000000000.csv").exists());
+}

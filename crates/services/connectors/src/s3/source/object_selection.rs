@@ -74,6 +74,10 @@ impl Routes {
         let (offset, extension) = parts.next()?.split_once('.')?;
         let (partition, origin) =
             (parts.next()?.parse().ok().filter(|partition| *partition >= 0)?, parts.next()?);
+        // No topic has this character: the name has two offsets, as in HDFS.
+        if origin.contains('+') {
+            return None;
+        }
         Some(BackupName {
             topic,
             origin,

@@ -48,12 +48,13 @@ async fn the_table_chooses_the_codec() {
 #[tokio::test]
 async fn upserts_and_deletes_keep_one_row_for_each_id_in_any_partitioning() {
     let mut random = testkit::Random::seeded();
-    for partitioning in ["", "bucket(id, 2)", "n"] {
+    for (partitioning, global) in [("", "false"), ("bucket(id, 2)", "false"), ("n", "false"), ("n", "true")] {
         let (lake, mut model) = (Lake::new().await, BTreeMap::new());
         let settings = [
             MERGE_AT_5,
             ("iceberg.tables.cdc-field", "op"),
             ("iceberg.tables.default-partition-by", partitioning),
+            ("iceberg.tables.global-deletes-enabled", global),
         ];
         let mut task = lake.start("c/1", &settings).await.unwrap();
         for batch in 0..8 {
@@ -81,6 +82,8 @@ async fn upserts_and_deletes_keep_one_row_for_each_id_in_any_partitioning() {
                 "partitioned by '{partitioning}'"
             );
         }
+        let has_global = lake.manifests().iter().any(|manifest| manifest.partition_spec_id != 0);
+        assert_eq!(has_global.to_string(), global);
         let incomplete = record(99, &[("op", "U".into()), ("text", "__debezium_unavailable_value".into())]);
         assert!(task.put(&[incomplete]).await.unwrap_err().to_string().contains("REPLICA IDENTITY FULL"));
     }
@@ -155,8 +158,9 @@ async fn a_key_that_is_not_the_id_is_remembered() {
     let mut tombstone = record(1, &[]);
     tombstone.record.value = SchemaAndValue::NULL;
     assert!(put(&upserts, tombstone).await.unwrap_err().contains("is key.converter right"));
-    let delete = record(1, &[("_cdc", Value::map([("op", "D")]))]);
-    assert!(put(&upserts, delete.clone()).await.unwrap_err().contains("is a delete"));
+    let delete = record(1, &[("day", "2024-01-01".into()), ("_cdc", Value::map([("op", "D")]))]);
+    put(&upserts, delete.clone()).await.unwrap();
+    assert!(lake.rows().is_empty());
     let by_id = [("iceberg.tables.cdc-field", "_cdc.op"), ("iceberg.tables.default-id-columns", "id")];
     assert!(put(&by_id, delete).await.unwrap_err().contains("message.key.columns"));
 }
@@ -176,4 +180,20 @@ async fn a_column_that_was_just_added_loses_no_value() {
     task.put(&wider).await.unwrap_err();
     lake.start("c/1", &fixed).await.unwrap().put(&wider).await.unwrap();
     assert_eq!(lake.rows()[1], r#"{id: 1, c: "y"}"#);
+}
+
+#[tokio::test]
+async fn only_partitions_that_may_have_an_id_get_its_delete() {
+    let lake = Lake::new().await;
+    let settings = [
+        ("iceberg.tables.upsert-mode-enabled", "true"),
+        ("iceberg.tables.default-id-columns", "id"),
+        ("iceberg.tables.default-partition-by", "n"),
+    ];
+    let mut task = lake.start("c/1", &settings).await.unwrap();
+    for (offset, id) in [(0, "a"), (1, "b"), (2, "a")] {
+        task.put(&[record(offset, &[("id", id.into()), ("n", offset.into())])]).await.unwrap();
+    }
+    assert_eq!(lake.rows(), [r#"{id: "a", n: 2}"#, r#"{id: "b", n: 1}"#]);
+    assert_eq!(lake.files().iter().filter(|(_, file)| file.equality_ids().is_some()).count(), 1);
 }

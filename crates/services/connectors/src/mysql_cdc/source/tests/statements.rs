@@ -175,3 +175,50 @@ async fn a_two_phase_alter_applies_once() {
         check(database, "CREATE TABLE t (a INT, b INT)", after, &["t null c null {b=1,a=2}"]).await;
     }
 }
+
+#[tokio::test]
+async fn a_label_that_a_conversion_has_damaged_reads_as_in_a_select() {
+    let (table, convert) = (
+        "CREATE TABLE t (s SET('café', 'b')) CHARSET latin1",
+        "ALTER TABLE t CONVERT TO CHARSET utf8mb4; INSERT INTO t VALUES (1)",
+    );
+    check_history(table, convert, "t null c null {s=caf\u{fffd}}").await;
+    for database in Database::without_names().await {
+        check(
+            database,
+            table,
+            &format!("{convert}; CREATE TABLE u AS SELECT * FROM t"),
+            &["t null c null {s=caf\u{fffd}}", "u null c null {s=caf\u{fffd}}"],
+        )
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_copied_table_keeps_labels_with_backslashes_and_question_marks() {
+    let after =
+        "SET sql_mode = 'NO_BACKSLASH_ESCAPES'; CREATE TABLE t AS SELECT * FROM u; INSERT INTO t VALUES (1)";
+    check_history(r"CREATE TABLE u (e ENUM('a\\b?')) CHARSET latin1", after, r"t null c null {e=a\b?}").await;
+}
+
+#[tokio::test]
+async fn if_not_exists_applies_to_a_key_apart_from_its_column() {
+    for (key, change, expected) in [
+        ("UNIQUE x (a)", "ADD IF NOT EXISTS x INT NOT NULL UNIQUE", "null"),
+        ("KEY x (a)", "ADD IF NOT EXISTS x INT NOT NULL UNIQUE", "null"),
+        ("x INT NOT NULL, KEY k (a)", "ADD UNIQUE IF NOT EXISTS k (x)", "null"),
+        ("x INT", "ADD IF NOT EXISTS x INT KEY", "{x=2}"),
+        ("PRIMARY KEY (a)", "DROP PRIMARY KEY, ADD IF NOT EXISTS x INT KEY", "null"),
+    ] {
+        for database in Database::without_names().await.into_iter().filter(|one| one.connection.is_mariadb) {
+            let after = format!("ALTER TABLE t {change}; INSERT INTO t VALUES (1, 2); DROP TABLE t");
+            check(
+                database,
+                &format!("CREATE TABLE t (a INT, {key})"),
+                &after,
+                &[&format!("t {expected} c null {{a=1,x=2}}")],
+            )
+            .await;
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Finds the partitions that may have the row with an id, so that each gets its own delete file. Some readers, such as ClickHouse, ignore
+//! deletes that apply to all partitions.
+
+use std::collections::HashMap;
+
+use connect::{Error, Result, Value};
+use iceberg::spec::{
+    DataFile, Datum, Manifest, ManifestContentType, PartitionSpec, PrimitiveLiteral, Schema, Struct,
+};
+use indexmap::IndexMap;
+
+use super::data_files::{Files, Partitioned};
+use super::manifest::has_readable_partitions;
+use super::metadata::{elements, typed_spec};
+use super::{failed, snapshot};
+
+/// The values of an id column in some files.
+#[derive(Clone)]
+enum Bounds {
+    Integers(i64, i64),
+    Strings(String, String),
+    Unknown,
+}
+
+impl Bounds {
+    fn of(file: &DataFile, column: i32) -> Self {
+        use PrimitiveLiteral::{Int, Long, String};
+        match [file.lower_bounds(), file.upper_bounds()].map(|bounds| bounds.get(&column).map(Datum::literal))
+        {
+            [Some(Int(lower)), Some(Int(upper))] => Self::Integers((*lower).into(), (*upper).into()),
+            [Some(Long(lower)), Some(Long(upper))] => Self::Integers(*lower, *upper),
+            [Some(String(lower)), Some(String(upper))] => Self::Strings(lower.clone(), upper.clone()),
+            _ => Self::Unknown,
+        }
+    }
+
+    fn include(&mut self, other: &Self) {
+        *self = match (&*self, other) {
+            (Self::Integers(a, b), Self::Integers(c, d)) => Self::Integers(*a.min(c), *b.max(d)),
+            (Self::Strings(a, b), Self::Strings(c, d)) => Self::Strings(a.min(c).clone(), b.max(d).clone()),
+            _ => Self::Unknown,
+        };
+    }
+
+    fn may_contain(&self, id: &Value) -> bool {
+        let Value::Struct(id) = id else { return true };
+        match (self, &id.values()[0]) {
+            (Self::Integers(lower, upper), value) => {
+                value.as_i64().is_none_or(|number| (*lower..=*upper).contains(&number))
+            }
+            (Self::Strings(lower, upper), Value::String(text)) => (lower..=upper).contains(&text),
+            _ => true,
+        }
+    }
+}
+
+type Partitions = IndexMap<Struct, Bounds>;
+
+fn add(partitions: &mut Partitions, partition: &Struct, bounds: Bounds) {
+    partitions.entry(partition.clone()).and_modify(|known| known.include(&bounds)).or_insert(bounds);
+}
+
+/// The partitions of the current data manifests, by the manifest's path and the ids of the schema and the column.
+#[derive(Default)]
+pub(super) struct PartitionIndex(HashMap<(String, i32, i32), Partitions>);
+
+impl PartitionIndex {
+    /// Distributes ids over the partitions of each spec. `column` is the field id of their first column.
+    pub(super) async fn locate<'a>(
+        &mut self,
+        ids: &[&'a Value],
+        column: i32,
+        schema: &Schema,
+        store: &Files<'_>,
+    ) -> Result<Vec<(PartitionSpec, Partitioned<'a>)>> {
+        let spec = |id: i32| {
+            let found = elements(&store.table.metadata["partition-specs"]).find(|spec| spec["spec-id"] == id);
+            found.and_then(|spec| typed_spec(spec, schema).ok()).ok_or_else(unreadable)
+        };
+        let (mut known, mut by_spec) = (std::mem::take(&mut self.0), IndexMap::<i32, Partitions>::new());
+        for listed in snapshot::current_manifests(store).await? {
+            if listed.content != ManifestContentType::Data {
+                continue;
+            }
+            let key = (listed.manifest_path, schema.schema_id(), column);
+            let partitions = match known.remove(&key) {
+                Some(partitions) => partitions,
+                None => {
+                    read(&store.download(&key.0).await?, &spec(listed.partition_spec_id)?, schema, column)?
+                }
+            };
+            let all = by_spec.entry(listed.partition_spec_id).or_default();
+            partitions.iter().for_each(|(partition, bounds)| add(all, partition, bounds.clone()));
+            self.0.insert(key, partitions);
+        }
+        let select = |(partition, bounds): (Struct, Bounds)| {
+            let ids: Vec<_> = ids.iter().copied().filter(|id| bounds.may_contain(id)).collect();
+            (!ids.is_empty()).then_some((partition, ids))
+        };
+        by_spec
+            .into_iter()
+            .map(|(id, partitions)| Ok((spec(id)?, partitions.into_iter().filter_map(select).collect())))
+            .collect()
+    }
+}
+
+fn read(bytes: &[u8], spec: &PartitionSpec, schema: &Schema, column: i32) -> Result<Partitions> {
+    let (manifest, mut partitions) = (Manifest::parse_avro(bytes).map_err(failed)?, Partitions::new());
+    if !has_readable_partitions(&manifest, spec, schema) {
+        return Err(unreadable());
+    }
+    for entry in manifest.entries().iter().filter(|entry| entry.is_alive()) {
+        add(&mut partitions, entry.data_file.partition(), Bounds::of(&entry.data_file, column));
+    }
+    Ok(partitions)
+}
+
+fn unreadable() -> Error {
+    Error::fatal(
+        "the partitions of its older files have other types or escaped names; set iceberg.tables.global-deletes-enabled=true",
+    )
+}

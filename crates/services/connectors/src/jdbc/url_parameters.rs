@@ -1,0 +1,102 @@
+//! The parameters of a JDBC URL. Each is applied, refused, or logged as having no effect.
+
+use connect::{Error, Result};
+
+use crate::common::jdbc_url::Address;
+
+const POSTGRES: &[&str] = &[
+    "user",
+    "password",
+    "applicationname",
+    "currentschema",
+    "options",
+    "targetservertype",
+    "ssl",
+    "sslmode",
+    "sslrootcert",
+    "sslcert",
+    "sslkey",
+];
+const MYSQL: &[&str] = &[
+    "user",
+    "password",
+    "sessionvariables",
+    "initsql",
+    "zerodatetimebehavior",
+    "sslmode",
+    "usessl",
+    "requiressl",
+    "verifyservercertificate",
+];
+
+/// Parameters that protect data or decide where it goes, each with the values that ask for what happens anyway.
+const GUARDS: &[(&str, &[&str])] = &[
+    ("socketfactory", &[]),
+    ("socksproxyhost", &[]),
+    ("localsocket", &[]),
+    ("queryinterceptors", &[]),
+    ("statementinterceptors", &[]),
+    ("channelbinding", &["disable", "prefer"]),
+    ("gssencmode", &["disable", "allow", "prefer"]),
+    ("forceconnectiontimezonetosession", &["false"]),
+    // SQLite
+    ("cipher", &[]),
+    ("key", &[]),
+];
+
+/// Returns the parameters without effect.
+pub(super) fn check(address: &Address) -> Result<Vec<&str>> {
+    let is_applied = |name: &str| match &*address.kind {
+        "postgresql" => POSTGRES.contains(&name),
+        "sqlite" => super::sqlite::PRAGMAS.contains(&name),
+        _ => MYSQL.contains(&name) || super::mysql::is_store_parameter(name),
+    };
+    for (name, harmless) in GUARDS {
+        if address
+            .parameters
+            .get(*name)
+            .is_some_and(|value| !harmless.contains(&&*value.to_ascii_lowercase()))
+        {
+            return Err(Error::config(format!(
+                "the parameter {name} of connection.url is not supported, and ignoring it could expose or change data: remove it"
+            )));
+        }
+    }
+    Ok(address.parameters.keys().map(String::as_str).filter(|name| !is_applied(name)).collect())
+}
+
+/// Returns the statements of MySQL's `sessionVariables` and MariaDB's `initSql`.
+pub(super) fn session_statements(address: &Address) -> Result<Vec<String>> {
+    let parameter = |name: &str| address.parameters.get(name).filter(|value| !value.trim().is_empty());
+    let mut quote = None;
+    // A semicolon separates variables too.
+    let separated = |letter: char| {
+        if matches!(letter, '\'' | '"') && quote.take_if(|open| *open == letter).is_none() {
+            quote.get_or_insert(letter);
+        }
+        if letter == ';' && quote.is_none() { ',' } else { letter }
+    };
+    let variables = parameter("sessionvariables")
+        .map(|list| format!("SET {}", list.trim_end_matches(';').chars().map(separated).collect::<String>()));
+    let statements: Vec<_> = variables.into_iter().chain(parameter("initsql").cloned()).collect();
+    if statements.iter().any(|sql| sql.to_ascii_lowercase().contains("time_zone")) {
+        return Err(Error::config(
+            "connection.url cannot set time_zone: use db.timezone, or Debezium's use.time.zone",
+        ));
+    }
+    Ok(statements)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_parameter_is_applied_refused_or_reported() {
+        let url = |query: &str| format!("jdbc:mysql://h/d?{query}").parse::<Address>().unwrap();
+        assert_eq!(check(&url("useSSL=false&keyStore=x&cachePrepStmts=true")).unwrap(), ["cacheprepstmts"]);
+        assert!(check(&url("socksProxyHost=p")).is_err());
+        assert_eq!(session_statements(&url("sessionVariables=@a='x;y';b=1;")).unwrap(), ["SET @a='x;y',b=1"]);
+        assert!(session_statements(&url("sessionVariables=time_zone='CET'")).is_err());
+    }
+}

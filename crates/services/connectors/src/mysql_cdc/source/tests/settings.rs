@@ -1,0 +1,63 @@
+//! Settings that choose rows and their representation.
+
+use super::*;
+
+#[tokio::test]
+async fn a_zero_date_is_an_error_by_default() {
+    for mut database in Database::both().await {
+        database.run("CREATE TABLE t (d DATE); INSERT INTO t VALUES ('2024-05-00')").await;
+        let failure = database.failure(&mut database.start(&[]).await.unwrap()).await;
+        assert!(failure.contains("database.zeroDateTimeBehavior"), "{failure}");
+    }
+}
+
+#[tokio::test]
+async fn settings_narrow_the_snapshot_and_the_updates() {
+    for mut database in Database::both().await {
+        database.run("CREATE TABLE t (b BLOB, n INT); INSERT INTO t VALUES ('a', 1), ('b', 2); CREATE TABLE u AS SELECT 1 n").await;
+        let table = format!("{}.t", database.name);
+        let (name, query) = (
+            format!("snapshot.select.statement.overrides.{table}"),
+            format!("SELECT * FROM {table} WHERE n = 2;"),
+        );
+        let settings = [
+            ("snapshot.select.statement.overrides", &*table),
+            (&name, &query),
+            ("snapshot.include.collection.list", &table),
+            ("binary.handling.mode", "hex"),
+            ("column.exclude.list", r".*\.t\.n"),
+            ("skip.messages.without.change", "true"),
+        ];
+        let mut task = database.start(&settings).await.unwrap();
+        database.run("UPDATE t SET n = 3; UPDATE u SET n = 2").await;
+        database.expect(&mut task, &["t null r null {b=62}", "u null u {n=1} {n=2}"]).await;
+    }
+}
+
+#[tokio::test]
+async fn an_extended_lock_lasts_until_the_snapshot_ends() {
+    for mut database in Database::both().await {
+        database.run("CREATE TABLE t (n INT); SET lock_wait_timeout = 1").await;
+        let mut task = database.start(&[("snapshot.locking.mode", "extended")]).await.unwrap();
+        database.connection.query("INSERT INTO t VALUES (1)").await.unwrap_err();
+        database.expect(&mut task, &[]).await;
+        database.run("SET lock_wait_timeout = 100; INSERT INTO t VALUES (2)").await;
+        database.expect(&mut task, &["t null c null {n=2}"]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_change_has_its_statement_unless_that_exposes_a_column() {
+    for mut database in Database::both().await {
+        let settings = [("include.query", "true"), ("column.exclude.list", ".*card")];
+        assert!(database.start(&settings).await.is_err());
+        database.run("CREATE TABLE t (n INT)").await;
+        let mut task = database.start(&settings[..1]).await.unwrap();
+        if !database.connection.is_mariadb {
+            database.run("SET binlog_rows_query_log_events = ON").await;
+        }
+        database.run("INSERT INTO t VALUES (1)").await;
+        let event = database.records(&mut task, 1).await.remove(0).record.value.value;
+        assert_eq!(event.field("source").unwrap().field("query"), Some(&"INSERT INTO t VALUES (1)".into()));
+    }
+}
