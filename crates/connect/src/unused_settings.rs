@@ -65,6 +65,10 @@ const CONNECTOR_GUARDS: &[(&str, &[&str])] = &[
     ("s3.schema.partition.affix.type", &["none"]),
     ("aws.sts.*", &[]),
     ("aws.credential*.provider", &["com.amazonaws.auth.DefaultAWSCredentialsProviderChain"]),
+    // Google Cloud Storage and Azure
+    ("gcs.proxy.*", &[]),
+    ("azblob.proxy.*", &[]),
+    ("gcs.object.content.encoding", &[]),
     // HDFS
     ("hdfs.authentication.kerberos", &["false"]),
     ("hive.integration", &["false"]),

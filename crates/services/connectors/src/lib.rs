@@ -2,6 +2,7 @@
 //!
 //! To write a connector, read `files/stream_sink.rs`, the shortest, and then the `connect` crate.
 
+mod cloud_storage;
 mod common;
 mod datagen;
 mod elasticsearch;
@@ -20,7 +21,6 @@ mod postgres_cdc;
 mod prometheus;
 #[cfg(test)]
 mod reference_docs;
-mod s3;
 mod syslog;
 
 use connect::Plugin;
@@ -54,8 +54,8 @@ pub const PLUGINS: &[Plugin] = &[
     mqtt::SINK,
     mqtt::SOURCE,
     hdfs::SINK,
-    s3::SINK,
-    s3::SOURCE,
+    cloud_storage::SINK,
+    cloud_storage::SOURCE,
     prometheus::SOURCE,
     files::spooldir::AVRO,
     files::spooldir::BINARY,
@@ -65,5 +65,11 @@ pub const PLUGINS: &[Plugin] = &[
     files::spooldir::LINES,
     files::spooldir::SCHEMALESS_JSON,
     syslog::SOURCE,
-    s3::TEMPLATE_SINK,
+    cloud_storage::TEMPLATE_SINK,
+    cloud_storage::gcs::SINK,
+    cloud_storage::gcs::SOURCE,
+    cloud_storage::gcs::TEMPLATE_SINK,
+    cloud_storage::azure::SINK,
+    cloud_storage::azure::SOURCE,
+    cloud_storage::azure::TEMPLATE_SINK,
 ];

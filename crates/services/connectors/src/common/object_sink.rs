@@ -34,7 +34,7 @@ use keys_and_headers::Companions;
 use partitioner::Layout;
 use superseded_files::SupersededFiles;
 
-pub(crate) const KEYS: &[ConfigKey] = joined!(object_storage::KEYS, S3, FILES);
+pub(crate) const KEYS: &[ConfigKey] = joined!(object_storage::KEYS, S3, OBJECTS, FILES);
 
 const S3: &[ConfigKey] = &[
     key("s3.ssea.name", Type::String, "Server-side encryption: AES256 or aws:kms.")
@@ -48,6 +48,13 @@ const S3: &[ConfigKey] = &[
     )
     .default("false"),
     key("s3.object.tagging.key.value.pairs", Type::List, "More tags, as key:value.").default(""),
+    compression("s3.compression.type"),
+    key("s3.part.size", Type::Int, "Accepted for existing configurations: an object is uploaded whole.")
+        .default("26214400"),
+];
+
+/// The settings of all sinks but that for HDFS.
+pub(crate) const OBJECTS: &[ConfigKey] = &[
     key("store.kafka.keys", Type::Boolean, "Whether each object has a companion with its records' keys.")
         .default("false"),
     key(
@@ -72,12 +79,14 @@ const S3: &[ConfigKey] = &[
         "The extension of objects in ByteArrayFormat, such as .txt.",
     )
     .null(),
-    key("s3.compression.type", Type::String, "none or gzip, for JSON and bytes.")
-        .default("none")
-        .validator(Validator::OneOfAnyCase(&["none", "gzip"])),
-    key("s3.part.size", Type::Int, "Accepted for existing configurations: an object is uploaded whole.")
-        .default("26214400"),
 ];
+
+/// Each store has its own name for this setting.
+pub(crate) const fn compression(name: &'static str) -> ConfigKey {
+    key(name, Type::String, "none or gzip, for JSON and bytes.")
+        .default("none")
+        .validator(Validator::OneOfAnyCase(&["none", "gzip"]))
+}
 
 pub(crate) const FORMATS: &str =
     "JsonFormat, AvroFormat, ParquetFormat, or ByteArrayFormat or StringFormat for one value a line.";
@@ -112,7 +121,7 @@ pub(crate) const FILES: &[ConfigKey] = &[
         .validator(Validator::OneOfAnyCase(&["NONE", "BACKWARD", "FORWARD", "FULL"])),
 ];
 
-/// The store-specific parts of an object sink.
+/// The store-specific parts of an object connector.
 #[derive(Clone, Copy)]
 pub(crate) struct Backend {
     /// The settings of its connector. Those of [`KEYS`] that are not among them keep their defaults.
@@ -121,6 +130,24 @@ pub(crate) struct Backend {
     pub(crate) open: fn(&Config) -> Result<Store>,
     /// Whether a file's name has its last offset after the first, and the extension that Confluent's HDFS sink gives it.
     pub(crate) has_hdfs_names: bool,
+}
+
+impl Backend {
+    /// A store whose settings need no check beyond their definitions.
+    pub(crate) const fn new(keys: &'static [ConfigKey], open: fn(&Config) -> Result<Store>) -> Self {
+        Self { keys, validate: |_| {}, open, has_hdfs_names: false }
+    }
+
+    pub(crate) fn own_settings(&self, all: &Properties) -> Properties {
+        let mut own = all.clone();
+        own.retain(|name, _| self.keys.iter().any(|key| key.name == name));
+        own
+    }
+
+    /// Returns its name for a setting that begins with the store's name.
+    pub(crate) fn key_ending(&self, suffix: &str) -> Option<&'static str> {
+        self.keys.iter().map(|key| key.name).find(|name| name.ends_with(suffix))
+    }
 }
 
 pub(crate) struct ObjectSink(pub(crate) Backend);
@@ -214,8 +241,10 @@ impl SinkTask for ObjectSinkTask {
 
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
         self.store = Some((self.backend.open)(config)?);
-        let mut own = config.originals().clone();
-        own.retain(|name, _| self.backend.keys.iter().any(|key| key.name == name));
+        let mut own = self.backend.own_settings(config.originals());
+        if let Some(name) = self.backend.key_ending(".compression.type") {
+            own.insert("s3.compression.type".to_owned(), config.string(name).to_owned());
+        }
         own.insert("format.class".to_owned(), config.string("format.class").to_owned());
         let config = &Config::parse(&[KEYS], &own)?;
         self.layout = Some(Layout::of(config)?);

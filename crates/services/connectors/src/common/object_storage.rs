@@ -47,6 +47,10 @@ pub(crate) const NAME_MAX: usize = 1024;
 /// How long a request is repeated before its error reaches the task, which shows it in its status and tries again.
 const RETRY_TIME: Duration = Duration::from_secs(20);
 
+pub(crate) fn retries() -> RetryConfig {
+    RetryConfig { retry_timeout: RETRY_TIME, ..RetryConfig::default() }
+}
+
 /// Server-side encryption. The empty algorithm leaves it to the bucket.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Encryption<'a> {
@@ -90,8 +94,7 @@ impl Store {
     }
 
     pub(crate) fn s3(builder: AmazonS3Builder) -> Result<Self> {
-        let retry = RetryConfig { retry_timeout: RETRY_TIME, ..RetryConfig::default() };
-        Ok(Self::Objects(Box::new(builder.with_retry(retry).build().map_err(unusable)?)))
+        Ok(Self::Objects(Box::new(builder.with_retry(retries()).build().map_err(unusable)?)))
     }
 
     pub(crate) async fn get(&self, name: &str) -> Result<Vec<u8>> {

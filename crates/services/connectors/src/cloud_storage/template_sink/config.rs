@@ -1,26 +1,52 @@
 //! The settings, with the names of Aiven's connector.
 
-use connect::config::{Config, ConfigKey, Properties, Type, Validator};
+use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
 use connect::{Error, Result};
 
 use crate::common::config_keys::{joined, key};
+use crate::common::object_sink::Backend;
 use crate::common::object_storage::{self, Encryption, Store};
 
-const CURRENT: &[ConfigKey] = &[
+const S3: &[ConfigKey] = &[
     key("aws.s3.bucket.name", Type::String, "The bucket.").default(""),
     key("aws.s3.region", Type::String, "The bucket's region.").default("us-east-1"),
-    key("aws.s3.endpoint", Type::String, "An S3-compatible endpoint, https://host:port, or a local directory, file:///data/lake.").default(""),
-    key("aws.access.key.id", Type::Password, "The access key id; taken from the environment if unset.").default(""),
+    key(
+        "aws.s3.endpoint",
+        Type::String,
+        "An S3-compatible endpoint, https://host:port, or a local directory, file:///data/lake.",
+    )
+    .default(""),
+    key("aws.access.key.id", Type::Password, "The access key id; taken from the environment if unset.")
+        .default(""),
     key("aws.secret.access.key", Type::Password, "The secret access key.").default(""),
-    key("aws.s3.sse.algorithm", Type::String, "Server-side encryption.").default("").validator(Validator::OneOf(&["", "AES256", "aws:kms", "aws:kms:dsse"])),
+    key("aws.s3.sse.algorithm", Type::String, "Server-side encryption.")
+        .default("")
+        .validator(Validator::OneOf(&["", "AES256", "aws:kms", "aws:kms:dsse"])),
+    key(
+        "aws.s3.prefix",
+        Type::String,
+        "The same for the default template, whose offset then has leading zeros.",
+    )
+    .default(""),
+    COMPRESSION.default("gzip"),
+];
+
+pub(crate) const COMPRESSION: ConfigKey = key(
+    "file.compression.type",
+    Type::String,
+    "The compression of objects, or of the columns of Parquet files.",
+)
+.default("none")
+.validator(Validator::OneOfAnyCase(&["none", "gzip", "snappy", "zstd"]));
+
+/// The settings for all stores.
+pub(crate) const FILES: &[ConfigKey] = &[
     key("file.name.template", Type::String, "The names of objects: with {{topic}}, {{partition}}, {{start_offset}} and optionally {{timestamp:unit=yyyy}}, MM, dd or HH; or with {{key}} for the last record of each key. \
          {{partition:padding=true}} and {{start_offset:padding=true}} have leading zeros. The default is {{topic}}-{{partition}}-{{start_offset}} with the extension of the compression.").null(),
     key("file.name.prefix", Type::String, "Text before each name.").default(""),
-    key("aws.s3.prefix", Type::String, "The same for the default template, whose offset then has leading zeros.").default(""),
     key("file.name.timestamp.timezone", Type::String, "The time zone of {{timestamp}}.").default("UTC"),
     key("file.name.timestamp.source", Type::String, "Whether {{timestamp}} is the current time or the record's.").default("wallclock").validator(Validator::OneOfAnyCase(&["wallclock", "event"])),
     key("file.max.records", Type::Int, "Maximum number of records per object; 0 for no limit.").default("0").validator(Validator::AtLeast(0)),
-    key("file.compression.type", Type::String, "The compression of objects, or of the columns of Parquet files.").default("gzip").validator(Validator::OneOfAnyCase(&["none", "gzip", "snappy", "zstd"])),
     key("format.output.type", Type::String, "The format of objects.").default("csv").validator(Validator::OneOfAnyCase(&["csv", "json", "jsonl", "avro", "parquet"])),
     key("format.output.fields", Type::List, "The parts of each record to write.").default("value").validator(Validator::OneOf(&["key", "value", "offset", "timestamp", "headers"])),
     key("format.output.fields.value.encoding", Type::String, "The encoding of values in CSV.").default("base64").validator(Validator::OneOfAnyCase(&["base64", "none"])),
@@ -47,20 +73,29 @@ older! {
     "timestamp.source" => "file.name.timestamp.source", String;
 }
 
-pub(super) const KEYS: &[ConfigKey] = joined!(CURRENT, OLDER);
+pub(super) const KEYS: &[ConfigKey] = joined!(S3, FILES, OLDER);
 
 /// Reads the settings, with the older names replaced.
-pub(super) fn parse(properties: &Properties) -> Result<Config> {
+pub(super) fn parse(backend: &Backend, properties: &Properties) -> Result<Config> {
+    let properties = backend.own_settings(properties);
     let mut renamed = properties.clone();
     for (old, new) in RENAMED {
         if let Some(value) = properties.get(*old) {
             renamed.entry((*new).to_owned()).or_insert_with(|| value.clone());
         }
     }
-    Config::parse(&[CURRENT], &renamed)
+    Config::parse(&[S3, backend.keys], &renamed)
 }
 
-pub(super) fn check_store(config: &Config) -> Result<()> {
+pub(super) fn validate_store(validation: &mut Validation) {
+    if let Ok(config) = parse(&super::S3, validation.properties())
+        && let Err(error) = check_store(&config)
+    {
+        validation.error("aws.s3.bucket.name", error.to_string());
+    }
+}
+
+fn check_store(config: &Config) -> Result<()> {
     if config.string("aws.s3.bucket.name").is_empty()
         && !config.string("aws.s3.endpoint").starts_with("file:")
     {

@@ -1,8 +1,8 @@
-//! The S3 sink with Aiven's settings: a template names the objects, and they are written before each offset commit.
+//! The sink with Aiven's settings: a template names the objects, and they are written before each offset commit.
 //!
 //! Invariant: an offset is committed only after all objects with earlier records are stored.
 
-mod config;
+pub(super) mod config;
 mod file_name_template;
 mod output_format;
 #[cfg(test)]
@@ -21,6 +21,7 @@ use connect::{
 use indexmap::IndexMap;
 
 use crate::common::object_formats::Body;
+use crate::common::object_sink::Backend;
 use crate::common::object_storage::Store;
 use file_name_template::Template;
 use output_format::Layout;
@@ -30,22 +31,24 @@ pub(crate) const PLUGIN: Plugin = Plugin {
     aliases: &[],
     version: env!("CARGO_PKG_VERSION"),
     keys: config::KEYS,
-    connector: || Box::new(TemplateSink),
-    tasks: Tasks::Sink(|| Box::new(TemplateSinkTask(None))),
+    connector: || Box::new(TemplateSink(S3)),
+    tasks: Tasks::Sink(|| Box::new(TemplateSinkTask::new(S3))),
 };
 
 /// With this many bytes or groups in memory, objects are written before the next commit is due.
 const BUFFER_BYTES: usize = 64 << 20;
 const GROUPS_MAX: usize = 1000;
 
-struct TemplateSink;
+const S3: Backend = Backend { validate: config::validate_store, ..Backend::new(config::KEYS, config::store) };
+
+pub(super) struct TemplateSink(pub(super) Backend);
 
 #[async_trait]
 impl Connector for TemplateSink {
     async fn validate(&self, validation: &mut Validation) {
-        let Ok(config) = config::parse(validation.properties()) else { return };
+        (self.0.validate)(validation);
+        let Ok(config) = config::parse(&self.0, validation.properties()) else { return };
         let problems = [
-            ("aws.s3.bucket.name", config::check_store(&config).err()),
             ("file.name.template", Template::of(&config).err()),
             ("format.output.fields", Layout::of(&config).err()),
         ];
@@ -65,7 +68,16 @@ impl Connector for TemplateSink {
     }
 }
 
-struct TemplateSinkTask(Option<Running>);
+pub(super) struct TemplateSinkTask {
+    backend: Backend,
+    running: Option<Running>,
+}
+
+impl TemplateSinkTask {
+    pub(super) fn new(backend: Backend) -> Self {
+        Self { backend, running: None }
+    }
+}
 
 struct Running {
     context: SinkTaskContext,
@@ -137,7 +149,7 @@ impl Running {
 
 impl TemplateSinkTask {
     fn running(&mut self) -> Result<&mut Running> {
-        self.0.as_mut().ok_or_else(|| Error::fatal("the task was not started"))
+        self.running.as_mut().ok_or_else(|| Error::fatal("the task was not started"))
     }
 }
 
@@ -148,10 +160,10 @@ impl SinkTask for TemplateSinkTask {
     }
 
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
-        let config = &config::parse(config.originals())?;
-        self.0 = Some(Running {
+        let config = &config::parse(&self.backend, config.originals())?;
+        self.running = Some(Running {
             context,
-            store: config::store(config)?,
+            store: (self.backend.open)(config)?,
             template: Template::of(config)?,
             layout: Layout::of(config)?,
             records_max: Some(config.size("file.max.records"))
@@ -185,7 +197,7 @@ impl SinkTask for TemplateSinkTask {
     }
 
     fn kept_bytes(&self) -> usize {
-        self.0.as_ref().map_or(0, |running| running.bytes)
+        self.running.as_ref().map_or(0, |running| running.bytes)
     }
 
     /// After a failure, the worker delivers the uncommitted records again.

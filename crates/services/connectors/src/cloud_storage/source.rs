@@ -1,4 +1,4 @@
-//! The S3 source: restores topics from the objects of the S3 sink, or loads any objects whose names match a pattern.
+//! The source: restores topics from the objects of the sink, or loads any objects whose names match a pattern.
 //!
 //! ```text
 //! store ─ list ─► object_selection.rs ─ download ─► reader.rs ─► topic
@@ -22,14 +22,15 @@ use connect::{
 
 use crate::common::config_keys::{joined, key};
 use crate::common::object_formats;
+use crate::common::object_sink::Backend;
 use crate::common::object_storage::{self, Store};
 use object_selection::{Routed, Routes};
 use reader::{Format, Reader};
 
-const OWN_KEYS: &[ConfigKey] = &[
+pub(super) const OWN_KEYS: &[ConfigKey] = &[
     key("format.class", Type::String, "JsonFormat, AvroFormat, or ByteArrayFormat or StringFormat for one value a line. Names that end in .gz are decompressed.")
         .validator(Validator::Check(|class| Format::parse(class).map(drop))),
-    key("mode", Type::String, "Whether the objects were written by the S3 sink (RESTORE_BACKUP), or are any objects (GENERIC).")
+    key("mode", Type::String, "Whether the objects were written by the sink (RESTORE_BACKUP), or are any objects (GENERIC).")
         .default("RESTORE_BACKUP")
         .validator(Validator::OneOfAnyCase(&["RESTORE_BACKUP", "GENERIC"])),
     object_formats::SEPARATOR,
@@ -37,7 +38,6 @@ const OWN_KEYS: &[ConfigKey] = &[
     key("topic.regex.list", Type::List, "For GENERIC: pairs of a topic and a regular expression for whole object names, as topic:regex. The first match counts.").default(""),
     key("file.delim", Type::String, "For RESTORE_BACKUP: the delimiter between the parts of an object's name.").default("+").validator(Validator::NonEmpty),
     key("partitioner.class", Type::String, "Accepted for existing configurations: all directories of a topic are read.").default(""),
-    key("s3.poll.interval.ms", Type::Long, "Interval between checks for new objects.").default("60000").validator(Validator::AtLeast(1)),
     key("record.batch.max.size", Type::Int, "Maximum number of records per batch.").default("200").validator(Validator::AtLeast(1)),
     key("behavior.on.error", Type::String, "Whether an unreadable object stops the task (fail), or the rest of it is skipped with an error in the log.")
         .default("fail")
@@ -46,29 +46,40 @@ const OWN_KEYS: &[ConfigKey] = &[
     crate::common::config_keys::TASK_COUNT,
 ];
 
-const KEYS: &[ConfigKey] = joined!(object_storage::KEYS, OWN_KEYS);
+const KEYS: &[ConfigKey] = joined!(object_storage::KEYS, OWN_KEYS, &[poll_interval("s3.poll.interval.ms")]);
+const S3: Backend = Backend {
+    validate: object_storage::check_bucket,
+    ..Backend::new(KEYS, |config| object_storage::open(config, object_storage::Encryption::default()))
+};
+
+pub(super) const fn poll_interval(name: &'static str) -> ConfigKey {
+    key(name, Type::Long, "Interval between checks for new objects.")
+        .default("60000")
+        .validator(Validator::AtLeast(1))
+}
 
 pub(crate) const PLUGIN: Plugin = Plugin {
     class: "io.confluent.connect.s3.source.S3SourceConnector",
     aliases: &[],
     version: env!("CARGO_PKG_VERSION"),
     keys: KEYS,
-    connector: || Box::new(ObjectSource),
-    tasks: Tasks::Source(|| Box::new(ObjectSourceTask(None))),
+    connector: || Box::new(ObjectSource(S3)),
+    tasks: Tasks::Source(|| Box::new(ObjectSourceTask::new(S3))),
 };
 
 /// A poll ends after about this many bytes, or after skipping this many records that an earlier task has sent.
 const BATCH_BYTES: usize = 16 << 20;
 const SKIP_RECORDS: usize = 20_000;
 
-struct ObjectSource;
+pub(super) struct ObjectSource(pub(super) Backend);
 
 #[async_trait]
 impl Connector for ObjectSource {
     async fn validate(&self, validation: &mut Validation) {
-        object_storage::check_bucket(validation);
-        if let Some(error) =
-            Config::parse(&[KEYS], validation.properties()).ok().and_then(|config| Routes::of(&config).err())
+        (self.0.validate)(validation);
+        if let Some(error) = Config::parse(&[OWN_KEYS], validation.properties())
+            .ok()
+            .and_then(|config| Routes::of(&config).err())
         {
             validation.error("topic.regex.list", error.to_string());
         }
@@ -83,7 +94,16 @@ impl Connector for ObjectSource {
     }
 }
 
-struct ObjectSourceTask(Option<Running>);
+pub(super) struct ObjectSourceTask {
+    backend: Backend,
+    running: Option<Running>,
+}
+
+impl ObjectSourceTask {
+    pub(super) fn new(backend: Backend) -> Self {
+        Self { backend, running: None }
+    }
+}
 
 struct Running {
     context: SourceTaskContext,
@@ -216,13 +236,14 @@ impl Running {
 #[async_trait]
 impl SourceTask for ObjectSourceTask {
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
-        self.0 = Some(Running {
+        self.running = Some(Running {
             context,
-            store: object_storage::open(config, object_storage::Encryption::default())?,
+            store: (self.backend.open)(config)?,
             routes: Routes::of(config)?,
             format: Format::parse(config.string("format.class")).map_err(Error::config)?,
             separator: object_formats::separator(config),
-            interval: config.millis("s3.poll.interval.ms"),
+            interval: config
+                .millis(self.backend.key_ending(".poll.interval.ms").expect("each source defines it")),
             batch: config.size("record.batch.max.size"),
             skips_errors: !config.string("behavior.on.error").eq_ignore_ascii_case("fail"),
             listed_at: None,
@@ -234,7 +255,7 @@ impl SourceTask for ObjectSourceTask {
     }
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
-        let running = self.0.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+        let running = self.running.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
         match running.open.take() {
             Some(open) => return running.read(open),
             None if let Some(object) = running.queue.pop_front() => running.open(object).await?,

@@ -75,7 +75,7 @@ async fn a_backup_is_restored_in_order_through_restarts() {
             record.headers.add("h", SchemaAndValue::schemaless(offset));
             SinkRecord::new(record, TopicPartition::new("a.b", 2), offset)
         };
-        sink(&crate::s3::SINK, &settings)
+        sink(&crate::cloud_storage::SINK, &settings)
             .await
             .unwrap()
             .put(&(0..15).map(record).collect::<Vec<_>>())
@@ -162,7 +162,12 @@ async fn bytes_are_restored_exactly_or_not_at_all() {
             .zip(&records)
             .map(|(offset, record)| SinkRecord::new(record.clone(), TopicPartition::new("t", 0), offset))
             .collect();
-        sink(&crate::s3::SINK, &[&shared[..], &own].concat()).await.unwrap().put(&stored).await.unwrap();
+        sink(&crate::cloud_storage::SINK, &[&shared[..], &own].concat())
+            .await
+            .unwrap()
+            .put(&stored)
+            .await
+            .unwrap();
         let mut task = bucket.task(&shared).await;
         if (format, separator) == ("ByteArrayFormat", "\\n") {
             assert!(polled(&mut *task, 1).await.unwrap_err().to_string().contains("it has 4 records, but"));
@@ -235,7 +240,12 @@ async fn tombstones_are_restored_in_their_place() {
                 offset,
             )
         };
-        sink(&crate::s3::SINK, &settings).await.unwrap().put(&[0, 1, 2, 3].map(record)).await.unwrap();
+        sink(&crate::cloud_storage::SINK, &settings)
+            .await
+            .unwrap()
+            .put(&[0, 1, 2, 3].map(record))
+            .await
+            .unwrap();
         let restored = bucket.take(&mut *bucket.task(&[("format.class", format)]).await, 4).await.unwrap();
         assert_eq!(restored, ["0", "null", "2", "3"].map(|value| format!("t Some(0) k {value}")));
     }
