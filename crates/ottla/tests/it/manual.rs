@@ -2,6 +2,12 @@
 //!
 //! Each `sh` block runs in order in one shell. A line that ends in `&` starts a server, one with `# fails` must fail, and each line
 //! of a `text` block that follows must appear in the output. A `properties` block that starts with `# NAME` is written to that file.
+//!
+//! Two HTML comments, each on a line of its own, hold what only the test needs:
+//!
+//! - `<!-- wait: COMMAND -->` repeats the command until it succeeds.
+//! - `<!-- match: PATTERN -->` is an extended regular expression that a line of the output must match. A `text`
+//!   block right after it shows output that varies, and is not compared.
 
 mod cluster_runbooks;
 
@@ -41,8 +47,22 @@ pub fn run_isolated(directory: &Path, script: &str) -> Option<String> {
     Some(text)
 }
 
+/// Rewrites a line `<!-- KIND: BODY -->` as a code block of that kind.
+fn comment_as_block(line: &str) -> Option<String> {
+    let (kind, body) = line.strip_prefix("<!-- ")?.strip_suffix(" -->")?.split_once(": ")?;
+    assert!(matches!(kind, "wait" | "match"), "unknown directive: {line}");
+    Some(format!("```{kind}\n{body}```\n"))
+}
+
+fn grep_output(syntax: char, pattern: &str) -> String {
+    format!("grep -q{syntax} -- '{}' output\n", pattern.trim().replace('\'', r"'\''"))
+}
+
 fn script_of(page: &str) -> String {
     let mut script = "exec 3>&1; trap 'echo \"failed: $BASH_COMMAND\" >&3; cat output >&3' ERR\n".to_owned();
+    let page: String =
+        page.lines().map(|line| comment_as_block(line).unwrap_or_else(|| format!("{line}\n"))).collect();
+    let mut previous_kind = "";
     for (kind, body) in page.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n')) {
         match kind {
             "sh" => {
@@ -61,15 +81,18 @@ fn script_of(page: &str) -> String {
                 }
                 script += "} >output 2>&1\n";
             }
-            "text" => body.lines().for_each(|line| {
-                writeln!(script, "grep -qF -- '{}' output", line.trim().replace('\'', r"'\''")).unwrap()
-            }),
+            "wait" => writeln!(script, "until {body}; do sleep 0.2; done").unwrap(),
+            "match" => script += &grep_output('E', body),
+            "text" if previous_kind != "match" => {
+                script.extend(body.lines().map(|line| grep_output('F', line)))
+            }
             "properties" if body.starts_with("# ") => {
                 write!(script, "cat >>{} <<'END'\n{body}END\n", body[2..].split_whitespace().next().unwrap())
                     .unwrap()
             }
             _ => {}
         }
+        previous_kind = kind;
     }
     script + "echo finished"
 }
