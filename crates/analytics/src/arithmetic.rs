@@ -28,8 +28,11 @@ pub(crate) const NUMERIC_SCALE: i8 = 15;
 
 /// Converts the argument of SUM to a type that cannot overflow.
 pub(crate) const WIDEN: &str = "widen";
-/// Converts a decimal to a double. DataFusion's averages of decimals keep only four more digits.
-pub(crate) const APPROXIMATE: &str = "approximate";
+/// Converts an exact argument of AVG to a decimal whose average has one more digit than a quotient. DataFusion adds four
+/// digits, and truncates.
+pub(crate) const AVERAGED: &str = "averaged";
+/// Rounds that digit.
+pub(crate) const ROUNDED_AVERAGE: &str = "rounded_average";
 /// Converts an integer to a decimal, so that the quotient of its `round` has a fraction.
 pub(crate) const DIVISIBLE: &str = "divisible";
 /// The cast to NUMERIC without a precision.
@@ -37,7 +40,7 @@ pub(crate) const NUMERIC: &str = "to_numeric";
 /// Converts an argument of `generate_series` to the types that DataFusion's accepts.
 pub(crate) const SERIES_BOUND: &str = "series_bound";
 
-pub(crate) fn conversions() -> [ScalarUDF; 4] {
+pub(crate) fn conversions() -> [ScalarUDF; 5] {
     let conversion = |name, target: fn(&DataType) -> DataType| {
         columnar(
             name,
@@ -65,7 +68,14 @@ pub(crate) fn conversions() -> [ScalarUDF; 4] {
             DIVISIBLE,
             |kind| if kind.is_integer() { DataType::Decimal128(20, 0) } else { kind.clone() },
         ),
-        conversion(APPROXIMATE, |kind| if kind.is_decimal() { DataType::Float64 } else { kind.clone() }),
+        conversion(AVERAGED, |kind| match kind.is_decimal() || kind.is_integer() {
+            true => DataType::Decimal256(72, scale(kind).max(QUOTIENT_SCALE - 3)),
+            false => kind.clone(),
+        }),
+        conversion(ROUNDED_AVERAGE, |kind| match *kind {
+            DataType::Decimal256(_, scale) => DataType::Decimal256(76, scale - 1),
+            _ => kind.clone(),
+        }),
     ]
 }
 

@@ -9,8 +9,10 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::binary::binary_numeric_coercion;
-use datafusion::logical_expr::expr::{InSubquery, SetComparison};
-use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, cast, lit};
+use datafusion::logical_expr::expr::{InSubquery, SetComparison, WindowFunctionParams};
+use datafusion::logical_expr::{
+    Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, WindowFrameBound, cast, lit,
+};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 use formats::data::decimal::Decimal;
@@ -113,8 +115,18 @@ fn rewrite_cast(value: &mut Expr, to: &DataType, schema: &DFSchema) -> Result<()
     Ok(())
 }
 
+/// Whether the bound of a frame over times is a number, which Arrow would take for months.
+fn lacks_unit(window: &WindowFunctionParams, schema: &DFSchema) -> bool {
+    let is_number = |bound: &WindowFrameBound| matches!(bound, WindowFrameBound::Preceding(ScalarValue::Utf8(Some(text))) | WindowFrameBound::Following(ScalarValue::Utf8(Some(text))) if text.parse::<f64>().is_ok());
+    (is_number(&window.window_frame.start_bound) || is_number(&window.window_frame.end_bound))
+        && window.order_by.iter().any(|key| key.expr.get_type(schema).is_ok_and(|kind| kind.is_temporal()))
+}
+
 fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match &mut expression {
+        Expr::WindowFunction(own) if lacks_unit(&own.params, schema) => {
+            return Err(Error::new("0A000", "RANGE over dates or times needs an INTERVAL").into());
+        }
         Expr::BinaryExpr(own) if own.op.negate().is_some() => {
             if own.left.get_type(schema).is_ok_and(|kind| kind == DataType::Date32)
                 && own.right.get_type(schema).is_ok_and(|kind| kind.is_integer())

@@ -171,6 +171,14 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
         Expr::ScalarFunction(own) if ["floor", "ceil"].contains(&own.name()) && is_random(&own.args[0])? => {
             wrap(&mut expression, opaque)
         }
+        // PostgreSQL sorts to find the distinct values, so equal sets give equal lists.
+        Expr::AggregateFunction(own)
+            if own.params.distinct
+                && own.params.order_by.is_empty()
+                && ["array_agg", "string_agg"].contains(&own.func.name()) =>
+        {
+            own.params.order_by.push(own.params.args[0].clone().sort(true, false))
+        }
         Expr::WindowFunction(own) => {
             let keys =
                 own.params.order_by.iter_mut().map(|key| &mut key.expr).chain(&mut own.params.partition_by);
@@ -215,6 +223,9 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
             }
             (from, DataType::Date32 | DataType::Timestamp(_, None)) if from.is_string() => {
                 wrap(&mut own.expr, crate::text_forms::without_offset)
+            }
+            (from, DataType::Interval(_)) if from.is_string() => {
+                wrap(&mut own.expr, crate::text_forms::with_units)
             }
             (DataType::List(item), to) if to.is_string() && !item.data_type().is_nested() => {
                 wrap(&mut own.expr, crate::text_forms::array_to_text)

@@ -4,6 +4,15 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::common::{DataFusionError, SchemaError};
 use datafusion::sql::sqlparser::parser::ParserError;
 
+/// Parts of DataFusion's messages that name its internals, each with what the user has written.
+const UNSUPPORTED: [(&str, &str); 2] = [
+    ("logical expression OuterReferenceColumn", "this use of an outer column in a subquery"),
+    (
+        "`retract_batch` is not implemented",
+        "this aggregate over a frame that does not start at UNBOUNDED PRECEDING",
+    ),
+];
+
 /// Why a statement has failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
@@ -83,6 +92,9 @@ impl From<DataFusionError> for Error {
         // This limit has no error type of its own.
         if root.message().contains("max_temp_directory_size") {
             return Self::new(Self::INSUFFICIENT_RESOURCES, "its spill files are too large");
+        }
+        if let Some((_, construct)) = UNSUPPORTED.iter().find(|(sign, _)| root.message().contains(sign)) {
+            return Self::unsupported(construct);
         }
         let code = match root {
             DataFusionError::External(inner) if let Some(own) = inner.downcast_ref::<Self>() => {

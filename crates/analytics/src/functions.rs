@@ -194,6 +194,7 @@ fn percentiles(call: ScalarFunctionArgs) -> Result<ColumnarValue> {
 pub(crate) fn all(bytes_max: usize) -> Vec<ScalarUDF> {
     let mut all = vec![
         crate::times::timezone(),
+        crate::times::from_epoch(),
         crate::text_forms::uuid(),
         crate::corrections::identity(crate::coercion::UNROUNDED),
         crate::arithmetic::to_numeric(),

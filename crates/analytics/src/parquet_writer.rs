@@ -23,6 +23,16 @@ pub struct ParquetWriter {
     rows: BatchBuilder,
 }
 
+/// Computed decimals have Arrow's 76 digits, and many readers accept only 38. A longer value fails the export.
+fn narrowed(column: &Field) -> Field {
+    match column.kind {
+        SqlType::Decimal { precision: 76, scale: scale @ ..=24 } => {
+            Field { name: column.name.clone(), kind: SqlType::decimal(38, scale) }
+        }
+        _ => column.clone(),
+    }
+}
+
 impl ParquetWriter {
     /// The type in which a column's values are passed. Times are ISO 8601 text, which can have microseconds.
     pub fn input_type(kind: &SqlType) -> SqlType {
@@ -46,6 +56,7 @@ impl ParquetWriter {
         if let Some(Field { name, .. }) = columns.iter().find(|column| !names.insert(&column.name)) {
             return Err(io::Error::other(format!("two columns are named {name}: rename one with AS")));
         }
+        let columns = &Vec::from_iter(columns.iter().map(narrowed));
         let input =
             |column: &Field| Field { name: column.name.clone(), kind: Self::input_type(&column.kind) };
         let (schema, properties) =

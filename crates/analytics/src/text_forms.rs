@@ -82,6 +82,12 @@ pub(crate) fn without_offset(text: Expr) -> Expr {
     by_row("without_offset", 1, SqlType::String, local).call(vec![text])
 }
 
+/// Arrow would take a bare number for months.
+pub(crate) fn with_units(interval: Expr) -> Expr {
+    let words = |row: &[Value]| Ok(Value::text(crate::times::interval_in_words(&display(&row[0]))));
+    by_row("with_units", 1, SqlType::String, words).call(vec![interval])
+}
+
 /// Writes `{a,"b c",NULL}`.
 pub(crate) fn array_to_text(array: Expr) -> Expr {
     let item = |item: &Value| match item.as_str() {

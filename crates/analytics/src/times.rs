@@ -22,6 +22,8 @@ use crate::values::cast;
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 const DAY_MICROS: i64 = 86_400_000_000;
 const MONTH_DAYS: i32 = 30;
+/// `to_timestamp` of a double.
+pub(crate) const FROM_EPOCH: &str = "from_epoch";
 
 pub(crate) fn is_interval(kind: &DataType) -> bool {
     matches!(kind, DataType::Interval(_) | DataType::Duration(_))
@@ -151,6 +153,25 @@ pub(crate) fn interval_epoch() -> ScalarUDF {
     )
 }
 
+/// Rounds to microseconds. DataFusion's function truncates.
+pub(crate) fn from_epoch() -> ScalarUDF {
+    columnar(
+        FROM_EPOCH,
+        1,
+        |_| in_zone(UTC),
+        |call| {
+            let seconds = cast(&call.args[0].to_array(call.number_rows)?, &DataType::Float64)?;
+            let micros = seconds.as_primitive::<Float64Type>().try_unary::<_, Int64Type, _>(|seconds| {
+                let whole = (seconds as i64).checked_mul(1_000_000).filter(|_| seconds.is_finite());
+                whole
+                    .and_then(|whole| whole.checked_add((seconds.fract() * 1e6).round() as i64))
+                    .ok_or_else(|| Error::out_of_range("timestamp"))
+            })?;
+            Ok(cast(&micros, call.return_type())?.into())
+        },
+    )
+}
+
 /// AT TIME ZONE: the instant of a local time, or the local time of an instant.
 pub(crate) fn timezone() -> ScalarUDF {
     let returns = |kinds: &[DataType]| {
@@ -252,6 +273,9 @@ impl ExprPlanner for TypedOperators {
             Multiply if is_interval(&b) && a.is_numeric() => multiply().call(vec![raw.right, raw.left]),
             Plus if matches!(a, DataType::Timestamp(..)) && b.is_string() => {
                 raw.left + read_interval(raw.right, schema)?
+            }
+            Minus if matches!(a, DataType::Timestamp(..) | DataType::Date32) && is_text(&raw.right) => {
+                raw.left - raw.right.cast_to(&a, schema)?
             }
             Divide if a.is_numeric() && b.is_numeric() => {
                 crate::arithmetic::divide().call(vec![raw.left, raw.right])

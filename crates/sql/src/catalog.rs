@@ -71,8 +71,8 @@ pub(crate) struct Source {
     pub(crate) is_read_only: bool,
     /// Whether a persistent query writes it.
     pub(crate) is_filled_by_query: bool,
-    /// Whether its columns were guessed from some of its records. A record that does not fit them fails a query.
-    pub(crate) is_sampled: bool,
+    /// Whether it is a topic that a query names without CREATE STREAM. No user has chosen its columns.
+    pub(crate) is_undeclared: bool,
     /// For how many milliseconds of event time a table shows a window.
     pub(crate) retention: Option<i64>,
     /// The partitions that its query writes to. A key that moved to a new one could lose against its old row.
@@ -86,6 +86,11 @@ pub(crate) struct Source {
 }
 
 impl Source {
+    /// Whether its columns were guessed from some of its records. A record that does not fit them fails a query.
+    pub(crate) fn is_sampled(&self) -> bool {
+        self.is_undeclared && self.value.format == Format::Json
+    }
+
     /// Whether it is materialized for pull queries in advance.
     pub(crate) fn is_queryable(&self) -> bool {
         self.kind == Kind::Table && (self.is_filled_by_query || self.is_read_only)
@@ -298,7 +303,7 @@ impl Catalog {
             is_read_only: create.is_source,
             topic_configs: with.topic_configs(),
             is_filled_by_query: false,
-            is_sampled: false,
+            is_undeclared: false,
             retention: None,
             pinned_partitions: None,
             initial_row: None,

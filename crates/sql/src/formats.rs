@@ -158,6 +158,11 @@ impl Encoding {
 
 /// Serializes and deserializes the columns of a row.
 pub(crate) trait Codec: Send + Sync {
+    /// Returns a field of the record's registered schema that a reader of the `used` columns would miss.
+    fn omitted_field(&self, _record: &Bytes, _used: &[bool]) -> Option<String> {
+        None
+    }
+
     /// Serializes the values; `None` is a null key or value.
     fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String>;
 

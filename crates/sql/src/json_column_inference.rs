@@ -116,7 +116,7 @@ impl Guess {
     }
 }
 
-fn items(raw: &str) -> Vec<&RawValue> {
+pub(crate) fn items(raw: &str) -> Vec<&RawValue> {
     serde_json::from_str(raw).unwrap_or_default()
 }
 
@@ -157,60 +157,6 @@ pub(crate) fn misfit(source: &Source, value: &[u8], is_unreadable: bool) -> Opti
     let text = may_change().then(|| std::str::from_utf8(value).ok())??;
     let columns = source.schema.0.iter().filter(|column| column.role == crate::schema::Role::Value);
     changed_member(text.trim_start_matches('\u{feff}'), columns.map(|column| (&*column.name, &column.kind)))
-}
-
-/// Finds the fields of records that a query would show, if the sample had had them.
-pub(crate) struct Omissions {
-    columns: Vec<Field>,
-    used: Vec<bool>,
-}
-
-impl Omissions {
-    /// Returns `None` if the query reads no object as a whole. `used` starts with the columns of the value.
-    pub(crate) fn of(source: &Source, used: &[bool]) -> Option<Self> {
-        let columns = source.is_sampled.then(|| source.schema.values())?;
-        let used = used[..columns.len()].to_vec();
-        let has_nested =
-            columns.iter().zip(&used).any(|(column, is_used)| *is_used && is_nested(&column.kind));
-        (has_nested || !used.contains(&false)).then_some(Self { columns, used })
-    }
-
-    /// Returns the name of the first.
-    pub(crate) fn find(&self, value: &[u8]) -> Option<String> {
-        omitted_member(
-            std::str::from_utf8(value).ok()?.trim_start_matches('\u{feff}'),
-            &self.columns,
-            &self.used,
-        )
-    }
-}
-
-pub(crate) fn is_nested(kind: &SqlType) -> bool {
-    matches!(kind, SqlType::Array(_) | SqlType::Struct(_))
-}
-
-/// Fields beyond the end of `used` are used.
-fn omitted_member(object: &str, fields: &[Field], used: &[bool]) -> Option<String> {
-    members(object).ok()?.into_iter().enumerate().find_map(|(position, (name, value))| {
-        let mut places = (position..fields.len()).chain(0..position.min(fields.len()));
-        match places.find(|place| fields[*place].name.eq_ignore_ascii_case(&name)) {
-            Some(place) if used.get(place) == Some(&false) => None,
-            Some(place) => {
-                omitted_part(value.get(), &fields[place].kind).map(|inner| format!("{name}.{inner}"))
-            }
-            None => (value.get() != "null" && !used.contains(&false)).then(|| name.into_owned()),
-        }
-    })
-}
-
-fn omitted_part(raw: &str, kind: &SqlType) -> Option<String> {
-    match kind {
-        SqlType::Array(item) if is_nested(item) => {
-            items(raw).into_iter().find_map(|one| omitted_part(one.get(), item))
-        }
-        SqlType::Struct(fields) => omitted_member(raw, fields, &[]),
-        _ => None,
-    }
 }
 
 fn changed_member<'a>(

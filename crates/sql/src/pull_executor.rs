@@ -13,6 +13,7 @@ mod decode;
 mod decode_columns;
 #[cfg(feature = "analytics")]
 mod lowering;
+mod omissions;
 mod row_operators;
 #[cfg(test)]
 pub(crate) mod testing;

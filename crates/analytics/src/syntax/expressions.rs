@@ -11,7 +11,7 @@ use super::{
     Flow, arguments, as_string, cast, column_name, date_patterns, flow, item_expression, last_name,
     normalized, null, query_template, string, take, template,
 };
-use crate::arithmetic::{APPROXIMATE, DIVISIBLE, NUMERIC, WIDEN};
+use crate::arithmetic::{AVERAGED, DIVISIBLE, NUMERIC, ROUNDED_AVERAGE, WIDEN};
 use crate::error::{Error, Result};
 use crate::functions::PERCENTILE;
 use crate::session::Environment;
@@ -224,8 +224,14 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             None
         }
         ("avg" | "mean", [value]) => {
-            convert(value, APPROXIMATE);
-            None
+            convert(value, AVERAGED);
+            return Ok(Some(template(&format!("{ROUNDED_AVERAGE}(_)"), [Expr::Function(call.clone())])));
+        }
+        ("to_timestamp", [seconds]) => {
+            return Ok(Some(template(
+                &format!("{}(CAST(_ AS FLOAT8))", crate::times::FROM_EPOCH),
+                [take(seconds)],
+            )));
         }
         ("median" | "log" | "ln" | "log10" | "sqrt" | "exp" | "power" | "pow", values) => {
             values.iter_mut().for_each(|value| **value = cast(take(value), DataType::Float8));

@@ -3,13 +3,14 @@
 //! DataFusion has no hidden columns, takes a merged column from the wrong side of an outer join, and prefers the names of the
 //! result in the expressions of ORDER BY.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, Function, FunctionArg, FunctionArguments, JoinConstraint, JoinOperator, OrderByKind,
     Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableAliasColumnDef,
-    TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
+    TableFactor, TableWithJoins, Value, VisitMut, VisitorMut, visit_expressions,
 };
+use datafusion::sql::sqlparser::tokenizer::Span;
 
 use super::column_names::{hidden_name, item_name, name_columns};
 use super::relations::table_name;
@@ -52,6 +53,8 @@ pub(super) struct Expander<'a> {
     environment: &'a Environment,
     scopes: Vec<Scope>,
     aliases: usize,
+    /// Where DataFusion takes `a.b` for a field of the column `a`.
+    field_accesses: BTreeSet<Span>,
 }
 
 fn output_names(body: &SetExpr) -> Vec<String> {
@@ -104,7 +107,7 @@ fn qualify(tree: &mut impl VisitMut, columns: &Columns, is_chosen: impl Fn(&Stri
 
 impl<'a> Expander<'a> {
     pub(super) fn new(environment: &'a Environment) -> Self {
-        Self { environment, scopes: Vec::new(), aliases: 0 }
+        Self { environment, scopes: Vec::new(), aliases: 0, field_accesses: BTreeSet::new() }
     }
 
     fn columns_of_named(&self, name: &str) -> Option<Vec<String>> {
@@ -200,6 +203,35 @@ impl<'a> Expander<'a> {
         Ok(left)
     }
 
+    /// In a subquery, DataFusion prefers a column to an outer table of the same name. PostgreSQL prefers the table.
+    fn check_hidden_tables(&mut self, select: &mut Select, input: &Input) -> Result<()> {
+        let is_table = |name: &str| input.tables.iter().any(|table| table.0 == name);
+        let hidden = visit_expressions(select, |part| match part {
+            Expr::CompoundIdentifier(parts)
+                if self.field_accesses.contains(&parts[0].span) && is_table(&normalized(&parts[0])) =>
+            {
+                Flow::Break(Error::new(
+                    "42702",
+                    format!(
+                        "{} is both a table and a column of its subquery: give the table another alias",
+                        parts[0]
+                    ),
+                ))
+            }
+            _ => Flow::Continue(()),
+        });
+        visit_own(select, |part| {
+            if let Expr::CompoundIdentifier(parts) = part
+                && let name = normalized(&parts[0])
+                && !is_table(&name)
+                && find(&input.columns, &name).is_some()
+            {
+                self.field_accesses.insert(parts[0].span);
+            }
+        });
+        hidden.break_value().map_or(Ok(()), Err)
+    }
+
     fn expand(&mut self, select: &mut Select) -> Result<()> {
         let mut input = Input::default();
         for from in &mut select.from {
@@ -236,6 +268,7 @@ impl<'a> Expander<'a> {
         name_columns(select);
         let from = std::mem::take(&mut select.from);
         qualify(select, &input.columns, |name| input.merged.contains(name));
+        self.check_hidden_tables(select, &input)?;
         select.from = from;
         let scope = self.scopes.last_mut().expect("a SELECT is in a query");
         scope.output.get_or_insert_with(|| select.projection.iter().filter_map(item_name).collect());

@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 
 use crate::data::cast::{self, fitted, show_double};
 use crate::data::decimal::{Decimal, Rounding};
+use crate::data::loss::{self, Loss};
 use crate::data::types::{Field, SqlType, is_spelling_of};
 use crate::data::value::Value;
 
@@ -53,13 +54,16 @@ pub fn members(text: &str) -> Result<Vec<(Cow<'_, str>, &RawValue)>, String> {
     object(text).map(|Object(members)| members)
 }
 
-/// Matches names exactly first, then case-insensitively.
+/// Matches names exactly first, then case-insensitively unless another column has the exact name.
 pub fn read_fields(text: &str, columns: &[Field]) -> Result<Vec<Value>, String> {
     let Object(fields) = object(text)?;
     let mut values = vec![Value::Null; columns.len()];
+    let has_twin = |name: &str| columns.iter().any(|column| column.name == name);
     for (place, column) in columns.iter().enumerate() {
         let exact = fields.iter().rfind(|(name, _)| *name == column.name);
-        let found = exact.or_else(|| fields.iter().rfind(|(name, _)| is_spelling_of(name, &column.name)));
+        let found = exact.or_else(|| {
+            fields.iter().rfind(|(name, _)| is_spelling_of(name, &column.name) && !has_twin(name))
+        });
         if let Some((_, raw)) = found {
             let wrong = |error| format!("the field {}: {error}", column.name);
             values[place] = read_value(raw.get(), &column.kind).map_err(wrong)?;
@@ -96,6 +100,7 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
             }
             // A non-string value becomes its compact JSON text.
             serde_json::from_str::<&RawValue>(raw).map_err(|error| error.to_string())?;
+            Loss::NumberAsText.note_if(matches!(raw.as_bytes(), [b'-' | b'0'..=b'9', ..]));
             Ok(Value::text(compact(raw)))
         }
         SqlType::Boolean => match plain(raw)?.to_lowercase().as_str() {
@@ -121,9 +126,13 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
             Some(millis) => Ok(Value::Timestamp(millis)),
             None => cast::parse(&plain(raw)?, kind),
         },
-        SqlType::Double => cast::double(plain(raw)?.trim()).map(Value::Double).ok_or_else(wrong),
+        SqlType::Double => cast::double(plain(raw)?.trim())
+            .inspect(|number| loss::check_double(raw.trim_matches('"'), *number))
+            .map(Value::Double)
+            .ok_or_else(wrong),
         SqlType::Decimal { precision, scale } => {
             let number: Decimal = plain(raw)?.trim().parse()?;
+            Loss::Digits.note_if(number.scale > *scale && number.rescaled(*scale, Rounding::Down) != number);
             fitted(&number, *precision, *scale)
         }
         SqlType::Bytes => BASE64

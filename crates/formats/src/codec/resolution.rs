@@ -341,6 +341,34 @@ impl Resolution {
         Some(Self::Symbols(pairs, Box::new(plain(from, to))))
     }
 
+    /// Returns the path of a field of the writer's type that it leaves out. Of the reader's fields, only the `used` ones are
+    /// examined, and those beyond its end.
+    pub fn omitted_field(&self, written: &SqlType, used: &[bool]) -> Option<String> {
+        match (self, written) {
+            (Self::Record(parts), SqlType::Struct(fields))
+                if parts.iter().all(|part| matches!(part, Self::Field(..) | Self::Constant(_))) =>
+            {
+                fields.iter().enumerate().find_map(|(place, field)| {
+                    let reader = parts.iter().enumerate().find_map(|(column, part)| match part {
+                        Self::Field(own, inner) if *own == place => Some((column, inner)),
+                        _ => None,
+                    });
+                    match reader {
+                        Some((column, _)) if used.get(column) == Some(&false) => None,
+                        Some((_, inner)) => {
+                            inner.omitted_field(&field.kind, &[]).map(|path| format!("{}.{path}", field.name))
+                        }
+                        None => (!used.contains(&false)).then(|| field.name.clone()),
+                    }
+                })
+            }
+            (Self::Array(inner), SqlType::Array(item)) | (Self::Map(_, inner), SqlType::Map(_, item)) => {
+                inner.omitted_field(item, &[])
+            }
+            _ => None,
+        }
+    }
+
     pub fn apply(&self, value: &Value) -> Result<Value, String> {
         Ok(match (self, value) {
             (_, Value::Null) => Value::Null,

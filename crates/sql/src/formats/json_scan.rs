@@ -255,9 +255,12 @@ impl Members for Target<'_> {
 
 pub(crate) fn convert(raw: &str, token: Token, kind: &SqlType) -> Option<Value> {
     match (token, kind) {
-        (Token::Number { .. } | Token::LongNumber, SqlType::Double) => {
-            raw.parse().ok().filter(|number: &f64| number.is_finite()).map(Value::Double)
-        }
+        (Token::Number { .. } | Token::LongNumber, SqlType::Double) => raw
+            .parse()
+            .ok()
+            .filter(|number: &f64| number.is_finite())
+            .inspect(|number| formats::data::loss::check_double(raw, *number))
+            .map(Value::Double),
         (_, SqlType::Boolean) if raw == "true" || raw == "false" => Some(Value::Boolean(raw == "true")),
         _ => read_value(raw, kind).ok(),
     }
@@ -325,10 +328,11 @@ impl Scanner<'_> {
         let name = &self.text[start..self.at - 1];
         self.expect(b':')?;
         let ((token, range), mut last) = (self.value()?, None);
+        let has_exact = row.columns().iter().any(|column| column.name == name);
         for index in 0..row.columns().len() {
             let column = &row.columns()[index];
-            if is_spelling_of(name, &column.name) {
-                let found = if name == column.name { Match::Exact } else { Match::OtherCase };
+            if name == column.name || !has_exact && is_spelling_of(name, &column.name) {
+                let found = if has_exact { Match::Exact } else { Match::OtherCase };
                 row.set(index, found, token, self.text, range.clone())?;
                 last = Some(index);
             }

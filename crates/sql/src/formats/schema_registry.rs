@@ -321,6 +321,11 @@ impl Registered {
 }
 
 impl Codec for Registered {
+    fn omitted_field(&self, record: &Bytes, used: &[bool]) -> Option<String> {
+        let (_, kind) = self.readers.read(record, &self.row_type(), self.encoding.has_length_prefix).ok()?;
+        self.resolved(record, &kind).ok()?.resolution.omitted_field(&kind, used)
+    }
+
     fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
         if self.is_null(values) {
             return Ok(None);

@@ -8,24 +8,16 @@ use formats::data::loss::Loss;
 use streams::{BoxError, SerdeRef};
 
 use super::RawRecord;
+use super::omissions::Omissions;
 use crate::catalog::Source;
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::formats::Codec;
-use crate::json_column_inference::{self, Omissions};
+use crate::json_column_inference;
 use crate::processing_errors::Problems;
 use crate::pull_plan::Scan;
 use crate::schema::Role;
 use crate::streaming_query::{Columns, Part, Place, TimeOf, key_serde};
-
-/// Adds a warning to the query.
-#[inline]
-pub(super) fn report_loss(loss: Option<Loss>, topic: &str, record: &RawRecord<'_>) {
-    if let Some(loss) = loss {
-        let Place { partition, offset, .. } = record.place;
-        crate::expression::problem(format!("{loss} at {topic}-{partition} offset {offset}"));
-    }
-}
 
 /// A codec, the columns to build, and the buffer for them.
 struct Half(Box<dyn Codec>, Vec<bool>, Vec<Value>);
@@ -90,10 +82,10 @@ impl Decoder {
     #[inline]
     pub(super) fn try_decode(&mut self, record: &RawRecord<'_>) -> Result<Result<&[Value], String>> {
         let (read, loss) = Loss::during(|| self.read(record));
-        report_loss(loss, &self.source.topic, record);
+        self.report_losses(loss, record);
         let Place { partition, offset, .. } = record.place;
         let topic = &self.source.topic;
-        if self.source.is_sampled
+        if self.source.is_sampled()
             && let Some(reason) = json_column_inference::misfit(&self.source, record.value, read.is_err())
         {
             return Err(Error::statement(format!(
@@ -101,14 +93,28 @@ impl Decoder {
                  records: {reason}. Declare the columns with CREATE STREAM."
             )));
         }
-        if let Some(name) = self.omissions.as_ref().and_then(|omissions| omissions.find(record.value)) {
-            crate::expression::problem(format!(
-                "the field {name} at {topic}-{partition} offset {offset} is not among the inferred columns: declare it with CREATE STREAM"
-            ));
+        if let Some(omissions) = &self.omissions {
+            omissions.check_json(record);
         }
         Ok(read
             .map(|()| &self.value.2[..])
             .map_err(|error| format!("{topic}-{partition} offset {offset}: {error}")))
+    }
+
+    /// Adds warnings to the query for a record that has been decoded.
+    #[inline]
+    pub(super) fn report_losses(&mut self, loss: Option<Loss>, record: &RawRecord<'_>) {
+        // A user who declares a STRING has asked for text.
+        if let Some(loss) = loss.filter(|loss| *loss != Loss::NumberAsText || self.source.is_undeclared) {
+            let Place { partition, offset, .. } = record.place;
+            crate::expression::problem(format!(
+                "{loss} at {}-{partition} offset {offset}",
+                self.source.topic
+            ));
+        }
+        if let Some(omissions) = &mut self.omissions {
+            omissions.check_key_and_schema(record, &*self.value.0);
+        }
     }
 
     /// See [`Source::initial_row`].

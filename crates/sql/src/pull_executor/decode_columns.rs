@@ -10,14 +10,15 @@ use formats::data::calendar::Date;
 use formats::data::loss::Loss;
 
 use super::RawRecord;
-use super::decode::{Decoder, report_loss};
+use super::decode::Decoder;
+use super::omissions::{Omissions, is_nested};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::formats::column_scan::{Cell, ColumnScanner};
 use crate::formats::json_scan::{self, Match, Members, Name, Token};
 use crate::formats::{Codec, Format};
-use crate::json_column_inference::{Omissions, is_nested, may_change_as_double};
+use crate::json_column_inference::may_change_as_double;
 use crate::processing_errors::Problems;
 use crate::pull_plan::Scan;
 use crate::schema::Role;
@@ -154,7 +155,7 @@ impl DirectDecoder {
                         columns,
                         matches,
                         cells,
-                        is_sampled: source.is_sampled,
+                        is_sampled: source.is_sampled(),
                         reports_omissions: Omissions::of(source, &scan.used).is_some(),
                     },
                 )
@@ -236,7 +237,7 @@ impl<'a> ColumnDecoder<'a> {
             && let (Some(()), loss) =
                 Loss::during(|| direct.append(record, &self.scan.used, self.slots, rows))
         {
-            report_loss(loss, &self.scan.source.topic, record);
+            self.rows.report_losses(loss, record);
             return Ok(());
         }
         match (self.rows.try_decode(record)?, self.skipped) {

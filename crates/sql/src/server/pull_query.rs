@@ -399,8 +399,20 @@ impl Cluster {
         let mut scan =
             connected.map_or_else(|| self.wait(TopicScan::connect_exact(&self.server, &self.quotas)), Ok)?;
         scan.add(ranges)?;
+        let mut tombstones = 0;
         while let Some(records) = self.wait(scan.next())? {
-            records.iter().try_for_each(|record| with_raw(record, &mut *visit).unwrap_or(Ok(())))?;
+            for record in &records {
+                match with_raw(record, &mut *visit) {
+                    Some(outcome) => outcome?,
+                    None => tombstones += 1,
+                }
+            }
+        }
+        if tombstones > 0 && source.is_undeclared {
+            crate::expression::problem(format!(
+                "tombstones of {} are not rows ({tombstones} skipped): CREATE TABLE gives the current value of each key",
+                source.topic
+            ));
         }
         Ok(self.wait(self.check_topic(source))?)
     }

@@ -72,7 +72,7 @@ impl Results {
             return None;
         }
         let last = self.problems.last().pop().unwrap_or_default();
-        let warning = format!("records or values left out: {count}; the last: {last}");
+        let warning = format!("records or values left out or changed: {count}; the last: {last}");
         tracing::warn!(query = self.id, "{}", warning.replace(char::is_control, " "));
         self.server.0.processing_log.write(
             if self.id.is_empty() { "pull" } else { &self.id },

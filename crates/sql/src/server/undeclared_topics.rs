@@ -281,7 +281,7 @@ pub(super) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
     Ok(Source {
         pinned_partitions: None,
         initial_row: None,
-        is_sampled: value_format == Format::Json,
+        is_undeclared: true,
         retention: None,
         ..engine.catalog.declared(&create, &Default::default(), "")?
     })

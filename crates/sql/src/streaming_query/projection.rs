@@ -447,7 +447,7 @@ pub(super) fn as_records(input: Relation, projection: Projection, name: &str) ->
         topic_configs: Vec::new(),
         is_read_only: false,
         is_filled_by_query: false,
-        is_sampled: false,
+        is_undeclared: false,
         retention: None,
         pinned_partitions: None,
         initial_row: None,

@@ -202,7 +202,7 @@ impl Planner<'_> {
             is_read_only: false,
             topic_configs: with.topic_configs(),
             is_filled_by_query: true,
-            is_sampled: false,
+            is_undeclared: false,
             retention: create.query.as_ref().and_then(|query| query.window?.retention()),
             pinned_partitions,
             initial_row: projection.initial_row.clone(),

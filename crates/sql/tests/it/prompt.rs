@@ -70,7 +70,7 @@ async fn a_whole_history_is_summed_up() {
     for (sql, expect) in [
         (
             "SELECT COUNT(*), SUM(v), MAX(v) FROM s;",
-            "3000 | 4498500 | 2999 1 row records or values left out: 1; the last: s-",
+            "3000 | 4498500 | 2999 1 row records or values left out or changed: 1; the last: s-",
         ),
         ("SELECT k, MIN(v) FROM s WHERE v > 0 GROUP BY k;", "a | 3 b | 1 c | 2 3 rows"),
         ("SELECT k, MIN(v) FROM s GROUP BY k HAVING MAX(v) > 2997 LIMIT 1;", "- b | 1 1 row"),

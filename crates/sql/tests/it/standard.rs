@@ -142,6 +142,7 @@ async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
         ("WITH RECURSIVE r (x) AS (SELECT 1.0 UNION ALL SELECT x * 1.5 FROM r WHERE x < 4) SELECT x FROM r".into(), "42804"),
         ("VALUES (2.5), (1e-20::float8)".into(), "42804"),
         ("SELECT 1 INTO t".into(), "0A000"),
+        ("SELECT (SELECT o.oid FROM (SELECT named_struct('oid', 5) o) z) FROM pg_type o".into(), "42702"),
 ("SELECT x FROM (VALUES (INTERVAL '1 day'), (INTERVAL '24 hours')) v (x) GROUP BY x".into(), "0A000"),
 ("SELECT ARRAY[1, NULL] < ARRAY[1, 2]".into(), "0A000"),
 ("SELECT regexp_match('a', '(x)?(a)')".into(), "0A000"),
@@ -279,6 +280,68 @@ async fn a_scan_fails_if_its_records_are_deleted() {
     client.expect_error("MOVE ALL IN c", "58000", "deleted").await;
 }
 
+/// The rows and warnings of a successful `ottla sql`.
+async fn printed(node: &Node, server: &Server, dialect: &str, sql: &str) -> String {
+    let arguments = ["sql", &server.address.to_string(), "--dialect", dialect, "--execute", sql];
+    let done = tokio::process::Command::new(&node.program).args(arguments).output().await.unwrap();
+    let text = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
+    assert!(done.status.success(), "{sql}: {text}");
+    text
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_that_are_changed_or_left_out_are_reported() {
+    let Some((node, server, client)) = start().await else { return };
+    for (topic, values) in [
+        ("twins", &[r#"{"t":1,"T":2}"#, r#"{"T":3}"#, r#"{"t":4}"#][..]),
+        ("mixed", &[r#"{"v":"a"}"#, r#"{"v":100}"#]),
+        ("long", &[r#"{"v":1234567890.123456789012}"#]),
+        ("deleted", &[r#"{"v":0.30000000000000004}"#]),
+        ("keyed", &[]),
+    ] {
+        node.write(topic, 1, values.iter().map(|value| ("k".to_owned(), (*value).to_owned()))).await;
+    }
+    let producer = client::Producer::builder(&node.address).build().await.unwrap();
+    for n in 0..2001 {
+        let record = client::Record::new("keyed").value(r#"{"v":1}"#);
+        drop(producer.send(if n == 1000 { record.key("k") } else { record }).await.unwrap());
+    }
+    drop(producer.send(client::Record::new("deleted").key("k")).await.unwrap());
+    producer.try_flush().await.unwrap();
+    server
+        .execute(
+            "CREATE STREAM cents (v DECIMAL(20,2)) WITH (KAFKA_TOPIC='long', VALUE_FORMAT='JSON');
+         CREATE STREAM texts (v STRING) WITH (KAFKA_TOPIC='mixed', VALUE_FORMAT='JSON');
+         CREATE STREAM doubles (v DOUBLE) WITH (KAFKA_TOPIC='deleted', VALUE_FORMAT='JSON');
+         CREATE STREAM v1 (id INT, old INT) WITH (KAFKA_TOPIC='evolved', VALUE_FORMAT='AVRO', PARTITIONS=1);
+         INSERT INTO v1 VALUES (1, 2);
+         CREATE STREAM v2 (id INT, n INT) WITH (KAFKA_TOPIC='evolved', VALUE_FORMAT='AVRO');
+         INSERT INTO v2 VALUES (3, 4);",
+        )
+        .await;
+    let mut wrong = Vec::new();
+    for (from, warning) in [
+        ("mixed", Some("a number was read as text at mixed-0 offset 1")),
+        ("long", Some("a number was rounded")),
+        ("cents", Some("a number was rounded")),
+        ("deleted", Some("tombstones of deleted")),
+        ("keyed WHERE rowoffset = 1000", Some("the key at")),
+        ("evolved", Some("the field OLD at")),
+        ("texts", None),
+        ("doubles", None),
+        ("v2", None),
+    ] {
+        for dialect in ["standard", "ksql"] {
+            let text = printed(&node, &server, dialect, &format!("SELECT * FROM {from};")).await;
+            if text.contains(warning.unwrap_or("left out")) != warning.is_some() {
+                wrong.push((dialect, from, text));
+            }
+        }
+    }
+    assert_eq!(wrong, []);
+    client.expect("SELECT * FROM twins", "k|1|2; k|null|3; k|4|null").await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn fields_outside_the_sample_are_reported() {
     let Some((node, server, client)) = start().await else { return };
@@ -292,11 +355,9 @@ async fn fields_outside_the_sample_are_reported() {
     {
         for dialect in ["standard", "ksql"] {
             let sql = format!("SELECT {columns} FROM mid WHERE rowoffset = {offset};");
-            let arguments = ["sql", &server.address.to_string(), "--dialect", dialect, "--execute", &sql];
-            let done = tokio::process::Command::new(&node.program).args(arguments).output().await.unwrap();
-            let text = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
+            let text = printed(&node, &server, dialect, &sql).await;
             let field = text.split_once("the field ").and_then(|(_, rest)| rest.split(' ').next());
-            assert_eq!((done.status.success(), field), (true, warning), "{dialect}: {text}");
+            assert_eq!(field, warning, "{dialect}: {text}");
         }
     }
     node.write("sparse", 1, []).await;

@@ -1,0 +1,105 @@
+//! Warns of the parts of records that the inferred columns of an undeclared topic leave out.
+
+use std::collections::BTreeSet;
+
+use formats::codec::json::members;
+
+use super::RawRecord;
+use crate::catalog::Source;
+use crate::data::types::{Field, SqlType};
+use crate::formats::{Codec, Format};
+use crate::json_column_inference::items;
+use crate::streaming_query::Place;
+
+/// The magic byte and the schema id.
+const PREFIX_BYTES: usize = 5;
+
+pub(super) struct Omissions {
+    topic: String,
+    format: Format,
+    columns: Vec<Field>,
+    used: Vec<bool>,
+    /// The query reads whole rows, and no sampled record had a key.
+    misses_keys: bool,
+    checked_schemas: BTreeSet<[u8; PREFIX_BYTES]>,
+}
+
+impl Omissions {
+    /// Returns `None` if the query reads no object as a whole. `used` starts with the columns of the value.
+    pub(super) fn of(source: &Source, used: &[bool]) -> Option<Self> {
+        let columns = source.is_undeclared.then(|| source.schema.values())?;
+        let used = used[..columns.len()].to_vec();
+        let has_nested =
+            columns.iter().zip(&used).any(|(column, is_used)| *is_used && is_nested(&column.kind));
+        let reads_all = !used.contains(&false);
+        (has_nested || reads_all).then(|| Self {
+            topic: source.topic.clone(),
+            format: source.value.format,
+            columns,
+            used,
+            misses_keys: reads_all && source.key.format == Format::None,
+            checked_schemas: BTreeSet::new(),
+        })
+    }
+
+    fn report(&self, part: &str, record: &RawRecord<'_>) {
+        let (topic, Place { partition, offset, .. }) = (&self.topic, &record.place);
+        crate::expression::problem(format!(
+            "{part} at {topic}-{partition} offset {offset} is not among the inferred columns: declare it with CREATE STREAM"
+        ));
+    }
+
+    /// A writer schema is reported once.
+    pub(super) fn check_key_and_schema(&mut self, record: &RawRecord<'_>, codec: &dyn Codec) {
+        if self.misses_keys && record.key.is_some() {
+            self.report("the key", record);
+        }
+        if matches!(self.format, Format::Avro | Format::Protobuf)
+            && record.value.first_chunk().is_some_and(|prefix| self.checked_schemas.insert(*prefix))
+            && let Some(name) = codec.omitted_field(record.value, &self.used)
+        {
+            self.report(&format!("the field {name}"), record);
+        }
+    }
+
+    pub(super) fn check_json(&self, record: &RawRecord<'_>) {
+        let start = match self.format {
+            Format::Json => 0,
+            Format::JsonSr => PREFIX_BYTES,
+            _ => return,
+        };
+        if let Some(Ok(text)) = record.value.get(start..).map(std::str::from_utf8)
+            && let Some(name) = omitted_member(text.trim_start_matches('\u{feff}'), &self.columns, &self.used)
+        {
+            self.report(&format!("the field {name}"), record);
+        }
+    }
+}
+
+pub(super) fn is_nested(kind: &SqlType) -> bool {
+    matches!(kind, SqlType::Array(_) | SqlType::Struct(_))
+}
+
+/// Fields beyond the end of `used` are used.
+fn omitted_member(object: &str, fields: &[Field], used: &[bool]) -> Option<String> {
+    members(object).ok()?.into_iter().enumerate().find_map(|(position, (name, value))| {
+        let mut places = (position..fields.len()).chain(0..position.min(fields.len()));
+        match places.find(|place| fields[*place].name.eq_ignore_ascii_case(&name)) {
+            Some(place) if used.get(place) == Some(&false) => None,
+            Some(place) => {
+                omitted_part(value.get(), &fields[place].kind).map(|inner| format!("{name}.{inner}"))
+            }
+            None => (value.get() != "null" && !used.contains(&false)).then(|| name.into_owned()),
+        }
+    })
+}
+
+fn omitted_part(raw: &str, kind: &SqlType) -> Option<String> {
+    match kind {
+        SqlType::Array(item) if is_nested(item) => {
+            items(raw).into_iter().find_map(|one| omitted_part(one.get(), item))
+        }
+        SqlType::Struct(fields) => omitted_member(raw, fields, &[]),
+        _ => None,
+    }
+}
