@@ -43,6 +43,8 @@ async fn no_connector_reads_or_changes_a_denied_directory() {
         &format!("{objects} store.url=file://KEYS"),
         &format!("{objects} store.url=file://OPEN"),
         "io.confluent.connect.s3.S3SinkConnector flush.size=1 store.url=file://OPEN topics.dir=../keys",
+        "HdfsSinkConnector flush.size=1 format.class=JsonFormat hdfs.url=file://KEYS",
+        "GcsSinkConnector flush.size=1 gcs.bucket.name=b gcs.endpoint=http://127.0.0.1:1 gcs.credentials.path=KEYS/secret.json",
         "JdbcSinkConnector connection.url=jdbc:sqlite:KEYS/new.db",
         "JdbcSinkConnector connection.url=jdbc:sqlite:file:file:KEYS/new.db",
         "JdbcSinkConnector connection.url=jdbc:postgresql://127.0.0.1:1/d?sslmode=require&sslcert=a&sslkey=KEYS/secret.json",

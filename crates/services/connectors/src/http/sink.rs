@@ -215,12 +215,13 @@ fn framing(config: &Config, format: Format, is_batched: bool) -> Option<[String;
         if is_aiven && format == Format::ByValue && !config.originals().contains_key(key) {
             return if key == "batch.prefix" { "" } else { "\n" }.to_owned();
         }
-        let applies =
-            format == Format::ByValue || key == "batch.separator" || config.originals().contains_key(key);
+        let applies = format == Format::ByValue && is_batched
+            || key == "batch.separator"
+            || config.originals().contains_key(key);
         if applies { config.string(key).replace("\\n", "\n") } else { String::new() }
     });
     match format {
-        Format::ByValue => is_batched.then_some([prefix, separator, suffix]),
+        Format::ByValue if is_aiven && !is_batched => None,
         Format::Json if config.boolean("batch.json.as.array") => {
             Some([prefix + "[", ",".to_owned(), format!("]{suffix}")])
         }
@@ -252,6 +253,8 @@ impl SinkTask for HttpSinkTask {
         self.format = match &*config.string("request.body.format").to_ascii_lowercase() {
             "string" => Format::String,
             "json" => Format::Json,
+            // Patterns are written for the default of Confluent's connector.
+            _ if !config.string("regex.patterns").is_empty() => Format::String,
             _ => Format::ByValue,
         };
         self.http = Some(Http::new(
@@ -561,13 +564,15 @@ mod tests {
         let (address, seen) = server(&[200]).await;
         let settings = [
             ("batch.max.size", "2"),
-            ("regex.patterns", r".*(\d).*~$"),
+            ("regex.patterns", r".id=(\d).~$"),
             ("regex.replacements", "${topic}:$1~${key}"),
         ];
         let mut records = [record(0, 1), record(0, 2)];
         records[1].record.key.value = "$9".into();
         task(&address, &settings).await.put(&records).await.unwrap();
-        assert_eq!(*seen.lock().unwrap(), ["POST /in?a=b t-0-1-2 - [t:1,t:2$9]"]);
+        assert_eq!(*seen.lock().unwrap(), ["POST /in?a=b t-0-1-2 - t:1,t:2$9"]);
+        task(&address, &[("batch.prefix", "x=")]).await.put(&records[..1]).await.unwrap();
+        assert!(seen.lock().unwrap()[1].ends_with(r#" x={"id":1}"#));
     }
 
     #[tokio::test]
