@@ -83,9 +83,9 @@ stop_both() {
 stale() { ! cmp -s "$1" "$2"; }
 fresh() { cp "$1" "$2"; }
 
-# python_venv CLIENT: a virtual environment with clients/CLIENT/requirements.txt in it
+# python_venv NAME [REQUIREMENTS]: a virtual environment, by default with clients/NAME/requirements.txt in it
 python_venv() {
-  local venv=$COMPAT_HOME/$1/venv pinned=$COMPAT/clients/$1/requirements.txt
+  local venv=$COMPAT_HOME/$1/venv pinned=${2:-$COMPAT/clients/$1/requirements.txt}
   need python3
   stale "$pinned" "$venv/pinned" || return 0
   rm -rf "$venv"

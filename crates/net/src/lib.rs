@@ -21,6 +21,7 @@ pub mod outgoing_handshake;
 pub mod panics;
 pub mod peer;
 pub mod peer_driver;
+mod platform;
 pub mod read_ahead;
 pub mod send_queue;
 pub mod session;

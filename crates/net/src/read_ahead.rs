@@ -20,15 +20,13 @@
 //! cached. `Sending::push` bypasses `is_ready`: it copies small cached ranges, and any range of a file
 //! without a descriptor, into memory on the network thread.
 
-use std::io::IoSliceMut;
-use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
-use rustix::fs::Advice;
-use rustix::io::{Errno, ReadWriteFlags};
 use wire::piece::{FileRange, RangeFile};
+
+use crate::platform::{has_page, will_need};
 
 /// The initial prefetch size. It doubles while the reader stays sequential.
 const WINDOW_MIN: u64 = 256 * 1024;
@@ -154,22 +152,13 @@ fn is_fully_cached(range: &FileRange) -> bool {
         .all(|block| has_page(descriptor, (block + BLOCK).min(end) - 1))
 }
 
-fn has_page(descriptor: BorrowedFd<'_>, position: u64) -> bool {
-    let mut byte = [0];
-    let found =
-        rustix::io::preadv2(descriptor, &mut [IoSliceMut::new(&mut byte)], position, ReadWriteFlags::NOWAIT);
-    found != Err(Errno::AGAIN)
-}
-
 /// Asks the kernel to prefetch a range, without waiting for the I/O. Submitting 8 MB at once occupies the CPU
 /// for 2 ms, so this submits one block at a time and yields in between.
 fn prefetch(file: &dyn RangeFile, position: u64, length: u64) {
     let Some(descriptor) = file.descriptor() else { return };
     let end = position + length;
     for from in (position..end).step_by(BLOCK as usize) {
-        let step = std::num::NonZeroU64::new((end - from).min(BLOCK));
-        // Only a hint: if it fails, the read is slower but still correct.
-        let _ = rustix::fs::fadvise(descriptor, from, step, Advice::WillNeed);
+        will_need(descriptor, from, (end - from).min(BLOCK));
         std::thread::yield_now();
     }
 }
@@ -186,7 +175,7 @@ fn load_into_cache(range: &FileRange) {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use std::fs::File;
     use std::io;
@@ -215,7 +204,7 @@ mod tests {
         let file = tempfile::tempfile().expect("a file");
         file.write_all_at(&vec![7; chunks * CHUNK], 0).expect("room for it");
         file.sync_all().expect("synced");
-        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).expect("advice is taken");
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).expect("advice is taken");
         let file: Arc<dyn RangeFile> = Arc::new(OnDisk(file));
         let is_cold = !is_in_memory(&range(&file, 0, chunks * CHUNK));
         is_cold.then_some(file)
@@ -302,7 +291,7 @@ mod tests {
             }
             assert!(steps.is_sorted() && steps[..3] == [1, 2, 4], "{steps:?}");
             assert_eq!(steps.last(), Some(&(WINDOW_MAX / WINDOW_MIN)), "{steps:?}");
-            rustix::fs::fadvise(file.descriptor().expect("a file"), 0, None, Advice::DontNeed)
+            rustix::fs::fadvise(file.descriptor().expect("a file"), 0, None, rustix::fs::Advice::DontNeed)
                 .expect("advice");
             wait(&mut ahead, &range(&file, 0, CHUNK)).await;
             assert_eq!(ahead.window.expect("cold again").step, WINDOW_MIN);

@@ -7,17 +7,16 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
-use std::os::fd::BorrowedFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, Bytes};
-use rustix::net::{SendAncillaryBuffer, SendFlags};
-use tokio::io::{AsyncWrite, Interest};
+use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 use wire::output::Output;
 use wire::piece::{FileRange, Piece};
 
+use crate::platform;
 use crate::read_ahead::{ReadAhead, is_in_memory};
 
 /// Cached ranges below this size are copied and written with the preceding bytes, in one system call and
@@ -166,17 +165,7 @@ impl Sending {
     fn send_memory(&self, stream: &TcpStream) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES];
         let count = self.gather(&mut slices);
-        // If more pieces follow, MSG_MORE lets their first bytes share the packet.
-        let more = if self.pieces.len() > count { SendFlags::MORE } else { SendFlags::empty() };
-        stream.try_io(Interest::WRITABLE, || {
-            rustix::net::sendmsg(
-                stream,
-                &slices[..count],
-                &mut SendAncillaryBuffer::default(),
-                more | SendFlags::NOSIGNAL,
-            )
-            .map_err(io::Error::from)
-        })
+        platform::send(stream, &slices[..count], self.pieces.len() > count)
     }
 
     fn advance(&mut self, mut count: usize) {
@@ -205,13 +194,7 @@ fn is_copied(range: &FileRange) -> bool {
 }
 
 fn send_range(range: &FileRange, max_bytes: usize, stream: &TcpStream) -> io::Result<usize> {
-    let descriptor: BorrowedFd<'_> =
-        range.file.descriptor().expect("ranges without a descriptor were copied when queued");
-    let count = stream.try_io(Interest::WRITABLE, || {
-        let mut position = range.position;
-        rustix::fs::sendfile(stream, descriptor, Some(&mut position), range.length.min(max_bytes))
-            .map_err(io::Error::from)
-    })?;
+    let count = platform::send_file(stream, range, range.length.min(max_bytes))?;
     if count == 0 { Err(truncated()) } else { Ok(count) }
 }
 

@@ -29,7 +29,7 @@ pub fn set_limit(bytes: u64) {
 
 /// Returns the resident anonymous memory of a process, given its id or `self`. It needs Linux's `/proc`.
 pub fn memory_of(process: impl std::fmt::Display) -> Option<u64> {
-    let text = std::fs::read_to_string(format!("/proc/{process}/statm")).ok()?;
+    let text = crate::procfs::read(format!("/proc/{process}/statm"))?;
     let mut pages = text.split(' ').skip(1).map(|field| field.parse::<u64>().ok());
     let (resident, shared) = (pages.next()??, pages.next()??);
     Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)

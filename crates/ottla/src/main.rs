@@ -24,6 +24,7 @@ mod demo;
 mod environment;
 mod memory_limit;
 mod node;
+mod procfs;
 mod server_scripts;
 mod services;
 #[cfg(feature = "services")]

@@ -4,7 +4,7 @@ use std::path::Path;
 
 /// Returns the bytes, or `None` without Linux's `/proc`.
 pub fn total() -> Option<u64> {
-    lowest(|path| std::fs::read_to_string(path).ok())
+    lowest(|path| crate::procfs::read(path))
 }
 
 /// `read` returns the text of a file.

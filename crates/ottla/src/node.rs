@@ -26,7 +26,7 @@ mod metadata;
 mod metrics;
 mod mirrors;
 mod open_file_limit;
-mod random;
+
 mod saved_ends;
 mod scrubber;
 mod security;

@@ -44,7 +44,8 @@ pub fn start_daemon(server: &ServerArguments) -> Result<(), String> {
 /// # Errors
 /// There is no such node, or it cannot be signaled.
 pub fn stop(filter: &StopArguments) -> Result<(), String> {
-    let own = executable(Path::new("/proc/self")).ok_or("cannot list processes: /proc is not mounted")?;
+    let own = executable(Path::new("/proc/self"))
+        .ok_or("cannot list processes without /proc: send SIGTERM to the node")?;
     let mut has_stopped = false;
     for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?)) else {

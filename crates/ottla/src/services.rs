@@ -195,6 +195,8 @@ pub struct Context {
     /// Whether other services or this process send requests to the services.
     has_companions: bool,
     bound: Vec<Bound>,
+    /// The node's command line, which names its configuration files.
+    arguments: Vec<std::ffi::OsString>,
 }
 
 impl Context {
@@ -215,6 +217,7 @@ impl Context {
             opens_postgres: false,
             has_companions: true,
             bound: Vec::new(),
+            arguments: std::env::args_os().collect(),
         }
     }
 

@@ -1,8 +1,11 @@
 //! The settings of tiered storage under `rsm.config.` and `rlmm.config.`, with the names of Aiven's plugin and of Apache Kafka.
 
+mod clouds;
+
 use std::fmt;
 use std::str::FromStr;
 
+pub use self::clouds::{Azure, Gcs};
 use super::error::ConfigError;
 use super::kinds::Password;
 use super::properties::Properties;
@@ -15,6 +18,7 @@ pub const METADATA_TOPIC: &str = "__remote_log_metadata";
 pub const RESTORE: &str = "ottla.remote.restore";
 
 const MIB: u64 = 1 << 20;
+const BUCKETS: [&str; 3] = ["storage.s3.bucket.name", clouds::GCS_BUCKET, clouds::AZURE_CONTAINER];
 
 /// Everything that a broker needs to use the store.
 #[derive(Clone, Debug, PartialEq)]
@@ -52,6 +56,10 @@ pub enum Backend {
     Directory(String),
     /// A bucket of S3, or of a store with its API.
     S3(Box<S3>),
+    /// A bucket of Google Cloud Storage.
+    Gcs(Box<Gcs>),
+    /// A container of Azure Blob Storage.
+    Azure(Box<Azure>),
 }
 
 /// The connection settings of a bucket. Fields that are `None` come from the `AWS_*` variables or the
@@ -178,13 +186,16 @@ impl RemoteSettings {
                 .number("remote.log.metadata.topic.retention.ms", -1..=i64::MAX)?
                 .unwrap_or(-1),
         };
+        let backend = backend(&mut store)?;
+        let (part_size, least) = match backend {
+            Backend::Azure(_) => ("storage.azure.upload.block.size", 100 << 10),
+            _ => ("storage.s3.multipart.upload.part.size", 5 * MIB),
+        };
         let mut settings = Self {
-            backend: backend(&mut store)?,
+            backend,
             key_prefix,
             chunk_size,
-            part_size: store
-                .number("storage.s3.multipart.upload.part.size", 5 * MIB..=1 << 30)?
-                .unwrap_or(8 * MIB),
+            part_size: store.number(part_size, least..=1 << 30)?.unwrap_or(8 * MIB),
             cache_size: if is_on_disk { cache_size.min((256 * MIB).max(4 * chunk_size)) } else { cache_size },
             cache_retention_ms: store
                 .number("fetch.chunk.cache.retention.ms", -1..=i64::MAX)?
@@ -208,6 +219,18 @@ impl RemoteSettings {
 fn backend(store: &mut Unread<'_>) -> Result<Backend, ConfigError> {
     let class = store.text("storage.backend.class");
     let is_s3 = match class.as_deref().map(|class| class.rsplit('.').next().unwrap_or(class)) {
+        Some("GcsStorage") => return clouds::gcs(store),
+        Some("AzureBlobStorage") => return clouds::azure(store),
+        None if let [first, second, ..] =
+            BUCKETS.into_iter().filter(|name| store.settings.contains_key(*name)).collect::<Vec<_>>()[..] =>
+        {
+            return Err(ConfigError::Rule(format!(
+                "{0}{first} and {0}{second} name two stores.",
+                store.prefix
+            )));
+        }
+        None if store.settings.contains_key(clouds::GCS_BUCKET) => return clouds::gcs(store),
+        None if store.settings.contains_key(clouds::AZURE_CONTAINER) => return clouds::azure(store),
         None => store.settings.contains_key("storage.s3.bucket.name"),
         Some("S3Storage") => true,
         Some("FileSystemStorage") => false,
@@ -215,7 +238,7 @@ fn backend(store: &mut Unread<'_>) -> Result<Backend, ConfigError> {
             return Err(store.invalid(
                 "storage.backend.class",
                 other,
-                "only S3Storage and FileSystemStorage are supported",
+                "only S3Storage, GcsStorage, AzureBlobStorage and FileSystemStorage are supported",
             ));
         }
     };
@@ -254,18 +277,9 @@ fn backend(store: &mut Unread<'_>) -> Result<Backend, ConfigError> {
     {
         return Err(store.invalid("storage.s3.endpoint.url", url, "it must begin with http:// or https://"));
     }
-    let path_style = "storage.s3.path.style.access.enabled";
-    let is_path_style = match store.text(path_style) {
-        Some(text) => text
-            .to_lowercase()
-            .parse()
-            .map_err(|_| store.invalid(path_style, &text, "Expected value to be either true or false"))?,
-        None => endpoint.is_some(),
-    };
+    let is_path_style = store.boolean("storage.s3.path.style.access.enabled")?.unwrap_or(endpoint.is_some());
     Ok(Backend::S3(Box::new(S3 {
-        bucket: store
-            .text("storage.s3.bucket.name")
-            .ok_or_else(|| ConfigError::Missing { name: format!("{prefix}storage.s3.bucket.name") })?,
+        bucket: store.required("storage.s3.bucket.name")?,
         region: store.text("storage.s3.region"),
         endpoint,
         is_path_style,
@@ -285,6 +299,18 @@ impl<'a> Unread<'a> {
 
     fn text(&mut self, name: &str) -> Option<String> {
         self.settings.remove(name).filter(|value| !value.is_empty())
+    }
+
+    fn required(&mut self, name: &str) -> Result<String, ConfigError> {
+        self.text(name).ok_or_else(|| ConfigError::Missing { name: format!("{}{name}", self.prefix) })
+    }
+
+    fn boolean(&mut self, name: &str) -> Result<Option<bool>, ConfigError> {
+        let Some(text) = self.text(name) else { return Ok(None) };
+        text.to_lowercase()
+            .parse()
+            .map(Some)
+            .map_err(|_| self.invalid(name, &text, "Expected value to be either true or false"))
     }
 
     fn number<T: FromStr + PartialOrd + fmt::Display>(
@@ -380,7 +406,12 @@ mod tests {
         for (lines, expected) in [
             ("", "set rsm.config.storage.s3.bucket.name"),
             ("rsm.config.encryption.enabled=true", "rsm.config.encryption.enabled: only false"),
-            ("rsm.config.storage.backend.class=io.aiven.GcsStorage", "only S3Storage and FileSystemStorage"),
+            ("rsm.config.storage.backend.class=io.aiven.GcsStorage", "rsm.config.storage.gcs.bucket.name"),
+            ("rsm.config.storage.gcs.bucket.name=a rsm.config.storage.s3.bucket.name=b", "two stores"),
+            (
+                "rsm.config.storage.backend.class=io.aiven.OssStorage",
+                "only S3Storage, GcsStorage, AzureBlobStorage and FileSystemStorage",
+            ),
             (
                 "rsm.config.storage.root=/r rsm.config.chunk.size=4M",
                 "rsm.config.chunk.size: Value must be a number",

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 
 use base::config::{NodeConfig, listener};
 use base::ids::DirectoryId;
-use metadata::controller::{Random, credential_record};
+use commands::random::SystemRandom;
+use metadata::controller::credential_record;
 use metadata::format::{Format, InitialVoters, draw_id};
 use net::clock::SystemClock;
 use quorum::{Endpoint, ReplicaKey, SnapshotId, Voter};
-use rustix::rand::{GetRandomFlags, getrandom};
 use security::sasl::scram::{Credential, Hash, ITERATIONS};
 use storage::disk::os::OsDisk;
 use storage::meta_properties::MetaProperties;
@@ -38,17 +38,6 @@ pub(super) struct ScramUser {
     pub name: String,
     pub password: String,
     pub hash: Hash,
-}
-
-struct SystemRandom;
-
-impl Random for SystemRandom {
-    fn bits(&mut self) -> u128 {
-        let mut bytes = [0; 16];
-        // Requests this small are filled completely unless a signal interrupts them.
-        while getrandom(&mut bytes[..], GetRandomFlags::empty()) != Ok(16) {}
-        u128::from_ne_bytes(bytes)
-    }
 }
 
 /// Parses `ID@HOST:PORT:DIRECTORY_ID,…`.

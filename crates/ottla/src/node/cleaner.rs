@@ -173,8 +173,10 @@ impl CleanerThreads {
 
 impl Cleaner {
     fn run(&self) {
-        // On Linux this affects only the calling thread. If it is denied, the cleaner keeps normal priority.
-        let _ = rustix::process::setpriority_process(None, NICENESS);
+        // Only Linux has per-thread priorities. If the call is denied, the cleaner keeps normal priority.
+        if !base::platform::is_portable() {
+            let _ = rustix::process::setpriority_process(None, NICENESS);
+        }
         while self.wait_for_look() {
             while let Some((handle, plan)) = self.choose() {
                 let partition = handle.shared.replica();

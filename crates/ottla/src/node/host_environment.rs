@@ -12,7 +12,9 @@ use broker::hosting::CreateLogs;
 use broker::remote::TieredStorage;
 use broker::shard::ShardQueue;
 use broker::share::Shares;
+use commands::random::SystemRandom;
 use groups::GroupCoordinator;
+use metadata::controller::Random as _;
 use net::clock::SystemClock;
 use net::connection::Limits;
 use net::dial;
@@ -27,7 +29,6 @@ use super::cleaner::CleanerBell;
 use super::coordinators::CoordinatorThread;
 use super::fetchers::FetcherPool;
 use super::log_dirs::{self, Threads};
-use super::random::SystemRandom;
 use super::security::NodeSecurity;
 use super::shards::ShardThreads;
 use super::share_groups::ShareThreads;
@@ -117,7 +118,7 @@ impl Host for Machine {
     }
 
     fn random(&self) -> Random {
-        SystemRandom::shared()
+        Arc::new(|| SystemRandom.bits())
     }
 
     fn create_logs(&self) -> CreateLogs {

@@ -4,6 +4,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Below this limit a busy node reopens files often and closes idle connections.
 const RECOMMENDED: u64 = 16_384;
+/// macOS reports no hard limit, but can refuse more than its `OPEN_MAX`.
+const WITHOUT_HARD_LIMIT: u64 = 10_240;
 
 /// The shares of the limit. The remaining sixth is for connections to other nodes, HTTP and short-lived files.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +22,9 @@ impl Budget {
     /// Raises the soft limit to the hard limit, as a JVM does, and divides the result.
     pub fn claim() -> Self {
         let hard = getrlimit(Resource::Nofile).maximum;
-        if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: hard, maximum: hard }) {
+        if let Err(error) =
+            setrlimit(Resource::Nofile, Rlimit { current: hard.or(Some(WITHOUT_HARD_LIMIT)), maximum: hard })
+        {
             tracing::warn!(%error, "cannot raise the limit of open files");
         }
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);

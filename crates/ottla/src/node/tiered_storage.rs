@@ -130,6 +130,7 @@ async fn back_up(backup: Backup, target: Target, interval: Duration, broker: Arc
 
 /// Lowers the thread's priority: request signing and TLS are CPU-heavy. Only Linux has per-thread priorities.
 fn yield_to_clients() {
-    #[cfg(target_os = "linux")]
-    let _ = rustix::process::nice(10);
+    if !base::platform::is_portable() {
+        let _ = rustix::process::nice(10);
+    }
 }

@@ -94,11 +94,8 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
 
 /// The keys, configuration and data of a secured node.
 fn files_of_node(context: &Context) -> Vec<PathBuf> {
-    // A service may be a child of the process that was given the configuration file.
-    let parent = std::fs::read_to_string(format!("/proc/{}/cmdline", std::os::unix::process::parent_id()));
-    let parent = parent.iter().flat_map(|line| line.split('\0')).map(PathBuf::from);
     let mut files: Vec<_> =
-        std::env::args_os().map(PathBuf::from).chain(parent).filter(|path| path.is_file()).collect();
+        context.arguments.iter().map(PathBuf::from).filter(|path| path.is_file()).collect();
     let configs: Vec<_> =
         files.iter().filter_map(|file| connect::files::read_properties(file).ok()).collect();
     for settings in configs.iter().chain([&context.client, &context.https]) {

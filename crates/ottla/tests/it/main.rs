@@ -22,6 +22,7 @@ mod mirroring;
 mod monitoring;
 mod node;
 mod operations;
+mod platforms;
 mod queue_tools;
 mod queues;
 mod quorum;

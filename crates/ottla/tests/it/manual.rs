@@ -27,7 +27,8 @@ pub fn run_isolated(directory: &Path, script: &str) -> Option<String> {
             .filter(|output| output.status.success())
             .ok_or("unshare or ip cannot create a network namespace"),
     )?;
-    let binaries = Path::new(env!("CARGO_BIN_EXE_ottla")).parent().unwrap();
+    let program = std::env::var("OTTLA").unwrap_or(env!("CARGO_BIN_EXE_ottla").into());
+    let binaries = Path::new(&program).parent().unwrap();
     let output = Command::new("unshare")
         .args(ISOLATE)
         .args(["timeout", "400", "bash", "-c", &format!("set -e; ip link set lo up; exec 2>&1\n{script}")])

@@ -121,6 +121,11 @@ impl Image {
         self.topic_ids.values().filter_map(|id| self.topic_by_id(*id))
     }
 
+    /// Returns the names of all topics.
+    pub(crate) fn all_topic_names(&self) -> impl Iterator<Item = &str> {
+        self.topic_ids.keys().map(|name| &**name)
+    }
+
     /// Returns a topic whose name differs from `name` only in `.` and `_`, so that their metrics would
     /// collide.
     pub(crate) fn colliding_topic(&self, name: &str) -> Option<&str> {

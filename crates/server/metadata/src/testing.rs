@@ -184,6 +184,7 @@ pub(crate) fn settings(dir: &Path) -> NodeSettings {
             num_partitions: 1,
             default_replication_factor: 1,
             delete_topic_enable: true,
+            ignores_case: false,
             broker_session_timeout_ms: 9000,
             leader_balance_interval_ms: None,
             configs: Layers::of_static(Properties::new()),

@@ -106,7 +106,14 @@ fn check_no_disk_is_missing(dirs: &[LogDir], config: &NodeConfig, now: Now) -> R
 }
 
 /// Returns the settings of this node's replica of the metadata log.
-pub(crate) fn replica(config: &NodeConfig, dirs: &LogDirs) -> Result<NodeSettings, String> {
+pub(crate) fn replica(
+    config: &NodeConfig,
+    dirs: &LogDirs,
+    disk: &dyn storage::disk::Disk,
+) -> Result<NodeSettings, String> {
+    let ignores_case = |dir: &String| {
+        disk.metadata(&PathBuf::from(dir).join(storage::meta_properties::FILE_NAME.to_uppercase())).is_ok()
+    };
     let metadata_dir = PathBuf::from(&config.metadata_log_dir);
     let directory_id = dirs
         .id_of(&metadata_dir)
@@ -137,6 +144,7 @@ pub(crate) fn replica(config: &NodeConfig, dirs: &LogDirs) -> Result<NodeSetting
             num_partitions: broker.num_partitions,
             default_replication_factor: i16::try_from(broker.default_replication_factor).unwrap_or(i16::MAX),
             delete_topic_enable: broker.delete_topic_enable,
+            ignores_case: config.log_dirs.iter().any(ignores_case),
             broker_session_timeout_ms: i64::from(broker.broker_session_timeout_ms),
             leader_balance_interval_ms: broker
                 .auto_leader_rebalance_enable

@@ -56,7 +56,7 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     let now = host.now();
     let mut dirs =
         LogDirs::open(&disk, config, &waker, |dirs| settings::format_empty_dirs(dirs, config, &random, now))?;
-    let replica_settings = settings::replica(config, &dirs)?;
+    let replica_settings = settings::replica(config, &dirs, &*disk)?;
     let recovering = usize::try_from(config.broker.num_recovery_threads_per_data_dir).unwrap_or(1);
     // The metadata log and the partition logs are independent until the first image is published.
     let open = || {

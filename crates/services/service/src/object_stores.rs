@@ -1,8 +1,10 @@
-//! S3 over the HTTP client of all services.
+//! S3, Google Cloud Storage and Azure Blob Storage over the HTTP client of all services.
 //!
 //! Invariant: a setting wins over the environment, and credentials come from one source.
 
+mod azure;
 mod credentials;
+mod gcs;
 mod listing;
 mod transport;
 
@@ -13,7 +15,9 @@ use std::net::IpAddr;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 
 use crate::http::{Client, Url};
+pub use azure::azure;
 pub use credentials::AccessKey;
+pub use gcs::gcs;
 use transport::Connector;
 
 /// The environment variables of the process.
@@ -92,9 +96,7 @@ impl S3Options {
 /// Returns the endpoint as object_store expects it, and whether its host names the bucket. As in the AWS SDKs, an IP
 /// address implies path style.
 fn address(endpoint: &str, bucket: &str, is_virtual_hosted: bool) -> Result<(String, bool), ConfigError> {
-    let url = Url::parse(endpoint).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
-    let mut url =
-        url.ok_or_else(|| ConfigError("the S3 endpoint must be an http:// or https:// URL".to_owned()))?;
+    let mut url = endpoint_url("S3", endpoint)?;
     let host = url.host_str().unwrap_or_default().to_owned();
     let is_virtual_hosted = is_virtual_hosted && host.trim_matches(['[', ']']).parse::<IpAddr>().is_err();
     if is_virtual_hosted && !host.starts_with(&format!("{bucket}.")) {
@@ -106,6 +108,11 @@ fn address(endpoint: &str, bucket: &str, is_virtual_hosted: bool) -> Result<(Str
         }
     }
     Ok((url.as_str().trim_end_matches('/').to_owned(), is_virtual_hosted))
+}
+
+fn endpoint_url(store: &str, endpoint: &str) -> Result<Url, ConfigError> {
+    let url = Url::parse(endpoint).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
+    url.ok_or_else(|| ConfigError(format!("the {store} endpoint must be an http:// or https:// URL")))
 }
 
 fn variables() -> Variables {

@@ -171,7 +171,7 @@ pub(super) fn add(page: &mut Page, observed: &Observed) {
 
 /// These have the names that all Prometheus clients use. They need Linux's `/proc`.
 fn add_process(page: &mut Page) {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let stat = crate::procfs::read("/proc/self/stat").unwrap_or_default();
     let fields: Vec<f64> = stat
         .rsplit(')')
         .next()

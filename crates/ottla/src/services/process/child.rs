@@ -98,7 +98,11 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     warning.iter().for_each(|error| tracing::warn!(service = kind.name, %error, "cannot set oom_score_adj"));
     // No other thread exists yet.
     #[cfg(target_os = "linux")]
-    match super::sandbox::confine((kind.writable)(&launch.context, &launch.properties).as_deref()) {
+    match if base::platform::is_portable() {
+        Ok(false)
+    } else {
+        super::sandbox::confine((kind.writable)(&launch.context, &launch.properties).as_deref())
+    } {
         Ok(true) => {}
         Ok(false) => {
             tracing::info!(service = kind.name, "the service is not confined: Landlock is unavailable")
@@ -184,6 +188,9 @@ fn replace_stdin(input: OwnedFd) -> io::Result<()> {
 /// Has the kernel end this process with its parent even while it is stuck, and before the broker if memory runs out.
 #[cfg(target_os = "linux")]
 fn tie_to_parent(name: &str) -> io::Result<()> {
+    if base::platform::is_portable() {
+        return Ok(());
+    }
     // If this fails, the end of the socket still ends the process.
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
     let _ = std::fs::write("/proc/self/comm", format!("ottla-{name}"));

@@ -285,6 +285,8 @@ pub struct ControllerSettings {
     pub default_replication_factor: i16,
     /// `delete.topic.enable`.
     pub delete_topic_enable: bool,
+    /// Whether a log directory of this node is on a file system that ignores letter case.
+    pub ignores_case: bool,
     /// `broker.session.timeout.ms`: a broker that sends no heartbeat for this long is fenced.
     pub broker_session_timeout_ms: i64,
     /// `leader.imbalance.check.interval.seconds`, in ms: the interval of preferred leader elections. `None`

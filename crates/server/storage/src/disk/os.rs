@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -20,7 +20,6 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use base::time::WallTime;
 use rustix::fs::{FileType, FlockOperation, Mode, OFlags};
-use rustix::io::ReadWriteFlags;
 use wire::piece::RangeFile;
 
 mod blocking;
@@ -66,6 +65,19 @@ impl OsFile {
         self.file.as_ref().expect("it is open until it is dropped")
     }
 
+    /// Reads only from the page cache. Without Linux's call, only recent writes count as cached.
+    fn read_cached(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
+        #[cfg(target_os = "linux")]
+        if !base::platform::is_portable() {
+            let (buffers, flags) = (&mut [io::IoSliceMut::new(buffer)], rustix::io::ReadWriteFlags::NOWAIT);
+            // Some kernels return 0 instead of `EAGAIN`.
+            return rustix::io::preadv2(self.file(), buffers, position, flags)
+                .ok()
+                .filter(|count| *count > 0);
+        }
+        self.is_recently_written(position).then(|| self.read_blocking(buffer, position).ok())?
+    }
+
     fn read_blocking(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         loop {
             match self.file().read_at(buffer, position) {
@@ -81,11 +93,9 @@ impl RangeFile for OsFile {
         if !is_enabled() {
             return self.read_blocking(buffer, position);
         }
-        let in_memory = &mut [IoSliceMut::new(buffer)];
-        match rustix::io::preadv2(self.file(), in_memory, position, ReadWriteFlags::NOWAIT) {
-            // Some kernels return 0 instead of `EAGAIN`.
-            Ok(count) if count > 0 => Ok(count),
-            _ => cold_read(|| self.read_blocking(buffer, position)),
+        match self.read_cached(buffer, position) {
+            Some(count) => Ok(count),
+            None => cold_read(|| self.read_blocking(buffer, position)),
         }
     }
 
@@ -135,6 +145,10 @@ impl File for OsFile {
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
+        // On macOS the call reserves `length` more bytes each time, and can truncate.
+        if base::platform::is_portable() && self.len()? >= length {
+            return Ok(());
+        }
         Ok(blocking(|| rustix::fs::fallocate(self.file(), rustix::fs::FallocateFlags::empty(), 0, length))?)
     }
 

@@ -26,7 +26,7 @@ use super::backup_format::FOLDER;
 /// Retries within one request. The caller retries for as long as it takes.
 const RETRIES: usize = 3;
 
-/// A remote store backed by an S3 bucket or a directory.
+/// A remote store backed by a bucket or a directory.
 #[derive(Clone)]
 pub struct ObjectStorage {
     store: Arc<dyn ObjectStore>,
@@ -58,6 +58,12 @@ impl ObjectStorage {
                     .iter()
                     .for_each(|class| _ = attributes.insert(Attribute::StorageClass, class.clone().into()));
                 bucket(s3)
+            }
+            Backend::Gcs(own) => {
+                built(service::object_stores::gcs(own).map(|own| own.with_retry(retry()).build()))
+            }
+            Backend::Azure(own) => {
+                built(service::object_stores::azure(own).map(|own| own.with_retry(retry()).build()))
             }
             Backend::Directory(root) => directory(root),
             other => Err(format!("{other:?} is not supported")),
@@ -149,11 +155,20 @@ async fn on_files(run: impl FnOnce() -> std::io::Result<()> + Send + 'static) ->
     done.map_err(|error| object_store::Error::Generic { store: "directory", source: error.into() })
 }
 
+fn retry() -> RetryConfig {
+    RetryConfig { max_retries: RETRIES, ..RetryConfig::default() }
+}
+
+fn built(
+    store: Result<object_store::Result<impl ObjectStore>, service::object_stores::ConfigError>,
+) -> Result<Arc<dyn ObjectStore>, String> {
+    Ok(Arc::new(store.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?))
+}
+
 fn bucket(s3: &S3) -> Result<Arc<dyn ObjectStore>, String> {
-    let retry = RetryConfig { max_retries: RETRIES, ..RetryConfig::default() };
     let mut builder = service::objects::s3()
         .with_bucket_name(&s3.bucket)
-        .with_retry(retry)
+        .with_retry(retry())
         .with_disable_bulk_delete(true)
         .with_virtual_hosted_style_request(!s3.is_path_style);
     if let Some(region) = &s3.region {

@@ -117,6 +117,7 @@ impl CreateTopics<'_> {
         earlier: &[MetadataRecord],
     ) -> Result<CreatedTopic, Refusal> {
         self.check_name(&topic.name)?;
+        self.check_letter_case(&topic.name, earlier)?;
         let overrides = self.check_configs(topic)?;
         let mut partitions = self.partitions(topic)?;
         let restore = overrides.get(RESTORE).and_then(|value| value.parse::<Restore>().ok());
@@ -193,6 +194,26 @@ impl CreateTopics<'_> {
             }
             None => Ok(()),
         }
+    }
+
+    /// Where file names ignore case, the partitions of `A` and `a` would need the same directories.
+    fn check_letter_case(&self, name: &str, earlier: &[MetadataRecord]) -> Result<(), Refusal> {
+        if !self.settings.ignores_case {
+            return Ok(());
+        }
+        let requested = earlier.iter().filter_map(|record| match record {
+            MetadataRecord::Topic(topic) => Some(topic.name.as_str()),
+            _ => None,
+        });
+        let Some(other) =
+            self.image.all_topic_names().chain(requested).find(|other| other.eq_ignore_ascii_case(name))
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "Topic '{name}' collides with topic '{other}': the file system of log.dirs ignores letter case."
+        );
+        Err(Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
     }
 
     fn check_configs(&self, topic: &CreatableTopic) -> Result<Properties, Refusal> {

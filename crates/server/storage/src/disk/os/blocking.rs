@@ -89,7 +89,9 @@ fn open_with(cached: fn(&Path, OFlags) -> Option<File>, path: &Path, flags: OFla
 fn open_cached(path: &Path, flags: OFlags) -> Option<File> {
     use rustix::fs::{CWD, ResolveFlags, openat2};
 
-    is_enabled().then(|| openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok())?.map(File::from)
+    (is_enabled() && !base::platform::is_portable())
+        .then(|| openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok())?
+        .map(File::from)
 }
 
 #[cfg(not(target_os = "linux"))]

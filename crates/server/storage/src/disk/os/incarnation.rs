@@ -35,6 +35,9 @@ pub(super) fn of(_dir: &Path) -> io::Result<Option<String>> {
 }
 
 pub(super) fn read(path: &str) -> io::Result<Option<String>> {
+    if base::platform::is_portable() {
+        return Ok(None);
+    }
     match std::fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

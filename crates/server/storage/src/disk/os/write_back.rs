@@ -11,6 +11,9 @@ use std::ops::Range;
 pub(super) fn begin(file: &File, range: Range<u64>) -> io::Result<()> {
     use std::os::fd::AsRawFd;
 
+    if base::platform::is_portable() {
+        return Ok(());
+    }
     let to_offset = |position: u64| i64::try_from(position).map_err(|_| io::ErrorKind::InvalidInput);
     let (begin, length) = (to_offset(range.start)?, to_offset(range.end - range.start)?);
     // SAFETY: the call takes only integers, and the descriptor is open as long as `file` is borrowed.
