@@ -33,6 +33,20 @@ pub(crate) struct AutoCreation {
 /// Distinct failures remembered before all are logged again.
 const FAILURES_MAX: usize = 1000;
 
+/// The internal topics, each with what cannot work without it.
+const AWAITED: [(&str, &str); 4] = [
+    (groups::OFFSETS_TOPIC, " Consumer groups wait for it; see offsets.topic.replication.factor."),
+    (
+        transactions::TRANSACTIONS_TOPIC,
+        " Transactions wait for it; see transaction.state.log.replication.factor.",
+    ),
+    (share::STATE_TOPIC, " Share groups wait for it; see share.coordinator.state.topic.replication.factor."),
+    (
+        METADATA_TOPIC,
+        " Tiered storage waits for it; see rlmm.config.remote.log.metadata.topic.replication.factor.",
+    ),
+];
+
 impl AutoCreation {
     /// Creates those of `topics` whose creation is not in flight. `request` attaches the principal to act as.
     pub(crate) fn create(
@@ -94,6 +108,25 @@ impl AutoCreation {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner).get(topic).cloned()
     }
 
+    /// Describes the internal topics that were needed, and for which there are still too few brokers.
+    pub(crate) fn problems(&self, broker: &Broker) -> Vec<String> {
+        let (image, config) = (broker.image(), broker.config());
+        // Tiered storage reports its own topic.
+        let factors = [
+            config.offsets_topic_replication_factor,
+            config.transaction_state_log_replication_factor,
+            config.share_coordinator_state_topic_replication_factor,
+        ];
+        let missing = AWAITED.iter().zip(factors).filter(|((name, _), factor)| {
+            image.topic_by_name(name).is_none() && image.brokers().count() < *factor as usize
+        });
+        missing
+            .filter_map(|((name, hint), _)| {
+                Some(format!("cannot create topic {name}: {}{hint}", self.failure(name)?))
+            })
+            .collect()
+    }
+
     fn record_failures(&self, response: &CreateTopicsResponse) {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         if failures.len() > FAILURES_MAX {
@@ -105,21 +138,7 @@ impl AutoCreation {
                 continue;
             }
             let reason = topic.error_message.as_deref().unwrap_or(topic.error_code.message());
-            let hint = match topic.name.as_str() {
-                groups::OFFSETS_TOPIC => {
-                    " Consumer groups wait for it; see offsets.topic.replication.factor."
-                }
-                transactions::TRANSACTIONS_TOPIC => {
-                    " Transactions wait for it; see transaction.state.log.replication.factor."
-                }
-                share::STATE_TOPIC => {
-                    " Share groups wait for it; see share.coordinator.state.topic.replication.factor."
-                }
-                METADATA_TOPIC => {
-                    " Tiered storage waits for it; see rlmm.config.remote.log.metadata.topic.replication.factor."
-                }
-                _ => "",
-            };
+            let hint = AWAITED.iter().find(|(name, _)| *name == topic.name).map_or("", |(_, hint)| hint);
             if failures.insert(topic.name.clone(), reason.to_owned()).is_none_or(|before| before != reason) {
                 tracing::warn!("cannot create topic {}: {reason}{hint}", topic.name);
             }

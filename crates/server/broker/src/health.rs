@@ -156,6 +156,7 @@ pub fn findings(broker: &Broker, now: Now) -> Vec<Finding> {
     all.extend(replica_findings(broker));
     let mut add = |check, scope, texts: Vec<String>| all.extend(label(check, scope, texts));
     add(Check::InternalTopics, Scope::Cluster, cluster_problems(&image));
+    add(Check::InternalTopics, Scope::Cluster, broker.auto_creation().problems(broker));
     add(Check::Backup, Scope::Cluster, Vec::from_iter(lock(&state.backup).problem(broker, now)));
     add(Check::Moves, Scope::Cluster, moves::blocked(&image).collect());
     add(Check::Moves, Scope::Cluster, Vec::from_iter(moves::unfinished_repairs(&image)));

@@ -112,3 +112,13 @@ fn waiting_and_lost_dead_letters_name_their_group() {
     rig.tool("kafka-topics --create --topic dlq.t --config errors.deadletterqueue.group.enable=true");
     rig.await_status(true, &format!("note: broker 1: {lost}"));
 }
+
+#[test]
+fn a_cluster_is_unhealthy_while_groups_wait_for_their_topic() {
+    let rig = Rig::new(1, 1, "offsets.topic.replication.factor=3").started();
+    rig.create("t", "1");
+    rig.await_status(true, "healthy");
+    rig.try_tool("kafka-console-consumer --topic t --group g --timeout-ms 3000");
+    rig.await_status(false, "see offsets.topic.replication.factor");
+    assert!(rig.readyz(1).contains("200 OK"));
+}
