@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -9,9 +10,12 @@ import time
 import uuid
 from pathlib import Path
 
+MACHINE = os.environ.get("ARCH", os.uname().machine)
+
 
 def artifact(pattern):
-    (path,) = Path(os.environ["OTTLA_ARTIFACTS"]).glob(pattern)
+    others = {"x86_64": "aarch64|arm64", "aarch64": "x86_64|amd64"}[MACHINE] + "|multiarch"
+    (path,) = (path for path in Path(os.environ["OTTLA_ARTIFACTS"]).glob(pattern) if not re.search(others, path.name))
     return path
 
 
@@ -40,6 +44,7 @@ class Engine:
         self.image, self.directory, self.containers = image, directory, []
         self.config = json.loads((image / "config.json").read_text())["process"]
         run("ip", "link", "add", "name", "bridge0", "type", "bridge")
+        run("ip", "address", "add", "10.88.0.1/24", "dev", "bridge0")
         run("ip", "link", "set", "bridge0", "up")
 
     def create(self, names, environment, volumes=(), read_only=False):
@@ -65,7 +70,9 @@ class Container:
         self.environment = dict(entry.split("=", 1) for entry in self.config["env"]) | environment
         self.network, self.address = f"c{uuid.uuid4().hex[:8]}", f"10.88.0.{number + 2}"
         self.root, self.log = engine.directory / f"root-{number}", engine.directory / f"log-{number}"
-        run("cp", "-a", engine.image / "rootfs", self.root)
+        self.root.mkdir()
+        for part in (engine.image / "rootfs").iterdir():
+            run("cp", "-al" if part.name == "usr" else "-a", part, self.root)
         self.volumes = list(volumes)
         for volume in self.volumes:
             (self.root / volume.lstrip("/")).mkdir(parents=True, exist_ok=True)

@@ -1,51 +1,133 @@
-"""The chart validates, and the commands and variables that it renders form a cluster."""
+"""Kubernetes accepts the chart with each option, and its pods form a cluster."""
 
-import re
+import base64
 import signal
+import ssl
+import subprocess
+import threading
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-import yaml
-from containers import artifact, round_trip, run
+from confluent_kafka import Producer
+from containers import round_trip, run
+from kubernetes import SHOP, ControlPlane, Kubelet, all_pods, api
+
+TLS = {"tls": {"secretName": "tls"}}
+SECURED = TLS | {"sasl": {"secretName": "admin"}}
+SERVICES = {"services": ["registry", "connect", "sql", "proxy", "console"]}
+PASSWORD = 'a"b\\c $(POD_NAME);&'
 
 
-def render(directory, values):
-    (directory / "values.yaml").write_text(yaml.safe_dump(values))
-    options = [artifact("ottla-*.tgz"), "--values", directory / "values.yaml"]
-    run("helm", "lint", "--strict", *options)
-    manifests = directory / "manifests.yaml"
-    manifests.write_text(run("helm", "template", "events", *options, "--namespace", "shop"))
-    run("kubernetes-validate", "--strict", manifests)
-    return list(yaml.safe_load_all(manifests.read_text()))
+@pytest.fixture(scope="module")
+def control_plane(tmp_path_factory):
+    own = ControlPlane(tmp_path_factory.mktemp("kubernetes"))
+    yield own
+    own.close()
 
 
-def expand(text, environment):
-    return re.sub(r"\$\$|\$\((\w+)\)", lambda found: "$" if found[0] == "$$" else environment.get(found[1], found[0]), text)
+@pytest.fixture
+def install(control_plane):
+    yield control_plane.install
+    control_plane.uninstall()
 
 
-def create_pods(engine, manifests):
-    """Returns each pod and its command."""
-    (stateful_set,) = (manifest for manifest in manifests if manifest["kind"] == "StatefulSet")
-    spec = stateful_set["spec"]
-    (container,) = spec["template"]["spec"]["containers"]
-    pods = []
-    for number in range(spec["replicas"]):
-        name, environment = f"{stateful_set['metadata']['name']}-{number}", {}
-        for variable in container["env"]:
-            environment[variable["name"]] = expand(variable["value"], environment) if "value" in variable else name
-        names = [name, f"{name}.{spec['serviceName']}.shop.svc.cluster.local"]
-        volumes = [mount["mountPath"] for mount in container["volumeMounts"]]
-        pod = engine.create(names, environment, volumes, container["securityContext"]["readOnlyRootFilesystem"])
-        (pod.root / "var/lib/kafka/data/lost+found").mkdir(mode=0o700)
-        pods.append((pod, [expand(word, environment) for word in container["command"] + container.get("args", [])]))
-    return pods
+@pytest.mark.parametrize(("values", "kind", "part"), [
+    (TLS, "pods", "'scheme': 'HTTPS'"),
+    ({"config": {"ottla.http.address": "https://:9000"}}, "pods", "'scheme': 'HTTPS'"),
+    (SECURED | {"external": {"host": "k{id}.test", "annotations": {"name": "k{id}.test"}, "sourceRanges": ["192.0.2.0/24"]}}, "services", "k2.test"),
+    (SECURED | {"external": {"host": "k.test", "type": "NodePort"}}, "services", "31092"),
+    ({"replicaCount": 1, "controllers": {"separate": True, "resources": {"limits": {"memory": "333Mi"}}}}, "pods", "333Mi"),
+    ({"zones": {"spread": True, "racks": True}}, "pods", "DoNotSchedule"),
+    ({"serviceAccount": {"create": True, "annotations": {"role": "a"}}}, "pods", "'serviceAccountName': 'events-ottla'"),
+    ({"podLabels": {"team": "data"}, "persistence": {"storageClass": "fast"}}, "pods", "'team': 'data'"),
+    (SERVICES, "services", "8432"),
+    (SERVICES | {"networkPolicy": {"enabled": True, "clients": [{"podSelector": {}}]}}, "networkpolicies", "8081"),
+])
+def test_each_option_is_accepted(install, values, kind, part):
+    install(values)
+    all_pods()
+    assert part in str(api("GET", f"{'apis/networking.k8s.io/v1' if kind == 'networkpolicies' else SHOP}/{kind}"))
 
 
-def test_three_nodes_survive_the_loss_of_one(engine, tmp_path):
-    pods = create_pods(engine, render(tmp_path, {}))
-    first, second, third = [pod.start(command) for pod, command in pods]
-    for pod in (first, second, third):
-        pod.wait_until_ready()
-        first.execute("wget", "-q", "-O", "/dev/null", f"http://{pod.address}:9644/readyz")
+def create_secrets(home):
+    names = "DNS:*.events-ottla-headless.shop.svc.cluster.local,DNS:*.events-ottla-controller-headless.shop.svc.cluster.local,IP:127.0.0.1"
+    request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes"]
+    run(*request, "-subj", "/CN=ca", "-keyout", "ca.key", "-out", "ca.crt", "-addext", "keyUsage=keyCertSign", cwd=home)
+    combined = run(*request, "-subj", "/CN=ottla-node", "-keyout", "-", "-CA", "ca.crt", "-CAkey", "ca.key",
+                   "-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:FALSE", cwd=home)
+    for name, data in {"tls": {"tls-combined.pem": combined, "ca.crt": (home / "ca.crt").read_text()}, "admin": {"password": PASSWORD + "\n"}}.items():
+        api("POST", f"{SHOP}/secrets", {"metadata": {"name": name}, "stringData": data})
+
+
+def open_node_ports(kubelet, request):
+    """Forwards them from loopback, in place of kube-proxy."""
+    for spec in (one["spec"] for one in api("GET", f"{SHOP}/services")["items"] if one["spec"]["type"] == "NodePort"):
+        (port,), pod = spec["ports"], kubelet.containers[spec["selector"]["statefulset.kubernetes.io/pod-name"]]
+        ends = [f"TCP-LISTEN:{port['nodePort']},bind=127.0.0.1,fork,reuseaddr", f"TCP:{pod.address}:{port['targetPort']}"]
+        request.addfinalizer(subprocess.Popen(["socat", *ends], stderr=subprocess.DEVNULL).kill)
+
+
+def produce_until(done, client):
+    """Returns the error of each write."""
+    errors, producer, count = [], Producer(client | {"acks": "all", "enable.idempotence": True, "log_level": 0}), 0
+    assert {(one.host, one.port) for one in producer.list_topics(timeout=60).brokers.values()} == {("127.0.0.1", 31090 + n) for n in range(3)}
+    while not done.wait(0.02):
+        producer.produce("orders", str(count), str(count), on_delivery=lambda error, _: errors.append(error))
+        producer.poll(0)
+        count += 1
+    assert producer.flush(120) == 0
+    return errors
+
+
+@pytest.mark.parametrize("separate", [False, True])
+def test_a_rolling_update_of_a_secured_cluster_fails_no_write_from_outside(install, engine, tmp_path, request, separate):
+    create_secrets(tmp_path)
+    values = SECURED | SERVICES | {"controllers": {"separate": separate}, "external": {"host": "127.0.0.1", "type": "NodePort"},
+                                   "zones": {"racks": True}, "minReadySeconds": 0}
+    install(values)
+    kubelet = Kubelet(engine)
+    pod = kubelet.roll_out()[1]
+    open_node_ports(kubelet, request)
+    admin = ["--command-config", "/tmp/admin.properties"]
+    pod.execute("ottla", "topic", "create", "orders", "--partitions", "6", *admin)
+    assert "zone-2" in pod.execute("kafka-broker-api-versions", "--bootstrap-server", f"{pod.names[1]}:9094", *admin)
+    client = {"bootstrap.servers": "127.0.0.1:31090", "security.protocol": "SASL_SSL", "ssl.ca.location": str(tmp_path / "ca.crt"),
+              "sasl.mechanism": "PLAIN", "sasl.username": "admin", "sasl.password": PASSWORD}
+    with ThreadPoolExecutor() as pool:
+        done = threading.Event()
+        load = pool.submit(produce_until, done, client)
+        try:
+            install(values | {"config": {"log.retention.hours": 24}})
+            kubelet.roll_out()
+        finally:
+            done.set()
+    assert len(kubelet.started) == 2 * len(kubelet.containers) and set(load.result()) == {None}
+    # Older versions of librdkafka cannot match an IP address.
+    kcat = ["kcat", *(f"-X{name}={value}" for name, value in client.items()), "-Xssl.endpoint.identification.algorithm=none"]
+    assert sorted(map(int, run(*kcat, "-C", "-e", "-t", "orders").split())) == list(range(len(load.result())))
+    with pytest.raises(AssertionError, match="uthentication"):
+        run(*kcat, "-Xsasl.password=wrong", "-L")
+    pod.execute("ottla", "status", *admin)
+
+    trusting = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=tmp_path / "ca.crt"))
+    opener, login = urllib.request.build_opener(urllib.request.ProxyHandler({}), trusting), base64.b64encode(f"admin:{PASSWORD}".encode())
+    for path in ("8081/subjects", "8082/topics", "8083/connectors", "8088/info", "9021/", "9644/metrics"):
+        assert opener.open(urllib.request.Request(f"https://{pod.names[1]}:{path}", headers={"Authorization": b"Basic " + login}), timeout=120).status == 200
+    print(f"{len(load.result())} writes")
+
+
+@pytest.mark.parametrize("values", [TLS, {"controllerCount": 1}, {"controllers": {"separate": True}}])
+def test_an_upgrade_that_would_split_the_cluster_is_refused(install, values):
+    install({})
+    with pytest.raises(AssertionError, match="install another release"):
+        install(values)
+
+
+def test_three_nodes_survive_the_loss_of_one(install, engine):
+    install({})
+    kubelet = Kubelet(engine)
+    first, second, third = kubelet.roll_out()
     first.execute("cub", "kafka-ready", "-b", "localhost:9092", "3", "30")
     round_trip(first.kcat("localhost:9092"), "before")
     assert "ReplicationFactor: 3" in first.execute("kafka-topics", "--bootstrap-server", "localhost:9092", "--describe", "--topic", "before")
@@ -54,21 +136,24 @@ def test_three_nodes_survive_the_loss_of_one(engine, tmp_path):
     kcat = second.kcat("localhost:9092")
     run(*kcat, "-P", "-t", "before", "-X", "acks=all", input="second")
     assert len(run(*kcat, "-C", "-t", "before", "-c", "2").split()) == 2
-    first.start(pods[0][1]).wait_until_ready()
+    api("DELETE", f"{SHOP}/pods/events-ottla-0")
+    kubelet.roll_out()
     assert third.stop() == 0
 
 
-def test_values_reach_the_nodes(engine, tmp_path):
+def test_values_reach_the_nodes(install, engine):
     config = {"log.retention.bytes": 10_000_000_000, "broker.rack": "it's $(POD_NAME)", "delete.topic.enable": False}
-    pods = create_pods(engine, render(tmp_path, {"replicaCount": 2, "controllerCount": 1, "config": config}))
-    for pod in [pod.start(command) for pod, command in pods]:
-        pod.wait_until_ready()
+    install({"replicaCount": 2, "controllerCount": 1, "config": config})
+    _, pod = Kubelet(engine).roll_out()
     configs = pod.execute("kafka-configs", "--bootstrap-server", "localhost:9092", "--describe", "--all", "--broker", "1")
     for line in ("log.retention.bytes=10000000000", "broker.rack=it's $(POD_NAME)", "delete.topic.enable=false", "process.roles=broker"):
         assert f" {line} " in configs
 
 
-@pytest.mark.parametrize(("values", "named"), [({"replicas": 5}, "replicas"), ({"replicaCount": 1}, "controllerCount")])
-def test_invalid_values_are_refused(tmp_path, values, named):
+@pytest.mark.parametrize(("values", "named"), [
+    ({"replicas": 5}, "replicas"), ({"replicaCount": 1}, "controllerCount"), ({"sasl": {"secretName": "a"}}, "tls.secretName"),
+    ({"external": {"host": "k{id}.test"}}, "sasl.secretName"), (SECURED | {"external": {"host": "k.test"}}, "own load balancer"),
+])
+def test_invalid_values_are_refused(install, values, named):
     with pytest.raises(AssertionError, match=f"(?s)Error.*{named}|{named}.*Error"):
-        render(tmp_path, values)
+        install(values)

@@ -6,13 +6,64 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Every pod is a broker. Move its partitions away before you remove one.
+# The brokers. Move a broker's partitions away before you remove it.
 replicaCount: 3
-# The first pods are also controllers. Do not change this after the installation.
+# This, controllers.separate and whether TLS is on cannot change after the installation.
 controllerCount: 3
+controllers:
+  # Gives the controllers their own pods. Otherwise the first brokers are also controllers.
+  separate: false
+  size: 5Gi
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
 # Defaults to an id derived from the namespace and the release name.
 clusterId: ""
 clusterDomain: cluster.local
+
+tls:
+  # A Secret with tls-combined.pem (key and certificate) and ca.crt. Nodes log in to each other with this certificate.
+  secretName: ""
+  # Its subject, which becomes a super user.
+  subject: CN=ottla-node
+sasl:
+  # A Secret with the `password` of the user admin. It turns on logins and ACLs, and needs TLS.
+  secretName: ""
+
+# A Service for each broker, for clients outside Kubernetes. It needs SASL. {id} stands for the broker's id.
+external:
+  # Such as kafka-{id}.example.com. Point it at the broker's load balancer, or with NodePort at the Kubernetes nodes.
+  host: ""
+  type: LoadBalancer
+  # With NodePort, broker N has this port plus N. Load balancers use 9095.
+  firstNodePort: 31090
+  annotations: {}
+  sourceRanges: []
+
+# Any of registry, connect, sql, proxy and console. Each runs beside every broker.
+services: []
+
+zones:
+  # Requires an even spread over topology.kubernetes.io/zone.
+  spread: false
+  # Sets broker.rack to the pod's label of that name, which the feature gate PodTopologyLabelsAdmission copies from its node.
+  racks: false
+
+serviceAccount:
+  create: false
+  # Defaults to the name of the StatefulSet if it is created, and otherwise to the namespace's default account.
+  name: ""
+  # For a cloud role, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+
+networkPolicy:
+  # Closes the controller and replication ports to other pods, and any port that `config` adds.
+  enabled: false
+  # The NetworkPolicy peers that may use Kafka and the services, and the metrics. Empty allows all.
+  clients: []
+  metrics: []
+
+# A restarted broker is ready once it is back in its ISRs. A rolling update then waits this long for clients to follow.
+minReadySeconds: 30
 
 # Broker configs by their Kafka names, such as `log.retention.hours: 24`. Put passwords in extraEnv, from a Secret.
 config: {}
@@ -29,6 +80,7 @@ persistence:
 resources:
   requests: {cpu: 500m, memory: 1Gi}
 podAnnotations: {}
+podLabels: {}
 nodeSelector: {}
 tolerations: []
 # Defaults to preferring one pod per Kubernetes node.

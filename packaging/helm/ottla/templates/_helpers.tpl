@@ -12,10 +12,47 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ include "ottla.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{- define "ottla.voters" -}}
-{{- range $id := until (int .Values.controllerCount) -}}
-{{ if $id }},{{ end }}{{ $id }}@{{ include "ottla.name" $ }}-{{ $id }}.{{ include "ottla.domain" $ }}:9093
+{{- define "ottla.controllerName" -}}
+{{ include "ottla.name" . | trunc 41 | trimSuffix "-" }}-controller
 {{- end -}}
+
+{{- define "ottla.controllerLabels" -}}
+app.kubernetes.io/name: ottla-controller
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "ottla.controllerDomain" -}}
+{{ include "ottla.controllerName" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* Separate controllers have the ids from 1000 on. */}}
+{{- define "ottla.voters" -}}
+{{- range $index := until (int .Values.controllerCount) -}}
+{{- if $index }},{{ end -}}
+{{- if $.Values.controllers.separate -}}
+{{ add 1000 $index }}@{{ include "ottla.controllerName" $ }}-{{ $index }}.{{ include "ottla.controllerDomain" $ }}:9093
+{{- else -}}
+{{ $index }}@{{ include "ottla.name" $ }}-{{ $index }}.{{ include "ottla.domain" $ }}:9093
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "ottla.httpAddress" -}}
+{{ get .Values.config "ottla.http.address" | default (ternary "0.0.0.0:9644" "https://0.0.0.0:9644" (empty .Values.tls.secretName)) }}
+{{- end -}}
+
+{{- define "ottla.httpPort" -}}
+{{ include "ottla.httpAddress" . | splitList ":" | last | trimSuffix "/" }}
+{{- end -}}
+
+{{/* The ports of the enabled services, as a YAML map. */}}
+{{- define "ottla.servicePorts" -}}
+{{- range .Values.services }}
+{{ . }}: {{ get (dict "registry" 8081 "proxy" 8082 "connect" 8083 "sql" 8088 "console" 9021) . }}
+{{- end }}
+{{- if has "sql" .Values.services }}
+postgres: 8432
+{{- end }}
 {{- end -}}
 
 {{/* 22 characters of base64, the same in every rendering. */}}

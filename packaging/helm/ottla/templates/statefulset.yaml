@@ -1,26 +1,29 @@
-{{- if gt (int .Values.controllerCount) (int .Values.replicaCount) }}
-{{- fail "controllerCount must not exceed replicaCount" }}
-{{- end }}
-{{- $replicas := min 3 (int .Values.replicaCount) }}
-{{- $inSync := max 1 (sub $replicas 1) }}
+{{- /* The brokers, and the separate controllers, each with their disruption budget and DNS names. */}}
+{{- range ternary (list true false) (list true) .Values.controllers.separate }}
+{{- with dict "isBroker" . "Values" $.Values "Release" $.Release "Chart" $.Chart }}
+{{- $name := include (ternary "ottla.name" "ottla.controllerName" .isBroker) . }}
+{{- $labels := include (ternary "ottla.labels" "ottla.controllerLabels" .isBroker) . }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ include "ottla.name" . }}
-  labels: {{- include "ottla.labels" . | nindent 4 }}
+  name: {{ $name }}
+  labels: {{- $labels | nindent 4 }}
 spec:
-  serviceName: {{ include "ottla.name" . }}-headless
-  replicas: {{ .Values.replicaCount }}
+  serviceName: {{ $name }}-headless
+  replicas: {{ ternary .Values.replicaCount .Values.controllerCount .isBroker }}
   podManagementPolicy: Parallel
-  # A restarted broker is ready once it is back in its ISRs. This adds time for clients to follow.
-  minReadySeconds: 30
+  minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
-    matchLabels: {{- include "ottla.labels" . | nindent 6 }}
+    matchLabels: {{- $labels | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "ottla.labels" . | nindent 8 }}
+      labels: {{- merge (fromYaml $labels) .Values.podLabels | toYaml | nindent 8 }}
       annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
     spec:
+      {{- if or .Values.serviceAccount.create .Values.serviceAccount.name }}
+      serviceAccountName: {{ .Values.serviceAccount.name | default (include "ottla.name" .) | quote }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 120
@@ -37,8 +40,16 @@ spec:
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
-                  matchLabels: {{- include "ottla.labels" . | nindent 20 }}
+                  matchLabels: {{- $labels | nindent 20 }}
         {{- end }}
+      {{- if .Values.zones.spread }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: {{- $labels | nindent 14 }}
+      {{- end }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000
@@ -50,14 +61,10 @@ spec:
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command:
-            - /bin/sh
+            - /bin/bash
             - -c
             - |
-              export KAFKA_NODE_ID="${POD_NAME##*-}" KAFKA_PROCESS_ROLES=broker KAFKA_LISTENERS=PLAINTEXT://:9092
-              if [ "$KAFKA_NODE_ID" -lt {{ .Values.controllerCount }} ]; then
-                KAFKA_PROCESS_ROLES=broker,controller KAFKA_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093
-              fi
-              exec ottla server "$@"
+              {{- $.Files.Get "files/start.sh" | replace "$(" "$$(" | trim | nindent 14 }}
             - ottla
           {{- with .Values.config }}
           args:
@@ -66,33 +73,17 @@ spec:
             - {{ printf "--override=%s=%s" $key (ternary $value (toJson $value) (kindIs "string" $value)) | replace "$" "$$" | quote }}
             {{- end }}
           {{- end }}
-          env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef: {fieldPath: metadata.name}
-            - {name: CLUSTER_ID, value: {{ include "ottla.clusterId" . | quote }}}
-            - {name: KAFKA_CONTROLLER_QUORUM_VOTERS, value: {{ include "ottla.voters" . | quote }}}
-            - {name: KAFKA_CONTROLLER_LISTENER_NAMES, value: CONTROLLER}
-            - {name: KAFKA_ADVERTISED_LISTENERS, value: "PLAINTEXT://$(POD_NAME).{{ include "ottla.domain" . }}:9092"}
-            - {name: KAFKA_LOG_DIRS, value: /var/lib/kafka/data/log}
-            - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "{{ $replicas }}"}
-            - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "{{ $inSync }}"}
-            - {name: KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR, value: "{{ $replicas }}"}
-            - {name: KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR, value: "{{ $replicas }}"}
-            - {name: KAFKA_TRANSACTION_STATE_LOG_MIN_ISR, value: "{{ $inSync }}"}
-            - {name: KAFKA_OTTLA_HTTP_ADDRESS, value: "0.0.0.0:9644"}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+          env: {{- include "ottla.environment" . | nindent 12 }}
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: controller, containerPort: 9093}
-            - {name: metrics, containerPort: 9644}
+            - {name: metrics, containerPort: {{ include "ottla.httpPort" . }}}
           # No liveness probe: a restart cannot help a node that waits for its quorum or recovers its logs.
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: /readyz, port: metrics, scheme: {{ include "ottla.httpAddress" . | lower | hasPrefix "https:" | ternary "HTTPS" "HTTP" }}}
+            timeoutSeconds: 5
             periodSeconds: 5
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{- ternary .Values.resources .Values.controllers.resources .isBroker | toYaml | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -100,11 +91,20 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/kafka/data}
             - {name: tmp, mountPath: /tmp}
+            {{- if .Values.tls.secretName }}
+            - {name: node-tls, mountPath: /etc/ottla/tls, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
+        {{- with .Values.tls.secretName }}
+        - name: node-tls
+          secret:
+            secretName: {{ quote . }}
+            items: [{key: tls-combined.pem, path: tls-combined.pem}, {key: ca.crt, path: ca.crt}]
+        {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -118,4 +118,31 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.persistence.size }}
+            storage: {{ ternary .Values.persistence.size .Values.controllers.size .isBroker }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-headless
+  labels: {{- $labels | nindent 4 }}
+spec:
+  clusterIP: None
+  # The quorum has to form before any pod is ready.
+  publishNotReadyAddresses: true
+  selector: {{- $labels | nindent 4 }}
+  ports:
+    - {name: kafka, port: 9092}
+    - {name: controller, port: 9093}
+    - {name: metrics, port: {{ include "ottla.httpPort" . }}}
+{{- end }}
+{{- end }}
