@@ -1,0 +1,114 @@
+"""Each fault lasts about `seconds`, and is over when its function returns. Those that end a process spare node 1, so that a leak can show."""
+import json
+import os
+import shutil
+import signal
+import ssl
+import time
+from pathlib import Path
+
+from confluent_kafka.admin import AdminClient
+from hosts import DISK, OTTLA, run, until
+from monitor import processes_of
+
+
+def kill(site, chance, seconds):
+    victims = chance.sample(site.nodes[1:], chance.choice([1, 1, 2]))
+    for node in victims:
+        node.stop(signal.SIGKILL)
+    time.sleep(seconds)
+    for node in victims:
+        node.start()
+
+
+def kill_service(site, chance, _):
+    for pid in processes_of(chance.choice(site.nodes[1:]).process)[1:]:
+        os.kill(pid, signal.SIGKILL)
+
+
+def freeze(process, seconds):
+    os.killpg(process.pid, signal.SIGSTOP)
+    time.sleep(seconds)
+    os.killpg(process.pid, signal.SIGCONT)
+
+
+def pause(site, chance, seconds):
+    freeze(chance.choice(site.nodes).process, seconds)
+
+
+def store_outage(site, _, seconds):
+    freeze(site.store, 3 * seconds)
+
+
+def cut_node(site, chance, seconds):
+    """Drops all packets of a node."""
+    node = chance.choice(site.nodes)
+    run("ip", "link", "set", node.name, "nomaster")
+    time.sleep(seconds)
+    run("ip", "link", "set", node.name, "master", "bridge0")
+
+
+def cut_peers(site, chance, seconds):
+    """Drops the packets between two or all nodes. Clients still reach them."""
+    for node in chance.sample(site.nodes, chance.choice([2, 2, 3])):
+        run("bridge", "link", "set", "dev", node.name, "isolated", "on")
+    time.sleep(seconds)
+    for node in site.nodes:
+        run("bridge", "link", "set", "dev", node.name, "isolated", "off")
+
+
+def full_disk(site, chance, seconds):
+    """The node must recover without a restart."""
+    disk = chance.choice(site.nodes[1:]).disk
+    until("a full disk", lambda: run("mount", "-o", f"remount,size={shutil.disk_usage(disk).used + 65536}", disk))
+    time.sleep(seconds)
+    run("mount", "-o", f"remount,{DISK}", disk)
+
+
+def wipe(site, chance, seconds):
+    node = chance.choice(site.nodes[1:])
+    node.stop(signal.SIGKILL)
+    time.sleep(seconds)
+    for path in node.disk.iterdir():
+        shutil.rmtree(path)
+    node.format()
+    node.start()
+
+
+def renew_certificates(site, *_):
+    for node in site.nodes:
+        path, new = Path(f"keys/{node.name}.pem"), Path("keys/new.pem")
+        names = run("openssl", "x509", "-in", path, "-noout", "-ext", "subjectAltName").splitlines()[1].replace("IP Address", "IP").strip()
+        combined = run(*["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "-", "-subj", "/CN=ottla-node", "-CA", "keys/ca.pem", "-CAkey", "keys/ca.key"],
+                       "-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName={names}")
+        new.write_text(combined)
+        certificate = combined[combined.index("-----BEGIN CERTIFICATE"):]
+        new.replace(path)
+        for address in [(node.address, 9092), (node.address, 8083)]:
+            until(f"the new certificate at {address}", lambda address=address, wanted=certificate: ssl.get_server_certificate(address, timeout=20) == wanted)
+
+
+def skew(site, chance, _):
+    """Moves a topic off one broker, and waits for the balancer to give that broker a replica again."""
+    admin, brokers = AdminClient(site.client), chance.sample([1, 2, 3], 2)
+    Path("moves.json").write_text(json.dumps({"version": 1, "partitions": [{"topic": "balanced", "partition": n, "replicas": brokers} for n in range(3)]}))
+    site.tool("kafka-reassign-partitions --execute --additional --reassignment-json-file moves.json")
+
+    def holders():
+        partitions = admin.list_topics("balanced", 20).topics["balanced"].partitions.values()
+        return sorted(broker for partition in partitions for broker in partition.replicas)
+
+    time.sleep(5)
+    until("the balancer", lambda: holders() == [1, 1, 2, 2, 3, 3])
+
+
+def upgrade(site, *_):
+    for node in site.nodes:
+        assert node.stop(signal.SIGTERM) == 0
+        node.program = OTTLA
+        node.start()
+        site.await_health()
+    site.tool("kafka-features upgrade --release-version 4.4")
+
+
+ALL = {fault.__name__: fault for fault in (kill, kill_service, pause, store_outage, cut_node, cut_peers, full_disk, wipe, renew_certificates, skew)}

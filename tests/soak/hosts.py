@@ -1,0 +1,148 @@
+"""Three secured nodes, each with its own network and disk, and the standby cluster, database and object store beside them."""
+import base64
+import json
+import os
+import ssl
+import subprocess
+import time
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+import boto3
+import psycopg
+
+OTTLA, HOST = os.environ["OTTLA"], "10.89.0.254"
+STANDBY, S3, USER, SECRET = f"{HOST}:9092", f"http://{HOST}:8333", "testuser", "testsecret"
+LAKE = {"uri": f"http://{HOST}:8181", "warehouse": "s3://lake/", "prefix": "lake", "s3.endpoint": S3, "s3.access-key-id": USER, "s3.secret-access-key": SECRET}
+DISK = "size=6g"
+#: The longest wait for anything while no fault is active, in seconds.
+PATIENCE = 240
+STARTED = time.monotonic()
+
+
+class Stall(Exception):
+    pass
+
+
+def now():
+    return time.monotonic() - STARTED
+
+
+def say(text):
+    print(f"{now():6.0f} s  {text}\n", end="")
+
+
+def run(*command):
+    done = subprocess.run([str(word) for word in command], capture_output=True, text=True, check=False, timeout=PATIENCE, stdin=subprocess.DEVNULL)
+    if done.returncode:
+        raise OSError(done.stdout[:1500] + done.stderr[-1500:])
+    return done.stdout
+
+
+def until(what, attempt):
+    """Repeats an attempt while it raises or returns False."""
+    deadline, error = now() + PATIENCE, ""
+    while now() < deadline:
+        try:
+            if (result := attempt()) is not False:
+                return result
+        except Exception as caught:  # noqa: BLE001
+            error = caught
+        time.sleep(1)
+    raise Stall(f"{what}: {error}")
+
+
+def spawn(name, *command, **options):
+    with open(f"{name}.log", "ab") as log:
+        return subprocess.Popen([str(word) for word in command], stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True, **options)
+
+
+def database():
+    return psycopg.connect(f"host={HOST} user=root dbname=postgres", autocommit=True)
+
+
+def aws(service):
+    return boto3.client(service, endpoint_url=S3, aws_access_key_id=USER, aws_secret_access_key=SECRET, region_name="us-east-1")
+
+
+class Node:
+    def __init__(self, number, program):
+        self.name, self.address, self.program = f"node-{number}", f"10.89.0.{number}", program
+        self.disk, self.file = Path(self.name).resolve(), f"keys/{self.name}.properties"
+        for line in ("netns add {0}", "link add {0} type veth peer name eth0 netns {0}", "link set {0} master bridge0 up",
+                     "-n {0} address add {1}/24 dev eth0", "-n {0} link set eth0 up", "-n {0} link set lo up"):
+            run("ip", *line.format(self.name, self.address).split())
+        self.disk.mkdir()
+        run("mount", "-t", "tmpfs", "-o", DISK, "none", self.disk)
+
+    def configure(self):
+        """Intervals and caches are small, so that a short run reaches a steady state."""
+        store = {"s3.bucket.name": "tiers", "s3.region": "us-east-1", "s3.endpoint.url": S3, "aws.access.key.id": USER, "aws.secret.access.key": SECRET}
+        settings = {f"rsm.config.storage.{name}": value for name, value in store.items()} | {
+            "log.dirs": self.disk / "data", "num.partitions": 3, "remote.log.storage.system.enable": "true",
+            "remote.log.manager.task.interval.ms": 5000, "log.retention.check.interval.ms": 10_000, "rsm.config.fetch.chunk.cache.size": 16 << 20,
+            "ottla.balancer.enable": "true", "ottla.balancer.interval.ms": 20_000, "ottla.services": "registry,connect,sql",
+            "ottla.connect.listeners": f"https://{self.address}:8083", "ottla.connect.exactly.once.source.support": "enabled",
+            "ottla.sql.listeners": f"https://{self.address}:8088", "ottla.sql.ksql.streams.processing.guarantee": "exactly_once_v2",
+        }
+        with open(self.file, "a") as file:
+            file.writelines(f"{name}={value}\n" for name, value in settings.items())
+
+    def format(self):
+        run(self.program, "storage", "format", "--cluster-id", Path("keys/cluster.id").read_text().strip(), "--config", self.file)
+
+    def start(self):
+        self.process = spawn(self.name, "ip", "netns", "exec", self.name, self.program, "server", self.file)
+
+    def stop(self, how):
+        self.process.send_signal(how)
+        return self.process.wait(PATIENCE)
+
+
+class Site:
+    def __init__(self, program):
+        run("mount", "-t", "tmpfs", "none", "/run")
+        for line in ("link set lo up", "link add bridge0 address 02:00:00:00:00:01 type bridge", f"address add {HOST}/24 dev bridge0", "link set bridge0 up"):
+            run("ip", *line.split())
+        self.start_database()
+        self.start_store()
+        self.nodes = [Node(number, program) for number in (1, 2, 3)]
+        run(program, "security", "init", "--dir", "keys", *(f"--node={node.address}" for node in self.nodes))
+        self.client = dict(line.split("=", 1) for line in Path("keys/admin.librdkafka.conf").read_text().splitlines()) | {"log_level": 0}
+        self.tls = ssl.create_default_context(cafile="keys/ca.pem")
+        for node in self.nodes:
+            node.configure()
+            node.format()
+            node.start()
+        self.standby = spawn("standby", OTTLA, "server", f"--override=listeners=PLAINTEXT://{STANDBY},CONTROLLER://127.0.0.1:9093", "--override=log.dirs=standby")
+        self.await_health()
+
+    def start_database(self):
+        programs = max(Path("/usr/lib/postgresql").iterdir()) / "bin"
+        assert spawn("postgres", programs / "initdb", "-N", "-Atrust", "-Uroot", "/run/postgres", user="postgres", cwd="/").wait() == 0
+        Path("/run/postgres/pg_hba.conf").write_text("host all all samenet trust\n")
+        spawn("postgres", programs / "postgres", "-D/run/postgres", "-cwal_level=logical", f"-h{HOST}", "-k/run", user="postgres", cwd="/")
+        until("PostgreSQL", database)
+
+    def start_store(self):
+        """SeaweedFS has sockets at fixed paths in /tmp, so it gets its own."""
+        script = ("mkdir store /run/store; mount --bind store /run/store; mount -t tmpfs none /tmp; "
+                  f"exec weed server -ip {HOST} -master.volumeSizeLimitMB 256 -volume.max 100 -s3 -s3.port.iceberg 8181 -dir /run/store")
+        self.store = spawn("store", "unshare", "--mount", "sh", "-ec", script, env=os.environ | {"AWS_ACCESS_KEY_ID": USER, "AWS_SECRET_ACCESS_KEY": SECRET})
+        until("the catalog", lambda: aws("s3tables").create_table_bucket(name="lake"))
+        aws("s3").create_bucket(Bucket="tiers")
+
+    def tool(self, line):
+        return run(OTTLA, *line.split(), "--bootstrap-server", self.client["bootstrap.servers"], "--command-config", "keys/admin.properties")
+
+    def await_health(self):
+        until("a healthy cluster", lambda: self.tool("status"))
+
+    def request(self, method, port_and_path, body=None):
+        headers = {"Content-Type": "application/json", "Authorization": b"Basic " + base64.b64encode(f"admin:{self.client['sasl.password']}".encode())}
+        request = urllib.request.Request(f"https://{self.nodes[0].address}:{port_and_path}", body and json.dumps(body).encode(), headers, method=method)
+        try:
+            return json.load(urllib.request.urlopen(request, timeout=60, context=self.tls))
+        except urllib.error.HTTPError as error:
+            raise OSError(error.read().decode()) from None
