@@ -21,7 +21,7 @@ fn check<T>(found: Result<T, impl Display>, in_ci: bool) -> Option<T> {
         .ok()
 }
 
-/// Reports the test as skipped because the kernel or file system lacks a feature, which CI cannot install.
+/// Reports the test as skipped for a lack that CI cannot remedy, such as a feature of the kernel.
 pub fn unsupported(reason: impl Display) {
     let line = format!("SKIPPED: {}: {reason}\n", std::thread::current().name().unwrap_or("test"));
     // The test harness captures `eprintln!` and hides it when the test passes.
@@ -37,12 +37,16 @@ pub fn oracle() -> Option<String> {
 }
 
 /// A file or directory of the public conformance cases: under `OTTLA_CASES`, by default `../shared/cases`.
+/// They are not part of the repository, so even CI skips without them, unless the variable is set.
 pub fn cases(name: &str) -> Option<PathBuf> {
-    let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../../shared/cases");
-    existing(
-        std::env::var_os("OTTLA_CASES").map_or_else(|| default.into(), PathBuf::from).join(name),
-        "OTTLA_CASES",
-    )
+    let default = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../../shared/cases"));
+    let Some(root) =
+        std::env::var_os("OTTLA_CASES").map(PathBuf::from).or(default.exists().then_some(default))
+    else {
+        unsupported("OTTLA_CASES does not name the public cases; see CONTRIBUTING.md");
+        return None;
+    };
+    existing(root.join(name), "OTTLA_CASES")
 }
 
 /// The binary named by `OTTLA`, by default the one that `cargo test --workspace` builds.

@@ -1,0 +1,26 @@
+name: CI
+
+on: [push, pull_request]
+
+permissions:
+  contents: read
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 130
+    container:
+      image: rust:1.95-bookworm
+      # The tests create namespaces and mounts.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with: {go-version: stable, cache: false}
+      - uses: actions/setup-node@v4
+        with: {node-version: 20}
+      - uses: mamba-org/setup-micromamba@v2
+      - run: |
+          git config --global --add safe.directory "$PWD"
+          apt-get update && apt-get install -y kcat python3-venv
+      - run: .ci/run
