@@ -97,7 +97,7 @@ def syslog():
     for options in forms:
         run("logger", "-n", "127.0.0.1", "-P", 5454, "-t", "app", "--id=7", "-p", "local0.err", *options, text="Zoë: a [b]\n" * 20)
     until("all messages", lambda: len(consume("syslog")) == 20 * len(forms), 60, 0.5)
-    found = {tuple(record["value"][name] for name in ("appName", "processId", "facility", "level", "message")) for record in consume("syslog")}
+    found = {tuple(record["value"][name] for name in ("appName", "processId", "facility", "severity", "message")) for record in consume("syslog")}
     assert found == {("app", "7", 16, 3, "Zoë: a [b]")}, found
     return f"{len(forms)} forms of logger are parsed alike"
 

@@ -78,7 +78,7 @@ pub(super) fn record(
     };
     let (peer, level) = (peer.to_canonical().to_string(), priority.map(|(priority, _)| priority & 7));
     let event = cef::parse(message.text);
-    let severity = event.as_deref().and_then(cef::severity);
+    let severity = event.as_deref().map_or(level, cef::severity);
     let mut values = vec![
         if event.is_some() { "CEF" } else { kind }.into(),
         message.text.into(),
@@ -223,7 +223,7 @@ mod tests {
         ] {
             let parsed = parse(raw);
             parsed.value.check(&VALUE).unwrap();
-            assert_eq!(parsed.value.field("severity"), Some(&Value::Null));
+            assert_eq!(parsed.value.field("severity"), parsed.value.field("level"));
             let fields = [
                 "type",
                 "facility",
