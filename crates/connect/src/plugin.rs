@@ -49,6 +49,7 @@ impl Plugin {
 
 /// Finds the plugin for a `connector.class`. A full name takes precedence over the short forms.
 pub fn find_plugin<'a>(plugins: &'a [Plugin], name: &str) -> Option<&'a Plugin> {
+    let name = name.trim();
     let exact = plugins.iter().find(|plugin| plugin.class == name);
     exact.or_else(|| plugins.iter().find(|plugin| plugin.answers_to(name)))
 }

@@ -54,7 +54,8 @@ const CONNECTOR_GUARDS: &[(&str, &[&str])] = &[
     ("timestamp.columns.mapping", &[]),
     ("timestamp.fields.list", &[]),
     ("table.name.normalize", &["false"]),
-    ("transaction.isolation.mode", &["default", "read_committed"]),
+    // Each poll is one statement with one snapshot, which satisfies these levels.
+    ("transaction.isolation.mode", &["default", "read_committed", "read_uncommitted", "repeatable_read"]),
     ("jdbc.credentials.provider.*", &[]),
     // S3
     ("s3.sse*", &[]),

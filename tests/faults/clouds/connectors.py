@@ -1,9 +1,9 @@
-"""Writes a topic with Confluent's and Aiven's sinks, and restores it with the source. It needs a running node."""
+"""Writes a topic with Confluent's and Aiven's sinks, and restores it with the source. It needs a node with a worker."""
 import gzip
 import json
 import urllib.request
 
-from local import until
+from local import listens, until
 
 URL = "http://127.0.0.1:8083/connectors"
 
@@ -28,6 +28,7 @@ def configs(store):
 
 def check(store, ottla):
     (sink, source, template), lines, raw = configs(store), "a\nb\nZoë\nd\n", {"format.class": "ByteArrayFormat"}
+    until("the worker", lambda: listens(8083), 60)
     for topic in ("lines", "restored"):
         ottla(f"topic create {topic} -p 1")
     ottla("produce lines", lines)

@@ -7,6 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+import connectors
 from local import end_all, listens, start, until
 from stores import Azure, Gcs
 
@@ -73,6 +74,10 @@ def check(store):
     until("the deletion", lambda: not any(name.startswith("events-") for name in store.sizes()), 120, 0.5)
     assert any(name.startswith("events-") for name in stored) and (store.name != "gcs" or store.bucket.conditional_writes > 0)
     kill(node)
+
+    shutil.rmtree("ottla-data")
+    start([OTTLA], Path("node.log").resolve())
+    connectors.check(store, ottla)
 
 
 for kind in (kind for kind in (Gcs, Azure) if kind.name in sys.argv[1:] or not sys.argv[1:]):

@@ -43,6 +43,7 @@ pub(crate) const HIDDEN: &str = "[hidden]";
 impl ConfigValue {
     /// Parses and validates a value. The error is a complete message.
     pub(crate) fn parse(name: &str, key: &ConfigKey, text: &str) -> Result<Self, String> {
+        let text = if key.kind == Type::String && !keeps_whitespace(key.name) { text.trim() } else { text };
         let shown = if key.kind == Type::Password { HIDDEN } else { text };
         let invalid = |why: &str| format!("Invalid value {shown} for configuration {name}: {why}");
         let value = Self::of_type(key.kind, text).map_err(|why| invalid(&why))?;
@@ -89,6 +90,13 @@ impl ConfigValue {
     }
 }
 
+/// Kafka trims all strings. Separators and literal text keep their whitespace here, as do passwords.
+fn keeps_whitespace(name: &str) -> bool {
+    ["separator", "delim", "replacement"].iter().any(|part| name.contains(part))
+        || ["name", "batch.prefix", "batch.suffix", "regex.patterns", "static.value", "value.literal"]
+            .contains(&name)
+}
+
 impl Validator {
     fn check(&self, value: &ConfigValue) -> Result<(), String> {
         let one_of = |words: &[&str], any_case: bool| {
@@ -121,6 +129,20 @@ impl Validator {
             (Self::Check(check), ConfigValue::String(text) | ConfigValue::Password(text)) => check(text),
             (Self::Check(check), other) => check(&other.shown().unwrap_or_default()),
             _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strings_are_trimmed_unless_whitespace_is_their_content() {
+        for (name, text, expected) in [("mode", " ignore\t", "ignore"), ("csv.separator", "\t", "\t")] {
+            let key = ConfigKey::new(name, Type::String, crate::Importance::Low, "")
+                .validator(Validator::OneOf(&["ignore", "\t"]));
+            assert_eq!(ConfigValue::parse(name, &key, text), Ok(ConfigValue::String(expected.to_owned())));
         }
     }
 }

@@ -166,8 +166,11 @@ pub fn check_chain(validation: &mut Validation) {
         let found = plugin.map(|plugin| (plugin.class, plugin.keys));
         let all = TransformPlugin::all().map(|plugin| plugin.class.to_owned()).collect();
         check_link(validation, &prefix, ["Transforms", "Transformation", &alias], APPLIED, found, all);
-        let name = properties.get(&format!("{prefix}predicate")).filter(|name| !name.is_empty());
-        if let Some(name) = name.filter(|name| !aliases(&properties, "predicates").contains(name)) {
+        let name = properties
+            .get(&format!("{prefix}predicate"))
+            .map(|name| name.trim().to_owned())
+            .filter(|name| !name.is_empty());
+        if let Some(name) = name.as_ref().filter(|name| !aliases(&properties, "predicates").contains(name)) {
             validation.error(&format!("{prefix}predicate"), unknown_predicate(name, &prefix).to_string());
         }
         // The transform checks its values together. That of a plugin does so when the task starts its process.

@@ -23,6 +23,7 @@ mod ddl;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod gtid;
+mod gtid_filter;
 mod json;
 mod lexer;
 mod position;

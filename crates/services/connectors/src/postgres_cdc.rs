@@ -16,6 +16,7 @@ mod catalog_and_publication;
 mod columns;
 mod config;
 mod pgoutput;
+mod replica_identity;
 mod replication_connection;
 mod snapshot;
 mod source;

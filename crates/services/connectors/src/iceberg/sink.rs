@@ -233,7 +233,7 @@ fn routes(config: &Config) -> Result<Vec<(Arc<str>, Option<Regex>)>> {
                 "iceberg.table.{table}.route-regex and iceberg.tables.route-field must be set together"
             )));
         }
-        let pattern = pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose();
+        let pattern = pattern.map(|pattern| Regex::new(&format!("^(?:{})$", pattern.trim()))).transpose();
         Ok((table.as_str().into(), pattern.map_err(|error| Error::config(error.to_string()))?))
     };
     tables.iter().map(route).collect()

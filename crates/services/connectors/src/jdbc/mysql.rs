@@ -30,6 +30,7 @@ pub(crate) struct MySql {
     /// `zeroDateTimeBehavior=convertToNull`: date columns are optional even if declared NOT NULL.
     zero_dates_are_null: bool,
     has_one_host: bool,
+    years_are_dates: bool,
 }
 
 /// The server's limit.
@@ -73,6 +74,8 @@ pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Res
                     .is_some_and(|value| value.replace('_', "").eq_ignore_ascii_case("convertToNull"));
                 return Ok(MySql {
                     conn: Arc::new(Mutex::new(conn)),
+                    years_are_dates: parameter("yearisdatetype")
+                        .is_some_and(|value| value.eq_ignore_ascii_case("true")),
                     has_one_host: address.hosts.len() == 1,
                     zone,
                     session_zone,
@@ -130,7 +133,7 @@ fn failed(what: &str, error: &mysql_async::Error) -> Error {
 const BINARY: u16 = 63;
 
 /// Maps a column's type. Decimal precision excludes the sign and the point.
-fn column_type(column: &mysql_async::Column) -> ColumnType {
+fn column_type(column: &mysql_async::Column, years_are_dates: bool) -> ColumnType {
     let unsigned = column.flags().contains(ColumnFlags::UNSIGNED_FLAG);
     let binary = column.character_set() == BINARY;
     match (column.column_type(), unsigned) {
@@ -143,6 +146,7 @@ fn column_type(column: &mysql_async::Column) -> ColumnType {
             ColumnType::Int64
         }
         (Wire::MYSQL_TYPE_LONGLONG, true) => ColumnType::Decimal(Some((20, 0))),
+        (Wire::MYSQL_TYPE_YEAR, _) if years_are_dates => ColumnType::Date,
         (Wire::MYSQL_TYPE_YEAR, _) => ColumnType::Int32,
         (Wire::MYSQL_TYPE_FLOAT, _) => ColumnType::Float32,
         (Wire::MYSQL_TYPE_DOUBLE, _) => ColumnType::Float64,
@@ -229,6 +233,7 @@ impl Database for MySql {
         let (mut sender, batches) = RowSender::new(query.batch);
         let (describe, described) = tokio::sync::oneshot::channel();
         let (session_zone, zero_dates_are_null) = (self.session_zone, self.zero_dates_are_null);
+        let years_are_dates = self.years_are_dates;
         // The result set borrows the connection, so both move to the task that reads the rows.
         tokio::spawn(async move {
             let mut rows = match conn.exec_iter(query.sql.as_str(), ()).await {
@@ -236,7 +241,7 @@ impl Database for MySql {
                 Err(error) => return drop(describe.send(Err(failed(&what, &error)))),
             };
             let columns = rows.columns().unwrap_or_default();
-            let kinds: Vec<_> = columns.iter().map(column_type).collect();
+            let kinds: Vec<_> = columns.iter().map(|column| column_type(column, years_are_dates)).collect();
             let names = columns.iter().map(mysql_async::Column::name_str).collect::<Vec<_>>();
             let moments = match places(&query.moments, &names.iter().map(|name| &**name).collect::<Vec<_>>())
             {
@@ -327,6 +332,8 @@ impl Database for MySql {
 fn as_text((cell, kind): (Sql, &ColumnType)) -> Sql {
     match cell {
         Sql::NULL | Sql::Bytes(_) => cell,
+        Sql::Int(0) if *kind == ColumnType::Date => "0000-00-00".into(),
+        Sql::Int(year) if *kind == ColumnType::Date => format!("{year}-01-01").into(),
         Sql::Date(year, month, day, ..) if *kind == ColumnType::Date => {
             format!("{year:04}-{month:02}-{day:02}").into()
         }

@@ -22,6 +22,7 @@ const MYSQL: &[&str] = &[
     "password",
     "sessionvariables",
     "initsql",
+    "yearisdatetype",
     "zerodatetimebehavior",
     "sslmode",
     "usessl",

@@ -7,6 +7,7 @@ use connect::config::{Config, ConfigKey, Type, Validator};
 use connect::{Error, OffsetMap, Result, Schema, SchemaRef};
 
 use super::columns::Modes;
+use super::gtid_filter::{self, GtidFilter};
 use crate::common::cdc::config::{SnapshotMode, key, patterns};
 use crate::common::cdc::envelope;
 use crate::common::cdc::heartbeat::{self, Heartbeat};
@@ -20,8 +21,14 @@ use crate::common::tls::{self, Trust};
 
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "sys", "performance_schema", "information_schema"];
 
-pub(super) const KEYS: &[ConfigKey] =
-    joined!(OWN_KEYS, include_exclude::KEYS, signal::KEYS, heartbeat::KEYS, transaction_metadata::KEYS);
+pub(super) const KEYS: &[ConfigKey] = joined!(
+    OWN_KEYS,
+    gtid_filter::KEYS,
+    include_exclude::KEYS,
+    signal::KEYS,
+    heartbeat::KEYS,
+    transaction_metadata::KEYS
+);
 
 const OWN_KEYS: &[ConfigKey] = &[
     key("database.hostname", Type::String, "Host name of the database server."),
@@ -116,6 +123,7 @@ pub(super) struct Settings {
     pub(super) tolerates_gap: bool,
     /// `None` if the snapshot takes no lock.
     pub(super) lock_timeout: Option<Duration>,
+    pub(super) gtid_filter: GtidFilter,
     pub(super) keeps_lock: bool,
     pub(super) includes_query: bool,
     pub(super) schema_changes: bool,
@@ -186,6 +194,7 @@ impl Settings {
             tolerates_gap: snapshot == "when_needed",
             lock_timeout: (word("snapshot.locking.mode") != "none")
                 .then(|| config.millis("snapshot.lock.timeout.ms")),
+            gtid_filter: GtidFilter::of(config)?,
             keeps_lock: word("snapshot.locking.mode") == "extended",
             includes_query: config.boolean("include.query"),
             schema_changes: config.boolean("include.schema.changes"),

@@ -18,6 +18,7 @@ use super::config::Settings;
 use super::connection::{Connection, SILENCE_MAX};
 use super::cursor::Cursor;
 use super::gtid::Gtid;
+use super::gtid_filter::GtidFilter;
 use super::position::Position;
 use super::row_values::read_row;
 use super::schema_history::History;
@@ -60,6 +61,7 @@ pub(super) struct Stream {
     /// By the names of their character sets.
     code_pages: HashMap<String, Arc<CodePage>>,
     xa: XaTransactions,
+    gtid_filter: GtidFilter,
     /// The remaining events of an XA transaction that has committed.
     replay: VecDeque<Event>,
     transactions: TransactionMetadata,
@@ -108,6 +110,7 @@ impl Stream {
             transactions: settings.transactions.clone(),
             stored_history: StoredHistory::new(context.clone(), settings.partition.clone()),
             heartbeat: settings.heartbeat.clone(),
+            gtid_filter: settings.gtid_filter.clone(),
             requests: VecDeque::new(),
             snapshot: None,
             is_paused: false,
@@ -410,6 +413,9 @@ impl Stream {
             }
             _ => return Ok(()),
         };
+        if self.gtid_filter.skips(self.open.gtid.as_ref()) {
+            return Ok(());
+        }
         let (table, layout) = (&mapped.table, &mapped.table.layout);
         if !is_full || count != mapped.encodings.len() {
             let what = format!("a change of {}.{} that lacks columns", layout.namespace, layout.name);

@@ -86,6 +86,7 @@ impl Session {
     }
 
     async fn publish_tables(&self, mut tables: Vec<Listed>, continues: bool) -> Result<()> {
+        super::replica_identity::apply(self, &tables).await?;
         let name = self.settings.publication.clone();
         let failed = |error: tokio_postgres::Error| {
             postgres_failed(&format!("prepare the publication {name}"), &error)

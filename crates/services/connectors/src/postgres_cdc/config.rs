@@ -6,6 +6,7 @@ use connect::Result;
 use connect::config::{Config, ConfigKey, Type, Validator, Width};
 
 use super::columns::{Durations, Forms, Times};
+use super::replica_identity;
 use crate::common::cdc::config::{SnapshotMode, key, patterns};
 use crate::common::cdc::heartbeat::{self, Heartbeat};
 use crate::common::cdc::include_exclude::{self, Selection};
@@ -96,6 +97,8 @@ const OWN_KEYS: &[ConfigKey] = &[
         .default("true")
         .shown(EVENTS, 3, Width::Short, "Change the behaviour of Debezium with regards to delete operations"),
     key("skipped.operations", Type::List, "Operations to skip: c, u, d, t. Unless it is set, a truncation fails the task.").default("t"),
+    key("truncate.handling.mode", Type::String, "The older way to emit (include) or skip truncations.").null().validator(Validator::OneOfAnyCase(&["include", "skip"])),
+    replica_identity::KEY,
     key("max.batch.size", Type::Int, "Maximum number of records per batch.").default("2048").validator(Validator::AtLeast(1)),
     key("max.queue.size", Type::Int, "Accepted for existing configurations.").default("8192"),
     key("poll.interval.ms", Type::Long, "How long one poll waits for changes.")
@@ -122,6 +125,7 @@ pub(super) struct Settings {
     pub(super) drop_slot: bool,
     pub(super) publication: String,
     pub(super) via_root: bool,
+    pub(super) replica_identities: Vec<replica_identity::Rule>,
     pub(super) publish: String,
     pub(super) snapshot: SnapshotMode,
     pub(super) forms: Forms,
@@ -151,13 +155,17 @@ impl Settings {
             let value = config.optional(&format!("database.{name}")).map(str::to_owned);
             address.parameters.extend(value.map(|value| (name.to_owned(), value)));
         }
-        let selection = Selection::of(config, KEYS, "schema")?;
+        let mut selection = Selection::of(config, KEYS, "schema")?;
+        if let Some(mode) = config.optional("truncate.handling.mode") {
+            selection.skip_truncations(mode.eq_ignore_ascii_case("skip"));
+        }
         Ok(Self {
             address,
             login: Login::new(config.optional("database.user"), config.optional("database.password")),
             slot: text("slot.name"),
             drop_slot: config.boolean("slot.drop.on.stop"),
             publication: text("publication.name"),
+            replica_identities: replica_identity::rules(config)?,
             via_root: config.boolean("publish.via.partition.root"),
             publish: word("publication.autocreate.mode"),
             snapshot: match &*word("snapshot.mode") {

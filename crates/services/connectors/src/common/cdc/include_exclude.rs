@@ -136,6 +136,12 @@ impl Selection {
         })
     }
 
+    pub(crate) fn skip_truncations(&mut self, skips: bool) {
+        self.skipped.retain(|operation| operation != "t");
+        self.skipped.extend(skips.then(|| "t".to_owned()));
+        self.is_skipping_explicit = true;
+    }
+
     pub(crate) fn skips(&self, operation: &str) -> bool {
         self.skipped.iter().any(|skipped| skipped == operation)
     }

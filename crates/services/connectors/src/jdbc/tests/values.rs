@@ -282,3 +282,12 @@ async fn tables_on_two_mysql_servers_have_different_identities() {
     assert_eq!(identity(&one).await, identity(&one).await);
     assert_ne!(identity(&one).await, identity(&other).await);
 }
+
+#[tokio::test]
+async fn a_year_is_a_date_if_the_url_says_so() {
+    let Some(mut place) = Place::mariadb().await else { return };
+    place.run("CREATE TABLE t (y YEAR);\nINSERT INTO t VALUES (2006)").await;
+    assert_eq!(place.rows("SELECT y FROM t").await, ["2006"]);
+    place.url += "?yearIsDateType=true";
+    assert_eq!(place.rows("SELECT y FROM t").await, ["2006-01-01"]);
+}

@@ -167,3 +167,19 @@ async fn a_value_that_its_type_would_change_needs_a_setting() {
         check(&setup, &[setting], "", &[&format!("t null r null {{v={expected}}}")]).await;
     }
 }
+
+#[tokio::test]
+async fn settings_choose_the_replica_identity_and_emit_truncations() {
+    let settings = [
+        ("replica.identity.autoset.values", "public.*:FULL"),
+        ("truncate.handling.mode", "include"),
+        ("snapshot.mode", "no_data"),
+    ];
+    check(
+        "CREATE TABLE t AS SELECT 1 n",
+        &settings,
+        "UPDATE t SET n = 2; TRUNCATE t",
+        &["t null u {n=1} {n=2}", "t null t null null"],
+    )
+    .await;
+}
