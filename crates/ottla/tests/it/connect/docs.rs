@@ -22,7 +22,14 @@ fn examples() -> (String, String) {
                 block.push('\n');
                 Some(block)
             }
-            (_, None) => None,
+            (line, None) => {
+                if let Some(command) =
+                    line.strip_prefix("<!-- wait: ").and_then(|rest| rest.strip_suffix(" -->"))
+                {
+                    commands.extend(["until ", command, "; do sleep 0.1; done\n"]);
+                }
+                None
+            }
         };
     }
     (commands, output)
