@@ -32,6 +32,12 @@ const CLASSES = new Map([
   ["SpoolDirLineDelimitedSource", ["Directory of text files", "Makes a record of each line."]],
   ["SpoolDirBinaryFileSource", ["Directory of binary files", "Makes a record of each file."]],
   ["SpoolDirELFSource", ["Directory of W3C logs", "Reads files in the Extended Log Format."]],
+  ["GcsSink", ["Google Cloud Storage sink", "Writes records as files to a bucket."]],
+  ["GcsSource", ["Google Cloud Storage source", "Reads the files of a bucket."]],
+  ["AzureBlobStorageSink", ["Azure Blob Storage sink", "Writes records as files to a container."]],
+  ["AzureBlobStorageSource", ["Azure Blob Storage source", "Reads the files of a container."]],
+  ["io.aiven.kafka.connect.gcs.GcsSinkConnector", ["Google Cloud Storage sink (Aiven)", "Writes files, with the settings of Aiven's connector."]],
+  ["AzureBlobSink", ["Azure Blob Storage sink (Aiven)", "Writes files, with the settings of Aiven's connector."]],
   ["AivenKafkaConnectS3Sink", ["S3 sink (Aiven)", "Writes records to S3, with the settings of Aiven's connector."]],
 ]);
 
