@@ -51,6 +51,7 @@ pub(crate) struct FetchedRecord {
 }
 
 impl FetchedRecord {
+    #[inline(always)]
     pub(crate) fn into_record(self, partition: &TopicPartition) -> ConsumerRecord {
         ConsumerRecord {
             topic: partition.topic.clone(),
@@ -114,6 +115,7 @@ impl CompletedFetch {
 
     /// Returns the next record at or after `position`, and advances `position` past it and past any offset
     /// gap.
+    #[inline(always)]
     pub(crate) fn next(
         &mut self,
         position: &mut Offset,

@@ -143,13 +143,15 @@ impl TopicPartitionState {
         self.completed_fetches.front_mut().is_some_and(|(chunk, _)| chunk.is_inside_batch(offset))
     }
 
-    fn next(
+    /// Appends the next record, if there is one. Returning it would copy it several times.
+    fn push_next(
         &mut self,
+        records: &mut Vec<ConsumerRecord>,
         partition: &TopicPartition,
         decompressors: &mut Decompressors,
         limit: Option<usize>,
-    ) -> Result<Option<ConsumerRecord>> {
-        let Position::At(mut offset) = self.position else { return Ok(None) };
+    ) -> Result<bool> {
+        let Position::At(mut offset) = self.position else { return Ok(false) };
         while let Some((chunk, length)) = self.completed_fetches.front_mut() {
             chunk.limit = limit.unwrap_or(chunk.limit);
             let read = chunk.next(&mut offset, decompressors);
@@ -157,7 +159,8 @@ impl TopicPartitionState {
             match read? {
                 Some(read) => {
                     self.position_epoch = read.leader_epoch;
-                    return Ok(Some(read.into_record(partition)));
+                    records.push(read.into_record(partition));
+                    return Ok(true);
                 }
                 None => {
                     self.buffered -= *length;
@@ -165,7 +168,7 @@ impl TopicPartitionState {
                 }
             }
         }
-        Ok(None)
+        Ok(false)
     }
 }
 

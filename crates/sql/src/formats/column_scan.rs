@@ -36,6 +36,22 @@ pub(crate) enum Cell {
 
 impl Cell {
     pub(crate) const NULL: Self = Self::Value(Value::Null);
+
+    /// Keeps the variant if it can. Assigning a whole cell copies it through the stack, which stalls the processor.
+    #[inline(always)]
+    pub(crate) fn set_integer(&mut self, number: i64) {
+        if let Self::Integer(own) = self { *own = number } else { *self = Self::Integer(number) }
+    }
+
+    #[inline(always)]
+    pub(crate) fn set_double(&mut self, number: f64) {
+        if let Self::Double(own) = self { *own = number } else { *self = Self::Double(number) }
+    }
+
+    #[inline(always)]
+    pub(crate) fn set_text(&mut self, range: Range<usize>) {
+        if let Self::Text(own) = self { *own = range } else { *self = Self::Text(range) }
+    }
 }
 
 /// The columns of one record. Unused ones can hold anything.

@@ -51,7 +51,7 @@ impl Token {
 /// So many digits fit into an `i64`.
 const DIGITS_MAX: usize = 18;
 
-const POWERS_OF_TEN: [u64; DIGITS_MAX + 1] = {
+pub(crate) const POWERS_OF_TEN: [u64; DIGITS_MAX + 1] = {
     let (mut powers, mut exponent) = ([1; DIGITS_MAX + 1], 1);
     while exponent <= DIGITS_MAX {
         powers[exponent] = powers[exponent - 1] * 10;

@@ -6,7 +6,6 @@
 use std::ops::Range;
 
 use analytics::BatchBuilder;
-use formats::data::calendar::Date;
 use formats::data::loss::Loss;
 
 use super::RawRecord;
@@ -35,34 +34,24 @@ struct Cells {
     is_sampled: bool,
     /// The row decoder reports the fields that inferred columns lack.
     reports_omissions: bool,
-    dates: Dates,
 }
 
-/// The days of recently read dates, by a hash of their digits.
-struct Dates(Vec<Option<([u8; 8], i32)>>);
-
-impl Dates {
-    const COUNT: usize = 4096;
-
-    fn new(columns: &[Field]) -> Self {
-        let is_needed = columns.iter().any(|column| column.kind == SqlType::Date);
-        Self(vec![None; if is_needed { Self::COUNT } else { 0 }])
-    }
-
-    /// Reads `"2026-05-04"`.
-    #[inline]
-    fn read(&mut self, text: &[u8]) -> Option<i64> {
-        let [_, a, b, c, d, b'-', e, f, b'-', g, h, _] = *text else { return None };
-        let digits = [a, b, c, d, e, f, g, h];
-        let number = |digits: &[u8]| digits.iter().fold(0, |all, digit| all * 10 + i64::from(digit & 0xf));
-        let (year, month, day) = (number(&digits[..4]), number(&digits[4..6]), number(&digits[6..]));
-        let known = &mut self.0[((year * 12 + month) * 31 + day) as usize % Self::COUNT];
-        if known.is_none_or(|(own, _)| own != digits) {
-            let date = Date::new(year, month, day).filter(|_| digits.iter().all(u8::is_ascii_digit))?;
-            *known = Some((digits, date.days() as i32));
-        }
-        known.map(|(_, days)| days.into())
-    }
+/// Reads `"2026-05-04"` as days since 1970. Other years than 1901 to 2099, of which each fourth is a leap year, are left to the calendar.
+#[inline(always)]
+fn read_date(text: &[u8]) -> Option<i64> {
+    const MONTH_STARTS: [i64; 13] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334, 365];
+    let [_, a, b, c, d, b'-', e, f, b'-', g, h, _] = *text else { return None };
+    let pair = |high: u8, low: u8| {
+        (high.is_ascii_digit() && low.is_ascii_digit()).then_some(i64::from((high & 0xf) * 10 + (low & 0xf)))
+    };
+    let (year @ 1901..=2099, month @ 1..=12, day @ 1..) =
+        (pair(a, b)? * 100 + pair(c, d)?, pair(e, f)?, pair(g, h)?)
+    else {
+        return None;
+    };
+    let start = |month: i64| MONTH_STARTS[month as usize - 1] + i64::from((year % 4 == 0) & (month > 2));
+    (start(month) + day <= start(month + 1))
+        .then_some((year - 1970) * 365 + ((year - 1969) >> 2) + start(month) + day - 1)
 }
 
 impl Members for Cells {
@@ -87,28 +76,29 @@ impl Members for Cells {
             return Some(());
         }
         self.matches[index] = found;
-        self.cells[index] = match (token, &self.columns[index].kind) {
-            (Token::Text, SqlType::String) => Cell::Text(range.start + 1..range.end - 1),
+        let cell = &mut self.cells[index];
+        match (token, &self.columns[index].kind) {
+            (Token::Text, SqlType::String) => cell.set_text(range.start + 1..range.end - 1),
             (_, SqlType::Bigint | SqlType::Timestamp) if let Some(number) = token.unscaled(0) => {
-                Cell::Integer(number)
+                cell.set_integer(number)
             }
             (_, SqlType::Integer | SqlType::Date) if let Some(number) = token.unscaled(0) => {
-                Cell::Integer(i32::try_from(number).ok()?.into())
+                cell.set_integer(i32::try_from(number).ok()?.into())
             }
             (_, SqlType::Double) if self.is_sampled && may_change_as_double(&text[range.clone()]) => {
                 return None;
             }
-            (_, SqlType::Double) if let Some(number) = token.double() => Cell::Double(number),
+            (_, SqlType::Double) if let Some(number) = token.double() => cell.set_double(number),
             (_, SqlType::Decimal { precision: precision @ ..=38, scale })
                 if let Some(number) = token.unscaled(*scale)
-                    && number.unsigned_abs().checked_ilog10() < Some(*precision) =>
+                    && json_scan::POWERS_OF_TEN
+                        .get(*precision as usize)
+                        .is_none_or(|limit| number.unsigned_abs() < *limit) =>
             {
-                Cell::Integer(number)
+                cell.set_integer(number)
             }
-            (Token::Text, SqlType::Date)
-                if let Some(days) = self.dates.read(&text.as_bytes()[range.clone()]) =>
-            {
-                Cell::Integer(days)
+            (Token::Text, SqlType::Date) if let Some(days) = read_date(&text.as_bytes()[range.clone()]) => {
+                cell.set_integer(days)
             }
             (_, kind) if self.reports_omissions && is_nested(kind) => return None,
             // The row decoder checks whether numbers fit the inferred types.
@@ -119,8 +109,8 @@ impl Members for Cells {
             {
                 return None;
             }
-            (_, kind) => Cell::Value(json_scan::convert(&text[range], token, kind)?),
-        };
+            (_, kind) => *cell = Cell::Value(json_scan::convert(&text[range], token, kind)?),
+        }
         Some(())
     }
 }
@@ -151,7 +141,6 @@ impl DirectDecoder {
                 ValueScanner::Json(
                     Name::of(&columns),
                     Cells {
-                        dates: Dates::new(&columns),
                         columns,
                         matches,
                         cells,
@@ -263,4 +252,19 @@ impl<'a> ColumnDecoder<'a> {
 
 fn append_row(row: &[Value], slots: &[usize], bytes: usize, rows: &mut BatchBuilder) {
     rows.row(bytes).iter_mut().zip(slots).for_each(|(column, slot)| column.push(&row[*slot]));
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn dates_equal_those_of_the_calendar() {
+        for year in 1899..=2101 {
+            for (month, day) in (0..=13).flat_map(|month| (0..=32).map(move |day| (month, day))) {
+                let text = format!("\"{year}-{month:02}-{day:02}\"");
+                let date = formats::data::calendar::Date::new(year, month, day)
+                    .filter(|_| (1901..=2099).contains(&year));
+                assert_eq!(super::read_date(text.as_bytes()), date.map(|date| date.days()), "{text}");
+            }
+        }
+    }
 }

@@ -158,7 +158,7 @@ pub(super) async fn pace_fetch(quotas: &Quotas, records: &[ConsumerRecord]) {
 
 /// Passes a record to `visit`, unless it is a tombstone.
 pub(super) fn with_raw<T>(record: &ConsumerRecord, visit: impl FnOnce(RawRecord<'_>) -> T) -> Option<T> {
-    let headers: Vec<_> = record.headers.iter().collect();
+    let headers = if record.headers.is_empty() { Vec::new() } else { record.headers.iter().collect() };
     let place = Place {
         timestamp: record.timestamp,
         partition: record.partition.0,

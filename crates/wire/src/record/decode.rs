@@ -9,7 +9,7 @@ use base::ids::Offset;
 use bytes::Bytes;
 
 use super::RecordHeader;
-use super::cursor::{Clock, Memory, RecordsError, Visitor, count_of, nullable, read_in_memory};
+use super::cursor::{Clock, Memory, RecordsError, Visitor, count_of, nullable, plain_record, read_in_memory};
 use crate::batch::{BATCH_HEADER_SIZE, Batch};
 use crate::compress::{CompressionType, Decompressors};
 
@@ -118,9 +118,27 @@ impl Records {
 impl Iterator for Records {
     type Item = Result<Record, RecordsError>;
 
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.left == 0 {
             return None;
+        }
+        // `read` also checks that nothing follows the last record.
+        if self.left > 1
+            && let Some(plain) = plain_record(&self.bytes[self.at..])
+        {
+            // Only the count of headers follows the value.
+            let (key_start, value_end) = (self.at + plain.key, self.at + plain.size - 1);
+            (self.at, self.left) = (self.at + plain.size, self.left - 1);
+            let [key, value] =
+                [plain.key_length, plain.value_length].map(|length| usize::try_from(length).ok());
+            return Some(Ok(Record {
+                offset: self.clock.offset(plain.offset_delta),
+                timestamp: self.clock.timestamp(plain.timestamp_delta.into()),
+                key: key.map(|length| self.bytes.slice(key_start..key_start + length)),
+                value: value.map(|length| self.bytes.slice(value_end - length..value_end)),
+                headers: RecordHeaders::default(),
+            }));
         }
         let item = self.read();
         if item.is_err() {

@@ -45,16 +45,15 @@ impl SubscriptionState {
             let before = records.len();
             let ends_with_batch = std::mem::take(&mut is_finishing);
             while records.len() < max_records && bytes <= max_bytes {
-                match assigned.next(&partition, &mut self.decompressors, limit) {
-                    Ok(Some(record)) if limit.is_none() => records.push(record),
-                    Ok(Some(record)) => {
-                        bytes += size(&record);
-                        records.push(record);
+                match assigned.push_next(&mut records, &partition, &mut self.decompressors, limit) {
+                    Ok(true) if limit.is_none() => {}
+                    Ok(true) => {
+                        bytes += records.last().map_or(0, size);
                         if !assigned.is_inside_batch() && ends_with_batch {
                             break;
                         }
                     }
-                    Ok(None) => break,
+                    Ok(false) => break,
                     Err(error) => {
                         assigned.stop(error.at(&partition, assigned.offset()));
                         break;

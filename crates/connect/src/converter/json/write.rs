@@ -129,7 +129,16 @@ fn integer(json: &mut Vec<u8>, number: i64) -> Result<()> {
     serde_json::to_writer(json, &number).map_err(|error| Error::data(error.to_string()))
 }
 
+#[inline]
 pub(super) fn string(json: &mut Vec<u8>, text: &str) -> Result<()> {
+    // No branch for each byte, so that the check is vectorized.
+    if text.bytes().fold(true, |is_plain, byte| is_plain & (byte >= b' ') & (byte != b'"') & (byte != b'\\'))
+    {
+        json.push(b'"');
+        json.extend_from_slice(text.as_bytes());
+        json.push(b'"');
+        return Ok(());
+    }
     serde_json::to_writer(json, text).map_err(|error| Error::data(error.to_string()))
 }
 

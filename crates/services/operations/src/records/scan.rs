@@ -403,7 +403,7 @@ impl Matcher {
 
     fn test(&mut self, record: &ConsumerRecord) -> Result<bool, String> {
         let (uses_key, uses_value) = self.predicate.as_ref().map_or((false, false), Filter::uses);
-        if let Some(text) = &self.text
+        if let Some(text) = &mut self.text
             && !text.matches(record, &mut self.decoder)?
         {
             return Ok(false);

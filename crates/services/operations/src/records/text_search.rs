@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use client::ConsumerRecord;
+use memchr::memmem::Finder;
 use regex::bytes::Regex;
 
 use super::decode::header_value;
@@ -13,6 +14,9 @@ const LETTERS_MAX: usize = 1000;
 
 pub(super) struct TextSearch {
     pattern: Regex,
+    /// Its longest part that is never escaped, in lower case. Finding that costs far less than the pattern.
+    plain_part: Finder<'static>,
+    lower_case: Vec<u8>,
     /// Whether the text has other bytes in Latin-1 than in UTF-8.
     has_accents: bool,
 }
@@ -39,12 +43,22 @@ impl TextSearch {
                 "The text to search for has more than {LETTERS_MAX} characters."
             )));
         }
+        let parts = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !" -_.,:@".contains(letter));
+        let plain_part = parts.max_by_key(|part| part.len()).unwrap_or_default().to_ascii_lowercase();
         Regex::new(&text.chars().map(spellings).collect::<String>())
             .map(|pattern| Self {
                 pattern,
+                plain_part: Finder::new(&plain_part).into_owned(),
+                lower_case: Vec::new(),
                 has_accents: text.contains(|letter| ('\u{a0}'..='ÿ').contains(&letter)),
             })
             .map_err(|error| Error::invalid(error.to_string()))
+    }
+
+    fn is_in(&mut self, bytes: &[u8]) -> bool {
+        self.lower_case.clear();
+        self.lower_case.extend(bytes.iter().map(u8::to_ascii_lowercase));
+        self.plain_part.find(&self.lower_case).is_some() && self.pattern.is_match(bytes)
     }
 
     fn is_in_latin1(&self, bytes: &[u8]) -> bool {
@@ -54,25 +68,27 @@ impl TextSearch {
     }
 
     /// Binary data is searched both as it is shown and as it is stored. The error is why a record without a match was not decoded.
-    pub(super) fn matches(&self, record: &ConsumerRecord, decoder: &mut Decoder) -> Result<bool, String> {
-        let (has, mut error) = (|bytes: &[u8]| self.pattern.is_match(bytes), None);
+    pub(super) fn matches(&mut self, record: &ConsumerRecord, decoder: &mut Decoder) -> Result<bool, String> {
+        let mut error = None;
         for is_key in [false, true] {
             let Some(bytes) = record.part(is_key) else { continue };
             let decoded =
                 if decoder.is_verbatim(record, is_key) { None } else { decoder.decode(record, is_key) };
-            let is_found = decoded.map_or_else(
-                || has(bytes),
-                |decoded| {
+            let is_found = match decoded {
+                None => self.is_in(bytes),
+                Some(decoded) => {
                     error = error.take().or(decoded.error);
-                    has(decoded.text.as_bytes()) || decoded.format == super::Format::Hex && has(bytes)
-                },
-            );
+                    self.is_in(decoded.text.as_bytes())
+                        || decoded.format == super::Format::Hex && self.is_in(bytes)
+                }
+            };
             if is_found || self.has_accents && self.is_in_latin1(bytes) {
                 return Ok(true);
             }
         }
         let is_found = record.headers.iter().any(|header| {
-            has(&header.key) || header_value(&header).is_some_and(|(_, text)| has(text.as_bytes()))
+            self.is_in(&header.key)
+                || header_value(&header).is_some_and(|(_, text)| self.is_in(text.as_bytes()))
         });
         error.filter(|_| !is_found).map_or(Ok(is_found), Err)
     }
