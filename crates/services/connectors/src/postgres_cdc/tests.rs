@@ -238,6 +238,27 @@ async fn heartbeats_run_their_query() {
 }
 
 #[tokio::test]
+async fn key_columns_are_patterns_and_default_to_the_primary_key() {
+    let Some(database) = Database::new().await else { return };
+    for table in ["a", "b"] {
+        database
+            .run(&format!(
+                "CREATE TABLE {table} (id int PRIMARY KEY, shop int); INSERT INTO {table} VALUES (1, 2)"
+            ))
+            .await;
+    }
+    let mut task = database
+        .task(&StoredOffsets::default(), &[("message.key.columns", "public.a:SH.P;public.b:absent")])
+        .await
+        .unwrap();
+    let records = crate::common::testing::polled(&mut *task, 2).await.unwrap();
+    assert_eq!(
+        Vec::from_iter(records.iter().map(|one| one.record.key.value.to_string())),
+        ["Struct{shop=2}", "Struct{id=1}"]
+    );
+}
+
+#[tokio::test]
 async fn a_chosen_key_column_may_be_null() {
     let Some(database) = Database::new().await else { return };
     database.run("CREATE TABLE t (id int PRIMARY KEY, shop text); INSERT INTO t VALUES (1, NULL)").await;

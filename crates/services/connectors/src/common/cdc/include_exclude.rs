@@ -195,8 +195,28 @@ impl Selection {
     }
 
     /// The columns of a table's key, if they are not those of its primary key.
-    pub(crate) fn key_of(&self, namespace: &str, table: &str) -> Option<&[String]> {
-        let name = format!("{namespace}.{table}");
-        self.keys.iter().find(|(pattern, _)| pattern.is_match(&name)).map(|(_, columns)| &**columns)
+    /// Each entry is the name of one of `columns`, or else a pattern in any letter case. If none matches, the primary key applies.
+    pub(crate) fn key_of<'a>(
+        &self,
+        namespace: &str,
+        table: &str,
+        columns: &[&'a str],
+    ) -> Result<Option<Vec<&'a str>>> {
+        let (name, mut chosen) = (format!("{namespace}.{table}"), Vec::new());
+        let Some((_, entries)) = self.keys.iter().find(|(pattern, _)| pattern.is_match(&name)) else {
+            return Ok(None);
+        };
+        for entry in entries {
+            let mut found: Vec<&str> = columns.iter().copied().filter(|column| column == entry).collect();
+            if found.is_empty() {
+                let pattern = whole(entry)?;
+                found.extend(columns.iter().filter(|column| pattern.is_match(column)));
+            }
+            if found.is_empty() {
+                tracing::warn!("message.key.columns: {name} has no column {entry}");
+            }
+            chosen.extend(found);
+        }
+        Ok(Some(chosen).filter(|chosen| !chosen.is_empty()))
     }
 }

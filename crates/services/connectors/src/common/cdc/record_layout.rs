@@ -56,15 +56,11 @@ impl Layout {
         source: &SchemaRef,
     ) -> Result<Self> {
         let has_signals = selection.is_signal_table(namespace, name);
-        let chosen_key = selection.key_of(namespace, name);
+        let chosen_key =
+            selection.key_of(namespace, name, &Vec::from_iter(fields.iter().map(|field| field.name)))?;
         let is_key = |field: &Field<'_>| {
-            chosen_key.map_or(field.key.is_some(), |key| key.iter().any(|name| name == field.name))
+            chosen_key.as_ref().map_or(field.key.is_some(), |key| key.contains(&field.name))
         };
-        if let Some(absent) = chosen_key.filter(|_| !fields.iter().any(is_key)) {
-            tracing::warn!(
-                "message.key.columns: {namespace}.{name} has none of {absent:?}, so its records have no key"
-            );
-        }
         let (mut key, mut value) = (Vec::new(), Vec::new());
         for (index, field) in fields.iter().enumerate() {
             let path = format!("{namespace}.{name}.{}", field.name);
