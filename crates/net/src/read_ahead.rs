@@ -194,7 +194,7 @@ mod tests {
             self.0.read_at(buffer, position)
         }
 
-        fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        fn descriptor(&self) -> Option<std::os::fd::BorrowedFd<'_>> {
             Some(self.0.as_fd())
         }
     }
