@@ -146,7 +146,7 @@ fn no_connector_imports_another() {
     let modules = files.iter().map(|(module, ..)| module.as_str());
     let systems: BTreeSet<_> =
         modules.filter(|name| !["lib", "reference", "common"].contains(name)).collect();
-    assert!(systems.contains("postgres_cdc") && systems.contains("s3"), "{systems:?}");
+    assert!(systems.contains("postgres_cdc") && systems.contains("cloud_storage"), "{systems:?}");
     for (module, path, imported) in
         files.iter().filter(|(module, ..)| module != "lib" && module != "reference")
     {
