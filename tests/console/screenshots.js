@@ -24,6 +24,7 @@ run({
   async lists(user) {
     for (const [list, detail] of Object.entries(LISTS)) {
       await visit(user, `/${list}`, list);
+      await user.open(`/${list}`);
       const first = user.page.locator(`main a[href^='/${detail}?']`).first();
       if (await first.count()) await visit(user, await first.getAttribute("href"), detail);
     }
