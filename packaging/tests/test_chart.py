@@ -117,11 +117,19 @@ def test_a_rolling_update_of_a_secured_cluster_fails_no_write_from_outside(insta
     print(f"{len(load.result())} writes")
 
 
-@pytest.mark.parametrize("values", [TLS, {"controllerCount": 1}, {"controllers": {"separate": True}}])
+@pytest.mark.parametrize("values", [TLS, {"controllerCount": 1}, {"clusterId": "MkU3OEVBNTcwNTJENDM2Qg"}, {"controllers": {"separate": True}}])
 def test_an_upgrade_that_would_split_the_cluster_is_refused(install, values):
     install({})
     with pytest.raises(AssertionError, match="install another release"):
         install(values)
+
+
+def test_removing_a_broker_or_the_logins_is_refused(install):
+    install(SECURED | {"replicaCount": 5})
+    for values, cause in [(SECURED | {"decommissioned": [4]}, "removes broker 3"), (TLS, "SASL cannot be turned off")]:
+        with pytest.raises(AssertionError, match=cause):
+            install(values)
+    install(SECURED | {"decommissioned": [3, 4], "config": {"super.users": "User:alice;User:admin; User:CN=ottla-node"}})
 
 
 def test_three_nodes_survive_the_loss_of_one(install, engine):
@@ -151,6 +159,9 @@ def test_values_reach_the_nodes(install, engine):
 
 
 @pytest.mark.parametrize(("values", "named"), [
+    (SECURED | {"config": {"super.users": "User:admin"}}, "CN=ottla-node"), ({"config": {"log.dirs": "/tmp/kafka-logs"}}, "log.dirs"),
+    ({"config": {"node.id": 1}}, "node.id"), ({"external": {"type": "NodePort"}}, "external.host"), ({"tls": {"subject": "CN=a"}}, "tls.subject"),
+    ({"controllers": {"size": "9Gi"}}, "controllers.separate"),
     ({"replicas": 5}, "replicas"), ({"replicaCount": 1}, "controllerCount"), ({"sasl": {"secretName": "a"}}, "tls.secretName"),
     ({"external": {"host": "k{id}.test"}}, "sasl.secretName"), (SECURED | {"external": {"host": "k.test"}}, "own load balancer"),
 ])

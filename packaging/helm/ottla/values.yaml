@@ -6,8 +6,10 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The brokers. Move a broker's partitions away before you remove it.
+# The brokers.
 replicaCount: 3
+# The ids of brokers whose partitions you have moved away. A lower replicaCount removes only these.
+decommissioned: []
 # This, controllers.separate and whether TLS is on cannot change after the installation.
 controllerCount: 3
 controllers:

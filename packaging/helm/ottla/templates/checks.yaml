@@ -13,9 +13,29 @@
 {{- fail "serviceAccount.annotations needs serviceAccount.create" }}
 {{- else if and (or $v.networkPolicy.clients $v.networkPolicy.metrics) (not $v.networkPolicy.enabled) }}
 {{- fail "the peers of networkPolicy need networkPolicy.enabled" }}
+{{- else if and (not $v.external.host) (or $v.external.annotations $v.external.sourceRanges (ne $v.external.type "LoadBalancer")) }}
+{{- fail "the other values of external need external.host" }}
+{{- else if and (not $v.tls.secretName) (ne $v.tls.subject "CN=ottla-node") }}
+{{- fail "tls.subject needs tls.secretName" }}
+{{- else if and (not $v.controllers.separate) (or (ne $v.controllers.size "5Gi") (not (deepEqual $v.controllers.resources (dict "requests" (dict "cpu" "100m" "memory" "256Mi"))))) }}
+{{- fail "the other values of controllers need controllers.separate" }}
 {{- end }}
 
-{{- /* After either change, a restarted pod could not join the others. */}}
+{{- range $key, $value := $v.config }}
+{{- if has $key (list "node.id" "broker.id") }}
+{{- fail (printf "config cannot set %s, which follows from the pod's name" $key) }}
+{{- else if and (has $key (list "log.dirs" "metadata.log.dir")) (regexMatch "(^|,) */tmp(/|,|$)" (toString $value)) }}
+{{- fail (printf "%s is in /tmp, which is deleted with the pod" $key) }}
+{{- else if and (eq $key "super.users") $v.sasl.secretName }}
+{{- range list "admin" $v.tls.subject }}
+{{- if not (has (printf "User:%s" .) (regexSplit " *; *" (trim $value) -1)) }}
+{{- fail (printf "super.users replaces the chart's list, so it must include User:%s" .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Changes that would split the cluster, open it, or drop replicas. */}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "ottla.name" .) }}
 {{- $installed := dict }}
 {{- range reverse (first .spec.template.spec.containers).env }}{{ $_ := set $installed .name .value }}{{ end }}
@@ -23,5 +43,14 @@
 {{- fail "controllerCount, controllers.separate and clusterDomain cannot change: install another release and mirror into it" }}
 {{- else if eq (hasKey $installed "TLS_DIR") (empty $v.tls.secretName) }}
 {{- fail "TLS cannot be turned on or off: install another release and mirror into it" }}
+{{- else if ne $installed.CLUSTER_ID (include "ottla.clusterId" $) }}
+{{- fail "clusterId cannot change: install another release and mirror into it" }}
+{{- else if and (hasKey $installed "ADMIN_PASSWORD") (not $v.sasl.secretName) }}
+{{- fail "SASL cannot be turned off: install another release and mirror into it" }}
+{{- end }}
+{{- range untilStep (int $v.replicaCount) (int .spec.replicas) 1 }}
+{{- if not (has (toString .) (toStrings $v.decommissioned)) }}
+{{- fail (printf "this removes broker %d: run `ottla cluster decommission` for it, and list it in the value decommissioned" .) }}
+{{- end }}
 {{- end }}
 {{- end }}
