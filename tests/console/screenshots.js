@@ -26,7 +26,9 @@ run({
       await visit(user, `/${list}`, list);
       await user.open(`/${list}`);
       const first = user.page.locator(`main a[href^='/${detail}?']`).first();
+      await first.waitFor({ timeout: 5000 }).catch(() => {});
       if (await first.count()) await visit(user, await first.getAttribute("href"), detail);
+      else console.log(`SKIPPED: /${list} has no item`);
     }
   },
 });
