@@ -47,7 +47,8 @@ ottla cluster start ID     restart a node
 For any cluster; see --help of each:
 ottla cluster balance      even out bytes, traffic and leaders
 ottla cluster decommission drain and unregister brokers
-ottla cluster replicate    raise replication factors";
+ottla cluster replicate    raise replication factors
+ottla cluster tiers        show what is in tiered storage and what is local";
 
 /// The default cluster directory.
 const DIR: &str = "./ottla-cluster";
