@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks the sinks for data lakes with independent readers: Iceberg and Avro in SeaweedFS, and files in Hadoop's mini cluster.
 
-    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/lake.py [iceberg_types] [iceberg_kills] [iceberg_races] [avro] [hdfs] [spark]
+    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/lake.py [iceberg_types] [iceberg_kills] [iceberg_races] [avro] [hdfs] [webhdfs] [spark]
 
 Needs `weed`, Maven, a JDK, and from PyPI `pyiceberg[pyarrow,pyiceberg-core] boto3 chdb fastavro cramjam backports.zstd pyspark==4.0.1`. SeaweedFS opens
 many ports, so run it in a network namespace. It also has sockets at fixed paths in /tmp, so no other SeaweedFS may share that directory.
@@ -185,9 +185,9 @@ def hadoop():
     return Server("hdfs", ["java", "-XX:TieredStopAtLevel=1", "-cp", ":".join(f"{artifact(name)}/*" for name in MINI_CLUSTER), "Cluster.java"], 9871)
 
 
-def hdfs():
+def hdfs(url="hdfs://127.0.0.1/lake"):
     servers, user, expected = [hadoop(), ottla()], run("id", "-un").strip(), []
-    put("numbers", WITH_SCHEMAS | {"connector.class": "HdfsSinkConnector", "hdfs.url": "webhdfs://127.0.0.1:9870/lake", "hdfs.user": user, "topics": "numbers", "flush.size": 250})
+    put("numbers", WITH_SCHEMAS | {"connector.class": "HdfsSinkConnector", "hdfs.url": url, "hdfs.user": user, "topics": "numbers", "flush.size": 250})
 
     def get(name, operation):
         return http("GET", f"http://127.0.0.1:9870/webhdfs/v1/lake/topics/numbers/partition=0/{urllib.parse.quote(name)}?op={operation}&user.name={user}")
@@ -200,6 +200,10 @@ def hdfs():
     result = kill_rounds(servers, lambda number: expected.append(numbered(number)))
     until("equal files", lambda: read() == list(expected[-1]), pause=1)
     return f"{len(expected[-1])} rows are there once each after {result}"
+
+
+def webhdfs():
+    return hdfs("webhdfs://127.0.0.1:9870/lake")
 
 
 def spark():
@@ -231,4 +235,4 @@ def spark():
 
 
 if __name__ == "__main__":
-    main(iceberg_types, iceberg_kills, iceberg_races, avro, hdfs, spark)
+    main(iceberg_types, iceberg_kills, iceberg_races, avro, hdfs, webhdfs, spark)

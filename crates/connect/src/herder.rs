@@ -10,6 +10,7 @@
 
 mod offsets;
 mod ownership;
+mod pinned_defaults;
 mod reconciler;
 mod rest_operations;
 #[cfg(test)]

@@ -137,8 +137,9 @@ impl Herder {
         config: Properties,
         initial: Option<Target>,
     ) -> Result<Json> {
-        let config = self.checked(owner, name, config).await?;
+        let mut config = self.checked(owner, name, config).await?;
         let _turn = self.shared.writing.lock().await;
+        self.pin_defaults(name, &mut config);
         if self.now().connectors.contains_key(name) {
             return Err(Refusal::new(409, format!("Connector {name} already exists")));
         }
@@ -161,8 +162,9 @@ impl Herder {
         name: &str,
         config: Properties,
     ) -> Result<(bool, Json)> {
-        let config = self.checked(owner, name, config).await?;
+        let mut config = self.checked(owner, name, config).await?;
         let _turn = self.shared.writing.lock().await;
+        self.pin_defaults(name, &mut config);
         let now = self.now();
         let new = !now.connectors.contains_key(name);
         self.shared.configs.write_connector(name, &config, owner.or(now.owners.get(name)), None).await?;

@@ -155,10 +155,11 @@ impl Transform for ExtractNewRecordState {
             return Ok((self.tombstones && !is_repeated).then_some(record));
         }
         let envelope = &record.value;
-        let (Some(operation), Some(_)) =
-            (envelope.value.field("op").and_then(Value::as_str), envelope.value.field("source"))
-        else {
-            // Not a change event, such as a heartbeat.
+        let (Some(operation), Some(_)) = (
+            envelope.value.field("op").and_then(Value::as_str).filter(|operation| *operation != "m"),
+            envelope.value.field("source"),
+        ) else {
+            // Not a change event, such as a heartbeat or a logical decoding message.
             return Ok(Some(record));
         };
         let gone = operation == "d";
@@ -261,6 +262,12 @@ mod tests {
     fn change(operation: &str, before: Value, after: Value) -> Value {
         let source = Value::map([("table", Value::from("orders")), ("lsn", Value::Int64(7))]);
         Value::map([("op", Value::from(operation)), ("before", before), ("after", after), ("source", source)])
+    }
+
+    #[test]
+    fn a_logical_decoding_message_is_kept() {
+        let message = change("m", Value::Null, Value::Null);
+        check(&[], message.clone(), Some(&message.to_string()));
     }
 
     #[test]

@@ -15,6 +15,7 @@
 mod catalog_and_publication;
 mod columns;
 mod config;
+mod logical_message;
 mod pgoutput;
 mod replica_identity;
 mod replication_connection;

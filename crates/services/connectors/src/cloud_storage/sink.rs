@@ -23,5 +23,9 @@ const BACKEND: Backend =
 fn open(config: &Config) -> Result<Store> {
     let encryption =
         Encryption { algorithm: config.string("s3.ssea.name"), key: config.string("s3.sse.kms.key.id") };
-    object_storage::open(config, encryption)
+    object_storage::open_with_acl(
+        config,
+        encryption,
+        config.string("s3.acl.canned").to_ascii_lowercase().as_str(),
+    )
 }

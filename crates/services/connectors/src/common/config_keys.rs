@@ -1,12 +1,21 @@
 //! Helpers for the tables of settings.
 
-use connect::config::{ConfigKey, Importance, Type, Validator};
+use connect::config::{Config, ConfigKey, Importance, Type, Validator};
 
 pub(crate) const TASK_INDEX: ConfigKey =
     key("task.index", Type::Int, "Set by the connector itself.").default("0");
 pub(crate) const TASK_COUNT: ConfigKey = key("task.count", Type::Int, "Set by the connector itself.")
     .default("1")
     .validator(Validator::AtLeast(1));
+
+/// For connectors whose defaults differ from the original's.
+pub(crate) const DEFAULTS: ConfigKey = key("ottla.defaults", Type::String, "Whose defaults apply where they differ. A connector that is created with Confluent's license settings gets confluent, except on a standalone worker.")
+    .default("ottla")
+    .validator(Validator::OneOf(&["ottla", "confluent"]));
+
+pub(crate) fn has_confluent_defaults(config: &Config) -> bool {
+    config.string(DEFAULTS.name) == "confluent"
+}
 
 pub(crate) const fn key(name: &'static str, kind: Type, doc: &'static str) -> ConfigKey {
     ConfigKey::new(name, kind, Importance::Medium, doc)

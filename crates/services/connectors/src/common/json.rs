@@ -12,11 +12,18 @@ use serde_json::{Deserializer, StreamDeserializer};
 
 use super::file_decoding::{Text, WHOLE_MAX, read_failed};
 
-static JSON: LazyLock<Box<dyn Converter>> = LazyLock::new(|| {
-    let settings = [("schemas.enable", "false"), ("decimal.format", "NUMERIC")];
+static JSON: LazyLock<Box<dyn Converter>> = LazyLock::new(|| schemaless("NUMERIC"));
+
+fn schemaless(decimal_format: &str) -> Box<dyn Converter> {
+    let settings = [("schemas.enable", "false"), ("decimal.format", decimal_format)];
     let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     converter::make("JsonConverter", &settings).expect("the converter's settings are constant")
-});
+}
+
+pub(crate) fn with_base64_decimals(data: &SchemaAndValue) -> Result<bytes::Bytes> {
+    static CONVERTER: LazyLock<Box<dyn Converter>> = LazyLock::new(|| schemaless("BASE64"));
+    Ok(CONVERTER.write("", data)?.unwrap_or_else(|| "null".into()))
+}
 
 /// Formats a value as JSON without a schema. Decimals of any length are written as numbers.
 pub(crate) fn text(value: &Value) -> String {

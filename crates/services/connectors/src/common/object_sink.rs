@@ -28,7 +28,7 @@ use object_store::TagSet;
 
 use super::avro_file;
 use super::config_keys::{joined, key};
-use super::object_formats::{self, Body, Format};
+use super::object_formats::{self, Body, Entry, Format};
 use super::object_storage::{self, Store};
 use keys_and_headers::Companions;
 use partitioner::Layout;
@@ -48,6 +48,19 @@ const S3: &[ConfigKey] = &[
     )
     .default("false"),
     key("s3.object.tagging.key.value.pairs", Type::List, "More tags, as key:value.").default(""),
+    key("s3.acl.canned", Type::String, "The canned ACL of new objects.").default("").validator(
+        Validator::OneOfAnyCase(&[
+            "",
+            "private",
+            "public-read",
+            "public-read-write",
+            "authenticated-read",
+            "aws-exec-read",
+            "bucket-owner-read",
+            "bucket-owner-full-control",
+            "log-delivery-write",
+        ]),
+    ),
     compression("s3.compression.type"),
     key("s3.part.size", Type::Int, "Accepted for existing configurations: an object is uploaded whole.")
         .default("26214400"),
@@ -72,6 +85,13 @@ pub(crate) const OBJECTS: &[ConfigKey] = &[
     key("format.class", Type::String, FORMATS)
         .default("io.confluent.connect.s3.format.json.JsonFormat")
         .validator(Validator::Check(|name| Format::parse(name).map(drop))),
+    key(
+        "json.decimal.format",
+        Type::String,
+        "How JsonFormat writes decimals. Confluent's default is BASE64.",
+    )
+    .default("NUMERIC")
+    .validator(Validator::OneOfAnyCase(&["NUMERIC", "BASE64"])),
     object_formats::SEPARATOR,
     key(
         "format.bytearray.extension",
@@ -202,6 +222,7 @@ pub(crate) struct ObjectSinkTask {
     ignore_nulls: bool,
     writes_nulls: bool,
     projects: bool,
+    has_base64_decimals: bool,
     companions: keys_and_headers::Formats,
     separator: Vec<u8>,
     /// The tags that all objects have, if tagging is enabled.
@@ -269,6 +290,8 @@ impl SinkTask for ObjectSinkTask {
         self.writes_nulls = config.string("behavior.on.null.values").eq_ignore_ascii_case("write");
         self.projects = matches!(self.format, Format::Avro(_) | Format::Parquet(_))
             && ["backward", "full"].contains(&&*config.string("schema.compatibility").to_ascii_lowercase());
+        self.has_base64_decimals = matches!(self.format, Format::Json | Format::JsonGzip)
+            && config.string("json.decimal.format").eq_ignore_ascii_case("base64");
         self.companions = keys_and_headers::Formats::of(config);
         self.separator = if matches!(self.format, Format::Raw | Format::RawGzip) {
             object_formats::separator(config)
@@ -361,6 +384,7 @@ impl ObjectSinkTask {
             ignore_nulls: false,
             writes_nulls: false,
             projects: false,
+            has_base64_decimals: false,
             companions: keys_and_headers::Formats::default(),
             separator: Vec::new(),
             tags: None,
@@ -393,18 +417,19 @@ impl ObjectSinkTask {
             .filter(|_| self.projects)
             .find_map(|object| schema_projection::to_newer(data, object.schema.as_ref()?));
         let data = replaced.as_ref().unwrap_or(data);
-        let (entry, key, (folder, time)) = match self
-            .format
-            .prepare(data, &mut self.avro)
-            .and_then(|entry| Ok((entry, self.companions.key(&record.record)?, directory?)))
-        {
-            Ok(found) => found,
-            Err(error) => {
-                self.context.report(record, error.within(place())).await?;
-                self.partitions.entry(record.origin.clone()).or_default().next = record.offset + 1;
-                return Ok(());
-            }
+        let entry = match self.has_base64_decimals {
+            true => super::json::with_base64_decimals(data).map(Entry::Line),
+            false => self.format.prepare(data, &mut self.avro),
         };
+        let (entry, key, (folder, time)) =
+            match entry.and_then(|entry| Ok((entry, self.companions.key(&record.record)?, directory?))) {
+                Ok(found) => found,
+                Err(error) => {
+                    self.context.report(record, error.within(place())).await?;
+                    self.partitions.entry(record.origin.clone()).or_default().next = record.offset + 1;
+                    return Ok(());
+                }
+            };
         let partition = self.partitions.entry(record.origin.clone()).or_default();
         let is_target = |object: &Object| object.folder == folder && object.topic == record.record.topic;
         // The interval runs per Kafka partition. A folder for a past hour gets no further record that could close it.

@@ -10,9 +10,12 @@ use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Type, Validation};
 use connect::{Error, Properties, Result, async_trait, path_policy};
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path as Key;
-use object_store::{GetOptions, ObjectMeta, ObjectStore, PutOptions, RetryConfig, TagSet};
+use object_store::{
+    ClientConfigKey, ClientOptions, GetOptions, ObjectMeta, ObjectStore, PutOptions, RetryConfig, TagSet,
+};
+use service::http::header::{HeaderMap, HeaderName};
 use service::object_stores::{AccessKey, S3Options};
 
 use super::config_keys::key;
@@ -272,6 +275,8 @@ pub(crate) fn check_bucket(validation: &mut Validation) {
 fn write(file: &Path, part: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let folder = file.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder)?;
+    check_spelling(folder, part)?;
+    check_spelling(folder, file)?;
     let mut open = File::create(part)?;
     open.write_all(bytes)?;
     open.sync_all()?;
@@ -279,14 +284,43 @@ fn write(file: &Path, part: &Path, bytes: &[u8]) -> std::io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
+/// Fails if a file system that ignores case would replace another object with this one.
+fn check_spelling(folder: &Path, file: &Path) -> std::io::Result<()> {
+    let name = file.file_name().unwrap_or_default();
+    // Elsewhere the last two do not both exist, which saves the listing.
+    let spellings = [name.to_owned(), name.to_ascii_uppercase(), name.to_ascii_lowercase()];
+    if spellings.iter().all(|one| folder.join(one).exists())
+        && !std::fs::read_dir(folder)?.flatten().any(|entry| entry.file_name() == name)
+    {
+        return Err(std::io::Error::other(
+            "the file system ignores letter case, and has a file whose name differs only in case",
+        ));
+    }
+    Ok(())
+}
+
 /// Opens the store that the configuration names.
-pub(crate) fn open(config: &Config, Encryption { algorithm, key }: Encryption<'_>) -> Result<Store> {
+pub(crate) fn open(config: &Config, encryption: Encryption<'_>) -> Result<Store> {
+    open_with_acl(config, encryption, "")
+}
+
+/// Like [`open`], with a canned ACL for new objects unless it is empty.
+pub(crate) fn open_with_acl(
+    config: &Config,
+    Encryption { algorithm, key }: Encryption<'_>,
+    acl: &str,
+) -> Result<Store> {
+    // This is S3's default, but a bucket whose ACLs are disabled may refuse the header.
+    let acl = Some(acl).filter(|acl| !matches!(*acl, "" | "private"));
     let address = config.string("store.url");
     if let Some(folder) = Store::local(address) {
         if !algorithm.is_empty() {
             return Err(Error::config(
                 "a local directory has no server-side encryption (s3.ssea.name, aws.s3.sse.algorithm)",
             ));
+        }
+        if acl.is_some() {
+            return Err(Error::config("a local directory has no ACLs (s3.acl.canned)"));
         }
         return Ok(folder);
     }
@@ -314,6 +348,17 @@ pub(crate) fn open(config: &Config, Encryption { algorithm, key }: Encryption<'_
     } else if !algorithm.is_empty() {
         builder = builder
             .with_config("aws_server_side_encryption".parse().expect("object_store has this key"), algorithm);
+    }
+    if let Some(acl) = acl {
+        let headers =
+            HeaderMap::from_iter([(HeaderName::from_static("x-amz-acl"), acl.parse().map_err(unusable)?)]);
+        let mut options = ClientOptions::new().with_default_headers(headers);
+        for name in [ClientConfigKey::AllowHttp, ClientConfigKey::Timeout] {
+            if let Some(value) = builder.get_config_value(&AmazonS3ConfigKey::Client(name)) {
+                options = options.with_config(name, value);
+            }
+        }
+        builder = builder.with_client_options(options);
     }
     Store::s3(builder)
 }

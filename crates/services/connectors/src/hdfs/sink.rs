@@ -3,6 +3,7 @@
 use connect::config::{Config, ConfigKey, Type, Validation, Validator};
 use connect::{Plugin, Result, Tasks};
 
+use super::rpc::{self, Hdfs};
 use super::webhdfs::{self, WebHdfs};
 use crate::common::config_keys::{joined, key};
 use crate::common::object_formats::Format;
@@ -12,8 +13,9 @@ use crate::common::object_storage::Store;
 const KEYS: &[ConfigKey] = joined!(HDFS_KEYS, FILES);
 
 const HDFS_KEYS: &[ConfigKey] = &[
-    key("hdfs.url", Type::String, "The NameNode's WebHDFS address, such as webhdfs://host:9870 or swebhdfs://host:9871, with an optional directory; or a local directory, file:///data.").null(),
+    key("hdfs.url", Type::String, "The NameNode's address, such as hdfs://host:8020, webhdfs://host:9870 or swebhdfs://host:9871, with an optional directory; or a local directory, file:///data.").null(),
     key("store.url", Type::String, "The newer name of hdfs.url.").null(),
+    key("hadoop.conf.dir", Type::String, "For hdfs://, the directory of core-site.xml and hdfs-site.xml; by default $HADOOP_CONF_DIR.").default(""),
     key("hdfs.user", Type::String, "The user that writes the files; by default $HADOOP_USER_NAME or the worker's user.").null(),
     key("format.class", Type::String, FORMATS).default("io.confluent.connect.hdfs.avro.AvroFormat").validator(Validator::Check(|name| Format::parse(name).map(drop))),
 ];
@@ -33,14 +35,25 @@ fn validate(validation: &mut Validation) {
     let url = validation.value("store.url").or_else(|| validation.value("hdfs.url")).unwrap_or_default();
     if let Err(error) = webhdfs::root(&url)
         && Store::local(&url).is_none()
+        && rpc::split(&url).is_none()
     {
         validation.error("hdfs.url", error.to_string());
     }
 }
 
 fn open(config: &Config) -> Result<Store> {
-    if let Some(folder) = Store::local(config.optional("store.url").unwrap_or(config.string("hdfs.url"))) {
+    let url = config.optional("store.url").unwrap_or(config.string("hdfs.url"));
+    if let Some(folder) = Store::local(url) {
         return Ok(folder);
+    }
+    if let Some((server, root)) = rpc::split(url) {
+        let user = config.optional("hdfs.user").map(str::to_owned).or_else(webhdfs::default_user);
+        return Ok(Store::WriteOnly(Box::new(Hdfs::new(
+            server,
+            root,
+            user,
+            config.string("hadoop.conf.dir"),
+        )?)));
     }
     Ok(Store::WriteOnly(Box::new(WebHdfs::of(config)?)))
 }

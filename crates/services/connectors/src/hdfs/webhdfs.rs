@@ -1,17 +1,15 @@
-//! Stores files in HDFS through WebHDFS. A file is written under a hidden name and then renamed, so readers never see a part of it.
-
-use std::time::Duration;
+//! Stores files in HDFS through WebHDFS.
 
 use connect::{Config, Error, Result, async_trait};
 use serde_json::Value as Json;
 use service::http::{self, Client, Method, RequestBuilder, Url};
 
+use super::{TIMEOUT, hidden_name};
 use crate::common::object_storage::WriteOnlyStore;
 
 const API: &str = "/webhdfs/v1";
 /// Enough for a listing of 200,000 files.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct WebHdfs {
     client: Client,
@@ -28,13 +26,13 @@ pub(super) fn root(address: &str) -> Result<Url> {
     };
     scheme.and_then(|url| Url::parse(&url).ok()).ok_or_else(|| {
         Error::config(
-            "hdfs.url must be the NameNode's WebHDFS address, such as webhdfs://host:9870, or a file: URL",
+            "hdfs.url must be an address such as hdfs://host:8020 or webhdfs://host:9870, or a file: URL",
         )
     })
 }
 
 /// The user that Hadoop's client would name.
-fn default_user() -> Option<String> {
+pub(super) fn default_user() -> Option<String> {
     let of_process = || {
         let (id, users) =
             (rustix::process::geteuid().as_raw().to_string(), std::fs::read_to_string("/etc/passwd").ok()?);
@@ -120,8 +118,7 @@ impl WriteOnlyStore for WebHdfs {
 
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
         let path = self.path(name);
-        let (folder, file) = path.rsplit_once('/').unwrap_or_default();
-        let hidden = format!("{folder}/.{file}.part");
+        let hidden = hidden_name(&path);
         // The NameNode names the DataNode that takes the bytes.
         let created = send(self.request(
             Method::PUT,

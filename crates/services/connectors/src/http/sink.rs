@@ -19,7 +19,7 @@ use super::oauth::OAuth;
 use super::replacements::{self, Replacements};
 use super::reporter::Reporter;
 use super::{oauth, reporter};
-use crate::common::config_keys::{joined, key};
+use crate::common::config_keys::{DEFAULTS, has_confluent_defaults, joined, key};
 use crate::common::http::{Answer, Http};
 use crate::common::tls::{self, Trust};
 
@@ -106,6 +106,7 @@ const REQUESTS: &[ConfigKey] = &[
     key("http.proxy.port", Type::Int, "The proxy's port.").default("80").validator(Validator::Between(1, 65535)),
     key("http.proxy.user", Type::String, "User name for the proxy.").default(""),
     key("http.proxy.password", Type::Password, "Password for the proxy.").default(""),
+    DEFAULTS,
 ];
 
 pub(crate) const PLUGIN: Plugin = Plugin {
@@ -245,6 +246,9 @@ impl SinkTask for HttpSinkTask {
         let patience = Duration::from_secs(u64::try_from(config.int("http.timeout")).unwrap_or(30));
         address.clone_into(&mut self.url);
         self.on_null = config.string("behavior.on.null.values").to_ascii_lowercase();
+        if self.on_null.is_empty() && has_confluent_defaults(config) {
+            "ignore".clone_into(&mut self.on_null);
+        }
         self.oauth = OAuth::of(config, &client, patience)?;
         self.reporter = Reporter::of(config).await?;
         self.replacements = Replacements::of(config)?;
@@ -253,6 +257,7 @@ impl SinkTask for HttpSinkTask {
         self.format = match &*config.string("request.body.format").to_ascii_lowercase() {
             "string" => Format::String,
             "json" => Format::Json,
+            _ if has_confluent_defaults(config) => Format::String,
             // Patterns are written for the default of Confluent's connector.
             _ if !config.string("regex.patterns").is_empty() => Format::String,
             _ => Format::ByValue,
@@ -573,6 +578,20 @@ mod tests {
         assert_eq!(*seen.lock().unwrap(), ["POST /in?a=b t-0-1-2 - t:1,t:2$9"]);
         task(&address, &[("batch.prefix", "x=")]).await.put(&records[..1]).await.unwrap();
         assert!(seen.lock().unwrap()[1].ends_with(r#" x={"id":1}"#));
+    }
+
+    #[tokio::test]
+    async fn confluents_defaults_send_text_and_no_tombstones() {
+        let mut records = [record(0, 1), record(0, 2)];
+        records[1].record.value = SchemaAndValue::NULL;
+        for (defaults, expected) in [("confluent", &["{id=1}"][..]), ("ottla", &[r#"{"id":1}"#, "null"])] {
+            let (address, seen) = server(&[200]).await;
+            task(&address, &[("ottla.defaults", defaults)]).await.put(&records).await.unwrap();
+            assert_eq!(
+                Vec::from_iter(seen.lock().unwrap().iter().filter_map(|line| line.rsplit(' ').next())),
+                expected
+            );
+        }
     }
 
     #[tokio::test]

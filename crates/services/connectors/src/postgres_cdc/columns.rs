@@ -16,6 +16,7 @@ pub(super) enum Times {
     /// Like `Adaptive`, but a TIME always has microseconds.
     AdaptiveMicros,
     Connect,
+    Iso,
 }
 
 /// `interval.handling.mode`.
@@ -77,6 +78,9 @@ enum Reader {
     MomentMs,
     MomentMicros,
     ConnectMoment,
+    IsoDate,
+    IsoTime,
+    IsoTimestamp,
     /// With this many fractional digits.
     ZonedMoment(usize),
     ZonedTime,
@@ -139,6 +143,15 @@ impl Form {
                 form(Schema::string(), Reader::EncodedBytes(encoding))
             }
             "bytea" => form(Schema::bytes(), Reader::Bytes),
+            "date" if forms.times == Times::Iso => {
+                form(named(Schema::string(), "io.debezium.time.IsoDate"), Reader::IsoDate)
+            }
+            "time" if forms.times == Times::Iso => {
+                form(named(Schema::string(), "io.debezium.time.IsoTime"), Reader::IsoTime)
+            }
+            "timestamp" if forms.times == Times::Iso => {
+                form(named(Schema::string(), "io.debezium.time.IsoTimestamp"), Reader::IsoTimestamp)
+            }
             "date" if connect => form(Schema::date(), Reader::ConnectDate),
             "date" => form(named(Schema::int32(), "io.debezium.time.Date"), Reader::Date),
             "time" if connect => form(Schema::time(), Reader::ConnectTime),
@@ -200,6 +213,9 @@ impl Form {
             | Reader::Hstore
             | Reader::EncodedBytes(_)
             | Reader::ZonedMoment(_)
+            | Reader::IsoDate
+            | Reader::IsoTime
+            | Reader::IsoTimestamp
             | Reader::ZonedTime => Some(Value::from(placeholder)),
             Reader::Bytes | Reader::Bits => Some(Value::from(placeholder.as_bytes().to_vec())),
             _ => None,
@@ -246,8 +262,9 @@ impl Form {
             Reader::ConnectDate => Value::Date(0),
             Reader::ConnectTime => Value::Time(0),
             Reader::ConnectMoment => Value::Timestamp(0),
-            Reader::ZonedMoment(_) => Value::from("1970-01-01T00:00:00Z"),
-            Reader::ZonedTime => Value::from("00:00:00Z"),
+            Reader::IsoDate => Value::from("1970-01-01Z"),
+            Reader::IsoTimestamp | Reader::ZonedMoment(_) => Value::from("1970-01-01T00:00:00Z"),
+            Reader::IsoTime | Reader::ZonedTime => Value::from("00:00:00Z"),
             Reader::Array(_) => Value::Array(Vec::new()),
         }
     }
@@ -313,7 +330,11 @@ impl Reader {
             Self::MomentMs => Value::Int64(sql_datetime::to_ms(moment()?)),
             Self::MomentMicros => Value::Int64(moment()?),
             Self::ConnectMoment => Value::Timestamp(sql_datetime::to_ms(moment()?)),
-            Self::ZonedMoment(_) if text.ends_with("infinity") => Value::from(text),
+            Self::IsoDate | Self::IsoTimestamp | Self::ZonedMoment(_) if text.ends_with("infinity") => {
+                Value::from(text)
+            }
+            Self::IsoDate | Self::IsoTimestamp if text.ends_with("BC") => return None,
+            Self::IsoDate | Self::IsoTime | Self::IsoTimestamp => Value::String(text.replace(' ', "T") + "Z"),
             Self::ZonedMoment(digits) => Value::String(sql_datetime::write_instant(moment()?, *digits)),
             Self::ZonedTime => {
                 Value::String(sql_datetime::write_time(sql_datetime::read_zoned_time(text)?) + "Z")

@@ -6,6 +6,7 @@ use connect::Result;
 use connect::config::{Config, ConfigKey, Type, Validator, Width};
 
 use super::columns::{Durations, Forms, Times};
+use super::logical_message::{self, Messages};
 use super::replica_identity;
 use crate::common::cdc::config::{SnapshotMode, key, patterns};
 use crate::common::cdc::heartbeat::{self, Heartbeat};
@@ -19,8 +20,14 @@ use crate::common::jdbc_url::{Address, Login};
 const POSTGRES: &str = "Postgres";
 const EVENTS: &str = "Events";
 
-pub(super) const KEYS: &[ConfigKey] =
-    joined!(OWN_KEYS, include_exclude::KEYS, signal::KEYS, heartbeat::KEYS, transaction_metadata::KEYS);
+pub(super) const KEYS: &[ConfigKey] = joined!(
+    OWN_KEYS,
+    logical_message::KEYS,
+    include_exclude::KEYS,
+    signal::KEYS,
+    heartbeat::KEYS,
+    transaction_metadata::KEYS
+);
 
 const OWN_KEYS: &[ConfigKey] = &[
     key("database.hostname", Type::String, "Host name of the database server.").shown(POSTGRES, 1, Width::Medium, "Hostname"),
@@ -84,9 +91,9 @@ const OWN_KEYS: &[ConfigKey] = &[
         .validator(Validator::OneOfAnyCase(&["precise", "double", "string"]))
         .shown(EVENTS, 1, Width::Short, "Decimal Handling"),
     key("time.precision.mode", Type::String, "Precision of temporal values: that of the column (adaptive), or Connect's logical types with \
-     milliseconds (connect).")
+     milliseconds (connect). With isostring, they are ISO 8601 text.")
         .default("adaptive")
-        .validator(Validator::OneOfAnyCase(&["adaptive", "adaptive_time_microseconds", "connect"]))
+        .validator(Validator::OneOfAnyCase(&["adaptive", "adaptive_time_microseconds", "connect", "isostring"]))
         .shown(EVENTS, 2, Width::Short, "Time Precision"),
     key("interval.handling.mode", Type::String, "Representation of INTERVAL: a number of microseconds, or a string. Unless it is set, one with months is an error.")
         .default("numeric")
@@ -135,6 +142,7 @@ pub(super) struct Settings {
     /// Whether the connector starts over when the slot no longer has its position.
     pub(super) tolerates_gap: bool,
     pub(super) selection: Selection,
+    pub(super) messages: Messages,
     pub(super) heartbeat: Heartbeat,
     pub(super) transactions: TransactionMetadata,
 }
@@ -183,6 +191,7 @@ impl Settings {
                 },
                 times: match &*word("time.precision.mode") {
                     "connect" => Times::Connect,
+                    "isostring" => Times::Iso,
                     "adaptive" => Times::Adaptive,
                     _ => Times::AdaptiveMicros,
                 },
@@ -200,6 +209,7 @@ impl Settings {
             status_interval: config.millis("status.update.interval.ms"),
             tolerates_gap: config.boolean("slot.drop.on.stop")
                 || matches!(&*word("snapshot.mode"), "when_needed" | "always"),
+            messages: Messages::of(config, &selection)?,
             heartbeat: Heartbeat::of(config, &selection.prefix),
             transactions: TransactionMetadata::of(config, &selection.prefix),
             selection,

@@ -43,6 +43,10 @@ pub(super) enum Change<'a> {
     Truncate {
         relations: Vec<u32>,
     },
+    Message {
+        prefix: String,
+        content: &'a [u8],
+    },
     /// Type and Origin messages, and those of later protocol versions.
     Other,
 }
@@ -139,6 +143,10 @@ fn read_change<'a>(reader: &mut Reader<'a>) -> Option<Change<'a>> {
             let count = reader.int()?;
             reader.byte()?;
             Change::Truncate { relations: (0..count).map(|_| reader.int()).collect::<Option<_>>()? }
+        }
+        b'M' => {
+            let (_flags_and_lsn, prefix, length) = (reader.bytes(9)?, reader.text()?, reader.int()?);
+            Change::Message { prefix, content: reader.bytes(length as usize)? }
         }
         _ => Change::Other,
     })

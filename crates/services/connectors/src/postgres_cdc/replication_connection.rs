@@ -189,8 +189,11 @@ impl Log {
         position: u64,
         confirmed: u64,
     ) -> Result<Reader> {
+        let version = self.command("SHOW server_version_num").await?.concat().pop().flatten();
+        let version: u32 = version.and_then(|text| text.parse().ok()).ok_or_else(malformed)?;
+        let messages = if version >= 140_000 { ", messages 'true'" } else { "" };
         let sql = format!(
-            "START_REPLICATION SLOT {} LOGICAL {:X}/{:X} (proto_version '1', publication_names '\"{}\"')",
+            "START_REPLICATION SLOT {} LOGICAL {:X}/{:X} (proto_version '1'{messages}, publication_names '\"{}\"')",
             settings.slot,
             position >> 32,
             position & 0xffff_ffff,

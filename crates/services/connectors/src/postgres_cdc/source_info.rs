@@ -38,6 +38,10 @@ pub(super) static SOURCE: LazyLock<SchemaRef> = LazyLock::new(|| {
 
 /// The `source` of a PostgreSQL change.
 pub(super) fn source(table: &Layout, origin: &Origin) -> Result<Struct> {
+    source_in(&table.namespace, &table.name, origin)
+}
+
+pub(super) fn source_in(schema: &str, table: &str, origin: &Origin) -> Result<Struct> {
     let lsn = |lsn: u64| Value::Int64(i64::try_from(lsn).unwrap_or(i64::MAX));
     let mut sequence = String::with_capacity(48);
     match origin.last_commit {
@@ -55,8 +59,8 @@ pub(super) fn source(table: &Layout, origin: &Origin) -> Result<Struct> {
         Value::String(sequence),
         Value::Int64(origin.micros),
         Value::Int64(origin.micros.saturating_mul(1000)),
-        Value::from(&*table.namespace),
-        Value::from(&*table.name),
+        Value::from(schema),
+        Value::from(table),
         origin.transaction.into(),
         lsn(origin.lsn),
         Value::Null,

@@ -310,6 +310,21 @@ impl Stream {
                 self.origin.transaction = Some(transaction.into());
                 self.origin.micros = micros;
             }
+            // A message outside a transaction. Its LSN is the end of its WAL record.
+            Event::Change { lsn, data } if !self.in_transaction => {
+                (self.origin.lsn, self.origin.transaction, self.origin.micros) =
+                    (lsn, None, envelope::now_micros());
+                self.seen = self.seen.max(lsn);
+                for record in self.change(pgoutput::read(&data)?).await? {
+                    self.given = self.seen;
+                    let source_offset = Some(offset(self.seen, None, self.origin.micros));
+                    records.push(SourceRecord {
+                        record,
+                        source_partition: self.partition.clone(),
+                        source_offset,
+                    });
+                }
+            }
             Event::Change { lsn, data } => {
                 self.origin.lsn = lsn;
                 for record in self.change(pgoutput::read(&data)?).await? {
@@ -379,6 +394,9 @@ impl Stream {
                     self.settings.selection.check_truncation(&table.layout.namespace, &table.layout.name)?;
                 }
                 return Ok(Vec::new());
+            }
+            Change::Message { prefix, content } => {
+                return Ok(Vec::from_iter(self.settings.messages.record(&prefix, content, &self.origin)?));
             }
             Change::Other => return Ok(Vec::new()),
             Change::Insert { relation, new } => (relation, "c", None, Some(new)),

@@ -103,6 +103,16 @@ pub(super) fn record(
     Ok(ConnectRecord { key, ..ConnectRecord::new(topic.clone(), Struct::of(VALUE.clone(), values)?.into()) })
 }
 
+/// Confluent's connector sets `severity` only for CEF events. `level` has syslog's.
+pub(super) fn clear_syslog_severity(record: &mut ConnectRecord) -> Result<()> {
+    if let Value::Struct(message) = &mut record.value.value
+        && message.get("type").and_then(Value::as_str) != Some("CEF")
+    {
+        message.put("severity", Value::Null)?;
+    }
+    Ok(())
+}
+
 fn iso_time(text: &str, zone: Zone) -> Option<i64> {
     text.get(10..11)
         .filter(|separator| *separator == "T")

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use super::message;
-use crate::common::config_keys::key;
+use crate::common::config_keys::{DEFAULTS, has_confluent_defaults, key};
 use crate::common::sql_datetime::Zone;
 use crate::common::tls::{self, Socket};
 
@@ -39,6 +39,7 @@ const KEYS: &[ConfigKey] = &[
         .default("50000")
         .validator(Validator::Between(1, 10_000_000)),
     key("syslog.queue.batch.size", Type::Int, "Maximum number of records per batch.").default("4096").validator(Validator::AtLeast(1)),
+    DEFAULTS,
 ];
 
 pub(crate) const PLUGIN: Plugin = Plugin {
@@ -69,6 +70,7 @@ struct SyslogTask {
     topic: Arc<str>,
     zone: Zone,
     batch: usize,
+    has_only_cef_severity: bool,
 }
 
 async fn receive_datagrams(socket: UdpSocket, queue: Queue) {
@@ -185,6 +187,7 @@ impl SourceTask for SyslogTask {
         }
         (self.queue, self.topic, self.batch) =
             (Some(receiver), config.string("topic").into(), config.size("syslog.queue.batch.size"));
+        self.has_only_cef_severity = has_confluent_defaults(config);
         self.zone = config.string("syslog.timezone").parse().map_err(Error::config)?;
         Ok(())
     }
@@ -203,7 +206,10 @@ impl SourceTask for SyslogTask {
             let text = String::from_utf8_lossy(&bytes);
             let text = text.trim_end_matches(['\n', '\r', '\0']);
             if !text.is_empty() {
-                let record = message::record(&self.topic, text, peer.ip(), now, self.zone)?;
+                let mut record = message::record(&self.topic, text, peer.ip(), now, self.zone)?;
+                if self.has_only_cef_severity {
+                    message::clear_syslog_severity(&mut record)?;
+                }
                 records.push(SourceRecord {
                     record,
                     source_partition: partition.clone(),
@@ -225,6 +231,25 @@ mod tests {
 
     use super::*;
     use crate::common::testing::{polled, source};
+
+    #[tokio::test]
+    async fn with_confluents_defaults_only_cef_has_a_severity() {
+        let port = testkit::free_port();
+        let settings = [
+            ("syslog.listen.address", "127.0.0.1"),
+            ("syslog.port", &port.to_string()),
+            ("syslog.listener", "TCP"),
+            ("ottla.defaults", "confluent"),
+        ];
+        let mut task = source(&PLUGIN, &SourceTaskContext::default(), &settings).await.unwrap();
+        let mut socket = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        socket.write_all(b"<13>app: one\n<13>CEF:0|a|b|c|d|e|9|\n").await.unwrap();
+        let records = polled(&mut *task, 2).await.unwrap();
+        assert_eq!(
+            [0, 1].map(|index| records[index].record.value.value.field("severity").unwrap().to_string()),
+            ["null", "9"]
+        );
+    }
 
     #[tokio::test]
     async fn messages_arrive_in_both_framings_and_as_datagrams() {

@@ -370,3 +370,29 @@ async fn objects_of_bytes_have_the_configured_extension() {
     crate::common::testing::sink(&super::PLUGIN, &settings).await.unwrap().put(&[one]).await.unwrap();
     assert!(folder.path().join("topics/t/partition=0/t+0+0000000000.csv").exists());
 }
+
+#[tokio::test]
+async fn an_upload_has_its_signed_acl_and_its_decimal_format() {
+    let (url, requests) = crate::common::testing::http_server_with_headers(|_, headers, _| {
+        let is_signed = headers["authorization"].to_str().unwrap().contains("x-amz-acl");
+        (if is_signed && headers["x-amz-acl"] == "bucket-owner-read" { 200 } else { 403 }, String::new())
+    })
+    .await;
+    let settings = [
+        ("store.url", &*url),
+        ("s3.bucket.name", "b"),
+        ("aws.access.key.id", "a"),
+        ("aws.secret.access.key", "s"),
+        ("flush.size", "1"),
+        ("s3.acl.canned", "bucket-owner-read"),
+        ("json.decimal.format", "BASE64"),
+    ];
+    let (mut priced, schema) =
+        (record(0), connect::Schema::structure([("price", connect::Schema::decimal(2))]));
+    priced.record.value = connect::Struct::new(schema)
+        .with("price", connect::Value::Decimal("-2.50".parse().unwrap()))
+        .unwrap()
+        .into();
+    crate::common::testing::sink(&super::PLUGIN, &settings).await.unwrap().put(&[priced]).await.unwrap();
+    assert_eq!(requests.lock().unwrap()[0].1, "{\"price\":\"/wY=\"}\n");
+}

@@ -22,7 +22,7 @@ pub(super) enum Format {
 
 impl Format {
     pub(super) fn parse(class: &str) -> std::result::Result<Self, String> {
-        match class.rsplit('.').next().unwrap_or_default() {
+        match class.rsplit('.').next().unwrap_or_default().trim_start_matches("CloudStorage") {
             "JsonFormat" => Ok(Self::Json),
             "AvroFormat" => Ok(Self::Avro),
             "ByteArrayFormat" => Ok(Self::Bytes),

@@ -46,23 +46,23 @@ pub(crate) fn check(
 
 /// An include list and an exclude list.
 #[derive(Debug, Default)]
-struct Choice {
+pub(crate) struct Choice {
     include: Vec<Regex>,
     exclude: Vec<Regex>,
 }
 
 impl Choice {
     fn of(config: &Config, what: &str) -> Result<Self> {
-        let list = |kind: &str| -> Result<Vec<Regex>> {
-            config.list(&format!("{what}.{kind}")).iter().map(|pattern| whole(pattern)).collect()
-        };
-        let (mut include, mut exclude) = (list("include.list")?, list("exclude.list")?);
-        include.extend(list("whitelist")?);
-        exclude.extend(list("blacklist")?);
-        Ok(Self { include, exclude })
+        let list = |names: [&str; 2]| names.map(|name| config.list(&format!("{what}.{name}"))).concat();
+        Self::new(&list(["include.list", "whitelist"]), &list(["exclude.list", "blacklist"]))
     }
 
-    fn takes(&self, name: &str) -> bool {
+    pub(crate) fn new(include: &[String], exclude: &[String]) -> Result<Self> {
+        let compile = |list: &[String]| list.iter().map(|pattern| whole(pattern)).collect::<Result<_>>();
+        Ok(Self { include: compile(include)?, exclude: compile(exclude)? })
+    }
+
+    pub(crate) fn takes(&self, name: &str) -> bool {
         let any = |list: &[Regex]| list.iter().any(|pattern| pattern.is_match(name));
         (self.include.is_empty() || any(&self.include)) && !any(&self.exclude)
     }

@@ -183,3 +183,45 @@ async fn settings_choose_the_replica_identity_and_emit_truncations() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn temporal_values_can_be_iso_text() {
+    let setup = "CREATE TABLE t AS SELECT date '2017-09-15' d, time '04:05:11.780' t, timestamp '2019-07-09 02:28:57' s";
+    check(
+        setup,
+        &[("time.precision.mode", "isostring")],
+        "",
+        &["t null r null {d=2017-09-15Z,t=04:05:11.78Z,s=2019-07-09T02:28:57Z}"],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn logical_messages_arrive_once_across_a_restart() {
+    let (Some(database), offsets) = (Database::new().await, StoredOffsets::default()) else { return };
+    let settings = [
+        ("snapshot.mode", "no_data"),
+        ("message.prefix.exclude.list", "skip.*"),
+        ("binary.handling.mode", "hex"),
+    ];
+    let emit = async |is_transactional: bool, prefix: &str| {
+        database
+            .run(&format!(
+                "SELECT pg_logical_emit_message({is_transactional}, '{prefix}', 'A'), txid_current()"
+            ))
+            .await
+    };
+    let mut task = database.task(&offsets, &settings).await.unwrap();
+    for (is_transactional, prefix) in [(true, "a"), (true, "skipped"), (false, "b")] {
+        emit(is_transactional, prefix).await;
+    }
+    assert_eq!(
+        changes(&mut *task, &offsets, 2).await,
+        ["shop.message {prefix=a} m - -", "shop.message {prefix=b} m - -"]
+    );
+    drop(task);
+    emit(false, "c").await;
+    let mut task = started_again(&database, &offsets, &settings).await;
+    let record = crate::common::testing::polled(&mut *task, 1).await.unwrap().remove(0).record;
+    assert_eq!(record.value.value.field("message").unwrap().to_string(), "Struct{prefix=c,content=41}");
+}
