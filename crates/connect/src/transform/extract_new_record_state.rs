@@ -267,7 +267,7 @@ mod tests {
     #[test]
     fn a_logical_decoding_message_is_kept() {
         let message = change("m", Value::Null, Value::Null);
-        check(&[], message.clone(), Some(&message.to_string()));
+        check(&[], message.clone(), Some(&format!("shop.public.orders {message}")));
     }
 
     #[test]
