@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from confluent_kafka.admin import AdminClient
-from hosts import DISK, OTTLA, run, until
+from hosts import DISK, OTTLA, run, say, until
 from monitor import processes_of
 
 
@@ -69,10 +69,26 @@ def wipe(site, chance, seconds):
     node = chance.choice(site.nodes[1:])
     node.stop(signal.SIGKILL)
     time.sleep(seconds)
+    directory_id = (node.disk / "data/meta.properties").read_text().split("directory.id=")[1].split()[0]
     for path in node.disk.iterdir():
         shutil.rmtree(path)
     node.format()
     node.start()
+    replace_voter(site, node, directory_id)
+
+
+def replace_voter(site, node, old_directory_id):
+    """The upgrade makes the quorum dynamic. A new disk then votes only after the manual's two commands."""
+    config = Path("keys/voter.properties")
+    config.write_text(Path(node.file).read_text() + Path("keys/admin.properties").read_text())
+
+    def quorum(*words):
+        return until(words[0], lambda: run(OTTLA, "kafka-metadata-quorum", "--bootstrap-server", site.client["bootstrap.servers"], "--command-config", config, *words))
+
+    if old_directory_id in quorum("describe", "--status").split("CurrentObservers")[0]:
+        say("the quorum is dynamic: replacing the voter")
+        quorum("remove-controller", "--controller-id", site.nodes.index(node) + 1, f"--controller-directory-id={old_directory_id}")
+        quorum("add-controller")
 
 
 def renew_certificates(site, *_):
