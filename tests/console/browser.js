@@ -59,11 +59,12 @@ function userOf(page) {
       await user.open("/");
       await page.evaluate(() => {
         globalThis.clicks = 0;
-        globalThis.addEventListener("pointerdown", () => globalThis.clicks++, true);
+        // If its target moves, Playwright stops a press at the window and repeats it. Only one of the two reaches the page.
+        globalThis.document.addEventListener("pointerdown", () => globalThis.clicks++, true);
       });
       await steps();
       const clicks = await page.evaluate(() => globalThis.clicks);
-      assert.ok(clicks <= 5, `${clicks} clicks`);
+      assert.ok(clicks >= 1 && clicks <= 5, `${clicks} clicks`);
     },
     async download(control) {
       const [file] = await Promise.all([page.waitForEvent("download"), control.click()]);
