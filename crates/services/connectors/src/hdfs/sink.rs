@@ -46,14 +46,19 @@ fn open(config: &Config) -> Result<Store> {
     if let Some(folder) = Store::local(url) {
         return Ok(folder);
     }
-    if let Some((server, root)) = rpc::split(url) {
-        let user = config.optional("hdfs.user").map(str::to_owned).or_else(webhdfs::default_user);
-        return Ok(Store::WriteOnly(Box::new(Hdfs::new(
-            server,
-            root,
-            user,
-            config.string("hadoop.conf.dir"),
-        )?)));
-    }
-    Ok(Store::WriteOnly(Box::new(WebHdfs::of(config)?)))
+    let user = config.optional("hdfs.user").map(str::to_owned).or_else(default_user);
+    Ok(Store::WriteOnly(match rpc::split(url) {
+        Some((server, root)) => Box::new(Hdfs::new(server, root, user, config.string("hadoop.conf.dir"))?),
+        None => Box::new(WebHdfs::new(url, user)?),
+    }))
+}
+
+/// The user that Hadoop's client would name.
+fn default_user() -> Option<String> {
+    let of_process = || {
+        let (id, users) =
+            (rustix::process::geteuid().as_raw().to_string(), std::fs::read_to_string("/etc/passwd").ok()?);
+        Some(users.lines().find(|line| line.split(':').nth(2) == Some(&id))?.split(':').next()?.to_owned())
+    };
+    std::env::var("HADOOP_USER_NAME").ok().or_else(of_process).or_else(|| std::env::var("USER").ok())
 }

@@ -1,6 +1,6 @@
 //! Stores files in HDFS through WebHDFS.
 
-use connect::{Config, Error, Result, async_trait};
+use connect::{Error, Result, async_trait};
 use serde_json::Value as Json;
 use service::http::{self, Client, Method, RequestBuilder, Url};
 
@@ -31,16 +31,6 @@ pub(super) fn root(address: &str) -> Result<Url> {
     })
 }
 
-/// The user that Hadoop's client would name.
-pub(super) fn default_user() -> Option<String> {
-    let of_process = || {
-        let (id, users) =
-            (rustix::process::geteuid().as_raw().to_string(), std::fs::read_to_string("/etc/passwd").ok()?);
-        Some(users.lines().find(|line| line.split(':').nth(2) == Some(&id))?.split(':').next()?.to_owned())
-    };
-    std::env::var("HADOOP_USER_NAME").ok().or_else(of_process).or_else(|| std::env::var("USER").ok())
-}
-
 async fn send(request: RequestBuilder) -> Result<Json> {
     let (status, body) = crate::common::http::fetch(request.timeout(TIMEOUT), RESPONSE_BYTES_MAX).await?;
     let is_empty = body.trim_ascii().is_empty();
@@ -66,13 +56,8 @@ async fn send(request: RequestBuilder) -> Result<Json> {
 }
 
 impl WebHdfs {
-    pub(super) fn of(config: &Config) -> Result<Self> {
-        let root = root(config.optional("store.url").unwrap_or(config.string("hdfs.url")))?;
-        Ok(Self {
-            client: http::client(),
-            root,
-            user: config.optional("hdfs.user").map(str::to_owned).or_else(default_user),
-        })
+    pub(super) fn new(url: &str, user: Option<String>) -> Result<Self> {
+        Ok(Self { client: http::client(), root: root(url)?, user })
     }
 
     fn path(&self, name: &str) -> String {

@@ -288,14 +288,16 @@ impl Stream {
             let ran = self.session.client.batch_execute(query).await;
             ran.map_err(|error| postgres_failed("run heartbeat.action.query", &error))?;
         }
+        let record = self.heartbeat.beat()?;
+        records.push(self.outside_transaction(record));
+        Ok(())
+    }
+
+    /// Gives a record between transactions the offset of everything processed so far.
+    fn outside_transaction(&mut self, record: ConnectRecord) -> SourceRecord {
         self.given = self.seen;
         let source_offset = Some(offset(self.seen, None, self.origin.micros));
-        records.push(SourceRecord {
-            record: self.heartbeat.beat()?,
-            source_partition: self.partition.clone(),
-            source_offset,
-        });
-        Ok(())
+        SourceRecord { record, source_partition: self.partition.clone(), source_offset }
     }
 
     fn hold(&mut self, record: ConnectRecord, records: &mut Vec<SourceRecord>) {
@@ -316,13 +318,7 @@ impl Stream {
                     (lsn, None, envelope::now_micros());
                 self.seen = self.seen.max(lsn);
                 for record in self.change(pgoutput::read(&data)?).await? {
-                    self.given = self.seen;
-                    let source_offset = Some(offset(self.seen, None, self.origin.micros));
-                    records.push(SourceRecord {
-                        record,
-                        source_partition: self.partition.clone(),
-                        source_offset,
-                    });
+                    records.push(self.outside_transaction(record));
                 }
             }
             Event::Change { lsn, data } => {

@@ -66,6 +66,7 @@ pub(super) fn record(
     peer: IpAddr,
     now: i64,
     zone: Zone,
+    has_only_cef_severity: bool,
 ) -> Result<ConnectRecord> {
     let priority = raw.strip_prefix('<').and_then(|rest| rest.split_once('>'));
     let priority = priority.and_then(|(digits, rest)| {
@@ -78,7 +79,7 @@ pub(super) fn record(
     };
     let (peer, level) = (peer.to_canonical().to_string(), priority.map(|(priority, _)| priority & 7));
     let event = cef::parse(message.text);
-    let severity = event.as_deref().map_or(level, cef::severity);
+    let severity = event.as_deref().map_or(level.filter(|_| !has_only_cef_severity), cef::severity);
     let mut values = vec![
         if event.is_some() { "CEF" } else { kind }.into(),
         message.text.into(),
@@ -101,16 +102,6 @@ pub(super) fn record(
     values.resize(VALUE.fields().len(), Value::Null);
     let key = Struct::of(KEY.clone(), vec![peer.into()])?.into();
     Ok(ConnectRecord { key, ..ConnectRecord::new(topic.clone(), Struct::of(VALUE.clone(), values)?.into()) })
-}
-
-/// Confluent's connector sets `severity` only for CEF events. `level` has syslog's.
-pub(super) fn clear_syslog_severity(record: &mut ConnectRecord) -> Result<()> {
-    if let Value::Struct(message) = &mut record.value.value
-        && message.get("type").and_then(Value::as_str) != Some("CEF")
-    {
-        message.put("severity", Value::Null)?;
-    }
-    Ok(())
 }
 
 fn iso_time(text: &str, zone: Zone) -> Option<i64> {
@@ -215,7 +206,9 @@ mod tests {
     #[test]
     fn both_rfcs_are_parsed_and_no_prefix_panics() {
         let parse = |raw: &str| {
-            record(&"t".into(), raw, [127, 0, 0, 1].into(), NOW, "+01:00".parse().unwrap()).unwrap().value
+            record(&"t".into(), raw, [127, 0, 0, 1].into(), NOW, "+01:00".parse().unwrap(), false)
+                .unwrap()
+                .value
         };
         for (raw, expected) in [
             (

@@ -206,10 +206,14 @@ impl SourceTask for SyslogTask {
             let text = String::from_utf8_lossy(&bytes);
             let text = text.trim_end_matches(['\n', '\r', '\0']);
             if !text.is_empty() {
-                let mut record = message::record(&self.topic, text, peer.ip(), now, self.zone)?;
-                if self.has_only_cef_severity {
-                    message::clear_syslog_severity(&mut record)?;
-                }
+                let record = message::record(
+                    &self.topic,
+                    text,
+                    peer.ip(),
+                    now,
+                    self.zone,
+                    self.has_only_cef_severity,
+                )?;
                 records.push(SourceRecord {
                     record,
                     source_partition: partition.clone(),
