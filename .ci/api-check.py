@@ -33,7 +33,7 @@ def documented() -> frozenset[str]:
     for crate in crates:
         below = {one["name"] for one in packages[crate] if one["kind"] is None and not one["optional"]}
         crates.extend(sorted(below.intersection(packages).difference(crates)))
-    flags = {"RUSTC_BOOTSTRAP": "1", "RUSTC_WORKSPACE_WRAPPER": "",
+    flags = {"RUSTDOC": str(Path(__file__).resolve().with_name("rustdoc-json")), "RUSTC_WORKSPACE_WRAPPER": "",
              "RUSTDOCFLAGS": "-Zunstable-options --output-format json --document-hidden-items --cap-lints allow"}
     command = ["cargo", "doc", "--quiet", "--lib", "--no-deps", f"--target-dir={TARGET}", *(f"-p{crate}" for crate in crates)]
     subprocess.run(command, env={**os.environ, **flags}, check=True)
