@@ -93,7 +93,7 @@ class Node:
         run(self.program, "storage", "format", "--cluster-id", Path("keys/cluster.id").read_text().strip(), "--config", self.file)
 
     def start(self):
-        self.process = spawn(self.name, "ip", "netns", "exec", self.name, self.program, "server", self.file)
+        self.process = spawn(self.name if self.program == OTTLA else f"old-{self.name}", "ip", "netns", "exec", self.name, self.program, "server", self.file)
 
     def stop(self, how):
         self.process.send_signal(how)

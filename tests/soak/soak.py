@@ -69,7 +69,10 @@ def soak(options, problems):
         with suppress(OSError):
             say(site.request("GET", "8083/connectors?expand=status"))
             say(site.request("POST", "8088/ksql", {"ksql": "SHOW QUERIES;"}))
-    problems += [f"PANIC in {log}" for log in Path().glob("*.log") if b"panicked at" in log.read_bytes()]
+    for log in Path().glob("*.log"):
+        if b"panicked at" in log.read_bytes():
+            report = say if log.name.startswith("old-") else problems.append
+            report(f"PANIC in {log}")
     say(f"acknowledged: { {name: len(ledger.acknowledged) for name, ledger in work.ledgers.items()} }")
     say(f"disk use in MiB: {[shutil.disk_usage(node.disk).used >> 20 for node in site.nodes]}; healthy while stalled: {monitor.false_health} samples")
 

@@ -89,19 +89,19 @@ class Workloads:
         ledger, connection = self.ledgers["orders"], database()
         connection.execute("CREATE TABLE orders (id bigint PRIMARY KEY, note text)")
         while self.is_writing:
-            numbers = ledger.take(10)
+            numbers = ledger.take(20)
             connection.execute("INSERT INTO orders SELECT * FROM unnest(%s::bigint[], %s::text[])", [list(numbers), list(map(value_of, numbers))])
             ledger.acknowledge(numbers)
-            time.sleep(0.5)
+            time.sleep(1)
 
     def produce(self):
         producer = Producer(self.site.client | {"enable.idempotence": True})
         while self.is_writing:
             for topic in TOPICS.keys() - {"payments"}:
                 ledger = self.ledgers[topic]
-                for number in ledger.take(20):
+                for number in ledger.take(40):
                     producer.produce(topic, value_of(number), str(number % KEYS), on_delivery=lambda error, _, to=ledger, n=number: error or to.acknowledge([n]))
-            time.sleep(0.5)
+            time.sleep(1)
             producer.poll(0)
         producer.flush(PATIENCE)
 
@@ -114,7 +114,7 @@ class Workloads:
                     producer = Producer(self.site.client | {"transactional.id": "payments"})
                     producer.init_transactions(30)
                 producer.begin_transaction()
-                ledger.transactions.append(numbers := ledger.take(10))
+                ledger.transactions.append(numbers := ledger.take(20))
                 for number in numbers:
                     producer.produce("payments", value_of(number), str(number))
                 producer.flush(30)
@@ -126,7 +126,7 @@ class Workloads:
                     ledger.acknowledge(numbers)
             except KafkaException:
                 producer = None
-            time.sleep(0.5)
+            time.sleep(1)
 
     def consume(self, destination, client, topic):
         """A rebalance may repeat a record at its offset, which is no duplicate."""
