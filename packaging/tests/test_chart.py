@@ -15,7 +15,7 @@ from kubernetes import SHOP, ControlPlane, Kubelet, all_pods, api
 
 TLS = {"tls": {"secretName": "tls"}}
 SECURED = TLS | {"sasl": {"secretName": "admin"}}
-SERVICES = {"services": ["registry", "connect", "sql", "proxy", "console"]}
+SERVICES = {"services": ["registry", "connect", "sql", "proxy", "console"], "resources": {"limits": {"memory": "8Gi"}}}
 PASSWORD = 'a"b\\c $(POD_NAME);&'
 
 
@@ -161,7 +161,7 @@ def test_values_reach_the_nodes(install, engine):
 @pytest.mark.parametrize(("values", "named"), [
     (SECURED | {"config": {"super.users": "User:admin"}}, "CN=ottla-node"), ({"config": {"log.dirs": "/tmp/kafka-logs"}}, "log.dirs"),
     ({"config": {"node.id": 1}}, "node.id"), ({"external": {"type": "NodePort"}}, "external.host"), ({"tls": {"subject": "CN=a"}}, "tls.subject"),
-    ({"controllers": {"size": "9Gi"}}, "controllers.separate"),
+    ({"controllers": {"size": "9Gi"}}, "controllers.separate"), ({"services": ["sql"]}, "resources.limits.memory"),
     ({"replicas": 5}, "replicas"), ({"replicaCount": 1}, "controllerCount"), ({"sasl": {"secretName": "a"}}, "tls.secretName"),
     ({"external": {"host": "k{id}.test"}}, "sasl.secretName"), (SECURED | {"external": {"host": "k.test"}}, "own load balancer"),
 ])

@@ -9,6 +9,8 @@
 {{- fail "external.host must contain {id}, because each broker has its own load balancer" }}
 {{- else if and $v.external.sourceRanges (ne $v.external.type "LoadBalancer") }}
 {{- fail "external.sourceRanges needs external.type=LoadBalancer" }}
+{{- else if and $v.services (not (($v.resources).limits).memory) (not (hasKey ($v.config | default dict) "ottla.services.memory.bytes")) }}
+{{- fail "services needs resources.limits.memory, or they could take the whole node's memory" }}
 {{- else if and $v.serviceAccount.annotations (not $v.serviceAccount.create) }}
 {{- fail "serviceAccount.annotations needs serviceAccount.create" }}
 {{- else if and (or $v.networkPolicy.clients $v.networkPolicy.metrics) (not $v.networkPolicy.enabled) }}
