@@ -7,13 +7,19 @@ use super::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 
 const HEAD: &str = "# Configs
 
-Every config of Apache Kafka 4.4, with its names, types, defaults and limits. Written from the tables in `defs/configs` by
-`cargo run -p base --example config_reference`; a test compares this page with them.
+Every config of Apache Kafka 4.4, and Ottla's own for brokers and topics. `cargo run -p base --example config_reference` generates
+this page from `defs/configs`.
 
-**While running** says whether a broker takes a new value without a restart: for the whole *cluster* (or one broker), or for
-one *broker* at a time. *Listener* says that the config may stand behind `listener.name.NAME.` for one listener. In
-brackets: a new value is kept and shown, and only the one given at the start has its effect yet. A config that is marked
-\u{25cb} is accepted and validated but has no effect. Its row says why it does not apply to Ottla.
+**While running** gives the scope of a dynamic update: the whole *cluster* (or one broker), or only one *broker* at a time.
+*Listener* means that the config accepts the prefix `listener.name.NAME.`. In parentheses, an update is stored and described, but
+only the value given at startup has an effect. A config marked \u{25cb} is validated but has no effect, and its row says why.
+
+| Other settings of a node | Described in |
+|---|---|
+| `ottla.services`, `ottla.services.*`, and each service's prefix, such as `ottla.connect.` | [Services](../services.md) |
+| `ottla.http.*` | [Monitoring](../monitoring.md) |
+| `ottla.audit.log.file`, `ottla.security.allowed.paths` | [Security](../security.md) |
+| `rsm.config.*` | [Tiered storage](../tiered-storage.md) |
 ";
 
 /// Returns the page as Markdown.
@@ -22,7 +28,10 @@ pub fn page() -> String {
     for (title, table) in TABLES {
         let _ = write!(page, "\n## {title}\n");
         let mut section = "";
-        for definition in table.definitions.iter().filter(|definition| !definition.internal) {
+        // Ottla's configs are internal only so that `DescribeConfigs` lists what Kafka lists.
+        for definition in
+            table.definitions.iter().filter(|one| !one.internal || one.name.starts_with("ottla."))
+        {
             if section != definition.section {
                 section = definition.section;
                 let running = if table.name == "broker" { " While running |" } else { "" };
