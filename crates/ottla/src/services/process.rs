@@ -70,7 +70,7 @@ impl Limits {
     /// The bytes that all services together may use.
     pub fn memory(&self) -> u64 {
         let limit = self.memory.or_else(|| crate::memory_limit::total().map(super::memory::default_limit));
-        limit.unwrap_or_else(|| {
+        limit.filter(|_| !base::platform::is_portable()).unwrap_or_else(|| {
             tracing::warn!("the services have no memory limit, because /proc cannot be read");
             u64::MAX
         })

@@ -9,7 +9,9 @@ fn a_portable_node_serves_its_records_and_services_after_a_kill() {
     let script = r#"
         export OTTLA_PORTABLE=1
         printf '%s\n' ottla.services=sql ottla.http.address=127.0.0.1:9644 log.segment.bytes=1048576 > own
-        start own; ottla topic create t -p 3
+        echo ottla.services.memory.bytes=999999999 >> own
+        start own; grep "no memory limit" server.log
+        ottla topic create t -p 3
         seq -f '{"n":%g,"text":"'$(printf %02000d 0)'"}' 4000 | sort > records
         ottla produce t < records
         for round in recent recovered; do
@@ -36,6 +38,18 @@ fn topics_that_differ_in_case_are_refused_where_file_names_do_not() {
         return;
     };
     assert!(output.contains("'ORDERS' collides with topic 'orders'"), "{output}");
+}
+
+#[test]
+fn a_partition_whose_log_cannot_be_created_is_unhealthy() {
+    let script = "
+        start; ottla topic create orders; ln -s orders-0 ottla-data/ORDERS-0
+        ottla topic create ORDERS || true
+        for attempt in $(seq 50); do ottla status || break; sleep 0.1; done";
+    let Some(output) = run_isolated(tempfile::tempdir().unwrap().path(), &format!("{START}{script}")) else {
+        return;
+    };
+    assert!(output.contains("ORDERS-0: the log could not be created"), "{output}");
 }
 
 #[test]

@@ -278,8 +278,27 @@ fn replica_findings(broker: &Broker) -> Vec<Finding> {
     label(Check::Integrity, Scope::Replica, damage.into_iter().flatten())
         .chain(label(Check::Store, Scope::Replica, tiers.into_iter().chain(store.into_iter().take(EXAMPLES))))
         .chain(label(Check::Backup, Scope::Replica, closed))
+        .chain(label(Check::Disks, Scope::Replica, missing_logs(broker, &image)))
         .chain(label(Check::Moves, Scope::Replica, stuck_moves(broker)))
         .collect()
+}
+
+/// Names the replicas of this node that have no log. An image is published only after its logs were created.
+fn missing_logs(broker: &Broker, image: &Image) -> Option<String> {
+    let is_assigned = |partition: &Partition| partition.replicas.contains(&broker.node());
+    let mut names = Vec::new();
+    // A failed directory has its own finding.
+    for topic in image.topics().filter(|_| broker.log_dirs().iter().all(|dir| dir.is_online())) {
+        for (index, _) in topic.partitions.iter().filter(|(_, partition)| is_assigned(partition)) {
+            // A newer image may have removed it.
+            if broker.hosted(topic.id, *index).is_none()
+                && broker.image().partition(topic.id, *index).is_some_and(is_assigned)
+            {
+                names.push(TopicPartition::new(topic.name.as_ref(), index.0).to_string());
+            }
+        }
+    }
+    name_examples(names, "the log could not be created; the broker's log has the cause")
 }
 
 /// Returns the internal topics that have too few replicas, one sentence each.
