@@ -472,6 +472,7 @@ fn is_own(name: &str) -> bool {
     name.starts_with("ksql.") && !name.starts_with("ksql.streams.")
         || matches!(crate::settings::property_validation::bare(name), "auto.offset.reset" | "application.id")
         || name.ends_with("group.id")
+        || name == crate::settings::property_validation::STANDARD_LISTENER
 }
 
 /// Implements `auto.offset.reset=latest` by committing the current end offsets for a new query, so that it misses no record that
