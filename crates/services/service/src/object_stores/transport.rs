@@ -68,8 +68,7 @@ async fn within<T>(
 impl HttpService for Service {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (parts, body) = request.into_parts();
-        let is_listing =
-            parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "list-type=2"));
+        let listing = parts.uri.query().and_then(listing::Format::of);
         let (body, timeout) = (body.collect().await?.to_bytes(), self.timeout);
         let upload = Duration::from_secs(body.len() as u64) / UPLOAD_RATE_MIN;
         let request =
@@ -81,8 +80,8 @@ impl HttpService for Service {
             Ok(chunk.map(|chunk| (Frame::data(chunk), received)))
         });
         let mut body = HttpResponseBody::new(StreamBody::new(chunks));
-        if is_listing && head.0.is_success() {
-            body = self.filter_listing(body).await?.into();
+        if let Some(format) = listing.filter(|_| head.0.is_success()) {
+            body = self.filter_listing(&format, body).await?.into();
         }
         let mut response = HttpResponse::new(body);
         (*response.status_mut(), *response.headers_mut()) = head;
@@ -91,11 +90,15 @@ impl HttpService for Service {
 }
 
 impl Service {
-    async fn filter_listing(&self, body: HttpResponseBody) -> Result<Bytes, HttpError> {
+    async fn filter_listing(
+        &self,
+        format: &listing::Format,
+        body: HttpResponseBody,
+    ) -> Result<Bytes, HttpError> {
         let collected = Limited::new(body, LISTING_MAX).collect().await;
         let xml =
             collected.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, io::Error::other(error)))?;
-        let (xml, keys) = listing::addressable(&String::from_utf8_lossy(&xml.to_bytes()));
+        let (xml, keys) = format.addressable(&String::from_utf8_lossy(&xml.to_bytes()));
         let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
         for key in keys {
             if skipped.len() < SKIPPED_MAX && skipped.insert(key.clone()) {
