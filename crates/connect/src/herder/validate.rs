@@ -300,6 +300,9 @@ fn check_topics(validation: &mut Validation) {
     let (topics, regex, letters) =
         (value("topics"), value("topics.regex"), value("errors.deadletterqueue.topic.name"));
     match (topics.trim().is_empty(), regex.trim().is_empty()) {
+        // An invalid pattern has no value, but an error of its own.
+        (true, true)
+            if validation.properties().get("topics.regex").is_some_and(|given| !given.trim().is_empty()) => {}
         (true, true) => {
             let text = "Must configure one of topics or topics.regex";
             validation.error("topics", text);

@@ -1,13 +1,21 @@
 //! A source task's producer: plain, or transactional with the source offsets in the same transaction
 //! (KIP-618).
 //!
-//! Invariant: with transactions, `read_committed` consumers see records and their source offsets atomically.
+//! Invariant: with transactions, `read_committed` consumers see records and their source offsets atomically,
+//! unless the records go to another cluster than the offsets.
+
+use std::time::Duration;
 
 use client::{Cluster, Delivery, Producer, Record, RecordMetadata, TransactionError, TransactionalProducer};
+use tokio::time::Instant;
 
 use super::client_configs;
 use super::task::Task;
 use crate::error::{Error, Result};
+use crate::{Properties, TopicIdentity};
+
+/// How long a broker may take to learn of the offsets topic.
+const TOPIC_WAIT: Duration = Duration::from_secs(2);
 
 #[expect(clippy::large_enum_variant, reason = "a transactional task has a transactional id")]
 pub(super) enum Outlet {
@@ -38,7 +46,32 @@ impl Outlet {
         }
     }
 
-    /// Whether offsets are committed with the records.
+    /// Whether a transaction can include the offsets. It cannot if the producer is directed to another cluster.
+    pub(super) async fn reaches_offsets(&self, task: &Task) -> Result<bool> {
+        if !self.is_transactional() {
+            return Ok(false);
+        }
+        let worker = task.setup.worker.for_itself()?;
+        let (own, target) = (client_configs::admin(&worker, &Properties::new())?, self.cluster());
+        if own.bootstrap_servers == target.options().bootstrap_servers {
+            return Ok(true);
+        }
+        let topic = worker.originals().get("offset.storage.topic").map_or("", |name| name.trim());
+        let identity = TopicIdentity::fetch(own.admin().await?.cluster(), topic).await?;
+        match target.topic(topic, false, Instant::now() + TOPIC_WAIT).await {
+            Ok(_) if TopicIdentity::of(target, topic) == Some(identity) => return Ok(true),
+            Ok(_) | Err(client::Error::TimedOut(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let cause = "the producer's bootstrap.servers is not the cluster that stores the offsets";
+        if task.config.string("exactly.once.support").eq_ignore_ascii_case("required") {
+            return Err(Error::config(format!("exactly.once.support=required cannot be met: {cause}")));
+        }
+        tracing::warn!(task = %task.setup.id, "a crash can repeat the last transaction: {cause}");
+        Ok(false)
+    }
+
+    /// Whether records are sent in transactions.
     pub(super) fn is_transactional(&self) -> bool {
         matches!(self, Self::InTransactions(_))
     }

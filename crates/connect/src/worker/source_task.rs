@@ -33,6 +33,8 @@ struct Source {
     task: Task,
     source: Box<dyn SourceTask>,
     outlet: Outlet,
+    /// Whether offsets are part of the transaction, or are stored after it.
+    has_atomic_offsets: bool,
     topics: Option<TopicCreation>,
     used: std::collections::HashSet<Arc<str>>,
     /// The bytes that were sent since the owner's quota was last charged.
@@ -85,6 +87,7 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
     let context = context.in_cluster(outlet.cluster().metadata().cluster_id.clone().unwrap_or_default());
     let mut source = Source {
         source,
+        has_atomic_offsets: outlet.reaches_offsets(&task).await?,
         outlet,
         topics,
         used: std::collections::HashSet::new(),
@@ -435,11 +438,14 @@ impl Source {
         let (id, store) = (&self.task.setup.id, &self.task.setup.offsets);
         let changes =
             offsets.iter().map(|(partition, offset)| (partition.clone(), Some(offset.clone()))).collect();
-        if is_transactional {
+        if self.has_atomic_offsets {
             for record in store.records(&id.connector, changes) {
                 self.outlet.send(record).await?;
             }
             self.outlet.end(true).await?;
+        } else if is_transactional {
+            self.outlet.end(true).await?;
+            store.store(&id.connector, changes).await?;
         } else if let Err(error) = store.store(&id.connector, changes).await {
             tracing::error!(task = %id, %error, "the source offset commit failed");
             self.submitted.put_back(offsets);

@@ -86,3 +86,27 @@ async fn each_line_arrives_once_whatever_is_killed() {
     found.sort_by_key(number);
     assert!(found.iter().map(number).eq(0..LINES * (KILLS + 1)), "some lines are duplicated");
 }
+
+#[test]
+fn a_source_that_writes_to_another_cluster_keeps_its_offsets() {
+    let folder = tempfile::tempdir().unwrap();
+    let [home, other] =
+        ["home", "other"].map(|name| Node::start(&folder.path().join(name), free_port(), &[]));
+    let more = [SHARED, &[("exactly.once.source.support", "enabled")]].concat();
+    let worker = Worker::start(folder.path(), "connect-distributed", &home.address, &more, &[]);
+    let path = folder.path().join("in.txt");
+    std::fs::write(&path, "one\n").unwrap();
+    for (name, servers, support, page, expected) in [
+        ("a", &other.address, "requested", "offsets", r#""position":4"#),
+        ("b", &other.address, "required", "status", "cannot be met"),
+        ("c", &format!("{0},{0}", home.address), "required", "offsets", r#""position":4"#),
+    ] {
+        let config = json!({
+            "connector.class": "FileStreamSource", "file": path, "topic": "lines", "exactly.once.support": support,
+            "producer.override.bootstrap.servers": servers,
+        });
+        super::databases::put(&worker, name, &config);
+        let read = || worker.ask("GET", &format!("/connectors/{name}/{page}"), "").1;
+        eventually(expected, PATIENCE, read, |body| body.contains(expected));
+    }
+}
