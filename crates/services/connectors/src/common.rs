@@ -2,6 +2,7 @@
 
 pub(crate) mod avro_file;
 pub(crate) mod avro_reader;
+pub(crate) mod aws;
 pub(crate) mod cdc;
 pub(crate) mod client_options;
 pub(crate) mod config_keys;

@@ -11,6 +11,7 @@
 //! snapshot. A record below such an offset is never applied again. Its Kafka offset is committed only after the table has kept it for some seconds.
 
 mod arrays;
+mod aws_login;
 mod catalog;
 mod changes;
 mod data_files;

@@ -178,12 +178,56 @@ async fn validation_reports_unused_keys_and_hides_secrets() {
     );
     assert!(!validate("column.mask.with.3.chars", "x").contains("has no effect"));
     assert!(!validate("transforms.unchained.blacklist", "x").contains("not supported"));
-    for key in ["signal.kafka.topic", "column.mask.hash.SHA-256.with.salt.x"] {
+    for key in ["signal.file", "column.mask.hash.SHA-256.with.salt.x"] {
         let (status, body) = setup.worker.ask(
             "PUT",
             "/connectors/c/config",
             &setup.capture(&json!({ key: "public.t" })).to_string(),
         );
         assert!(status == 400 && body.contains(key), "{body}");
+    }
+}
+
+#[tokio::test]
+async fn a_signal_in_a_topic_starts_one_snapshot() {
+    let script = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)";
+    let Some(setup) = Setup::start(&[("offset.flush.interval.ms", "200")], script).await else { return };
+    let Some(mariadb) = testkit::require(testkit::servers::start_mariadb()) else { return };
+    let created = std::process::Command::new("mariadb")
+        .args([
+            "--no-defaults",
+            "-h127.0.0.1",
+            "-utester",
+            &format!("-P{}", mariadb.port),
+            &format!("-p{PASSWORD}"),
+        ])
+        .args(["-e", &format!("CREATE DATABASE public; USE public; {script}")])
+        .status();
+    assert!(created.unwrap().success());
+    let producer = Producer::builder(&setup.node.address).build().await.unwrap();
+    for (class, port) in [("Postgres", setup.postgres.port), ("MariaDb", mariadb.port)] {
+        let config = json!({
+            "connector.class": class, "database.port": port.to_string(), "topic.prefix": class, "snapshot.mode": "no_data",
+            "signal.enabled.channels": "kafka", "signal.kafka.bootstrap.servers": setup.node.address,
+        });
+        put(&setup.worker, class, &setup.capture(&config));
+        let signal = async |key: &'static str, id: i32| {
+            let condition = json!({"data-collection": ".*", "filter": format!("id = {id}")});
+            let data = json!({"data-collections": ["public.t"], "additional-conditions": [condition]});
+            let value = json!({"type": "execute-snapshot", "data": data}).to_string();
+            producer.send(Record::new(format!("{class}-signal")).key(key).value(value)).await.unwrap();
+        };
+        signal("other", 1).await;
+        signal(class, 2).await;
+        producer.flush().await;
+        let offsets = || setup.worker.ask("GET", &format!("/connectors/{class}/offsets"), "").1;
+        testkit::eventually("the signal's offset is stored", PATIENCE, offsets, |it| {
+            it.contains(r#"{"0":2}"#)
+        });
+        assert_eq!(setup.worker.ask("POST", &format!("/connectors/{class}/tasks/0/restart"), "").0, 204);
+        signal(class, 3).await;
+        let rows = setup.read(&format!("{class}.public.t"), 2).await;
+        let ids = rows.iter().map(|row| serde_json::from_str::<Value>(row).unwrap()["after"]["id"].take());
+        assert_eq!(Vec::from_iter(ids), [2, 3]);
     }
 }

@@ -6,7 +6,7 @@ mod tests;
 use connect::{Config, Plugin, Result, Tasks};
 
 use crate::common::object_sink::{Backend, KEYS, ObjectSink, ObjectSinkTask};
-use crate::common::object_storage::{self, Encryption, Store};
+use crate::common::object_storage::{self, Extras, Store};
 
 pub(crate) const PLUGIN: Plugin = Plugin {
     class: "io.confluent.connect.s3.S3SinkConnector",
@@ -21,11 +21,7 @@ const BACKEND: Backend =
     Backend { keys: KEYS, validate: object_storage::check_bucket, open, has_hdfs_names: false };
 
 fn open(config: &Config) -> Result<Store> {
-    let encryption =
-        Encryption { algorithm: config.string("s3.ssea.name"), key: config.string("s3.sse.kms.key.id") };
-    object_storage::open_with_acl(
-        config,
-        encryption,
-        config.string("s3.acl.canned").to_ascii_lowercase().as_str(),
-    )
+    let (algorithm, key) = (config.string("s3.ssea.name"), config.string("s3.sse.kms.key.id"));
+    let acl = &config.string("s3.acl.canned").to_ascii_lowercase();
+    object_storage::open(config, Extras { algorithm, key, acl, role: None })
 }

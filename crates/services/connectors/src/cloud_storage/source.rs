@@ -3,7 +3,8 @@
 //! ```text
 //! store ─ list ─► object_selection.rs ─ download ─► reader.rs ─► topic
 //! ```
-//! Invariant: an offset counts the records of one version of one object. An object that is replaced is read again from its start.
+//! Invariant: an offset counts the records of one version of one object. An object is read again from its start if its
+//! content changes. A new version alone does not prove that: Azure also gives one to new metadata.
 
 mod object_selection;
 mod reader;
@@ -49,7 +50,7 @@ pub(super) const OWN_KEYS: &[ConfigKey] = &[
 const KEYS: &[ConfigKey] = joined!(object_storage::KEYS, OWN_KEYS, &[poll_interval("s3.poll.interval.ms")]);
 const S3: Backend = Backend {
     validate: object_storage::check_bucket,
-    ..Backend::new(KEYS, |config| object_storage::open(config, object_storage::Encryption::default()))
+    ..Backend::new(KEYS, |config| object_storage::open(config, object_storage::Extras::default()))
 };
 
 pub(super) const fn poll_interval(name: &'static str) -> ConfigKey {
@@ -70,6 +71,7 @@ pub(crate) const PLUGIN: Plugin = Plugin {
 /// A poll ends after about this many bytes, or after skipping this many records that an earlier task has sent.
 const BATCH_BYTES: usize = 16 << 20;
 const SKIP_RECORDS: usize = 20_000;
+const DIGEST: &str = "ottla.sha256";
 
 pub(super) struct ObjectSource(pub(super) Backend);
 
@@ -117,8 +119,8 @@ struct Running {
     listed_at: Option<Instant>,
     queue: VecDeque<Routed>,
     open: Option<Open>,
-    /// The version of each object that has been read, because its offset is stored later.
-    finished: HashMap<String, String>,
+    /// The offset of each object that has been read, because it is stored later.
+    finished: HashMap<String, OffsetMap>,
 }
 
 struct Open {
@@ -133,20 +135,30 @@ fn source_partition(object: &Routed) -> Arc<OffsetMap> {
     Arc::new(OffsetMap::from_iter([("object".to_owned(), object.name.as_str().into())]))
 }
 
-fn offset(object: &Routed, records: u64, is_finished: bool) -> OffsetMap {
+fn offset(object: &Routed, digest: Option<&str>, records: u64, is_finished: bool) -> OffsetMap {
     let fields = [
         ("offset", records.into()),
         ("version", object.version.as_str().into()),
         ("finished", is_finished.into()),
     ];
-    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    fields
+        .into_iter()
+        .chain(digest.map(|digest| (DIGEST, digest.into())))
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect()
 }
 
 impl Running {
-    fn stored(&self, object: &Routed) -> Option<OffsetMap> {
-        self.context
-            .offset(&source_partition(object))
-            .filter(|offset| offset.get("version").is_some_and(|version| *version == *object.version))
+    /// Returns the offset of an object, if it is for this version or this content.
+    fn stored(&self, object: &Routed, digest: Option<&str>) -> Option<OffsetMap> {
+        let offset = self
+            .finished
+            .get(&object.name)
+            .cloned()
+            .or_else(|| self.context.offset(&source_partition(object)))?;
+        let has = |name: &str, value: &str| offset.get(name).is_some_and(|own| own == value);
+        (has("version", &object.version) || digest.is_some_and(|digest| has(DIGEST, digest)))
+            .then_some(offset)
     }
 
     async fn list(&mut self) -> Result<()> {
@@ -157,8 +169,7 @@ impl Running {
         let mut objects =
             self.routes.route(self.store.list(self.routes.directory()).await?, self.listed_at.is_none());
         objects.retain(|object| {
-            self.finished.get(&object.name) != Some(&object.version)
-                && self.stored(object).is_none_or(|offset| offset.get("finished") != Some(&true.into()))
+            self.stored(object, None).is_none_or(|offset| offset.get("finished") != Some(&true.into()))
         });
         (self.queue, self.listed_at) = (objects.into(), Some(Instant::now()));
         Ok(())
@@ -171,11 +182,13 @@ impl Running {
                 self.queue.push_front(object);
                 return Err(error);
             }
-            Err(error) => self.skip(&object, 0, error)?,
+            Err(error) => self.skip(&object, None, 0, error)?,
             Ok(None) => {}
             Ok(Some(reader)) => {
-                let sent =
-                    self.stored(&object).and_then(|offset| offset.get("offset")?.as_u64()).unwrap_or(0);
+                let sent = self
+                    .stored(&object, Some(&reader.digest))
+                    .and_then(|offset| offset.get("offset")?.as_u64())
+                    .unwrap_or(0);
                 self.open = Some(Open { object, reader, read: 0, sent });
             }
         }
@@ -188,7 +201,7 @@ impl Running {
             let record = match open.reader.next(&open.object) {
                 Ok(Some(record)) => record,
                 Ok(None) => {
-                    self.finish(&open.object, open.read);
+                    self.finish(&open.object, Some(&open.reader.digest), open.read);
                     return Ok(records);
                 }
                 // The next poll meets the error again, after the records before it.
@@ -198,14 +211,19 @@ impl Running {
                 }
                 Err(error) => {
                     return self
-                        .skip(&open.object, open.read, error.within(format!("record {}", open.read + 1)))
+                        .skip(
+                            &open.object,
+                            Some(&open.reader.digest),
+                            open.read,
+                            error.within(format!("record {}", open.read + 1)),
+                        )
                         .map(|()| records);
                 }
             };
             open.read += 1;
             if open.read > open.sent {
                 bytes += record.value.value.memory_bytes();
-                let source_offset = Some(offset(&open.object, open.read, false));
+                let source_offset = Some(offset(&open.object, Some(&open.reader.digest), open.read, false));
                 records.push(SourceRecord { record, source_partition: partition.clone(), source_offset });
             }
             if records.len() >= self.batch || bytes > BATCH_BYTES {
@@ -216,19 +234,20 @@ impl Running {
         Ok(records)
     }
 
-    fn finish(&mut self, object: &Routed, records: u64) {
-        self.context.advance(source_partition(object), offset(object, records, true));
-        self.finished.insert(object.name.clone(), object.version.clone());
+    fn finish(&mut self, object: &Routed, digest: Option<&str>, records: u64) {
+        let offset = offset(object, digest, records, true);
+        self.context.advance(source_partition(object), offset.clone());
+        self.finished.insert(object.name.clone(), offset);
     }
 
     /// Skips the rest of an unreadable object, if the configuration allows it.
-    fn skip(&mut self, object: &Routed, records: u64, error: Error) -> Result<()> {
+    fn skip(&mut self, object: &Routed, digest: Option<&str>, records: u64, error: Error) -> Result<()> {
         let error = error.within(&object.name);
         if !self.skips_errors || error.kind() != ErrorKind::Data {
             return Err(error);
         }
         tracing::error!("{error}; the rest of the object is skipped");
-        self.finish(object, records);
+        self.finish(object, digest, records);
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod name_adjustment;
 pub(crate) mod offsets;
 pub(crate) mod record_layout;
 pub(crate) mod signal;
+pub(crate) mod signal_topic;
 pub(crate) mod snapshot_scope;
 #[cfg(test)]
 pub(crate) mod testing;

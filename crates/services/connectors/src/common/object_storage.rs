@@ -18,6 +18,7 @@ use object_store::{
 use service::http::header::{HeaderMap, HeaderName};
 use service::object_stores::{AccessKey, S3Options};
 
+use super::aws::Role;
 use super::config_keys::key;
 
 /// The settings that name a store.
@@ -33,6 +34,10 @@ pub(crate) const KEYS: &[ConfigKey] = &[
     key("aws.access.key.id", Type::Password, "The access key id; taken from the environment if unset.")
         .default(""),
     key("aws.secret.access.key", Type::Password, "The secret access key.").default(""),
+    key("s3.credentials.provider.sts.role.arn", Type::String, "An IAM role to assume.").default(""),
+    key("s3.credentials.provider.sts.role.session.name", Type::String, "The role's session name.")
+        .default(""),
+    key("s3.credentials.provider.sts.role.external.id", Type::String, "The role's external id.").default(""),
     key("s3.proxy.url", Type::String, "An HTTP proxy for all requests, as http://host:port.").default(""),
     key("s3.proxy.user", Type::String, "User name for the proxy.").default(""),
     key("s3.proxy.password", Type::Password, "Password for the proxy.").default(""),
@@ -54,12 +59,17 @@ pub(crate) fn retries() -> RetryConfig {
     RetryConfig { retry_timeout: RETRY_TIME, ..RetryConfig::default() }
 }
 
-/// Server-side encryption. The empty algorithm leaves it to the bucket.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Encryption<'a> {
+/// The settings that only some connectors have. Empty ones are unset.
+#[derive(Default)]
+pub(crate) struct Extras<'a> {
+    /// The algorithm of server-side encryption.
     pub(crate) algorithm: &'a str,
     /// The KMS key.
     pub(crate) key: &'a str,
+    /// The canned ACL of new objects.
+    pub(crate) acl: &'a str,
+    /// Replaces the role that [`KEYS`] name.
+    pub(crate) role: Option<Role<'a>>,
 }
 
 #[derive(Clone)]
@@ -300,16 +310,7 @@ fn check_spelling(folder: &Path, file: &Path) -> std::io::Result<()> {
 }
 
 /// Opens the store that the configuration names.
-pub(crate) fn open(config: &Config, encryption: Encryption<'_>) -> Result<Store> {
-    open_with_acl(config, encryption, "")
-}
-
-/// Like [`open`], with a canned ACL for new objects unless it is empty.
-pub(crate) fn open_with_acl(
-    config: &Config,
-    Encryption { algorithm, key }: Encryption<'_>,
-    acl: &str,
-) -> Result<Store> {
+pub(crate) fn open(config: &Config, Extras { algorithm, key, acl, role }: Extras<'_>) -> Result<Store> {
     // This is S3's default, but a bucket whose ACLs are disabled may refuse the header.
     let acl = Some(acl).filter(|acl| !matches!(*acl, "" | "private"));
     let address = config.string("store.url");
@@ -339,7 +340,11 @@ pub(crate) fn open_with_acl(
         options.client =
             Some(super::http::client(super::tls::with_stores(Properties::new())?, proxy, login)?);
     }
-    let mut builder = options.builder().map_err(unusable)?.with_region(config.string("s3.region"));
+    let [arn, session, external_id] = ["arn", "session.name", "external.id"]
+        .map(|name| config.string(&format!("s3.credentials.provider.sts.role.{name}")));
+    let role = role.unwrap_or(Role { arn, session, external_id, endpoint: "", seconds: 3600 });
+    let builder = options.clone().builder().map_err(unusable)?.with_region(config.string("s3.region"));
+    let mut builder = role.assume(builder, options.client)?;
     if !key.is_empty() {
         if algorithm != "aws:kms" {
             return Err(Error::config("s3.sse.kms.key.id needs s3.ssea.name=aws:kms"));

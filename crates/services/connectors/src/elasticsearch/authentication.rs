@@ -3,8 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use connect::{Config, Error, Result};
-use object_store::aws::{AwsAuthorizer, AwsCredential};
-use object_store::client::HttpRequest;
+use object_store::aws::AwsCredential;
+use service::http::RequestBuilder;
 use service::http::header::{AUTHORIZATION, HeaderValue};
 use service::object_stores::AccessKey;
 
@@ -67,14 +67,15 @@ impl Login {
     }
 
     /// Adds the login's headers to a complete request.
-    pub(super) fn authorize(&self, request: &mut HttpRequest) -> Result<()> {
+    pub(super) fn authorize(&self, request: RequestBuilder) -> Result<RequestBuilder> {
         match self {
-            Self::None => {}
-            Self::Header(value) => drop(request.headers_mut().insert(AUTHORIZATION, value.clone())),
-            Self::Aws { credential, region, service } => AwsAuthorizer::new(credential, service, region)
-                .try_authorize(request, None)
-                .map_err(|error| Error::fatal(format!("cannot sign a request: {error}")))?,
+            Self::None => Ok(request),
+            Self::Header(value) => {
+                Ok(request.headers([(AUTHORIZATION, value.clone())].into_iter().collect()))
+            }
+            Self::Aws { credential, region, service } => {
+                crate::common::aws::sign(request, credential, service, region)
+            }
         }
-        Ok(())
     }
 }

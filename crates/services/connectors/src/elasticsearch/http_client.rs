@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use connect::{Config, Error, Result};
-use object_store::client::HttpRequest;
 use serde_json::Value as Json;
 use service::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use service::http::{Client, Method, StatusCode, Url};
@@ -111,20 +110,12 @@ impl Server {
     ) -> Result<Response> {
         let origin = self.urls[0].origin().ascii_serialization();
         let url = format!("{}{path}", self.urls[0].as_str().trim_end_matches('/'));
-        let (mut headers, bytes) = body.map(|body| self.encode(body)).transpose()?.unwrap_or_default();
-        if !matches!(self.login, Login::None) {
-            let mut signed = HttpRequest::new(bytes.clone().into());
-            let uri = Url::parse(&url).ok().and_then(|url| url.as_str().parse().ok());
-            *signed.uri_mut() = uri.ok_or_else(|| Error::fatal(format!("{path} is not a valid path")))?;
-            (*signed.method_mut(), *signed.headers_mut()) = (method.clone(), headers);
-            self.login.authorize(&mut signed)?;
-            headers = signed.into_parts().0.headers;
-        }
+        let (headers, bytes) = body.map(|body| self.encode(body)).transpose()?.unwrap_or_default();
         let mut request = self.client.request(method, url).timeout(self.timeout).headers(headers);
         if !bytes.is_empty() {
             request = request.body(bytes);
         }
-        let received = crate::common::http::fetch(request, RESPONSE_MAX).await;
+        let received = crate::common::http::fetch(self.login.authorize(request)?, RESPONSE_MAX).await;
         if !received.as_ref().is_ok_and(|(status, _)| !status.is_server_error()) {
             self.urls.rotate_left(1);
         }

@@ -10,6 +10,8 @@ use service::http::{self, Client, Method, RequestBuilder, StatusCode, encode_seg
 use service::object_stores::{AccessKey, S3Options};
 use tokio::sync::OwnedMutexGuard;
 
+use super::aws_login;
+use crate::common::aws::Signer;
 use crate::common::object_storage::{Store, unusable};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,6 +24,8 @@ pub(super) struct Catalog {
     /// Up to `/v1`.
     root: String,
     token: Option<String>,
+    signer: Option<Signer>,
+    config: Config,
     allows_files: bool,
 }
 
@@ -88,6 +92,8 @@ impl Catalog {
         let mut catalog = Self {
             client: http::client(),
             token: settings.get("token").cloned(),
+            signer: aws_login::signer(config)?,
+            config: config.clone(),
             settings,
             root,
             allows_files,
@@ -123,7 +129,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn request(&self, method: Method, path: &str, body: Option<&Json>) -> RequestBuilder {
+    async fn request(&self, method: Method, path: &str, body: Option<&Json>) -> Result<(StatusCode, Json)> {
         let mut request = self.client.request(method, format!("{}{path}", self.root));
         for (name, value) in
             self.settings.iter().filter_map(|(name, value)| Some((name.strip_prefix("header.")?, value)))
@@ -131,24 +137,31 @@ impl Catalog {
             request = request.header(name, value);
         }
         if let Some(token) = &self.token {
-            request = request.bearer_auth(token);
+            // The signature takes the usual header.
+            request = match self.signer {
+                Some(_) => request.header("original-authorization", format!("Bearer {token}")),
+                None => request.bearer_auth(token),
+            };
         }
-        match body {
-            Some(body) => request.header("content-type", "application/json").body(body.to_string()),
-            None => request,
+        if let Some(body) = body {
+            request = request.header("content-type", "application/json").body(body.to_string());
         }
+        if let Some(signer) = &self.signer {
+            request = signer.sign(request).await?;
+        }
+        exchange(request).await
     }
 
     async fn send(&mut self, method: Method, path: &str, body: Option<&Json>) -> Result<(StatusCode, Json)> {
         let credential = self.settings.get("credential").cloned();
         if self.token.is_some() || credential.is_none() {
-            let response = exchange(self.request(method.clone(), path, body)).await?;
+            let response = self.request(method.clone(), path, body).await?;
             if ![401, 419].contains(&response.0.as_u16()) || credential.is_none() {
                 return Ok(response);
             }
         }
         self.log_in(&credential.unwrap_or_default()).await?;
-        exchange(self.request(method, path, body)).await
+        self.request(method, path, body).await
     }
 
     fn namespaces(&self) -> String {
@@ -290,14 +303,18 @@ impl Catalog {
             (self.settings.get("s3.path-style-access").or(setting("s3.path-style-access")))
                 .is_some_and(|value| value.eq_ignore_ascii_case("false"));
         // The parts of a key must not come from both the table and the connector.
-        let source =
-            if table.config.contains_key("s3.access-key-id") { &table.config } else { &self.settings };
+        let is_vended = table.config.contains_key("s3.access-key-id");
+        let source = if is_vended { &table.config } else { &self.settings };
         let [id, secret, token] = ["s3.access-key-id", "s3.secret-access-key", "s3.session-token"]
             .map(|name| source.get(name).map_or("", String::as_str));
         options.access_key = AccessKey::parse(id, secret, token).map_err(unusable)?;
         let mut builder = options.builder().map_err(unusable)?;
-        if let Some(region) = setting("client.region").or(setting("s3.region")) {
+        let region = setting("client.region").or(setting("s3.region")).map(String::as_str);
+        if let Some(region) = region.or(aws_login::region(&self.config)) {
             builder = builder.with_region(region);
+        }
+        if !is_vended {
+            builder = aws_login::assume_role(&self.config, builder)?;
         }
         Ok((Store::s3(builder)?, name))
     }

@@ -20,9 +20,10 @@ use super::catalog::Catalog;
 use super::changes::{Operation, WriteMode, field_at};
 use super::table::Table;
 use super::{catalog, offsets, partition, table};
-use crate::common::config_keys::key;
+use crate::common::config_keys::{joined, key};
 
-const KEYS: &[ConfigKey] = &[
+const KEYS: &[ConfigKey] = joined!(OWN_KEYS, super::aws_login::KEYS);
+const OWN_KEYS: &[ConfigKey] = &[
     key("iceberg.catalog.uri", Type::String, "The URL of the REST catalog."),
     key("iceberg.catalog.type", Type::String, "The kind of catalog.")
         .default("rest")

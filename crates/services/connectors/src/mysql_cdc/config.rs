@@ -14,6 +14,7 @@ use crate::common::cdc::heartbeat::{self, Heartbeat};
 use crate::common::cdc::include_exclude::{self, Selection};
 use crate::common::cdc::offsets::SERVER;
 use crate::common::cdc::signal;
+use crate::common::cdc::signal_topic::{self, SignalTopic};
 use crate::common::cdc::transaction_metadata::{self, TransactionMetadata};
 use crate::common::cdc::types::Decimals;
 use crate::common::config_keys::joined;
@@ -26,6 +27,7 @@ pub(super) const KEYS: &[ConfigKey] = joined!(
     gtid_filter::KEYS,
     include_exclude::KEYS,
     signal::KEYS,
+    signal_topic::KEYS,
     heartbeat::KEYS,
     transaction_metadata::KEYS
 );
@@ -113,6 +115,7 @@ pub(super) struct Settings {
     pub(super) server_id: u32,
     pub(super) selection: Selection,
     pub(super) heartbeat: Heartbeat,
+    pub(super) signal_topic: Option<SignalTopic>,
     pub(super) transactions: TransactionMetadata,
     /// The include and exclude lists as text, to notice when they change.
     pub(super) filters: String,
@@ -216,6 +219,7 @@ impl Settings {
                 selection.prefix.as_str().into(),
             )])),
             heartbeat: Heartbeat::of(config, &selection.prefix),
+            signal_topic: SignalTopic::of(config, &selection.prefix)?,
             transactions: TransactionMetadata::of(config, &selection.prefix),
             selection,
             filters: config

@@ -31,6 +31,7 @@ use super::xa::{XaStep, XaTransactions};
 use crate::common::cdc::envelope;
 use crate::common::cdc::heartbeat::Heartbeat;
 use crate::common::cdc::signal::Request;
+use crate::common::cdc::signal_topic::SignalReader;
 use crate::common::cdc::transaction_metadata::TransactionMetadata;
 use tables::Mapped;
 
@@ -89,6 +90,9 @@ pub(super) struct Stream {
     /// Returned by the next poll, after the transactions that preceded it.
     failure: Option<Error>,
     heartbeat: Heartbeat,
+    signals: Option<SignalReader>,
+    /// A request from the signal topic, which waits for the open transaction to end.
+    waiting: Option<Arc<Request>>,
     /// The signals of the last transaction, and the snapshot for the first of them.
     requests: VecDeque<Arc<Request>>,
     snapshot: Option<Box<Snapshot>>,
@@ -111,6 +115,8 @@ impl Stream {
             stored_history: StoredHistory::new(context.clone(), settings.partition.clone()),
             heartbeat: settings.heartbeat.clone(),
             gtid_filter: settings.gtid_filter.clone(),
+            signals: SignalReader::open(settings.signal_topic.as_ref(), &context).await?,
+            waiting: None,
             requests: VecDeque::new(),
             snapshot: None,
             is_paused: false,
@@ -152,6 +158,7 @@ impl Stream {
         if let Some(error) = self.failure.take() {
             return Err(error);
         }
+        self.read_signal().await?;
         if self.is_paused {
             return Box::pin(self.requested_rows()).await;
         }
@@ -194,6 +201,25 @@ impl Stream {
         Ok(records)
     }
 
+    /// Pauses between two transactions if the signal topic has a request.
+    async fn read_signal(&mut self) -> Result<()> {
+        if let Some(signals) = &mut self.signals
+            && self.waiting.is_none()
+            && !self.is_paused
+        {
+            self.waiting = signals.next().await?;
+        }
+        if self.is_signal_due() && self.records.is_empty() {
+            self.requests.extend(self.waiting.take());
+            self.is_paused = true;
+        }
+        Ok(())
+    }
+
+    fn is_signal_due(&self) -> bool {
+        self.waiting.is_some() && !self.in_transaction
+    }
+
     /// Returns the rest of the signals' transaction, and then the rows of their snapshots.
     async fn requested_rows(&mut self) -> Result<Vec<SourceRecord>> {
         if !self.records.is_empty() {
@@ -206,7 +232,9 @@ impl Stream {
         }
         let Some(request) = self.requests.front().cloned() else {
             (self.is_paused, self.reported) = (false, None);
-            self.commit()?;
+            if self.in_transaction {
+                self.commit()?;
+            }
             return Ok(Vec::new());
         };
         let snapshot = match &mut self.snapshot {
@@ -251,6 +279,9 @@ impl Stream {
             if let Some(event) = self.next_event()? {
                 bytes += event.data.len();
                 self.apply(&event).await?;
+                if self.is_signal_due() {
+                    break;
+                }
                 continue;
             }
             // Once there are records, only what has already arrived is added.

@@ -12,6 +12,7 @@ use crate::common::cdc::config::{SnapshotMode, key, patterns};
 use crate::common::cdc::heartbeat::{self, Heartbeat};
 use crate::common::cdc::include_exclude::{self, Selection};
 use crate::common::cdc::signal;
+use crate::common::cdc::signal_topic::{self, SignalTopic};
 use crate::common::cdc::transaction_metadata::{self, TransactionMetadata};
 use crate::common::cdc::types::Decimals;
 use crate::common::config_keys::joined;
@@ -25,6 +26,7 @@ pub(super) const KEYS: &[ConfigKey] = joined!(
     logical_message::KEYS,
     include_exclude::KEYS,
     signal::KEYS,
+    signal_topic::KEYS,
     heartbeat::KEYS,
     transaction_metadata::KEYS
 );
@@ -144,6 +146,7 @@ pub(super) struct Settings {
     pub(super) selection: Selection,
     pub(super) messages: Messages,
     pub(super) heartbeat: Heartbeat,
+    pub(super) signal_topic: Option<SignalTopic>,
     pub(super) transactions: TransactionMetadata,
 }
 
@@ -211,6 +214,7 @@ impl Settings {
                 || matches!(&*word("snapshot.mode"), "when_needed" | "always"),
             messages: Messages::of(config, &selection)?,
             heartbeat: Heartbeat::of(config, &selection.prefix),
+            signal_topic: SignalTopic::of(config, &selection.prefix)?,
             transactions: TransactionMetadata::of(config, &selection.prefix),
             selection,
         })

@@ -186,7 +186,7 @@ impl SourceTask for CaptureTask {
     }
 
     async fn commit(&mut self, offsets: &[(Arc<OffsetMap>, OffsetMap)]) -> Result<()> {
-        self.stored = offsets.last().and_then(|(_, offset)| position_of(offset)).unwrap_or(self.stored);
+        self.stored = offsets.iter().rev().find_map(|(_, offset)| position_of(offset)).unwrap_or(self.stored);
         if let Phase::Stream(stream) = &mut self.phase {
             stream.stored(self.stored);
         }

@@ -18,6 +18,7 @@ use super::wal_identity::{WalIdentity, parse_lsn};
 use crate::common::cdc::envelope;
 use crate::common::cdc::heartbeat::Heartbeat;
 use crate::common::cdc::signal::{COMMIT_WAIT, Request};
+use crate::common::cdc::signal_topic::SignalReader;
 use crate::common::cdc::transaction_metadata::TransactionMetadata;
 use crate::common::postgres::failed as postgres_failed;
 
@@ -179,6 +180,7 @@ pub(super) struct Stream {
     idle_due: Instant,
     publication_checked: Instant,
     heartbeat: Heartbeat,
+    signals: Option<SignalReader>,
     transactions: TransactionMetadata,
     /// The signals of the last transaction, and the snapshot for the first of them.
     requests: VecDeque<Arc<Request>>,
@@ -198,6 +200,7 @@ impl Stream {
         };
         Ok(Self {
             log,
+            signals: SignalReader::open(settings.signal_topic.as_ref(), &session.context).await?,
             session,
             heartbeat: settings.heartbeat.clone(),
             transactions: settings.transactions.clone(),
@@ -226,6 +229,9 @@ impl Stream {
 
     /// Returns the next changes, or none after the poll interval.
     pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
+        if let Some(signals) = self.signals.as_mut().filter(|_| self.requests.is_empty()) {
+            self.requests.extend(signals.next().await?);
+        }
         if self.is_paused() {
             return Box::pin(self.requested_rows()).await;
         }

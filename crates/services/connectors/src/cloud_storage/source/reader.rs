@@ -1,10 +1,13 @@
 //! The records of one object.
 
 use std::fs::File;
-use std::io::{BufRead, Read, Seek};
+use std::io::{BufRead, BufReader, Read, Seek};
 use std::path::Path;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use connect::{ConnectRecord, Error, Result, Schema, SchemaAndValue, SchemaRef, Value};
+use ring::digest::{Context, SHA256};
 
 use super::object_selection::Routed;
 use crate::common::avro_reader::AvroReader;
@@ -65,6 +68,17 @@ impl Downloaded<'_> {
         })
     }
 
+    fn digest(&self) -> std::io::Result<String> {
+        let (mut input, mut digest) = (BufReader::new(&self.file), Context::new(&SHA256));
+        input.rewind()?;
+        while let chunk @ [_, ..] = input.fill_buf()? {
+            let length = chunk.len();
+            digest.update(chunk);
+            input.consume(length);
+        }
+        Ok(STANDARD.encode(digest.finish()))
+    }
+
     fn count(&self) -> Result<u64> {
         let (mut values, mut count) = (self.values()?, 0);
         while values.next().map_err(|error| error.within(format!("record {}", count + 1)))?.is_some() {
@@ -107,6 +121,8 @@ impl Values {
 }
 
 pub(super) struct Reader {
+    /// The SHA-256 of the object.
+    pub(super) digest: String,
     values: Values,
     /// The objects with the keys and the headers.
     companions: [Option<Values>; 2],
@@ -143,7 +159,12 @@ impl Reader {
             }
             *reader = Some(part.values()?);
         }
-        Ok(Some(Self { values: main.values()?, companions, deferred: None }))
+        Ok(Some(Self {
+            digest: main.digest().map_err(read_failed)?,
+            values: main.values()?,
+            companions,
+            deferred: None,
+        }))
     }
 
     /// Makes the next call return this error.

@@ -250,3 +250,20 @@ async fn tombstones_are_restored_in_their_place() {
         assert_eq!(restored, ["0", "null", "2", "3"].map(|value| format!("t Some(0) k {value}")));
     }
 }
+
+#[tokio::test]
+async fn a_new_version_with_the_same_content_is_not_read_again() {
+    let bucket = Bucket::new();
+    let touch = |seconds| {
+        let file = std::fs::File::open(bucket.folder.path().join("topics/a.json")).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
+    };
+    bucket.put("a.json", "1 2");
+    bucket.take(&mut *bucket.task(&GENERIC).await, 1).await.unwrap();
+    touch(1);
+    let mut task = bucket.task(&GENERIC).await;
+    assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), ["one None null 2"]);
+    touch(2);
+    bucket.put("b.json", "3");
+    assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), ["two None null 3"]);
+}

@@ -3,9 +3,10 @@
 use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
 use connect::{Error, Result};
 
+use crate::common::aws::Role;
 use crate::common::config_keys::{joined, key};
 use crate::common::object_sink::Backend;
-use crate::common::object_storage::{self, Encryption, Store};
+use crate::common::object_storage::{self, Extras, Store};
 
 const S3: &[ConfigKey] = &[
     key("aws.s3.bucket.name", Type::String, "The bucket.").default(""),
@@ -19,6 +20,13 @@ const S3: &[ConfigKey] = &[
     key("aws.access.key.id", Type::Password, "The access key id; taken from the environment if unset.")
         .default(""),
     key("aws.secret.access.key", Type::Password, "The secret access key.").default(""),
+    key("aws.sts.role.arn", Type::String, "An IAM role to assume.").default(""),
+    key("aws.sts.role.session.name", Type::String, "The role's session name.").default(""),
+    key("aws.sts.role.external.id", Type::String, "The role's external id.").default(""),
+    key("aws.sts.role.session.duration", Type::Int, "The seconds for which its credentials last.")
+        .default("3600")
+        .validator(Validator::Between(900, 43_200)),
+    key("aws.sts.config.endpoint", Type::String, "The STS endpoint; by default the region's.").default(""),
     key("aws.s3.sse.algorithm", Type::String, "Server-side encryption.")
         .default("")
         .validator(Validator::OneOf(&["", "AES256", "aws:kms", "aws:kms:dsse"])),
@@ -116,8 +124,18 @@ pub(super) fn store(config: &Config) -> Result<Store> {
         ("aws.secret.access.key", "aws.secret.access.key"),
     ];
     let properties = names.map(|(own, common)| (common.to_owned(), config.string(own).to_owned())).into();
+    let [arn, session, external_id, endpoint] =
+        ["role.arn", "role.session.name", "role.external.id", "config.endpoint"]
+            .map(|name| config.string(&format!("aws.sts.{name}")));
+    let role = Role {
+        arn,
+        session,
+        external_id,
+        endpoint,
+        seconds: config.size("aws.sts.role.session.duration") as u64,
+    };
     object_storage::open(
         &Config::parse(&[object_storage::KEYS], &properties)?,
-        Encryption { algorithm: config.string("aws.s3.sse.algorithm"), key: "" },
+        Extras { algorithm: config.string("aws.s3.sse.algorithm"), role: Some(role), ..Extras::default() },
     )
 }

@@ -128,3 +128,37 @@ async fn records_of_a_failed_flush_or_a_lost_partition_are_dropped() {
     task.flush(&offsets).await.unwrap();
     assert_eq!(files(folder.path()), [("t-1-0".to_owned(), b"0".to_vec())].into());
 }
+
+#[tokio::test]
+async fn uploads_use_the_credentials_of_the_assumed_role() {
+    let (url, requests) = crate::common::testing::http_server_with_headers(|line, headers, body| {
+        let is_signed = |part| headers["authorization"].to_str().unwrap().contains(part);
+        let credentials = "<AccessKeyId>temporary</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken>";
+        if line == "POST /" && is_signed("=own/") && is_signed("/sts/") && body.ends_with(b"&ExternalId=a%26b") {
+            (200, credentials.to_owned())
+        } else if is_signed("=temporary/") && headers["x-amz-security-token"] == "t" {
+            (200, String::new())
+        } else {
+            (403, "<Message>not trusted</Message>".to_owned())
+        }
+    }).await;
+    let open = |external_id| {
+        let settings = crate::common::testing::properties(&[
+            ("aws.s3.endpoint", &url),
+            ("aws.sts.config.endpoint", &url),
+            ("aws.s3.bucket.name", "b"),
+            ("aws.access.key.id", "own"),
+            ("aws.secret.access.key", "s"),
+            ("aws.sts.role.arn", "arn:aws:iam::1:role/r"),
+            ("aws.sts.role.external.id", external_id),
+        ]);
+        config::store(&config::parse(&S3, &settings).unwrap()).unwrap()
+    };
+    let store = open("a&b");
+    for name in ["one", "two"] {
+        store.put(name, vec![1]).await.unwrap();
+    }
+    assert_eq!(requests.lock().unwrap().len(), 3);
+    let error = open("other").put("one", vec![1]).await.unwrap_err();
+    assert!(!error.is_retriable() && error.to_string().contains("not trusted"), "{error}");
+}

@@ -4,6 +4,8 @@ use connect::{Error, OffsetChanges, OffsetMap, Result};
 
 /// The key of the source partition: `{"server": "shop"}`.
 pub(crate) const SERVER: &str = "server";
+/// The second key of the source partition for the position in a signal topic.
+pub(crate) const SIGNAL_TOPIC: &str = "signal_topic";
 
 /// Checks the offsets that a user sets: each partition names a server, and `parse` accepts each offset.
 pub(crate) fn check_offsets<T>(
@@ -15,7 +17,7 @@ pub(crate) fn check_offsets<T>(
         if !partition.contains_key(SERVER) {
             return Err(Error::fatal("Partition objects should contain the key 'server'"));
         }
-        offset.as_ref().map(&parse).transpose()?;
+        offset.as_ref().filter(|_| !partition.contains_key(SIGNAL_TOPIC)).map(&parse).transpose()?;
     }
     Ok(true)
 }

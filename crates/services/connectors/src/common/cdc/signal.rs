@@ -49,8 +49,13 @@ impl Request {
     pub(crate) fn of(row: &Row) -> Option<Self> {
         let [id, kind, data] =
             [0, 1, 2].map(|index| row.value.values().get(index).unwrap_or(&Value::Null).to_string());
-        let request = match &*kind {
-            "execute-snapshot" => Self::parse(&id, &data),
+        Self::new(&id, &kind, &data)
+    }
+
+    /// Like [`Self::of`], for a signal from any channel.
+    pub(super) fn new(id: &str, kind: &str, data: &str) -> Option<Self> {
+        let request = match kind {
+            "execute-snapshot" => Self::parse(id, data),
             "log" => {
                 tracing::info!(signal = id, "{data:.1000}");
                 return None;

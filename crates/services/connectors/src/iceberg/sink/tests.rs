@@ -258,3 +258,26 @@ async fn new_fields_become_columns_but_a_bad_record_changes_nothing() {
     );
     assert_eq!(lake.state.lock().unwrap().metadata["schemas"].as_array().unwrap().len(), 2);
 }
+
+#[tokio::test]
+async fn requests_to_the_catalog_can_be_signed() {
+    let (url, _) = crate::common::testing::http_server_with_headers(|_, headers, _| {
+        let is_signed =
+            format!("{:?}", headers.get("authorization")).contains("/eu-west-1/glue/aws4_request");
+        (if is_signed { 200 } else { 403 }, "{}".to_owned())
+    })
+    .await;
+    for is_enabled in [true, false] {
+        let settings = [
+            ("uri", &*url),
+            ("rest.sigv4-enabled", &is_enabled.to_string()),
+            ("rest.signing-name", "glue"),
+            ("rest.signing-region", "eu-west-1"),
+            ("rest.access-key-id", "a"),
+            ("rest.secret-access-key", "s"),
+        ]
+        .map(|(name, value)| (format!("iceberg.catalog.{name}"), value.to_owned()));
+        let config = Config::parse(&[KEYS], &settings.into()).unwrap();
+        assert_eq!(catalog::Catalog::open(&config).await.is_ok(), is_enabled);
+    }
+}

@@ -56,6 +56,7 @@ impl Batches {
                 && if is_delete { mapping.form.fits_key(record) } else { mapping.form.fits(record) }
         };
         if !self.mapping.as_ref().is_some_and(fits) {
+            check_unwrapped(&record.record.value.value)?;
             let (topic, form) = (record.record.topic.clone(), columns.form(record)?);
             let (table, targets) = structure.prepare(&structure.table_of(&topic), &form, database).await?;
             let targets = targets
@@ -96,6 +97,19 @@ impl Batches {
     pub(super) fn finish(self) -> Vec<Changes> {
         self.statements
     }
+}
+
+/// Refuses the envelope of `JsonConverter`, which would become a row with the columns `schema` and `payload`.
+fn check_unwrapped(value: &Value) -> Result<()> {
+    let kind = value.field("schema").and_then(|schema| schema.field("type")?.as_str());
+    if kind == Some("struct")
+        && matches!(value, Value::Map(map) if map.len() == 2 && map.contains_key("payload"))
+    {
+        return Err(connect::Error::data(
+            "the value is a schema with a payload: set value.converter=JsonConverter and value.converter.schemas.enable=true",
+        ));
+    }
+    Ok(())
 }
 
 impl Mapping {

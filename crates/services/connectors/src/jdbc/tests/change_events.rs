@@ -134,3 +134,11 @@ async fn captured_values_are_neither_reversed_nor_cut() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_schema_with_its_payload_is_not_a_row() {
+    let Some(place) = Place::postgres().await else { return };
+    let envelope = record(0, "1", r#"{"schema": {"type": "struct"}, "payload": {"id": 1}}"#);
+    let error = place.sink(&[("auto.create", "true")]).await.unwrap().put(&[envelope]).await.unwrap_err();
+    assert!(error.to_string().contains("schemas.enable=true"), "{error}");
+}
