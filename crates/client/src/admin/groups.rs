@@ -110,21 +110,25 @@ impl Admin {
             types_filter: types.iter().map(ToString::to_string).collect(),
         };
         self.cluster.retry("asking for metadata", || async { self.cluster.refresh().await }).await?;
+        self.cluster.retry("listing groups", || self.list_groups_once(&request, types)).await
+    }
+
+    /// A retry asks all brokers again, because the groups of one that has failed move to the others.
+    async fn list_groups_once(
+        &self,
+        request: &ListGroupsRequest,
+        types: &[GroupType],
+    ) -> Result<Vec<GroupListing>> {
         let mut groups = Vec::new();
         for (node, broker) in &self.cluster.metadata().brokers {
-            let attempt = || async { list(&self.cluster, *node, &request, types).await };
-            let listed =
-                self.cluster.retry("listing groups", attempt).await.map_err(|error| match error {
-                    Error::Refused { code, message } => {
-                        let at = format!(
-                            "{} (id: {node} rack: {} isFenced: false)",
-                            broker.address(),
-                            rack(broker)
-                        );
-                        Error::Refused { code, message: format!("Error listing groups on {at}: {message}") }
-                    }
-                    error => error,
-                })?;
+            let listed = list(&self.cluster, *node, request, types).await.map_err(|error| match error {
+                Error::Refused { code, message } => {
+                    let at =
+                        format!("{} (id: {node} rack: {} isFenced: false)", broker.address(), rack(broker));
+                    Error::Refused { code, message: format!("Error listing groups on {at}: {message}") }
+                }
+                error => error,
+            })?;
             groups.extend(listed.into_iter().map(listing));
         }
         Ok(groups)

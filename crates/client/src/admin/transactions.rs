@@ -82,15 +82,20 @@ impl Admin {
             ..ListTransactionsRequest::default()
         };
         self.cluster.refresh().await?;
+        self.cluster.retry("listing transactions", || self.list_transactions_once(&request)).await
+    }
+
+    /// A retry asks all brokers again, because the transactions of one that has failed move to the others.
+    async fn list_transactions_once(
+        &self,
+        request: &ListTransactionsRequest,
+    ) -> Result<Vec<TransactionListing>> {
         let brokers: Vec<NodeId> = self.cluster.metadata().brokers.keys().copied().collect();
         let mut listed = Vec::new();
         for coordinator in brokers {
-            let response = self.cluster.retry("listing transactions", || async {
-                let response = self.cluster.call(coordinator, &request).await?;
-                Error::check(response.error_code, None)?;
-                Ok(response)
-            });
-            listed.extend(response.await?.transaction_states.into_iter().map(|state| TransactionListing {
+            let response = self.cluster.call(coordinator, request).await?;
+            Error::check(response.error_code, None)?;
+            listed.extend(response.transaction_states.into_iter().map(|state| TransactionListing {
                 transactional_id: state.transactional_id,
                 coordinator,
                 producer_id: ProducerId(state.producer_id),
