@@ -30,8 +30,11 @@ impl Connection {
 
     /// The names and the rows of the last result, or the code and the message of an error.
     async fn run(&self, sql: &str) -> Result<(String, String), (String, String)> {
-        let messages =
-            tokio::time::timeout(PATIENCE, self.0.simple_query(sql)).await.expect(sql).map_err(|error| {
+        // Unoptimized, the spilling join of one key takes a minute of CPU time on a slow machine.
+        let messages = tokio::time::timeout(4 * PATIENCE, self.0.simple_query(sql))
+            .await
+            .expect(sql)
+            .map_err(|error| {
                 let error = error.as_db_error().unwrap_or_else(|| panic!("{sql}: {error}"));
                 (error.code().code().to_owned(), error.message().to_owned())
             })?;
