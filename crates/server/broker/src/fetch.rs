@@ -175,25 +175,16 @@ impl Fetch {
         if node.0 < 0 {
             return;
         }
-        let is_active = || {
-            broker.image().broker(node).is_some_and(|follower| {
-                follower.is_active() && (epoch == BrokerEpoch::NONE || follower.epoch == epoch)
-            })
-        };
-        let mut is_alive = is_active();
+
         for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
             let Some(handle) = &found.handle else { continue };
             self.open.news.iter().for_each(|changes| handle.shared.watch(changes));
             if found.matches_log() && partition.current_leader_epoch == handle.shared.leader_epoch() {
                 let (offset, log_start) = (partition.fetch_offset, partition.log_start_offset);
-                let fetched = Fetched { node, epoch, offset, log_start, is_alive };
+                // The shard checks the metadata when it expands the ISR. A verdict from here could be stale for
+                // good, because a session does not report an idle partition again.
+                let fetched = Fetched { node, epoch, offset, log_start, is_alive: true };
                 handle.shard.submit_one(Op::Fetched(handle.slot, partition.current_leader_epoch, fetched));
-                // If the follower was unfenced meanwhile, the shard may have heard that before this fetch. A session does not
-                // report an idle partition again, so the follower would never rejoin its ISR.
-                if !is_alive && is_active() {
-                    is_alive = true;
-                    handle.shard.submit_one(Op::IsAlive(node, epoch));
-                }
             }
         }
     }

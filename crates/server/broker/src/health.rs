@@ -288,7 +288,10 @@ fn missing_logs(broker: &Broker, image: &Image) -> Option<String> {
     let is_assigned = |partition: &Partition| partition.replicas.contains(&broker.node());
     let mut names = Vec::new();
     // A failed directory has its own finding.
-    for topic in image.topics().filter(|_| broker.log_dirs().iter().all(|dir| dir.is_online())) {
+    if !broker.log_dirs().iter().all(|dir| dir.is_online()) {
+        return None;
+    }
+    for topic in image.topics() {
         for (index, _) in topic.partitions.iter().filter(|(_, partition)| is_assigned(partition)) {
             // A newer image may have removed it.
             if broker.hosted(topic.id, *index).is_none()

@@ -40,7 +40,7 @@ pub struct Fetched {
     pub offset: Offset,
     /// The follower's log start offset.
     pub log_start: Offset,
-    /// Whether the metadata shows this broker epoch as unfenced and not in controlled shutdown.
+    /// If false, the follower may not join the ISR before [`Followers::is_alive`] is called.
     pub is_alive: bool,
 }
 
