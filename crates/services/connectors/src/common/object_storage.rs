@@ -110,6 +110,7 @@ impl Store {
         Ok(Self::Objects(Box::new(builder.with_retry(retries()).build().map_err(unusable)?)))
     }
 
+    #[cfg(any(test, feature = "iceberg"))]
     pub(crate) async fn get(&self, name: &str) -> Result<Vec<u8>> {
         match self {
             Self::Folder(folder) => std::fs::read(allowed(folder, name)?)

@@ -121,7 +121,7 @@ impl Values {
 }
 
 pub(super) struct Reader {
-    /// The SHA-256 of the object.
+    /// The SHA-256 of the object, followed by those of its companions.
     pub(super) digest: String,
     values: Values,
     /// The objects with the keys and the headers.
@@ -143,7 +143,7 @@ impl Reader {
         let main = Downloaded { file, name: &object.name, format, splits_array: !is_backup, separator };
         // With different counts, values would be sent with the keys of other records.
         let count = if object.keys.is_some() || object.headers.is_some() { main.count()? } else { 0 };
-        let mut companions = [None, None];
+        let (mut companions, mut digest) = ([None, None], main.digest().map_err(read_failed)?);
         for (reader, companion) in companions.iter_mut().zip([&object.keys, &object.headers]) {
             let Some(companion) = companion else { continue };
             let format = match companion.name.trim_end_matches(".gz").rsplit('.').next() {
@@ -157,14 +157,10 @@ impl Reader {
             if own != count {
                 return Err(Error::data(format!("it has {count} records, but {} has {own}", part.name)));
             }
+            digest += &part.digest().map_err(read_failed)?;
             *reader = Some(part.values()?);
         }
-        Ok(Some(Self {
-            digest: main.digest().map_err(read_failed)?,
-            values: main.values()?,
-            companions,
-            deferred: None,
-        }))
+        Ok(Some(Self { digest, values: main.values()?, companions, deferred: None }))
     }
 
     /// Makes the next call return this error.

@@ -25,6 +25,12 @@ impl Bucket {
         std::fs::write(self.folder.path().join("topics").join(name), content).unwrap();
     }
 
+    /// Gives an object a new version.
+    fn touch(&self, name: &str, seconds: u64) {
+        let file = std::fs::File::open(self.folder.path().join("topics").join(name)).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
+    }
+
     async fn task(&self, more: &[(&str, &str)]) -> Box<dyn SourceTask> {
         let own = [
             ("store.url", &*self.url),
@@ -254,16 +260,28 @@ async fn tombstones_are_restored_in_their_place() {
 #[tokio::test]
 async fn a_new_version_with_the_same_content_is_not_read_again() {
     let bucket = Bucket::new();
-    let touch = |seconds| {
-        let file = std::fs::File::open(bucket.folder.path().join("topics/a.json")).unwrap();
-        file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
-    };
+
     bucket.put("a.json", "1 2");
     bucket.take(&mut *bucket.task(&GENERIC).await, 1).await.unwrap();
-    touch(1);
+    bucket.touch("a.json", 1);
     let mut task = bucket.task(&GENERIC).await;
     assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), ["one None null 2"]);
-    touch(2);
+    bucket.touch("a.json", 2);
     bucket.put("b.json", "3");
     assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), ["two None null 3"]);
+}
+
+#[tokio::test]
+async fn a_backup_with_the_same_values_and_other_keys_is_read_again() {
+    let bucket = Bucket::new();
+    std::fs::create_dir(bucket.folder.path().join("topics/t")).unwrap();
+    for key in [1, 2] {
+        bucket.put("t/t+0+0.keys.json", &key.to_string());
+        bucket.put("t/t+0+0.json", "7");
+        bucket.touch("t/t+0+0.json", key);
+        assert_eq!(
+            bucket.take(&mut *bucket.task(&[]).await, 1).await.unwrap(),
+            [format!("t Some(0) {key} 7")]
+        );
+    }
 }
