@@ -67,7 +67,8 @@ class Engine:
 class Container:
     def __init__(self, engine, number, names, environment, volumes, read_only):
         self.config, self.names, self.read_only, self.process = engine.config, names, read_only, None
-        self.environment = dict(entry.split("=", 1) for entry in self.config["env"]) | environment
+        self.image_environment = dict(entry.split("=", 1) for entry in self.config["env"])
+        self.environment = self.image_environment | environment
         self.network, self.address = f"c{uuid.uuid4().hex[:8]}", f"10.88.0.{number + 2}"
         self.root, self.log = engine.directory / f"root-{number}", engine.directory / f"log-{number}"
         self.root.mkdir()

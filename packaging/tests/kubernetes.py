@@ -124,7 +124,7 @@ class Kubelet:
         for volume in pod["spec"]["volumes"]:
             for item in volume.get("secret", {}).get("items", []):
                 (mounts[volume["name"]] / item["path"]).write_text(secret(volume["secret"]["secretName"], item["key"]))
-        container.environment |= environment
+        container.environment = container.image_environment | environment
         container.start([expand(word, environment) for word in spec["command"] + spec.get("args", [])])
         self.started.add(pod["metadata"]["uid"])
 

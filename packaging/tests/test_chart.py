@@ -117,7 +117,8 @@ def test_a_rolling_update_of_a_secured_cluster_fails_no_write_from_outside(insta
     print(f"{len(load.result())} writes")
 
 
-@pytest.mark.parametrize("values", [TLS, {"controllerCount": 1}, {"clusterId": "MkU3OEVBNTcwNTJENDM2Qg"}, {"controllers": {"separate": True}}])
+@pytest.mark.parametrize("values", [TLS, {"controllerCount": 1}, {"clusterId": "MkU3OEVBNTcwNTJENDM2Qg"}, {"controllers": {"separate": True}},
+                                    {"config": {"log.dirs": "/var/lib/kafka/data/other"}}])
 def test_an_upgrade_that_would_split_the_cluster_is_refused(install, values):
     install({})
     with pytest.raises(AssertionError, match="install another release"):
@@ -126,7 +127,8 @@ def test_an_upgrade_that_would_split_the_cluster_is_refused(install, values):
 
 def test_removing_a_broker_or_the_logins_is_refused(install):
     install(SECURED | {"replicaCount": 5})
-    for values, cause in [(SECURED | {"decommissioned": [4]}, "removes broker 3"), (TLS, "SASL cannot be turned off")]:
+    for values, cause in [(SECURED | {"decommissioned": [4]}, "removes broker 3"), (TLS, "SASL cannot be turned off"),
+                          (SECURED | {"tls": TLS["tls"] | {"subject": "CN=other"}}, "list both subjects")]:
         with pytest.raises(AssertionError, match=cause):
             install(values)
     install(SECURED | {"decommissioned": [3, 4], "config": {"super.users": "User:alice;User:admin; User:CN=ottla-node"}})
@@ -151,7 +153,8 @@ def test_three_nodes_survive_the_loss_of_one(install, engine):
 
 def test_values_reach_the_nodes(install, engine):
     config = {"log.retention.bytes": 10_000_000_000, "broker.rack": "it's $(POD_NAME)", "delete.topic.enable": False}
-    install({"replicaCount": 2, "controllerCount": 1, "config": config})
+    for _ in range(2):
+        install({"replicaCount": 2, "controllerCount": 1, "config": config | {"log.dirs": "/var/lib/kafka/data/own"}})
     _, pod = Kubelet(engine).roll_out()
     configs = pod.execute("kafka-configs", "--bootstrap-server", "localhost:9092", "--describe", "--all", "--broker", "1")
     for line in ("log.retention.bytes=10000000000", "broker.rack=it's $(POD_NAME)", "delete.topic.enable=false", "process.roles=broker"):
@@ -162,6 +165,8 @@ def test_values_reach_the_nodes(install, engine):
     (SECURED | {"config": {"super.users": "User:admin"}}, "CN=ottla-node"), ({"config": {"log.dirs": "/tmp/kafka-logs"}}, "log.dirs"),
     ({"config": {"node.id": 1}}, "node.id"), ({"external": {"type": "NodePort"}}, "external.host"), ({"tls": {"subject": "CN=a"}}, "tls.subject"),
     ({"controllers": {"size": "9Gi"}}, "controllers.separate"), ({"services": ["sql"]}, "resources.limits.memory"),
+    ({"config": {"rsm.config.storage.root": "/tmp/a"}}, "storage.root"), ({"extraEnv": [{"name": "KAFKA_LOG_DIRS", "value": "/tmp"}]}, "log.dirs"),
+    (TLS | SERVICES, "console and proxy"), ({"config": {"log.dir": "/a"}}, "no effect"),
     ({"replicas": 5}, "replicas"), ({"replicaCount": 1}, "controllerCount"), ({"sasl": {"secretName": "a"}}, "tls.secretName"),
     ({"external": {"host": "k{id}.test"}}, "sasl.secretName"), (SECURED | {"external": {"host": "k.test"}}, "own load balancer"),
 ])

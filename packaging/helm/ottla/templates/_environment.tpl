@@ -11,7 +11,7 @@
 - {name: CLUSTER_ID, value: {{ include "ottla.clusterId" . | quote }}}
 - {name: KAFKA_CONTROLLER_QUORUM_VOTERS, value: {{ include "ottla.voters" . | quote }}}
 - {name: KAFKA_CONTROLLER_LISTENER_NAMES, value: CONTROLLER}
-- {name: KAFKA_LOG_DIRS, value: /var/lib/kafka/data/log}
+- {name: KAFKA_LOG_DIRS, value: {{ include "ottla.logDir" . }}}
 - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "{{ $replicas }}"}
 - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "{{ $inSync }}"}
 - {name: KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR, value: "{{ $replicas }}"}

@@ -59,3 +59,20 @@ postgres: 8432
 {{- define "ottla.clusterId" -}}
 {{ .Values.clusterId | default (printf "%sA" (printf "%s/%s" .Release.Namespace .Release.Name | sha256sum | trunc 21)) }}
 {{- end -}}
+
+{{- define "ottla.logDir" -}}
+/var/lib/kafka/data/log
+{{- end -}}
+
+{{/* The settings that name a data directory, as JSON, given a pod's `env` and its `config`. */}}
+{{- define "ottla.directories" -}}
+{{- $all := dict "log.dirs" (include "ottla.logDir" .) }}
+{{- range .env }}
+{{- if and .value (hasPrefix "KAFKA_" .name) }}
+{{- $_ := set $all (trimPrefix "KAFKA_" .name | trimPrefix "CFG_" | lower | replace "_" ".") .value }}
+{{- end }}
+{{- end }}
+{{- $all = mergeOverwrite $all (.config | default dict) }}
+{{- $all = merge $all (dict "metadata.log.dir" (get $all "log.dirs" | splitList "," | first | trim)) }}
+{{- pick $all "log.dirs" "metadata.log.dir" "rsm.config.storage.root" | toJson }}
+{{- end -}}

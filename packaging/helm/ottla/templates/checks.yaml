@@ -11,6 +11,8 @@
 {{- fail "external.sourceRanges needs external.type=LoadBalancer" }}
 {{- else if and $v.services (not (($v.resources).limits).memory) (not (hasKey ($v.config | default dict) "ottla.services.memory.bytes")) }}
 {{- fail "services needs resources.limits.memory, or they could take the whole node's memory" }}
+{{- else if and $v.tls.secretName (not $v.sasl.secretName) (or (has "console" $v.services) (has "proxy" $v.services)) }}
+{{- fail "with TLS, the services console and proxy need sasl.secretName" }}
 {{- else if and $v.serviceAccount.annotations (not $v.serviceAccount.create) }}
 {{- fail "serviceAccount.annotations needs serviceAccount.create" }}
 {{- else if and (or $v.networkPolicy.clients $v.networkPolicy.metrics) (not $v.networkPolicy.enabled) }}
@@ -26,14 +28,23 @@
 {{- range $key, $value := $v.config }}
 {{- if has $key (list "node.id" "broker.id") }}
 {{- fail (printf "config cannot set %s, which follows from the pod's name" $key) }}
-{{- else if and (has $key (list "log.dirs" "metadata.log.dir")) (regexMatch "(^|,) */tmp(/|,|$)" (toString $value)) }}
-{{- fail (printf "%s is in /tmp, which is deleted with the pod" $key) }}
+{{- else if eq $key "log.dir" }}
+{{- fail "log.dir has no effect, because the chart sets log.dirs" }}
+{{- else if and (eq $key "ottla.services") $v.services }}
+{{- fail "the config ottla.services would replace the value services" }}
 {{- else if and (eq $key "super.users") $v.sasl.secretName }}
 {{- range list "admin" $v.tls.subject }}
 {{- if not (has (printf "User:%s" .) (regexSplit " *; *" (trim $value) -1)) }}
 {{- fail (printf "super.users replaces the chart's list, so it must include User:%s" .) }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{- $directories := include "ottla.directories" (dict "env" $v.extraEnv "config" $v.config) | fromJson }}
+{{- range $key, $value := $directories }}
+{{- if regexMatch "(^|,) */tmp(/|,|$)" $value }}
+{{- fail (printf "%s is in /tmp, which is deleted with the pod" $key) }}
 {{- end }}
 {{- end }}
 
@@ -49,6 +60,19 @@
 {{- fail "clusterId cannot change: install another release and mirror into it" }}
 {{- else if and (hasKey $installed "ADMIN_PASSWORD") (not $v.sasl.secretName) }}
 {{- fail "SASL cannot be turned off: install another release and mirror into it" }}
+{{- end }}
+{{- if and $installed.KAFKA_SUPER_USERS (not (hasKey $v.config "super.users")) (not (hasSuffix (printf ";User:%s" $v.tls.subject | replace "$" "$$") $installed.KAFKA_SUPER_USERS)) }}
+{{- fail "old and new pods would refuse each other: list both subjects in the config super.users before you change tls.subject" }}
+{{- end }}
+{{- $container := first .spec.template.spec.containers }}
+{{- $config := dict }}
+{{- range $container.args }}
+{{- $setting := splitn "=" 3 (replace "$$" "$" .) }}
+{{- $_ := set $config (default "" $setting._1) $setting._2 }}
+{{- end }}
+{{- $metadataDir := get (include "ottla.directories" (dict "env" $container.env "config" $config) | fromJson) "metadata.log.dir" }}
+{{- if ne $metadataDir (get $directories "metadata.log.dir") }}
+{{- fail (printf "the metadata is in %s, and the nodes would start empty elsewhere: install another release and mirror into it" $metadataDir) }}
 {{- end }}
 {{- range untilStep (int $v.replicaCount) (int .spec.replicas) 1 }}
 {{- if not (has (toString .) (toStrings $v.decommissioned)) }}
