@@ -12,7 +12,6 @@ const CONNECTOR_GUARDS: &[(&str, &[&str])] = &[
     ("column.mask.*", &[]),
     ("column.truncate.*", &[]),
     ("signal.data.collection", &[]),
-    ("signal.kafka.topic", &[]),
     ("signal.file", &[]),
     ("snapshot.select.statement.overrides*", &[]),
     ("snapshot.include.collection.list", &[]),
@@ -90,7 +89,6 @@ const CONNECTOR_GUARDS: &[(&str, &[&str])] = &[
     ("iceberg.catalog.s3.sse.*", &["none"]),
     ("iceberg.catalog.s3.remote-signing-enabled", &["false"]),
     ("iceberg.catalog.client.assume-role.*", &[]),
-    ("iceberg.catalog.rest.sigv4-enabled", &["false"]),
     // Spooldir
     ("csv.strict.quotes", &["false"]),
     ("csv.keep.carriage.return", &["false"]),

@@ -183,7 +183,17 @@ impl Running {
                 return Err(error);
             }
             Err(error) => self.skip(&object, None, 0, error)?,
-            Ok(None) => {}
+            Ok(None) => {
+                tracing::warn!(
+                    "{} was deleted or changed after it was listed; the next listing decides",
+                    object.name
+                );
+                // The later objects of its partition must not overtake it.
+                if object.partition.is_some() {
+                    self.queue
+                        .retain(|later| (&later.topic, later.partition) != (&object.topic, object.partition));
+                }
+            }
             Ok(Some(reader)) => {
                 let sent = self
                     .stored(&object, Some(&reader.digest))

@@ -225,6 +225,8 @@ pub(crate) struct ObjectSinkTask {
     has_base64_decimals: bool,
     companions: keys_and_headers::Formats,
     separator: Vec<u8>,
+    /// Whether the next value that contains the separator is logged.
+    checks_separator: bool,
     /// The tags that all objects have, if tagging is enabled.
     tags: Option<TagSet>,
     partitions: BTreeMap<TopicPartition, Partition>,
@@ -298,6 +300,8 @@ impl SinkTask for ObjectSinkTask {
         } else {
             b"\n".into()
         };
+        self.checks_separator =
+            matches!(self.format, Format::Raw | Format::RawGzip) && !self.separator.is_empty();
         let mut tags = TagSet::default();
         for pair in config.list("s3.object.tagging.key.value.pairs") {
             let (name, value) = pair.split_once(':').ok_or_else(|| {
@@ -387,6 +391,7 @@ impl ObjectSinkTask {
             has_base64_decimals: false,
             companions: keys_and_headers::Formats::default(),
             separator: Vec::new(),
+            checks_separator: false,
             tags: None,
             partitions: BTreeMap::new(),
         }
@@ -465,6 +470,13 @@ impl ObjectSinkTask {
             }
         };
         let object = &mut partition.objects[index];
+        if self.checks_separator
+            && let object_formats::Entry::Line(value) = &entry
+            && memchr::memmem::find(value, &self.separator).is_some()
+        {
+            self.checks_separator = false;
+            tracing::warn!(partition = %record.origin, offset = record.offset, "a value contains format.bytearray.separator, so readers will split it; use another separator or AvroFormat");
+        }
         object.body.add(entry, &self.separator);
         object.last = record.offset;
         if object.schema.is_none() && !is_tombstone {

@@ -172,7 +172,16 @@ impl Store {
                 let remote = |error| failed(&format!("read {name}"), &error);
                 let key = Key::parse(name).map_err(|error| Error::fatal(format!("{name}: {error}")))?;
                 let mut chunks = match store.get_opts(&key, GetOptions::default()).await {
-                    Ok(object) if object_version(&object.meta) == *version => object.into_stream(),
+                    Ok(object) if object_version(&object.meta) == *version => {
+                        check_encoding(
+                            name,
+                            object
+                                .attributes
+                                .get(&object_store::Attribute::ContentEncoding)
+                                .map_or("", AsRef::as_ref),
+                        )?;
+                        object.into_stream()
+                    }
                     Ok(_) | Err(object_store::Error::NotFound { .. }) => return Ok(None),
                     Err(error) => return Err(remote(error)),
                 };
@@ -241,6 +250,20 @@ impl Store {
 fn allowed(folder: &Path, name: &str) -> Result<PathBuf> {
     let path = folder.join(name);
     path_policy::check(&path).map(|()| path)
+}
+
+/// Refuses a compressed object whose name does not say so, because readers choose the decoder by the name.
+fn check_encoding(name: &str, encodings: &str) -> Result<()> {
+    let is_unhandled = |encoding: &str| match &*encoding.trim().to_ascii_lowercase() {
+        "gzip" | "x-gzip" => !name.ends_with(".gz") && !name.ends_with(".GZ"),
+        other => ["br", "compress", "deflate", "zstd"].contains(&other),
+    };
+    if encodings.split(',').any(is_unhandled) {
+        return Err(Error::data(format!(
+            "its Content-Encoding is {encodings:.100}, but only objects named *.gz are decompressed"
+        )));
+    }
+    Ok(())
 }
 
 /// Stores differ in whether they quote an ETag in listings.

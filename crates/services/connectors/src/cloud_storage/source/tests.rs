@@ -285,3 +285,14 @@ async fn a_backup_with_the_same_values_and_other_keys_is_read_again() {
         );
     }
 }
+
+#[tokio::test]
+async fn an_object_that_changes_after_the_listing_keeps_its_place() {
+    let bucket = Bucket::new();
+    std::fs::create_dir(bucket.folder.path().join("topics/t")).unwrap();
+    (0..3).for_each(|offset| bucket.put(&format!("t/t+0+{offset}.json"), &offset.to_string()));
+    let mut task = bucket.task(&[]).await;
+    bucket.take(&mut *task, 1).await.unwrap();
+    bucket.touch("t/t+0+1.json", 1);
+    assert_eq!(bucket.take(&mut *task, 2).await.unwrap(), ["t Some(0) null 1", "t Some(0) null 2"]);
+}
