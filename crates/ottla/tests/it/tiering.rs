@@ -5,6 +5,7 @@ mod repair;
 mod restore;
 mod restore_safety;
 mod rollback;
+mod services;
 mod tables;
 
 use std::collections::BTreeMap;

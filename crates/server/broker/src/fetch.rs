@@ -112,7 +112,7 @@ impl ParkedFetch {
             }
             // Report the positions again: the shard may have become leader only after the first report, and
             // an incremental fetch does not repeat unchanged partitions.
-            fetch.report_follower_positions(broker, &reads);
+            fetch.report_follower_positions(&reads);
         }
         if is_expired || fetch.is_satisfied(&reads) {
             wait.end();
@@ -155,7 +155,7 @@ impl Fetch {
         now: Now,
     ) -> Option<ParkedFetch> {
         let reads = self.read(broker, now);
-        self.report_follower_positions(broker, &reads);
+        self.report_follower_positions(&reads);
         // As in Kafka, a remote read has its own timeout, `remote.fetch.max.wait.ms`.
         let max_wait_ms =
             if reads.is_delayed { broker.config().remote_fetch_max_wait_ms } else { max_wait_ms };
@@ -170,7 +170,7 @@ impl Fetch {
     /// Reports a follower's fetch offsets to the shards, and subscribes its session to the partitions'
     /// changes. A fetch offset proves that the follower has all records below it, unless its log diverges or
     /// its leader epoch is not the current one.
-    fn report_follower_positions(&self, broker: &Broker, reads: &FetchReads) {
+    fn report_follower_positions(&self, reads: &FetchReads) {
         let (node, epoch) = (self.fetcher.replica, self.replica_epoch);
         if node.0 < 0 {
             return;

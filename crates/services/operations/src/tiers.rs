@@ -12,6 +12,7 @@ mod lost_offsets;
 mod restore;
 mod retrying_store;
 mod selection;
+mod service_records;
 mod store;
 mod takeover;
 

@@ -71,7 +71,7 @@ impl S3Options {
             None => credentials::of_profile(&variables)?,
         };
         if access_key.is_some() {
-            variables.retain(|name, _| !matches!(key_of(name), Some(Key::Token | Key::SkipSignature)));
+            variables = without_token(variables);
         }
         let mut builder =
             configure(AmazonS3Builder::new().with_checksum_algorithm(Checksum::SHA256), &variables)
@@ -122,6 +122,11 @@ fn variables() -> Variables {
         .collect()
 }
 
+fn without_token(mut variables: Variables) -> Variables {
+    variables.retain(|name, _| !matches!(key_of(name), Some(Key::Token | Key::SkipSignature)));
+    variables
+}
+
 fn key_of(variable: &str) -> Option<Key> {
     variable.starts_with("AWS_").then(|| variable.to_ascii_lowercase().parse().ok())?
 }
@@ -139,6 +144,11 @@ fn configure(builder: AmazonS3Builder, variables: &Variables) -> AmazonS3Builder
 /// A builder with the settings of the `AWS_*` variables. A caller that has credentials of its own uses [`S3Options`].
 pub fn s3() -> AmazonS3Builder {
     configure(AmazonS3Builder::new(), &variables()).with_http_connector(Connector(None))
+}
+
+/// Like [`s3`], for a caller that sets its own keys and whose uploads need no checksum.
+pub fn s3_without_token() -> AmazonS3Builder {
+    configure(AmazonS3Builder::new(), &without_token(variables())).with_http_connector(Connector(None))
 }
 
 /// Like [`s3`], with a given HTTP client.

@@ -47,6 +47,7 @@ fn topic_id(text: &str) -> Result<TopicId, String> {
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let (settings, backup_interval_ms) = settings(&command)?;
+    settings.warnings.iter().for_each(|warning| eprintln!("warning: {}", printable(warning, false)));
     // Opening the store would create it.
     if let Backend::Directory(root) = &settings.backend {
         let root = PathBuf::from(root);

@@ -84,7 +84,7 @@ pub(super) fn warning(name: &str) -> Option<String> {
     }
     let meant = nearest(name, BROKER.definitions.iter().map(|definition| definition.name));
     let meant = meant.map(|meant| format!("; did you mean {meant}?")).unwrap_or_default();
-    Some(format!("{name} is not a config of Kafka 4.3 and is ignored{meant}"))
+    Some(format!("{name} is not a config of Kafka 4.4 and is ignored{meant}"))
 }
 
 fn rule<T>(sentence: impl Into<String>) -> Result<T, ConfigError> {

@@ -237,7 +237,7 @@ fn unknown_names_are_named() {
         assert_eq!(node.warnings(), expect.into_iter().collect::<Vec<_>>());
     };
     check("num.partitions", None);
-    check("ssl.own.setting", Some("ssl.own.setting is not a config of Kafka 4.3 and is ignored"));
+    check("ssl.own.setting", Some("ssl.own.setting is not a config of Kafka 4.4 and is ignored"));
     check("listener.name.plaintext.max.connections", None);
     check("super.users", None);
     assert!(
@@ -248,10 +248,10 @@ fn unknown_names_are_named() {
     );
     check(
         "num.partition",
-        Some("num.partition is not a config of Kafka 4.3 and is ignored; did you mean num.partitions?"),
+        Some("num.partition is not a config of Kafka 4.4 and is ignored; did you mean num.partitions?"),
     );
     check("zookeeper.connect", Some("zookeeper.connect was removed in Kafka 4.0 and is ignored"));
-    check("zookeepers", Some("zookeepers is not a config of Kafka 4.3 and is ignored"));
+    check("zookeepers", Some("zookeepers is not a config of Kafka 4.4 and is ignored"));
     check(
         "inter.broker.protocol.version",
         Some("inter.broker.protocol.version was removed in Kafka 4.0 and is ignored"),

@@ -11,6 +11,17 @@ use crate::topic_identity::TopicIdentity;
 
 const TOPIC_ID: &str = "topic_id";
 
+/// Fails if `ottla restore` has marked an entry.
+fn check_not_restored(entry: Option<OffsetMap>) -> Result<Option<OffsetMap>> {
+    if entry.as_ref().is_some_and(|entry| entry.contains_key("restored")) {
+        return Err(Error::fatal(
+            "the cluster was restored from a backup, so new records may have the same offsets as others in this sink's output, \
+             which may be their only copy. Choose another destination, and then stop the connector and reset its offsets",
+        ));
+    }
+    Ok(entry)
+}
+
 impl Core {
     /// Notes the identities of newly assigned topics. For a sink that needs it, they are kept in the offset store.
     pub(super) async fn record_topics(
@@ -27,7 +38,8 @@ impl Core {
             self.context.set_topic_identity(topic, identity.clone());
             let Some(stored) = &stored else { continue };
             let key = OffsetMap::from_iter([("sink_topic".to_owned(), topic.into())]);
-            match stored.get(&key).and_then(|offset| offset.get(TOPIC_ID)?.as_str().map(TopicIdentity::from))
+            match check_not_restored(stored.get(&key))?
+                .and_then(|offset| offset.get(TOPIC_ID)?.as_str().map(TopicIdentity::from))
             {
                 Some(earlier) if earlier.is_same_log(&identity) => {}
                 Some(earlier) => {
@@ -55,7 +67,7 @@ impl Core {
             }
             let key = OffsetMap::from_iter([("sink_destination".to_owned(), name.into())]);
             let value = OffsetMap::from_iter([("id".to_owned(), id.into())]);
-            match store.read(connector).await?.get(&key) {
+            match check_not_restored(store.read(connector).await?.get(&key))? {
                 None => store.store(connector, vec![(key.into(), Some(value))]).await?,
                 Some(earlier) if earlier == value => {}
                 Some(_) => {

@@ -119,3 +119,44 @@ fn the_backup_follows_a_log_that_was_cut_and_repairs_its_objects() {
         matches!(verify(store.path()), (false, output) if output.contains("The store has no backup, although"))
     );
 }
+
+#[test]
+fn backups_continue_after_a_restore_without_tiered_topics() {
+    let store = tempfile::tempdir().unwrap();
+    let mut rig = start(store.path());
+    create(&rig, "t", TIERED);
+    create(&rig, "table", "--config cleanup.policy=compact");
+    await_backup(store.path());
+    rig.tool("kafka-topics --delete --topic t");
+    for value in ["first", "second"] {
+        put(&rig.address(1), "table", pairs([(value, value)]));
+        await_backup(store.path());
+        drop(rig);
+        rig = start(store.path());
+        let (is_restored, output) = restore(&rig, "--yes");
+        assert!(is_restored, "{output}");
+    }
+    assert_eq!(values(&rig, "table"), ["first", "second"]);
+}
+
+#[test]
+fn a_backup_is_stale_although_the_heartbeat_stopped_with_it() {
+    let store = tempfile::tempdir().unwrap();
+    let rig = start(store.path());
+    create(&rig, "t", TIERED);
+    await_backup(store.path());
+    drop(rig);
+    assert!(verify(store.path()).0);
+    for file in files(&store.path().join("ottla-backup"), ".json")
+        .into_iter()
+        .filter(|file| file.extension().unwrap() == "json")
+    {
+        let mut saved: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+        saved["cluster"]["time"] = 1000.into();
+        saved["crc32c"] = wire::crc::crc32c(saved["cluster"].to_string().as_bytes()).into();
+        fs::write(file, saved.to_string()).unwrap();
+    }
+    fs::remove_dir_all(store.path().join("ottla-owner")).unwrap();
+    let (is_intact, output) = verify(store.path());
+    assert!(!is_intact && output.contains("The backup is stale"), "{output}");
+}

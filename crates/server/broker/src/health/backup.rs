@@ -1,7 +1,7 @@
 //! The age of the backup. Every broker reads it from the store, so it grows whatever keeps the backup from being written.
 
-use base::config::remote::METADATA_TOPIC;
 use base::time::{Now, WallTime};
+use storage::remote::Owner;
 
 use crate::broker::Broker;
 
@@ -24,7 +24,7 @@ impl BackupAge {
     pub(super) fn sample(&mut self, broker: &Broker, now: Now) {
         let is_expected = broker.tiered_storage().is_some()
             && broker.config().ottla_backup_interval_ms > 0
-            && broker.image().topic_by_name(METADATA_TOPIC).is_some();
+            && Owner::TOPICS.iter().any(|name| broker.image().topic_by_name(name).is_some());
         self.expected_since = is_expected.then(|| self.expected_since.unwrap_or(now.wall));
         self.incomplete_since = failure(broker).map(|_| self.incomplete_since.unwrap_or(now.wall));
     }

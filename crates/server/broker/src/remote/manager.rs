@@ -78,7 +78,9 @@ impl Context {
         });
         self.start_topic_tasks();
         if tiered.is_empty() && rounds.is_empty() {
-            return false;
+            // Backups need the metadata topic, and must continue after a restore that brings back no tiered topic.
+            return self.broker.image().topic_by_name(storage::remote::Owner::RESTORE_TOPIC).is_some()
+                && self.metadata_shape().is_err();
         }
         let closed: Vec<_> = tiered.values().filter(|replica| replica.is_closed()).collect();
         for replica in &closed {

@@ -12,6 +12,7 @@ use protocol::metadata_record::MetadataRecord;
 use protocol::records::config_record::ConfigRecord;
 use protocol::records::partition_change_record::PartitionChangeRecord;
 use protocol::records::partition_record::PartitionRecord;
+use protocol::records::register_broker_record::RegisterBrokerRecord;
 use protocol::records::remove_topic_record::RemoveTopicRecord;
 use protocol::records::topic_record::TopicRecord;
 use replication::acks::Acks;
@@ -409,5 +410,28 @@ fn a_future_replica_is_deleted_only_with_its_topic() {
         node.publish([]);
         let left = partitions_in(&node.disk, "/a");
         assert!(left.len() == kept && left.iter().all(|one| one.ends_with("-stray of 1")), "{left:?}");
+    }
+}
+
+#[test]
+fn follower_joins_the_isr_whether_it_is_unfenced_before_or_after_its_only_fetch() {
+    let registration = |fenced| {
+        [MetadataRecord::RegisterBroker(RegisterBrokerRecord {
+            broker_id: 2,
+            broker_epoch: 1,
+            fenced,
+            ..Default::default()
+        })]
+    };
+    for is_fenced in [true, false] {
+        let mut node = Node::new();
+        let (handle, mut shard) = replicated(&mut node, &[1], 1);
+        node.publish(registration(is_fenced));
+        handle.shard.submit_one(Op::Fetched(handle.slot, handle.shared.leader_epoch(), fetched(1)));
+        run(&mut shard, &handle);
+        assert_eq!(node.hosting.in_sync.next_timeout().is_none(), is_fenced);
+        node.publish(registration(false));
+        run(&mut shard, &handle);
+        assert!(node.hosting.in_sync.next_timeout().is_some());
     }
 }

@@ -95,11 +95,15 @@ impl Backup {
             time,
             interval_ms: self.interval_ms,
             is_restore_unfinished: journal.is_unfinished(),
+            restored_from: journal.last_backup.map(|id| id.0.to_string()),
             topics: saved_topics(api, topics).await?,
             ..Cluster::default()
         };
-        if cluster.topics.values().any(|topic| topic.configs.contains_key(RESTORE)) {
-            return Ok(vec!["everything while a restore is incomplete".to_owned()]);
+        if let Some((name, _)) = cluster.topics.iter().find(|(_, topic)| topic.configs.contains_key(RESTORE))
+        {
+            return Ok(vec![format!(
+                "everything while a restore is incomplete: topic {name} is still closed"
+            )]);
         }
         for (name, topic) in &mut cluster.topics {
             let matches = |entry: &String| {

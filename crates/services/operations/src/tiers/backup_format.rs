@@ -46,6 +46,9 @@ pub(super) struct Cluster {
     /// The cluster's own restore had not finished, so this backup does not replace the one that it came from.
     #[serde(default)]
     pub(super) is_restore_unfinished: bool,
+    /// The id of the backup from which the cluster was restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) restored_from: Option<String>,
     /// The backups with records that this cluster has lost, until they are restored or deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) set_aside: Vec<SetAside>,

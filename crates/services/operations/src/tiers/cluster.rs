@@ -84,6 +84,26 @@ impl<'a> Connected<'a> {
     pub(super) fn new(session: &'a Session) -> Self {
         Self { session, producer: OnceCell::new() }
     }
+
+    /// Waits until some of these partitions' topics do not exist, and returns those.
+    async fn await_deletion(
+        &self,
+        partitions: &[(TopicPartition, OffsetSpec)],
+    ) -> Result<BTreeSet<Arc<str>>> {
+        /// Long enough for a new topic to reach all brokers.
+        const INTERVAL_MS: i64 = 3000;
+        loop {
+            self.sleep_ms(INTERVAL_MS).await;
+            let mut missing: BTreeSet<_> =
+                partitions.iter().map(|(partition, _)| partition.topic.clone()).collect();
+            for topic in self.topics().await? {
+                missing.remove(&*topic.name);
+            }
+            if !missing.is_empty() {
+                return Ok(missing);
+            }
+        }
+    }
 }
 
 impl ClusterApi for Connected<'_> {
@@ -129,8 +149,16 @@ impl ClusterApi for Connected<'_> {
         spec: OffsetSpec,
     ) -> Reply<'a, BTreeMap<TopicPartition, i64>> {
         Box::pin(async move {
-            let asked: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-            let listed = self.session.admin().await?.list_offsets(&asked).await?.into_iter();
+            let admin = self.session.admin().await?;
+            let mut asked: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+            // The client would retry a deleted topic until its timeout, which delays the whole backup.
+            let listed = loop {
+                let deleted = tokio::select! {
+                    listed = admin.list_offsets(&asked) => break listed?.into_iter(),
+                    deleted = self.await_deletion(&asked) => deleted?,
+                };
+                asked.retain(|(partition, _)| !deleted.contains(&partition.topic));
+            };
             Ok(listed.filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset.0))).collect())
         })
     }

@@ -8,6 +8,7 @@ use wire::crc::crc32c;
 
 use super::backup_format::{Folder, Partition, Piece};
 use super::cluster::ClusterApi;
+use super::service_records::{is_marker, is_session_key, mark_sink_restored};
 use crate::records::export;
 use crate::{Error, ErrorKind, Result};
 
@@ -19,17 +20,6 @@ const SMALL_PIECES_MAX: usize = 16;
 const GROWTH_BYTES: usize = 1 << 20;
 /// How often a copy continues to the partition's new end. Each round is shorter, and so less likely to meet a compaction.
 const CATCH_UP_ROUNDS: usize = 3;
-
-const REGISTRY_MARKER: &[u8] = br#"{"keytype":"NOOP","magic":0}"#;
-
-/// Returns whether a record is the key with which Connect's workers sign their requests. The leader makes a new one.
-fn is_session_key(record: &ConsumerRecord) -> bool {
-    let parse = |value: &[u8]| serde_json::from_slice::<serde_json::Value>(value).ok();
-    record.key.as_deref() == Some(b"session-key")
-        && record.value.as_deref().and_then(parse).is_some_and(|value| {
-            ["key", "algorithm", "creation-timestamp"].iter().all(|field| value.get(field).is_some())
-        })
-}
 
 /// A partition's place in a backup.
 pub(super) struct Place<'a> {
@@ -168,13 +158,13 @@ impl Place<'_> {
         Ok(has_holes)
     }
 
-    /// Whether the partition has nothing below `end` but the markers that a schema registry writes when it starts.
+    /// Whether the partition has nothing below `end` but the markers that a service writes when it starts.
     pub(super) async fn has_only_markers(&self, cluster: &dyn ClusterApi, end: i64) -> Result<bool> {
         if end == 0 {
             return Ok(true);
         }
         let (records, next) = cluster.read(self.partition(), 0..end, PIECE_BYTES).await?;
-        Ok(next == end && records.iter().all(|record| record.key.as_deref() == Some(REGISTRY_MARKER)))
+        Ok(next == end && records.iter().all(is_marker))
     }
 
     pub(super) fn has_other_records(&self) -> Error {
@@ -195,6 +185,23 @@ impl Place<'_> {
         let mut records: Vec<(i64, Record)> = text.lines().map(parse).collect::<Result<_>>()?;
         records.retain(|(offset, _)| *offset >= start);
         Ok(records)
+    }
+
+    /// Like [`Self::records`], but a damaged piece has none, and is added to `damage`.
+    pub(super) async fn intact_records(
+        &self,
+        piece: &Piece,
+        start: i64,
+        damage: &mut Vec<String>,
+    ) -> Result<Vec<(i64, Record)>> {
+        match self.records(piece, start).await {
+            Err(error) if error.kind != ErrorKind::Unavailable => {
+                let (from, last) = (piece.from, piece.to - 1);
+                damage.push(format!("the changes at the offsets {from} to {last} are missing: {error}"));
+                Ok(Vec::new())
+            }
+            records => records,
+        }
     }
 
     pub(super) async fn oldest_timestamp(&self, partition: &Partition) -> Result<Option<i64>> {
@@ -222,14 +229,9 @@ impl Place<'_> {
     ) -> Result<Vec<i64>> {
         let mut offsets = Vec::new();
         for piece in partition.pieces.iter().filter(|piece| piece.to > partition.start) {
-            let (former, records): (Vec<_>, Vec<_>) = match self.records(piece, partition.start).await {
-                Err(error) if error.kind != ErrorKind::Unavailable => {
-                    let (from, last) = (piece.from, piece.to - 1);
-                    damage.push(format!("the changes at the offsets {from} to {last} are missing: {error}"));
-                    continue;
-                }
-                records => records?.into_iter().unzip(),
-            };
+            let (former, mut records): (Vec<_>, Vec<_>) =
+                self.intact_records(piece, partition.start, damage).await?.into_iter().unzip();
+            records.iter_mut().for_each(mark_sink_restored);
             if let Some((cluster, start)) = target {
                 self.complete(cluster, start + offsets.len() as i64, records).await?;
             }

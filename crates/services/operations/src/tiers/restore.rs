@@ -7,6 +7,7 @@ mod groups_and_rules;
 mod plan;
 mod report;
 mod segments;
+mod services;
 mod tables;
 mod verify;
 
@@ -29,6 +30,7 @@ use super::inventory::Extent;
 use super::journal::{Journal, JournalWriter};
 use super::takeover::{OtherBackup, Takeover};
 use crate::{Error, Result, Session, access};
+use services::Content;
 
 const POLL_INTERVAL_MS: i64 = 200;
 /// How long a partition may keep failing before the restore gives up on its topic.
@@ -105,15 +107,27 @@ impl Restore {
         if let Some(session) = cluster.session() {
             self.restore_broker_configs(session.admin().await?, &journal, &mut outcome).await;
         }
-        let mut closed = Vec::new();
+        let (mut closed, mut connect_topics) = (Vec::new(), Vec::new());
         for topic in self.create_topics(cluster, &mut outcome).await? {
             let (name, saved) = (topic.name.to_string(), &self.saved.topics[&*topic.name]);
             if saved.is_tiered && is_closed(&cluster.configs_of(&name).await?) {
                 closed.push(topic);
             } else if saved.is_compacted {
                 progress(&format!("writing the records of {name}"));
-                let written = self.write_compacted(cluster, &name, &journal, &mut outcome).await;
-                outcome.note(topic_step(&name), written);
+                match self.content_of(&name).await {
+                    Ok(Content::Connectors(connectors)) => connect_topics.push((name, connectors)),
+                    Ok(content) => {
+                        let problems = outcome.problems.len();
+                        let written = self.write_compacted(cluster, &name, &journal, &mut outcome).await;
+                        outcome.note(topic_step(&name), written);
+                        if let Content::Schemas(highest) = content
+                            && outcome.problems.len() == problems
+                        {
+                            self.reserve_schema_ids(cluster, &name, highest, &journal, &mut outcome).await;
+                        }
+                    }
+                    Err(error) => outcome.note(topic_step(&name), Err(error)),
+                }
             } else {
                 for index in 0..saved.partitions.len().min(topic.partitions.len()) {
                     let layout = saved.is_tiered.then(|| self.layout(&name, index));
@@ -141,6 +155,11 @@ impl Restore {
         for name in ready {
             let opened = self.open(cluster, &name, &journal, &mut outcome).await;
             outcome.note(topic_step(&name), opened);
+        }
+        // After the other topics of Connect, to which a worker writes as soon as it has a connector.
+        for (name, connectors) in connect_topics {
+            let restored = self.restore_connectors(cluster, &name, connectors, &journal, &mut outcome).await;
+            outcome.note(topic_step(&name), restored);
         }
         // Last, because they may take away this command's own rights.
         if let Some(session) = cluster.session().filter(|_| !self.saved.acls.is_empty()) {

@@ -21,7 +21,8 @@ impl Candidate {
         !self.saved.is_restore_unfinished
             && !self.saved.is_set_aside
             && self.saved.time > other.saved.time
-            && other.saved.topics.values().any(|topic| has_id(&topic.id))
+            && (self.saved.restored_from == Some(other.id.0.to_string())
+                || other.saved.topics.values().any(|topic| has_id(&topic.id)))
     }
 
     pub(super) fn describe(&self) -> String {

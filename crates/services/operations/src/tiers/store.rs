@@ -166,7 +166,12 @@ fn built(
 }
 
 fn bucket(s3: &S3) -> Result<Arc<dyn ObjectStore>, String> {
-    let mut builder = service::objects::s3()
+    let environment = if s3.keys.is_some() {
+        service::object_stores::s3_without_token()
+    } else {
+        service::object_stores::s3()
+    };
+    let mut builder = environment
         .with_bucket_name(&s3.bucket)
         .with_retry(retry())
         .with_disable_bulk_delete(true)

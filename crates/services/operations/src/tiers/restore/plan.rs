@@ -147,6 +147,16 @@ impl Restore {
                 && !closed.contains(&topic.id)
         };
         plan.open = present.iter().filter(is_restored).map(|topic| topic.name.to_string()).collect();
+        for topic in present.iter().filter(|topic| closed.contains(&topic.id)) {
+            if !plan
+                .saved_topic(&TopicFolder::new(topic.name.clone(), topic.id))
+                .is_some_and(|saved| saved.is_tiered)
+            {
+                plan.problems.push(format!(
+"topic {}: the restore of another backup has left it closed, which also stops backups. Finish that restore with --from",
+topic.name));
+            }
+        }
         plan.check_backup_is_current(inventory.backups.is_empty() && backup_interval_ms > 0).await?;
         if let Some(factor) = plan
             .saved
@@ -176,14 +186,17 @@ impl Restore {
         let late_ms = beat.time.0.saturating_sub(self.saved.time);
         if is_missing {
             self.damage.push("The store has no backup, although a cluster has owned it.".to_owned());
-        } else if self.folder.is_some()
-            && !self.saved.is_set_aside
-            && self.journal.last_backup.is_none()
-            && late_ms > self.saved.interval_ms.saturating_mul(3).saturating_add(STALE_SLACK_MS)
-        {
+        } else if self.journal.last_backup.is_none() && self.is_stale_after(late_ms) {
             self.damage.push(format!("The store's owner still ran {} s after this backup.", late_ms / 1000));
         }
         Ok(())
+    }
+
+    /// Returns whether a later backup should exist when this one has this age.
+    pub(super) fn is_stale_after(&self, age_ms: i64) -> bool {
+        self.folder.is_some()
+            && !self.saved.is_set_aside
+            && age_ms > self.saved.interval_ms.saturating_mul(3).saturating_add(STALE_SLACK_MS)
     }
 
     fn saved_topic(&self, folder: &TopicFolder) -> Option<&Topic> {

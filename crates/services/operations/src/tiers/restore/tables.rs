@@ -20,8 +20,8 @@ impl Restore {
         journal: &JournalWriter<'_>,
         outcome: &mut Outcome,
     ) -> Result<()> {
-        let (Some((_, folder)), topic) = (&self.folder, &self.saved.topics[name]) else { return Ok(()) };
-        let place = |index| Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
+        let (Some(first), topic) = (self.place(name, 0), &self.saved.topics[name]) else { return Ok(()) };
+        let place = |index| Place { index, ..first };
         let (step, done) = (format!("writing {name}"), self.journal.get(self.backup(), &topic_step(name)));
         let mut starts = done.or(self.journal.get(self.backup(), &step)).unwrap_or_default().to_vec();
         starts.resize(topic.partitions.len(), 0);
@@ -62,15 +62,25 @@ impl Restore {
         if done.is_some() {
             return Ok(());
         }
-        let changes = configs::after_writing(&cluster.configs_of(name).await?, &topic.configs);
-        if !changes.is_empty() {
-            cluster.alter_topic(name, &changes).await?;
-        }
+        self.finish_table(cluster, name).await?;
         if outcome.problems.len() == problems {
             journal.record(&topic_step(name), &starts).await
         } else {
             Ok(())
         }
+    }
+
+    /// Returns `None` without a backup.
+    pub(super) fn place<'a>(&'a self, topic: &'a str, index: usize) -> Option<Place<'a>> {
+        let (_, folder) = self.folder.as_ref()?;
+        Some(Place { store: &*self.store, folder, topic, topic_id: &self.saved.topics[topic].id, index })
+    }
+
+    /// Removes the configs that a topic has only while it is written.
+    pub(super) async fn finish_table(&self, cluster: &dyn ClusterApi, name: &str) -> Result<()> {
+        let changes =
+            configs::after_writing(&cluster.configs_of(name).await?, &self.saved.topics[name].configs);
+        if changes.is_empty() { Ok(()) } else { cluster.alter_topic(name, &changes).await }
     }
 
     /// Sets the configs with which a topic takes its saved records, and keeps them. A client may have created it.

@@ -6,7 +6,6 @@ use storage::remote::{ObjectKind, RemoteSegment, StoreError};
 
 use super::{NOT_SAVED, Restore};
 use crate::Result;
-use crate::tiers::compacted::Place;
 use crate::tiers::inventory::Extent;
 
 /// Segments that are read at the same time.
@@ -19,6 +18,11 @@ impl Restore {
     /// The store is unavailable.
     pub async fn verify(mut self, progress: impl Fn(&str)) -> Result<Json> {
         let mut problems = std::mem::take(&mut self.damage);
+        // The heartbeat does not show this if the brokers cannot write to the store at all.
+        let age_ms = crate::time::now_ms().saturating_sub(self.saved.time);
+        if self.saved.interval_ms > 0 && self.is_stale_after(age_ms) {
+            problems.push(format!("The backup is stale: it is {} s old.", age_ms / 1000));
+        }
         for (name, extents) in &self.extents {
             progress(&format!("reading the segments of {name}"));
             for (index, extent) in extents {
@@ -50,9 +54,8 @@ impl Restore {
             }
         }
         for (name, topic) in self.saved.topics.iter().filter(|(_, topic)| topic.is_compacted) {
-            let Some((_, folder)) = &self.folder else { break };
             for (index, partition) in topic.partitions.iter().enumerate() {
-                let place = Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
+                let Some(place) = self.place(name, index) else { break };
                 let mut damage = Vec::from_iter(partition.lacks_records().then(|| NOT_SAVED.to_owned()));
                 place.restore(partition, None, &mut damage).await?;
                 problems.extend(damage.iter().map(|damage| format!("{name}-{index}: {damage}")));
