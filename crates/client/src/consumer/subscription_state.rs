@@ -50,7 +50,7 @@ pub(super) struct TopicPartitionState {
     pub(super) paused: bool,
     pub(super) high_watermark: Offset,
     pub(super) last_stable_offset: Offset,
-    /// Leader epoch of the last record returned, or of the committed offset that the position started from.
+    /// Leader epoch of the last batch consumed, or of the committed offset that the position started from.
     pub(super) position_epoch: LeaderEpoch,
     /// ID of the topic that the last records returned came from.
     pub(super) returned_topic_id: Option<TopicId>,
@@ -165,6 +165,10 @@ impl TopicPartitionState {
                 None => {
                     self.buffered -= *length;
                     self.completed_fetches.pop_front();
+                    // Trailing markers can be of a later epoch. With an earlier one, the position would look truncated.
+                    if self.completed_fetches.is_empty() {
+                        self.position_epoch = self.last_fetched_epoch;
+                    }
                 }
             }
         }

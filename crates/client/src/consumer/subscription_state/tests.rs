@@ -217,3 +217,12 @@ fn a_decompression_limit_bounds_a_batch_a_poll_and_the_open_batches() {
     let error = poll().unwrap_err().to_string();
     assert!(error.contains("offset 4") && error.contains("8000"), "{error}");
 }
+
+#[test]
+fn the_position_has_the_epoch_of_a_trailing_marker() {
+    let later = batch(1, &["marker"], |builder| builder.control(true).partition_leader_epoch(LeaderEpoch(4)));
+    let mut state = state(&[(0, join(&[plain(0, &["a"]), later]))], IsolationLevel::ReadUncommitted, &[]);
+    assert_eq!(take(&mut state, 10), ["0@0=a"]);
+    let assigned = state.assigned(&TopicPartition::new("t", 0)).unwrap();
+    assert_eq!((assigned.position, assigned.position_epoch), (Position::At(Offset(2)), LeaderEpoch(4)));
+}
