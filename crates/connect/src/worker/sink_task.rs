@@ -377,9 +377,12 @@ impl Core {
         if news.is_empty() {
             return Ok(());
         }
+        let consumed = consumer.consumed();
         let offsets: HashMap<_, _> = news
             .iter()
-            .map(|(partition, offset)| (partition.clone(), positions::to_commit(*offset)))
+            .map(|(partition, offset)| {
+                (partition.clone(), positions::to_commit(*offset, consumed.get(partition)))
+            })
             .collect();
         match consumer.commit_offsets(offsets).await {
             Ok(()) => {

@@ -18,6 +18,7 @@ mod offset_syncs;
 mod offset_translation;
 mod replication_policy;
 mod source;
+mod source_epoch;
 mod source_task;
 mod topic_acls;
 

@@ -10,8 +10,12 @@ use crate::error::{Error, Result};
 /// The metadata of committed offsets that cover trailing transaction markers. Those of Apache Kafka and earlier releases have none.
 const COVERS_MARKERS: &str = "ottla.position";
 
-pub(super) fn to_commit(offset: i64) -> OffsetAndMetadata {
+/// With the leader epoch of the consumer's position, a restarted task notices a log that was truncated and has grown again.
+pub(super) fn to_commit(offset: i64, position: Option<&OffsetAndMetadata>) -> OffsetAndMetadata {
     let mut committed = OffsetAndMetadata::new(offset.into());
+    if let Some(position) = position.filter(|position| position.offset.0 >= offset) {
+        committed.leader_epoch = position.leader_epoch;
+    }
     COVERS_MARKERS.clone_into(&mut committed.metadata);
     committed
 }

@@ -216,3 +216,26 @@ async fn a_mirror_stays_stopped_at_a_truncated_copy() {
     rig.reset("Source-a");
     assert_eq!(read_topic(&rig.node.address, "a.t", 20).await.concat(), "01234".repeat(4));
 }
+
+#[tokio::test]
+async fn a_sink_stops_at_a_log_that_was_truncated_and_has_grown_again() {
+    let mut rig = Rig::start().await;
+    let data = rig.folder.path().join("data");
+    let log = data.join("t-0/00000000000000000000.log");
+    rig.produce(2).await;
+    let kept = std::fs::read(&log).unwrap();
+    rig.produce(2).await;
+    rig.put(
+        "out",
+        json!({"connector.class": "FileStreamSink", "topics": "t", "file": rig.folder.path().join("out")}),
+    );
+    rig.await_text("out", "offsets", r#""kafka_offset":4"#);
+    rig.stop("out");
+    let port = rig.node.address.rsplit(':').next().unwrap().parse().unwrap();
+    drop(rig.node);
+    std::fs::write(&log, kept).unwrap();
+    rig.node = Node::start(&data, port, &[]);
+    rig.produce(3).await;
+    rig.worker.ask("PUT", "/connectors/out/resume", "");
+    rig.await_text("out", "status", "Truncated partition t-0");
+}

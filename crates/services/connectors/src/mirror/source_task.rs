@@ -13,6 +13,7 @@ use connect::{
 use super::admin;
 use super::offset_syncs::{OffsetSync, SyncReader, SyncWriter};
 use super::replication_policy::Policy;
+use super::source_epoch::{LastRecord, divergence};
 use crate::common::client_options::apply;
 
 /// The fields of its offsets: `{"cluster": "a", "partition": 0, "topic": "t"}` → `{"offset": 7}`, the last record that was copied.
@@ -21,6 +22,9 @@ pub(super) const TOPIC: &str = "topic";
 pub(super) const PARTITION: &str = "partition";
 pub(super) const OFFSET: &str = "offset";
 const TOPIC_ID: &str = "ottla.topic_id";
+/// Trailing transaction markers can be of a later epoch, so the record has an offset of its own.
+const RECORD_OFFSET: &str = "ottla.record_offset";
+const RECORD_EPOCH: &str = "ottla.record_epoch";
 
 const COPY_ID: &str = "ottla.copy_id";
 /// Keeps the task failing through its restarts, until a user sets or deletes the offset.
@@ -35,6 +39,7 @@ struct Mirrored {
     copy_identity: Option<TopicIdentity>,
     /// The position that the worker was last given.
     next: Option<i64>,
+    last_record: Option<LastRecord>,
     is_copy_truncated: bool,
 }
 
@@ -54,6 +59,9 @@ impl Mirrored {
             (OFFSET.to_owned(), (next - 1).into()),
             (TOPIC_ID.to_owned(), self.identity.to_string().into()),
         ]);
+        if let Some((at, epoch)) = self.last_record {
+            offset.extend([(RECORD_OFFSET.to_owned(), at.into()), (RECORD_EPOCH.to_owned(), epoch.into())]);
+        }
         offset.extend(self.is_copy_truncated.then(|| (COPY_TRUNCATED.to_owned(), true.into())));
         offset.extend(self.copy_identity.as_ref().map(|id| (COPY_ID.to_owned(), id.to_string().into())));
         offset
@@ -272,7 +280,12 @@ impl SourceTask for MirrorTask {
             }
             let next = next.filter(|_| stored_identity.is_some());
             let copy_identity = stored.get(COPY_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
+            let number = |field: &str| stored.get(field)?.as_i64();
+            let epoch = number(RECORD_EPOCH).and_then(|epoch| epoch.try_into().ok());
+            // A user may have lowered the offset, and kept the other fields.
+            let last_record = number(RECORD_OFFSET).filter(|at| Some(*at) < next).zip(epoch);
             let mirrored = Mirrored {
+                last_record,
                 copy_identity,
                 is_copy_truncated: stored.contains_key(COPY_TRUNCATED),
                 copy: policy.copy(&name.topic).into(),
@@ -281,6 +294,21 @@ impl SourceTask for MirrorTask {
                 next,
             };
             mirrored.check(&name.topic, stored_identity)?;
+            if let Some(last) = last_record
+                && let Some(end) = divergence(consumer.cluster(), &name, last).await?
+            {
+                let problem = format!(
+                    "the source {name} was truncated or restored, and has other records from offset {end} on"
+                );
+                if is_strict {
+                    return Err(Error::fatal(format!(
+                        "{problem}. To copy them, stop the connector and set its offset to {}",
+                        end - 1
+                    )));
+                }
+                tracing::warn!("{problem}");
+                consumer.seek(&name, end.into())?;
+            }
             self.partitions.insert(name, mirrored);
         }
         if config.boolean("emit.offset-syncs.enabled") && !context.is_preview() {
@@ -318,6 +346,8 @@ impl SourceTask for MirrorTask {
             let Some(mirrored) = self.partitions.get_mut(&name) else { continue };
             mirrored.check(&name.topic, TopicIdentity::of(consumer.cluster(), &name.topic))?;
             records.extend(others.iter().map(|record| mirrored.copy(record)));
+            mirrored.last_record =
+                Some((last.offset.0, last.leader_epoch.0)).filter(|(_, epoch)| *epoch >= 0);
             // The worker stores only a poll's last offset of each partition.
             records.push(SourceRecord {
                 source_offset: Some(mirrored.advance(last.offset.0 + 1)),
