@@ -106,6 +106,9 @@ impl SchemaRegistry {
     /// Writes the changes that `decide` returns, and returns its result.
     pub(crate) async fn write<T>(&self, decide: impl Fn(&Registry) -> Result<(T, Vec<Change>)>) -> Result<T> {
         let decide = || {
+            if let Some(id) = self.journal.restore_id() {
+                self.state.write().unwrap_or_else(PoisonError::into_inner).set_restore(id.to_string());
+            }
             let (answer, changes) = self.read(&decide).map_err(WriteError)?;
             Ok((answer, changes.into_iter().map(entry).collect::<Result<_>>().map_err(WriteError)?))
         };

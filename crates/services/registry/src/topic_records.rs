@@ -48,6 +48,8 @@ pub(crate) struct SchemaValue {
 pub(crate) const LAST_ID: &str = "__ottla_last_id";
 /// The `NOOP` record with the id at which allocation continues after the highest possible one was used.
 pub(crate) const NEXT_ID: &str = "__ottla_next_id";
+/// The `NOOP` record with the id of the last restore after which ids were skipped.
+pub(crate) const RESTORE: &str = "__ottla_restore";
 /// Followed by an id, the `NOOP` record that keeps the id of a permanently deleted version.
 pub(crate) const RETIRED_ID: &str = "__ottla_retired_id_";
 

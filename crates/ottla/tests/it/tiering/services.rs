@@ -18,6 +18,12 @@ printf '%s\n' process.roles=broker,controller node.id=1 log.dirs=data controller
 printf '%s\n' name=archive connector.class=S3SinkConnector topics=orders "store.url=file://$PWD/archive" flush.size=1 \
   format.class=ByteArrayFormat value.converter=StringConverter >archive.properties
 printf '%s\n' name=lines connector.class=FileStreamSourceConnector topic=lines "file=$PWD/lines" >lines.properties
+printf '%s\n' name=copy connector.class=MirrorSourceConnector topics=orders source.cluster.{alias=a,bootstrap.servers=127.0.0.1:9092} \
+  target.cluster.{alias=b,bootstrap.servers=127.0.0.1:9192} {,offset-syncs.topic.}replication.factor=1 offset-syncs.topic.location=target \
+  'config.properties.exclude=remote.*' {key,value}.converter=ByteArrayConverter >copy.properties
+ottla server --override={listeners=PLAINTEXT://127.0.0.1:9192\,CONTROLLER://127.0.0.1:9193,log.dirs=standby,ottla.http.address=127.0.0.1:0} \
+  --override={ottla.services=connect,ottla.connect.listeners=http://127.0.0.1:8183} >>server.log 2>&1 &
+standby() { ottla "$@" -b 127.0.0.1:9192 --connect-url http://127.0.0.1:8183; }
 mkdir archive other; echo line >lines
 start
 ottla topic create orders -p 1 -c remote.storage.enable=true
@@ -29,6 +35,10 @@ sleep 3
 kill -STOP $!; cp -a bucket saved; kill -CONT $!
 echo only-copy | ottla produce orders
 expect only-copy 'grep -r "" archive'
+standby connector create copy.properties
+expect only-copy 'standby consume a.orders'
+standby connector stop copy
+expect '"offset":1' 'standby connector offsets copy'
 kill -KILL $!; wait $! || true
 rm -r bucket; mv saved bucket
 expect '^7$' 'curl -s localhost:8083 || echo $?'
@@ -40,6 +50,8 @@ expect 'Connector lines is stopped' 'cat report'
 expect '^2$' 'ottla connector list | grep -c STOPPED'
 expect '"id":10002' 'schema long'
 echo new | ottla produce orders
+standby connector resume copy
+expect 'truncated or restored' 'standby connector describe copy'
 ottla connector resume archive
 expect 'restored from a backup' 'ottla connector describe archive'
 sed -i 's,/archive$,/other,' archive.properties

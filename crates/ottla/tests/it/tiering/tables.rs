@@ -160,3 +160,32 @@ fn a_backup_is_stale_although_the_heartbeat_stopped_with_it() {
     let (is_intact, output) = verify(store.path());
     assert!(!is_intact && output.contains("The backup is stale"), "{output}");
 }
+
+#[test]
+fn only_the_topics_of_services_are_adapted() {
+    const CONFIG: (&str, &str) = ("connector-a", r#"{"properties":{"connector.class":"A"}}"#);
+    const QUERY: &str = "_confluent-ksql-default_query_CTAS_T_1";
+    let store = tempfile::tempdir().unwrap();
+    let old = start(store.path());
+    create(&old, "t", TIERED);
+    create(&old, "_ottla_sql_default_statements", "");
+    let own = [CONFIG, ("task-17", "text"), (r#"["eu",{"sink_destination":"berlin"}]"#, r#"{"id":"7"}"#)];
+    for topic in ["own", "configs", QUERY] {
+        create(&old, topic, "--config cleanup.policy=compact");
+    }
+    put(&old.address(1), "own", pairs(own));
+    put(&old.address(1), "configs", pairs([CONFIG]));
+    old.tool(&format!("group reset {QUERY} --topic own --to 1 --yes"));
+    await_backup(store.path());
+    drop(old);
+
+    let new = start(store.path());
+    create(&new, "configs", "--config cleanup.policy=compact");
+    put(&new.address(1), "configs", pairs([CONFIG]));
+    assert!(matches!(restore(&new, "--yes"), (false, output) if output.contains("connector a already runs")));
+    put(&new.address(1), "configs", pairs([("target-state-a", r#"{"state.v2":"STOPPED"}"#)]));
+    let (code, output) = restore_code(&new, "--yes");
+    assert!(code == 3 && output.contains("could not be stopped: eu."), "{output}");
+    assert_eq!(values(&new, "own"), own.map(|(_, value)| value));
+    assert!(new.partitions(QUERY).is_empty() && !new.tool("group list").contains(QUERY));
+}

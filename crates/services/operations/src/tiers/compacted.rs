@@ -8,7 +8,7 @@ use wire::crc::crc32c;
 
 use super::backup_format::{Folder, Partition, Piece};
 use super::cluster::ClusterApi;
-use super::service_records::{is_marker, is_session_key, mark_sink_restored};
+use super::service_records::{is_marker, is_session_key};
 use crate::records::export;
 use crate::{Error, ErrorKind, Result};
 
@@ -220,18 +220,19 @@ impl Place<'_> {
 
     /// Reads the saved records, and returns their former offsets. With a `target`, they belong in its partition from the
     /// given offset on: those that it has are compared, and the others are written. Pieces that cannot be read are added
-    /// to `damage`.
+    /// to `damage`. `adapt` gets each record first.
     pub(super) async fn restore(
         &self,
         partition: &Partition,
         target: Option<(&dyn ClusterApi, i64)>,
         damage: &mut Vec<String>,
+        mut adapt: impl FnMut(&mut Record),
     ) -> Result<Vec<i64>> {
         let mut offsets = Vec::new();
         for piece in partition.pieces.iter().filter(|piece| piece.to > partition.start) {
             let (former, mut records): (Vec<_>, Vec<_>) =
                 self.intact_records(piece, partition.start, damage).await?.into_iter().unzip();
-            records.iter_mut().for_each(mark_sink_restored);
+            records.iter_mut().for_each(&mut adapt);
             if let Some((cluster, start)) = target {
                 self.complete(cluster, start + offsets.len() as i64, records).await?;
             }

@@ -30,7 +30,6 @@ use super::inventory::Extent;
 use super::journal::{Journal, JournalWriter};
 use super::takeover::{OtherBackup, Takeover};
 use crate::{Error, Result, Session, access};
-use services::Content;
 
 const POLL_INTERVAL_MS: i64 = 200;
 /// How long a partition may keep failing before the restore gives up on its topic.
@@ -79,6 +78,7 @@ struct Outcome {
     differences: Vec<String>,
     problems: Vec<String>,
     groups: usize,
+    connectors: services::SeenConnectors,
     /// The records of a compacted topic have other offsets than before.
     is_renumbered: bool,
 }
@@ -103,6 +103,7 @@ impl Restore {
     /// # Errors
     /// Those of [`Restore::execute`].
     pub async fn execute_on(&self, cluster: &dyn ClusterApi, progress: &dyn Fn(&str)) -> Result<Json> {
+        let mut saved_connectors = self.saved_connectors(cluster).await?;
         let (journal, mut outcome) = (self.take_store(cluster, progress).await?, Outcome::default());
         if let Some(session) = cluster.session() {
             self.restore_broker_configs(session.admin().await?, &journal, &mut outcome).await;
@@ -112,22 +113,13 @@ impl Restore {
             let (name, saved) = (topic.name.to_string(), &self.saved.topics[&*topic.name]);
             if saved.is_tiered && is_closed(&cluster.configs_of(&name).await?) {
                 closed.push(topic);
+            } else if let Some(connectors) = saved_connectors.remove(&name) {
+                outcome.partitions.insert((name.clone(), 0), Offsets::Renumbered(Vec::new()));
+                connect_topics.push((name, connectors));
             } else if saved.is_compacted {
                 progress(&format!("writing the records of {name}"));
-                match self.content_of(&name).await {
-                    Ok(Content::Connectors(connectors)) => connect_topics.push((name, connectors)),
-                    Ok(content) => {
-                        let problems = outcome.problems.len();
-                        let written = self.write_compacted(cluster, &name, &journal, &mut outcome).await;
-                        outcome.note(topic_step(&name), written);
-                        if let Content::Schemas(highest) = content
-                            && outcome.problems.len() == problems
-                        {
-                            self.reserve_schema_ids(cluster, &name, highest, &journal, &mut outcome).await;
-                        }
-                    }
-                    Err(error) => outcome.note(topic_step(&name), Err(error)),
-                }
+                let written = self.write_compacted(cluster, &name, &journal, &mut outcome).await;
+                outcome.note(topic_step(&name), written);
             } else {
                 for index in 0..saved.partitions.len().min(topic.partitions.len()) {
                     let layout = saved.is_tiered.then(|| self.layout(&name, index));
@@ -161,6 +153,7 @@ impl Restore {
             let restored = self.restore_connectors(cluster, &name, connectors, &journal, &mut outcome).await;
             outcome.note(topic_step(&name), restored);
         }
+        outcome.differences.extend(outcome.connectors.describe_unprotected());
         // Last, because they may take away this command's own rights.
         if let Some(session) = cluster.session().filter(|_| !self.saved.acls.is_empty()) {
             self.once(

@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use client::{ConsumerRecord, Record};
-use serde_json::{Value as Json, json};
+use serde_json::{Map, Value as Json, json};
 
 const REGISTRY_MARKER: &[u8] = br#"{"keytype":"NOOP","magic":0}"#;
-const LAST_SCHEMA_ID: &[u8] = br#"{"keytype":"NOOP","subject":"__ottla_last_id","magic":0}"#;
 /// The keys of Connect's config topic begin with these.
 const CONFIG_KEYS: [&str; 7] = [
     "connector-",
@@ -16,6 +15,9 @@ const CONFIG_KEYS: [&str; 7] = [
     "logger-cluster-",
     "session-key",
 ];
+/// Each of its values has one of these.
+const CONFIG_FIELDS: [&str; 7] =
+    ["properties", "tasks", "task-count", "state", "include-tasks", "level", "algorithm"];
 
 /// Returns null for anything but JSON.
 fn parse(bytes: Option<&Bytes>) -> Json {
@@ -37,16 +39,10 @@ pub(super) fn is_marker(record: &ConsumerRecord) -> bool {
 
 /// Returns whether a record can be one of Connect's config topic.
 pub(super) fn is_connect_config(record: &Record) -> bool {
-    match connector_name(record.key.as_ref()) {
-        Some(_) => {
-            record.value.is_none()
-                || parse(record.value.as_ref())["properties"]["connector.class"].is_string()
-        }
-        None => record
-            .key
-            .as_ref()
-            .is_some_and(|key| CONFIG_KEYS.iter().any(|prefix| key.starts_with(prefix.as_bytes()))),
-    }
+    let has_prefix = |key: &Bytes| CONFIG_KEYS.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
+    let has_field = |value: Json| CONFIG_FIELDS.iter().any(|field| value.get(field).is_some());
+    record.key.as_ref().is_some_and(has_prefix)
+        && (record.value.is_none() || has_field(parse(record.value.as_ref())))
 }
 
 /// Returns the connector whose configuration has this key.
@@ -60,31 +56,35 @@ pub(super) fn stop_connector(topic: &str, name: &str) -> Record {
     Record::new(topic).partition(0).key(format!("target-state-{name}")).value(state.to_string())
 }
 
+/// Returns whether a target state is STOPPED.
+pub(super) fn is_stopped(state: Option<&Bytes>) -> bool {
+    parse(state)["state.v2"] == "STOPPED"
+}
+
+/// Returns the connector that a record configures.
+pub(super) fn configured_connector(record: &Record) -> Option<&str> {
+    connector_name(record.key.as_ref())
+        .filter(|_| parse(record.value.as_ref())["properties"]["connector.class"].is_string())
+}
+
+/// Returns the connector and the source partition, if a record has the key of one of Connect's offsets.
+pub(super) fn offset_key(record: &Record) -> Option<(String, Map<String, Json>)> {
+    serde_json::from_slice(record.key.as_ref().filter(|key| key.starts_with(b"["))?).ok()
+}
+
 /// Marks the entry of a sink whose output depends on offsets, because a restored topic reuses those after the backup.
 /// The worker then fails the sink until its offsets are reset. Other records stay as they are.
 pub(super) fn mark_sink_restored(record: &mut Record) {
-    let key = parse(record.key.as_ref().filter(|key| key.starts_with(b"[")));
-    for (kind, field) in [("sink_topic", "topic_id"), ("sink_destination", "id")] {
-        if key[1][kind].is_string()
-            && let Json::Object(mut value) = parse(record.value.as_ref())
-            && value.keys().eq([field])
-        {
-            value.insert("restored".to_owned(), true.into());
-            record.value = Some(Json::Object(value).to_string().into());
-        }
+    let Some((_, key)) = offset_key(record) else { return };
+    let Json::Object(mut value) = parse(record.value.as_ref()) else { return };
+    let id = |kind: &str, field: &str| {
+        value.get(field)?.as_str().filter(|_| key.keys().eq([kind]) && value.len() == 1)
+    };
+    // `CLUSTER/TOPIC`, or the UUID of a table.
+    if id("sink_topic", "topic_id").is_some_and(|id| id.contains('/'))
+        || id("sink_destination", "id").is_some_and(|id| id.split('-').map(str::len).eq([8, 4, 4, 4, 12]))
+    {
+        value.insert("restored".to_owned(), true.into());
+        record.value = Some(Json::Object(value).to_string().into());
     }
-}
-
-/// For a record of the schema registry, returns the id that it shows to be used, or 0.
-pub(super) fn schema_id(record: &Record) -> Option<i64> {
-    let key = parse(record.key.as_ref());
-    (key["keytype"].is_string() && key["magic"].is_u64()).then(|| {
-        let value = parse(record.value.as_ref());
-        value["id"].as_i64().or(value.as_i64()).unwrap_or(0)
-    })
-}
-
-/// Returns the record after which the registry issues only higher ids.
-pub(super) fn reserve_schema_ids(topic: &str, last: i32) -> Record {
-    Record::new(topic).partition(0).key(LAST_SCHEMA_ID.to_vec()).value(last.to_string())
 }

@@ -7,7 +7,10 @@ use std::collections::BTreeSet;
 
 use super::Registry;
 use crate::error::{Error, Result};
-use crate::topic_records::{Change, Key, LAST_ID, NEXT_ID, RETIRED_ID};
+use crate::topic_records::{Change, Key, LAST_ID, NEXT_ID, RESTORE, RETIRED_ID};
+
+/// How many ids are skipped after a restore: records and running producers may have some that the backup lacks.
+const RESTORE_MARGIN: i32 = 10_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ids {
@@ -16,6 +19,9 @@ pub(super) struct Ids {
     next: Option<i32>,
     /// The ids of permanently deleted versions.
     retired: BTreeSet<i32>,
+    /// The restore of this cluster, and the last one after which ids were skipped.
+    restore: Option<String>,
+    skipped_after: Option<String>,
 }
 
 impl Ids {
@@ -24,6 +30,7 @@ impl Ids {
         match subject {
             LAST_ID => self.highest = self.highest.max(serde_json::from_str(value)?),
             NEXT_ID => self.next = Some(serde_json::from_str(value)?),
+            RESTORE => self.skipped_after = Some(serde_json::from_str(value)?),
             _ if subject.starts_with(RETIRED_ID) => _ = self.retired.insert(serde_json::from_str(value)?),
             _ => {}
         }
@@ -36,8 +43,21 @@ fn record(subject: impl Into<String>, id: i32) -> Change {
 }
 
 impl Registry {
+    pub(crate) fn set_restore(&mut self, id: String) {
+        self.ids.restore = Some(id);
+    }
+
     /// Returns an unused id, and the record that reserves it if the schema's own does not.
     pub(super) fn allocate_id(&self) -> Result<(i32, Option<Change>)> {
+        if self.ids.restore != self.ids.skipped_after
+            && let Some(restore) = &self.ids.restore
+            && let Some(id) = self.ids.highest.checked_add(RESTORE_MARGIN + 1)
+        {
+            return Ok((
+                id,
+                Some(Change::new(Key::Noop { subject: Some(RESTORE.into()), magic: 0 }, restore)),
+            ));
+        }
         if let Some(id) = self.ids.highest.checked_add(1) {
             return Ok((id, None));
         }
@@ -94,6 +114,15 @@ mod tests {
         for permanent in [false, true] {
             let changes = registry.delete_subject(subject, permanent).unwrap().1;
             apply(registry, changes);
+        }
+    }
+
+    #[test]
+    fn ids_are_skipped_once_after_each_restore() {
+        let mut registry = Registry::default();
+        for (size, restore, id) in [(1, "a", 10_001), (2, "a", 10_002), (3, "b", 20_003)] {
+            registry.set_restore(restore.to_owned());
+            assert_eq!(registry.add(&format!("s{size}"), &fixed(size), None), Ok(id));
         }
     }
 

@@ -50,9 +50,12 @@ pub struct Journal {
     admin: Admin,
     /// The topic that was replayed. A new topic with its name does not have that state.
     topic_id: OnceLock<TopicId>,
+    restore_id: OnceLock<TopicId>,
 }
 
 const ALREADY_EXISTS: i16 = 36;
+/// `ottla restore` creates this topic first.
+const RESTORE_TOPIC: &str = "__ottla_restore";
 
 /// The maximum number of attempts of a write, which is retried when another writer fences it.
 const ATTEMPTS_MAX: usize = 20;
@@ -85,8 +88,15 @@ impl Journal {
             }
         }
         let reader = Reader::start(client.consumer(), &options.topic, replay).await?;
-        let journal =
-            Self { options, client, writer: Mutex::new(None), reader, admin, topic_id: OnceLock::new() };
+        let journal = Self {
+            options,
+            client,
+            writer: Mutex::new(None),
+            reader,
+            admin,
+            topic_id: OnceLock::new(),
+            restore_id: OnceLock::new(),
+        };
         // A standby's registry serves lookups. A log of statements must not run beside the one that it copies.
         match journal.write(|| Ok::<_, Error>(((), vec![journal.mark()]))).await {
             Err(error) if journal.options.compacted && error.code() == Some(ErrorCode::POLICY_VIOLATION) => {
@@ -114,6 +124,20 @@ impl Journal {
     /// The id of the cluster that has the topic.
     pub fn cluster_id(&self) -> Option<String> {
         self.admin.cluster().metadata().cluster_id.clone()
+    }
+
+    /// Identifies the restore of the cluster, after which a compacted topic may lack its last records. A write is decided
+    /// again if this changes. It is `None` without the permission to describe `__ottla_restore`.
+    pub fn restore_id(&self) -> Option<TopicId> {
+        self.restore_id.get().copied()
+    }
+
+    /// Returns whether [`Self::restore_id`] has changed.
+    async fn notice_restore(&self) -> Result<bool, Error> {
+        match topic_id(&self.admin, RESTORE_TOPIC).await {
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Ok(false),
+            id => Ok(id?.is_some_and(|id| self.restore_id.set(id).is_ok())),
+        }
     }
 
     /// Fails if the topic has been deleted since it was replayed.
@@ -165,6 +189,9 @@ impl Journal {
                 decided => decided.ok(),
             };
             self.check_topic().await?;
+            if self.options.compacted && self.notice_restore().await? {
+                continue;
+            }
             let entries = match decided {
                 Some((answer, entries)) => match self.append(&mut writer, entries).await {
                     Ok(()) => return Ok(answer),

@@ -157,6 +157,7 @@ impl Restore {
 topic.name));
             }
         }
+        plan.leave_out_sql_state();
         plan.check_backup_is_current(inventory.backups.is_empty() && backup_interval_ms > 0).await?;
         if let Some(factor) = plan
             .saved

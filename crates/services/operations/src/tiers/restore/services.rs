@@ -1,26 +1,20 @@
-//! Keeps Connect and the schema registry from continuing as if nothing had happened after the backup.
+//! Keeps connectors and SQL queries from continuing as if nothing had happened after the backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use client::{Record, TopicPartition};
 
-use super::{Offsets, Outcome, Restore, topic_step};
+use super::{Outcome, Restore, topic_step};
 use crate::tiers::cluster::ClusterApi;
-use crate::tiers::journal::{FINISHED, JournalWriter};
-use crate::tiers::service_records::{self, connector_name};
+use crate::tiers::journal::JournalWriter;
+use crate::tiers::service_records::{self, configured_connector, connector_name, stop_connector};
 use crate::{Error, ErrorKind, Result};
 
-/// Added to the highest saved schema id: restored records and running producers may have later ones.
-const SCHEMA_ID_MARGIN: i64 = 10_000;
+const RISK: &str = "A source continues after lost records unless you reset it. A sink can overwrite their only copy unless you \
+                    give it another destination first";
 
-/// What a compacted topic holds.
-pub(super) enum Content {
-    Connectors(Connectors),
-    /// With the highest id.
-    Schemas(i64),
-    Other,
-}
-
+/// The content of one of Connect's config topics.
 #[derive(Default)]
 pub(super) struct Connectors {
     /// The last configuration record of each connector.
@@ -28,34 +22,107 @@ pub(super) struct Connectors {
     damage: Vec<String>,
 }
 
+/// The connectors that the restored records name.
+#[derive(Default)]
+pub(super) struct SeenConnectors {
+    /// By offsets, or by a configuration in a topic with foreign records.
+    named: BTreeSet<String>,
+    stopped: BTreeSet<String>,
+}
+
+impl SeenConnectors {
+    pub(super) fn adapt(&mut self, record: &mut Record) {
+        /// Users' keys can look like those of offsets.
+        const NAMES_MAX: usize = 10_000;
+        if record.value.is_some() && self.named.len() < NAMES_MAX {
+            self.named.extend(configured_connector(record).map(str::to_owned));
+            self.named.extend(service_records::offset_key(record).map(|(name, _)| name));
+        }
+        service_records::mark_sink_restored(record);
+    }
+
+    pub(super) fn describe_unprotected(&self) -> Option<String> {
+        let names = Vec::from_iter(self.named.difference(&self.stopped).map(String::as_str)).join(", ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "These connectors have restored records, but could not be stopped: {names:.2000}. {RISK}."
+            )
+        })
+    }
+}
+
+/// Returns the last value of each key.
+async fn read_table(cluster: &dyn ClusterApi, name: &str) -> Result<BTreeMap<Option<Bytes>, Bytes>> {
+    let partition = TopicPartition::new(name, 0);
+    let end = cluster.end_of(&partition).await?;
+    let (records, next) = cluster.read(partition, 0..end, usize::MAX).await?;
+    if next < end {
+        return Err(Error::new(ErrorKind::Unavailable, format!("Topic {name} cannot be read to its end.")));
+    }
+    let latest: BTreeMap<_, _> = records.into_iter().map(|record| (record.key, record.value)).collect();
+    Ok(latest.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
+}
+
 impl Restore {
-    /// Reads a topic's saved records, up to the first that no service would write.
-    pub(super) async fn content_of(&self, name: &str) -> Result<Content> {
+    /// Statements are not saved. Run again, they get the same query ids, and would adopt the former offsets and state.
+    pub(super) fn leave_out_sql_state(&mut self) {
+        let lost = self.saved.topics.iter().filter(|(_, topic)| !topic.is_tiered && !topic.is_compacted);
+        let services =
+            lost.filter_map(|(name, _)| name.strip_prefix("_ottla_sql_")?.strip_suffix("statements"));
+        for service in Vec::from_iter(services.map(str::to_owned)) {
+            let prefix = format!("_confluent-ksql-{service}query_");
+            self.saved.groups.retain(|id, _| !id.starts_with(&prefix));
+            self.saved.topics.retain(|name, topic| topic.is_tiered || !name.starts_with(&prefix));
+            self.differences.push(format!("The SQL service {service} has lost its statements, and the state of their queries. Run them again."));
+        }
+    }
+
+    /// Returns Connect's config topics. Fails if one of their connectors already runs in the cluster.
+    pub(super) async fn saved_connectors(
+        &self,
+        cluster: &dyn ClusterApi,
+    ) -> Result<BTreeMap<String, Connectors>> {
+        let (topics, mut found) = (cluster.topics().await?, BTreeMap::new());
+        for name in self.saved.topics.keys() {
+            let Some(connectors) = self.connectors_in(name).await? else { continue };
+            if !self.is_done(&topic_step(name)) && topics.iter().any(|topic| *topic.name == **name) {
+                let present = read_table(cluster, name).await?;
+                for (connector, config) in &connectors.configs {
+                    let state = present.get(&stop_connector(name, connector).key);
+                    if present.contains_key(&config.key) && !service_records::is_stopped(state) {
+                        return Err(Error::invalid(format!(
+                            "Nothing was changed: connector {connector} already runs in this cluster. Stop it first."
+                        )));
+                    }
+                }
+            }
+            found.insert(name.clone(), connectors);
+        }
+        Ok(found)
+    }
+
+    /// Returns `None` at the first saved record that Connect would not write, or if there is no connector.
+    async fn connectors_in(&self, name: &str) -> Result<Option<Connectors>> {
         let (Some(place), [partition]) = (self.place(name, 0), &self.saved.topics[name].partitions[..])
         else {
-            return Ok(Content::Other);
+            return Ok(None);
         };
-        let (mut connectors, mut highest) = (Connectors::default(), None);
+        let mut connectors = Connectors::default();
         for piece in partition.pieces.iter().filter(|piece| piece.to > partition.start) {
             for (_, record) in place.intact_records(piece, partition.start, &mut connectors.damage).await? {
-                if let Some(id) = service_records::schema_id(&record) {
-                    highest = highest.max(Some(id));
-                } else if !service_records::is_connect_config(&record) {
-                    return Ok(highest.map_or(Content::Other, Content::Schemas));
+                if !service_records::is_connect_config(&record) {
+                    return Ok(None);
                 } else if let Some(connector) = connector_name(record.key.as_ref()) {
                     connectors.configs.insert(connector.to_owned(), record);
                 }
             }
         }
-        Ok(match highest {
-            Some(id) => Content::Schemas(id),
-            None if connectors.configs.values().all(|config| config.value.is_none()) => Content::Other,
-            None => Content::Connectors(connectors),
-        })
+        connectors.configs.retain(|_, config| configured_connector(config).is_some());
+        Ok(Some(connectors).filter(|connectors| !connectors.configs.is_empty()))
     }
 
-    /// Creates the connectors that the cluster has never had, in the state STOPPED. Running workers may write to the topic
-    /// meanwhile, so it is compared by key.
+    /// Creates the connectors that the cluster lacks, in the state STOPPED and so without tasks. Running workers may write
+    /// to the topic meanwhile, so it is compared by key.
     pub(super) async fn restore_connectors(
         &self,
         cluster: &dyn ClusterApi,
@@ -64,57 +131,27 @@ impl Restore {
         journal: &JournalWriter<'_>,
         outcome: &mut Outcome,
     ) -> Result<()> {
+        outcome.connectors.stopped.extend(connectors.configs.keys().cloned());
         if self.is_done(&topic_step(name)) {
             return Ok(());
         }
-        let partition = TopicPartition::new(name, 0);
-        let end = cluster.end_of(&partition).await?;
-        let (records, next) = cluster.read(partition, 0..end, usize::MAX).await?;
-        if next < end {
-            return Err(Error::new(ErrorKind::Unavailable, "it cannot be read to its end"));
-        }
-        let present: BTreeMap<_, _> = records.into_iter().map(|record| (record.key, record.value)).collect();
-        for (connector, config) in connectors.configs.into_iter().filter(|(_, config)| config.value.is_some())
-        {
-            match present.get(&config.key) {
-                None => {
-                    cluster.write(vec![service_records::stop_connector(name, &connector), config]).await?
-                }
-                Some(value) if *value == config.value => {}
-                Some(_) => {
-                    outcome.differences.push(format!(
-                        "Connector {connector} was changed in this cluster, and stays as it is."
-                    ));
-                    continue;
-                }
+        let present = read_table(cluster, name).await?;
+        for (connector, config) in connectors.configs {
+            let own = present.get(&config.key);
+            if own.is_some() && own != config.value.as_ref() {
+                outcome.differences.push(format!(
+                    "Connector {connector} keeps the other configuration that it has in this cluster."
+                ));
             }
-            outcome.differences.push(format!(
-                "Connector {connector} is stopped, because its offsets may be ahead of the restored records. Check or reset them, and then resume it."
-            ));
+            let records =
+                [stop_connector(name, &connector)].into_iter().chain(own.is_none().then_some(config));
+            cluster.write(records.collect()).await?;
+            outcome.differences.push(format!("Connector {connector} is stopped in {name}. {RISK}."));
         }
-        outcome.partitions.insert((name.to_owned(), 0), Offsets::Renumbered(Vec::new()));
         self.finish_table(cluster, name).await?;
         match connectors.damage.is_empty() {
             true => journal.record(&topic_step(name), &[]).await,
             false => Err(Error::invalid(connectors.damage.join("; "))),
-        }
-    }
-
-    /// Makes the registry skip the ids that it may have issued after the backup. Its topic must be restored.
-    pub(super) async fn reserve_schema_ids(
-        &self,
-        cluster: &dyn ClusterApi,
-        name: &str,
-        highest: i64,
-        journal: &JournalWriter<'_>,
-        outcome: &mut Outcome,
-    ) {
-        // At the highest possible id, the registry asks the operator where to continue.
-        let last = highest.saturating_add(SCHEMA_ID_MARGIN).try_into().unwrap_or(i32::MAX);
-        if !self.is_done(FINISHED) {
-            let write = async { cluster.write(vec![service_records::reserve_schema_ids(name, last)]).await };
-            self.once(format!("schema ids in {name}"), write, journal, outcome).await;
-            outcome.notes.push(format!("New schemas in {name} get ids above {last}."));
         }
     }
 }

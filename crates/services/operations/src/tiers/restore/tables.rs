@@ -46,7 +46,11 @@ impl Restore {
             let restored = match partition.lacks_records() {
                 true => Err(Error::invalid(NOT_SAVED)),
                 false => {
-                    place(index).restore(partition, target.map(|target| (target, *start)), &mut damage).await
+                    place(index)
+                        .restore(partition, target.map(|target| (target, *start)), &mut damage, |record| {
+                            outcome.connectors.adapt(record)
+                        })
+                        .await
                 }
             };
             match restored {
