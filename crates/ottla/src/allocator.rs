@@ -35,27 +35,6 @@ pub fn memory_of(process: impl std::fmt::Display) -> Option<u64> {
     Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
 }
 
-/// Limits glibc to two arenas per core instead of eight, unless the environment sets a limit. Each arena keeps free memory
-/// at its end, which [`release_free_memory`] does not return. Call it before the first thread starts.
-pub fn limit_arenas() {
-    #[cfg(target_env = "gnu")]
-    if ["MALLOC_ARENA_MAX", "GLIBC_TUNABLES"].iter().all(|name| std::env::var_os(name).is_none())
-        && let Ok(cores) = std::thread::available_parallelism()
-    {
-        // SAFETY: no other thread is allocating.
-        unsafe { libc::mallopt(libc::M_ARENA_MAX, 2 * cores.get() as i32) };
-    }
-}
-
-/// Returns free heap pages to the kernel. By itself, glibc returns only those at the end of a heap.
-pub fn release_free_memory() {
-    // SAFETY: `malloc_trim` has no preconditions.
-    #[cfg(target_env = "gnu")]
-    unsafe {
-        libc::malloc_trim(0);
-    }
-}
-
 #[inline]
 fn check(growth: usize) {
     if growth >= LARGE {

@@ -22,6 +22,7 @@ mod connect;
 #[cfg(feature = "services")]
 mod demo;
 mod environment;
+mod heap;
 mod memory_limit;
 mod node;
 mod procfs;
@@ -45,7 +46,7 @@ use services::standalone;
 use without_services::{connect, demo, sql, standalone};
 
 fn main() -> ExitCode {
-    allocator::limit_arenas();
+    heap::limit_arenas();
     service::panics::abort_by_default();
     // Arguments that are not UTF-8 are decoded leniently; the command reports any that are invalid.
     let text = |word: OsString| word.into_string().unwrap_or_else(|word| decode(word.as_bytes()));

@@ -7,13 +7,11 @@ use broker::broker::Broker;
 use rustix::process::{Resource, getrlimit};
 use tokio::task::spawn_blocking;
 
-use crate::allocator::{memory_of, release_free_memory};
+use crate::heap::{Trimmer, release_free_memory};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The change in the number of partitions after which memory is returned.
 const PARTITIONS_STEP: usize = 200;
-/// How often growth of the heap is checked. Returning memory locks each arena for a moment.
-const HEAP_INTERVAL: Duration = Duration::from_secs(30);
 /// The descriptors for which the kernel's table gets room. Each costs it 8 bytes.
 const DESCRIPTORS: u64 = 16_384;
 
@@ -21,30 +19,17 @@ const DESCRIPTORS: u64 = 16_384;
 pub async fn run(broker: Arc<Broker>) {
     tokio::time::sleep(INTERVAL).await;
     spawn_blocking(grow_descriptor_table);
-    tokio::spawn(release_after_growth());
     let (mut released_at, mut previous) = (0, broker.partition_count());
+    let mut trimmer = Trimmer::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
+        trimmer.tick(|| drop(spawn_blocking(release_free_memory)));
         let count = broker.partition_count();
         // Loading, creating or deleting many partitions frees much memory between allocations that stay.
         if std::mem::replace(&mut previous, count) == count && count.abs_diff(released_at) >= PARTITIONS_STEP
         {
             released_at = count;
             spawn_blocking(release_free_memory);
-        }
-    }
-}
-
-/// Bursts such as a follower's catch-up leave free memory in one arena after another. This returns it whenever the
-/// process has grown by an eighth.
-async fn release_after_growth() {
-    let mut baseline = memory_of("self");
-    while let Some(before) = baseline {
-        tokio::time::sleep(HEAP_INTERVAL).await;
-        let current = memory_of("self").unwrap_or(before);
-        baseline = Some(before.min(current));
-        if current > before + before / 8 && spawn_blocking(release_free_memory).await.is_ok() {
-            baseline = memory_of("self").or(baseline);
         }
     }
 }

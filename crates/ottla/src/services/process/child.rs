@@ -122,6 +122,7 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
                 .map_err(|error| error.to_string())
         }))
     })?;
+    let mut trimmer = crate::heap::Trimmer::new();
     for line in lines.map_while(Result::ok) {
         match serde_json::from_str(&line)? {
             Order::Ping(mut current) => {
@@ -130,6 +131,7 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
                     let parent = parent.clone();
                     runtime.spawn(async move { parent.send(&Report::Pong) });
                 }
+                trimmer.tick(crate::heap::release_free_memory);
             }
             Order::Users(answer) => {
                 if let Some(users) = &users {
