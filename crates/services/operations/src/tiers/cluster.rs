@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 use tokio::sync::OnceCell;
 
 use crate::records::{Reader, Span};
-use crate::{Error, Result, Session, time};
+use crate::{Error, ErrorKind, Result, Session, time};
 
 /// The response to a request, after retries.
 pub type Reply<'a, T> = BoxFuture<'a, Result<T>>;
@@ -241,6 +241,20 @@ impl dyn ClusterApi + '_ {
     /// Returns all configs of one topic.
     pub(super) async fn configs_of(&self, name: &str) -> Result<Vec<ConfigEntry>> {
         Ok(self.topic_configs(&[name]).await?.pop().unwrap_or_default())
+    }
+
+    /// Returns all records of a small topic with one partition.
+    pub(super) async fn read_all(&self, name: &str) -> Result<Vec<ConsumerRecord>> {
+        let partition = TopicPartition::new(name, 0);
+        let end = self.end_of(&partition).await?;
+        let (records, next) = self.read(partition, 0..end, usize::MAX).await?;
+        if next < end {
+            return Err(Error::new(
+                ErrorKind::Unavailable,
+                format!("Topic {name} cannot be read to its end."),
+            ));
+        }
+        Ok(records)
     }
 
     /// Returns the offset after a partition's last record.

@@ -207,13 +207,8 @@ impl Place<'_> {
     pub(super) async fn oldest_timestamp(&self, partition: &Partition) -> Result<Option<i64>> {
         let mut oldest = None;
         for piece in &partition.pieces {
-            match self.records(piece, partition.start).await {
-                Ok(records) => {
-                    oldest = records.iter().filter_map(|(_, record)| record.timestamp).chain(oldest).min()
-                }
-                Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
-                Err(_) => {}
-            }
+            let records = self.intact_records(piece, partition.start, &mut Vec::new()).await?;
+            oldest = records.iter().filter_map(|(_, record)| record.timestamp).chain(oldest).min();
         }
         Ok(oldest)
     }

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use base::ids::TopicId;
+use client::Record;
 use client::admin::{NewTopic, TopicDescription};
-use client::{Record, TopicPartition};
 use storage::remote::Owner;
 
 use super::cluster::ClusterApi;
-use crate::{Error, ErrorKind, Result};
+use crate::{ErrorKind, Result};
 
 pub(super) const TOPIC: &str = Owner::RESTORE_TOPIC;
 
@@ -35,19 +35,11 @@ fn key(backup: Option<TopicId>, step: &str) -> String {
 impl Journal {
     /// `topics` are those of the cluster.
     pub(super) async fn read(cluster: &dyn ClusterApi, topics: &[TopicDescription]) -> Result<Self> {
-        let (mut journal, partition) = (Self::default(), TopicPartition::new(TOPIC, 0));
+        let mut journal = Self::default();
         if !topics.iter().any(|topic| *topic.name == *TOPIC) {
             return Ok(journal);
         }
-        let end = cluster.end_of(&partition).await?;
-        let (records, next) = cluster.read(partition, 0..end, usize::MAX).await?;
-        if next < end {
-            return Err(Error::new(
-                ErrorKind::Unavailable,
-                format!("Topic {TOPIC} cannot be read to its end."),
-            ));
-        }
-        for record in records {
+        for record in cluster.read_all(TOPIC).await? {
             let key = String::from_utf8_lossy(&record.key.unwrap_or_default()).into_owned();
             if let Some((backup, BEGUN)) = key.split_once(' ') {
                 journal.last_backup = backup.parse().ok().map(TopicId);

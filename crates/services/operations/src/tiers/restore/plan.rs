@@ -153,8 +153,9 @@ impl Restore {
                 .is_some_and(|saved| saved.is_tiered)
             {
                 plan.problems.push(format!(
-"topic {}: the restore of another backup has left it closed, which also stops backups. Finish that restore with --from",
-topic.name));
+                    "topic {}: the restore of another backup has left it closed, which also stops backups. Finish that restore with --from",
+                    topic.name
+                ));
             }
         }
         plan.leave_out_sql_state();

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use client::{Record, TopicPartition};
+use client::Record;
 
 use super::{Outcome, Restore, topic_step};
 use crate::tiers::cluster::ClusterApi;
 use crate::tiers::journal::JournalWriter;
 use crate::tiers::service_records::{self, configured_connector, connector_name, stop_connector};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 const RISK: &str = "A source continues after lost records unless you reset it. A sink can overwrite their only copy unless you \
                     give it another destination first";
@@ -53,12 +53,7 @@ impl SeenConnectors {
 
 /// Returns the last value of each key.
 async fn read_table(cluster: &dyn ClusterApi, name: &str) -> Result<BTreeMap<Option<Bytes>, Bytes>> {
-    let partition = TopicPartition::new(name, 0);
-    let end = cluster.end_of(&partition).await?;
-    let (records, next) = cluster.read(partition, 0..end, usize::MAX).await?;
-    if next < end {
-        return Err(Error::new(ErrorKind::Unavailable, format!("Topic {name} cannot be read to its end.")));
-    }
+    let records = cluster.read_all(name).await?;
     let latest: BTreeMap<_, _> = records.into_iter().map(|record| (record.key, record.value)).collect();
     Ok(latest.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
 }
