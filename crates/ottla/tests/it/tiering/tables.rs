@@ -180,12 +180,37 @@ fn only_the_topics_of_services_are_adapted() {
     drop(old);
 
     let new = start(store.path());
-    create(&new, "configs", "--config cleanup.policy=compact");
+    create(&new, "configs", "");
     put(&new.address(1), "configs", pairs([CONFIG]));
     assert!(matches!(restore(&new, "--yes"), (false, output) if output.contains("connector a already runs")));
     put(&new.address(1), "configs", pairs([("target-state-a", r#"{"state.v2":"STOPPED"}"#)]));
     let (code, output) = restore_code(&new, "--yes");
     assert!(code == 3 && output.contains("could not be stopped: eu."), "{output}");
     assert_eq!(values(&new, "own"), own.map(|(_, value)| value));
+    assert!(new.tool("kafka-configs --describe --topic configs").contains("cleanup.policy=compact"));
     assert!(new.partitions(QUERY).is_empty() && !new.tool("group list").contains(QUERY));
+}
+
+#[test]
+fn a_repeated_restore_of_a_damaged_config_topic_leaves_a_resumed_connector_running() {
+    const STARTED: &str = r#"{"state.v2":"STARTED"}"#;
+    let store = tempfile::tempdir().unwrap();
+    let old = start(store.path());
+    create(&old, "t", TIERED);
+    create(&old, "configs", "--config cleanup.policy=compact");
+    for key in ["connector-lost", "connector-kept"] {
+        put(&old.address(1), "configs", pairs([(key, r#"{"properties":{"connector.class":"A"}}"#)]));
+        await_backup(store.path());
+    }
+    drop(old);
+    let is_lost = |file: &PathBuf| fs::read_to_string(file).unwrap().contains("connector-lost");
+    fs::write(files(store.path(), ".jsonl").into_iter().find(is_lost).unwrap(), "damaged").unwrap();
+
+    let new = start(store.path());
+    let (code, output) = restore_code(&new, "--yes");
+    assert!(code == 1 && output.contains("kept is stopped") && output.contains("FAILED"), "{output}");
+    put(&new.address(1), "configs", pairs([("target-state-kept", STARTED)]));
+    let (code, output) = restore_code(&new, "--yes");
+    assert!(code == 1 && output.contains("Problem: topic configs"), "{output}");
+    assert_eq!(values(&new, "configs").last().unwrap(), STARTED);
 }

@@ -114,6 +114,7 @@ impl Restore {
             if saved.is_tiered && is_closed(&cluster.configs_of(&name).await?) {
                 closed.push(topic);
             } else if let Some(connectors) = saved_connectors.remove(&name) {
+                // Groups are restored earlier, and need its offsets.
                 outcome.partitions.insert((name.clone(), 0), Offsets::Renumbered(Vec::new()));
                 connect_topics.push((name, connectors));
             } else if saved.is_compacted {
@@ -151,6 +152,9 @@ impl Restore {
         // After the other topics of Connect, to which a worker writes as soon as it has a connector.
         for (name, connectors) in connect_topics {
             let restored = self.restore_connectors(cluster, &name, connectors, &journal, &mut outcome).await;
+            if restored.is_err() {
+                outcome.partitions.remove(&(name.clone(), 0));
+            }
             outcome.note(topic_step(&name), restored);
         }
         outcome.differences.extend(outcome.connectors.describe_unprotected());

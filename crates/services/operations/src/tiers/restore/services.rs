@@ -7,6 +7,7 @@ use client::Record;
 
 use super::{Outcome, Restore, topic_step};
 use crate::tiers::cluster::ClusterApi;
+use crate::tiers::compacted::Place;
 use crate::tiers::journal::JournalWriter;
 use crate::tiers::service_records::{self, configured_connector, connector_name, stop_connector};
 use crate::{Error, Result};
@@ -51,6 +52,11 @@ impl SeenConnectors {
     }
 }
 
+/// Names the journal's step for a connector.
+fn connector_step(topic: &str, connector: &str) -> String {
+    format!("connector {topic} {connector}")
+}
+
 /// Returns the last value of each key.
 async fn read_table(cluster: &dyn ClusterApi, name: &str) -> Result<BTreeMap<Option<Bytes>, Bytes>> {
     let records = cluster.read_all(name).await?;
@@ -84,7 +90,10 @@ impl Restore {
                 let present = read_table(cluster, name).await?;
                 for (connector, config) in &connectors.configs {
                     let state = present.get(&stop_connector(name, connector).key);
-                    if present.contains_key(&config.key) && !service_records::is_stopped(state) {
+                    if present.contains_key(&config.key)
+                        && !service_records::is_stopped(state)
+                        && !self.is_done(&connector_step(name, connector))
+                    {
                         return Err(Error::invalid(format!(
                             "Nothing was changed: connector {connector} already runs in this cluster. Stop it first."
                         )));
@@ -127,12 +136,17 @@ impl Restore {
         outcome: &mut Outcome,
     ) -> Result<()> {
         outcome.connectors.stopped.extend(connectors.configs.keys().cloned());
-        if self.is_done(&topic_step(name)) {
+        let Some(place) = self.place(name, 0).filter(|_| !self.is_done(&topic_step(name))) else {
             return Ok(());
-        }
+        };
+        self.prepare_table(cluster, name, &|index| Place { index, ..place }, outcome).await?;
         let present = read_table(cluster, name).await?;
         for (connector, config) in connectors.configs {
-            let own = present.get(&config.key);
+            let (own, step) = (present.get(&config.key), connector_step(name, &connector));
+            // It may have been resumed since.
+            if own.is_some() && self.is_done(&step) {
+                continue;
+            }
             if own.is_some() && own != config.value.as_ref() {
                 outcome.differences.push(format!(
                     "Connector {connector} keeps the other configuration that it has in this cluster."
@@ -141,6 +155,7 @@ impl Restore {
             let records =
                 [stop_connector(name, &connector)].into_iter().chain(own.is_none().then_some(config));
             cluster.write(records.collect()).await?;
+            journal.record(&step, &[]).await?;
             outcome.differences.push(format!("Connector {connector} is stopped in {name}. {RISK}."));
         }
         self.finish_table(cluster, name).await?;

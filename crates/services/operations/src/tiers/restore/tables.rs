@@ -88,7 +88,7 @@ impl Restore {
     }
 
     /// Sets the configs with which a topic takes its saved records, and keeps them. A client may have created it.
-    async fn prepare_table<'a>(
+    pub(super) async fn prepare_table<'a>(
         &self,
         cluster: &dyn ClusterApi,
         name: &str,
