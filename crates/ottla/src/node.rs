@@ -32,6 +32,7 @@ mod scrubber;
 mod security;
 mod shards;
 mod share_groups;
+mod signals;
 mod startup_shutdown;
 mod systemd;
 mod thread_wakers;
@@ -60,6 +61,8 @@ pub struct Settings {
     pub http: Properties,
     /// The services that run beside it.
     pub services: Plan,
+    /// False if the node runs inside another command, and [`Node::run_until_told`] is not called.
+    pub handles_signals: bool,
 }
 
 /// Runs a node until it receives a shutdown signal.
@@ -189,7 +192,7 @@ impl Settings {
         if !idle.is_empty() {
             tracing::warn!(configs = idle.join(", "), "these configs are accepted and have no effect yet");
         }
-        Ok(Self { config, by_itself, http, services: Plan::default() })
+        Ok(Self { config, by_itself, http, services: Plan::default(), handles_signals: true })
     }
 }
 

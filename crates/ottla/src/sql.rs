@@ -133,7 +133,7 @@ fn with_server(
         )?;
         (None, Services::start(plan, Context::new(KAFKA, DATA, false))?)
     } else {
-        start_with_services(Settings::of(&ServerArguments::default())?)
+        start_with_services(Settings { handles_signals: false, ..Settings::of(&ServerArguments::default())? })
             .map(|(node, services)| (Some(node), services))?
     };
     if prints_addresses {

@@ -419,10 +419,11 @@ impl Prompt {
     async fn lines(&self, text: &str) -> Result<()> {
         let mut answer =
             self.server.stream("/query-stream", &self.query(text)).await.map_err(Error::server)?;
+        let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
         loop {
             let line = tokio::select! {
                 line = answer.line() => line.map_err(Error::server)?,
-                _ = tokio::signal::ctrl_c() => None,
+                _ = &mut interrupted => None,
             };
             let Some(line) = line else { return Ok(()) };
             outln!("{line}");

@@ -11,6 +11,7 @@
 //! to take the lock can return, because the lock holder checks the queue again after unlocking. A submitter
 //! drains the queue at most [`TURNS`] times and then hands over to the dedicated thread.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 use std::task::{Wake, Waker};
 
@@ -46,6 +47,7 @@ pub struct Runner<W: Worker> {
     running: Mutex<Running<W>>,
     /// Parks and wakes the dedicated thread.
     parking: Parking,
+    is_closed: AtomicBool,
     clock: SystemClock,
 }
 
@@ -81,7 +83,13 @@ impl<W: Worker> Runner<W> {
         Arc::new_cyclic(|runner| {
             let entrance = Arc::new(enter(Waker::from(Arc::new(Doorbell(runner.clone())))));
             let running = Running { worker: work(&entrance), items: Vec::new(), asleep_until: None };
-            Self { entrance, running: Mutex::new(running), parking: Parking::default(), clock }
+            Self {
+                entrance,
+                running: Mutex::new(running),
+                parking: Parking::default(),
+                is_closed: AtomicBool::new(false),
+                clock,
+            }
         })
     }
 
@@ -93,6 +101,7 @@ impl<W: Worker> Runner<W> {
     /// Closes the queue. The dedicated thread exits once the queue is drained.
     pub fn close(&self) {
         W::queue(&self.entrance).close();
+        self.is_closed.store(true, Ordering::Release);
         self.parking.wake();
     }
 
@@ -140,7 +149,8 @@ impl<W: Worker> Runner<W> {
             if !open {
                 return;
             }
-            if self.queue().is_empty() {
+            // The wake-up of `close` may have started a turn that still had items.
+            if self.queue().is_empty() && !self.is_closed.load(Ordering::Acquire) {
                 self.parking.park(timeout.map(|at| at.since(now)));
             }
         }
@@ -165,5 +175,43 @@ impl<W: Worker> Running<W> {
             self.worker.run(entrance, &mut self.items, now);
         }
         open
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Submits each number's predecessor.
+    struct Countdown;
+
+    impl Worker for Countdown {
+        type Item = usize;
+        type Entrance = Queue<usize>;
+
+        fn queue(entrance: &Queue<usize>) -> &Queue<usize> {
+            entrance
+        }
+
+        fn run(&mut self, queue: &Arc<Queue<usize>>, items: &mut Vec<usize>, _: Now) {
+            items.drain(..).filter_map(|item| item.checked_sub(1)).for_each(|item| queue.submit_one(item));
+        }
+
+        fn next_timeout(&self) -> Option<MonoTime> {
+            None
+        }
+    }
+
+    #[test]
+    fn the_thread_exits_after_it_drains_a_closed_queue() {
+        let runner = Runner::new(SystemClock::start(), Queue::new, |_| Countdown);
+        runner.entrance().submit_one(3 * TURNS);
+        runner.close();
+        let (exited, exit) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            runner.run_to_end();
+            exited.send(runner.queue().is_empty())
+        });
+        assert_eq!(exit.recv_timeout(std::time::Duration::from_secs(30)), Ok(true));
     }
 }

@@ -40,6 +40,7 @@ use super::scrubber::ScrubberThread;
 use super::security::NodeSecurity;
 use super::shards::ShardThreads;
 use super::share_groups::ShareThreads;
+use super::signals::StopSignals;
 use super::systemd;
 use super::tiered_storage::RemoteThreads;
 use crate::services::Context;
@@ -78,6 +79,7 @@ pub struct Node {
     dirs: Arc<LogDirs>,
     clock: SystemClock,
     hands_over: bool,
+    signals: StopSignals,
 }
 
 impl Node {
@@ -119,7 +121,13 @@ impl Node {
         service.connections.set_descriptor_budget(budget.broker_connections);
         service.of_controllers.set_descriptor_budget(budget.controller_connections);
         service.listen(&runtime, controllers);
-        runtime.block_on(until_served(served))?;
+        let mut signals = match settings.handles_signals {
+            true => {
+                StopSignals::install().map_err(|error| format!("cannot install signal handlers: {error}"))?
+            }
+            false => StopSignals::default(),
+        };
+        runtime.block_on(until_served(served, &mut signals))?;
         if security.current().is_secured {
             // Clients must not be served with static settings that dynamic ones have replaced.
             runtime.block_on(security.reload(&broker.layers()));
@@ -218,6 +226,7 @@ impl Node {
             dirs,
             clock,
             hands_over,
+            signals,
         })
     }
 
@@ -237,16 +246,9 @@ impl Node {
     }
 
     /// Serves until SIGTERM or SIGINT, then stops cleanly.
-    pub fn run_until_told(self, services: crate::services::Services) {
-        let told = self.runtime.block_on(async {
-            let told = told()?;
-            systemd::notify("READY=1");
-            told.await;
-            io::Result::Ok(())
-        });
-        if let Err(error) = told {
-            tracing::error!(%error, "cannot install signal handlers; stopping");
-        }
+    pub fn run_until_told(mut self, services: crate::services::Services) {
+        systemd::notify("READY=1");
+        self.runtime.block_on(self.signals.received());
         systemd::notify("STOPPING=1");
         drop(services);
         self.stop();
@@ -286,13 +288,12 @@ impl Node {
 }
 
 /// Waits until the node has joined the cluster; for a broker, until it is registered and unfenced.
-async fn until_served(served: oneshot::Receiver<()>) -> Result<(), String> {
-    let told = told().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+async fn until_served(served: oneshot::Receiver<()>, signals: &mut StopSignals) -> Result<(), String> {
     tokio::select! {
         served = served => {
             served.map_err(|_| "the node stopped before it joined the cluster".to_owned())
         }
-        () = told => Err("stopped before this node joined the cluster".to_owned()),
+        () = signals.received() => Err("stopped before this node joined the cluster".to_owned()),
     }
 }
 
@@ -450,17 +451,4 @@ fn registered(config: &NodeConfig, bound: &[Bound]) -> Vec<RegisteredListener> {
         RegisteredListener { name: bound.context.name.clone(), host, port, security_protocol }
     };
     bound.iter().filter(|bound| !bound.context.is_controller).map(listener).collect()
-}
-
-/// Installs the signal handlers, and returns a future that completes at SIGTERM or SIGINT.
-fn told() -> io::Result<impl Future<Output = ()>> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
 }

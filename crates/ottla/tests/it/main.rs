@@ -31,6 +31,7 @@ mod scaling;
 mod security;
 mod service_tenants;
 mod services;
+mod signals;
 mod tiering;
 mod tools;
 mod wire;

@@ -7,12 +7,13 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
 /// The startup timeout, long enough for a loaded machine.
 const START: Duration = Duration::from_secs(60);
+const STOP: Duration = Duration::from_secs(120);
 
 pub struct Node {
     child: Child,
@@ -127,10 +128,27 @@ impl Node {
     }
 
     /// Sends SIGTERM and returns whether the node exited successfully.
-    pub fn stop(mut self) -> bool {
+    pub fn stop(self) -> bool {
+        self.terminate();
+        self.await_exit()
+    }
+
+    /// Sends SIGTERM.
+    pub fn terminate(&self) {
         let id = self.child.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
-        self.child.wait().unwrap().success()
+    }
+
+    /// Returns whether the node exited successfully.
+    pub fn await_exit(mut self) -> bool {
+        let deadline = Instant::now() + STOP;
+        loop {
+            if let Some(status) = self.child.try_wait().unwrap() {
+                return status.success();
+            }
+            assert!(Instant::now() < deadline, "it did not exit: {:#?}", Vec::from_iter(self.log.try_iter()));
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 }
 

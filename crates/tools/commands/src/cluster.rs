@@ -170,8 +170,10 @@ async fn serve(
         options.set(&name, &value)?;
     }
     options.set("bootstrap.servers", &servers)?;
+    // One receiver for the whole run: a signal that arrives between two would be lost.
+    let mut end = std::pin::pin!(told_to_end());
     let admin = tokio::select! { admin = ready_with(options, nodes.len()) => admin?,
-        () = told_to_end() => return Ok(()),
+        () = &mut end => return Ok(()),
         () = nodes.ended() => return failed(nodes.why_ended()),
     };
     let _control = control::serve(&wanted.dir, speaker)?;
@@ -188,8 +190,7 @@ async fn serve(
     console.flush();
     let companion = companion(&servers, &wanted.dir).or_else(failed)?;
     let is_watched = std::io::IsTerminal::is_terminal(&std::io::stdout());
-    let (mut drawn, end) = (0, told_to_end());
-    tokio::pin!(end);
+    let mut drawn = 0;
     loop {
         if is_watched {
             drawn = redraw(&screen(&admin, nodes).await, drawn);
