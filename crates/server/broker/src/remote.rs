@@ -175,7 +175,7 @@ struct Limits {
     scrub_at: Mutex<BTreeMap<TopicIdPartition, MonoTime>>,
     /// One check of the store's marker at a time.
     owner_checks: Permits,
-    lease: Mutex<Lease>,
+    lease: Mutex<Option<Lease>>,
 }
 
 /// A replica in the leader epoch in which a task began.

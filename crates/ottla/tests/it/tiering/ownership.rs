@@ -42,6 +42,23 @@ fn a_restore_fences_the_former_owner() {
 }
 
 #[test]
+fn after_a_restore_the_marker_does_not_depend_on_the_journal() {
+    let store = tempfile::tempdir().unwrap();
+    let old = start(store.path());
+    fill(&old, "t", 50);
+    await_backup(store.path());
+    drop(old);
+    let new = start(store.path());
+    assert!(restore(&new, "--yes").0);
+    let markers = files(store.path(), "ottla-owner/0");
+    let latest = markers.iter().rfind(|file| file.extension().is_none()).unwrap();
+    let text = fs::read_to_string(latest).unwrap();
+    let marker: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    // The ids of the journal and of `__remote_log_metadata`.
+    assert_eq!(marker["topics"].as_array().unwrap().len(), 2, "{marker}");
+}
+
+#[test]
 fn a_broker_that_starts_without_the_share_uploads_nothing() {
     let home = tempfile::tempdir().unwrap();
     let (store, away) = (home.path().join("store"), home.path().join("away"));

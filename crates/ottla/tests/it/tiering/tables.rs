@@ -111,7 +111,8 @@ fn the_backup_follows_a_log_that_was_cut_and_repairs_its_objects() {
         new.tool(&format!("kafka-topics --delete --topic {topic}"));
         eventually("the topic is deleted", TIMEOUT, || new.partitions(topic), Vec::is_empty);
     }
-    assert!(matches!(restore(&new, "--yes"), (true, output) if output.contains("restored before")));
+    let (is_done, output) = restore(&new, "--yes");
+    assert!(is_done && output.contains("restored before"), "{output}");
     assert!(new.partitions("table").is_empty());
     new.end(1, "-KILL");
     fs::remove_dir_all(store.path().join("ottla-backup")).unwrap();

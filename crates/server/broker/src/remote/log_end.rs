@@ -118,6 +118,10 @@ impl Context {
 
     /// Adds the complete segments in the store to `__remote_log_metadata`.
     async fn import_stored_segments(&self, replica: &Replica) -> Result<(), Failure> {
+        if replica.is_restoring() {
+            // The restore has just claimed the store, with a marker that may lack `__remote_log_metadata`.
+            self.forget_failed_owner_check();
+        }
         match self.check_owner().await {
             // An unmounted share looks empty. Any other store can be read.
             Err(failure @ Failure::NotOwner(NotOwner::MarkerMissing)) => return Err(failure),

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use base::config::remote::METADATA_TOPIC;
 use base::ids::{Offset, PartitionIndex};
 use base::time::MonoTime;
+use base::uuid::Uuid;
 use metadata::image::Image;
 use storage::remote::{Heartbeat, Owner, RemotePartition, RemoteSegment, TopicFolder};
 
@@ -57,8 +58,14 @@ pub(super) enum NotOwner {
     OtherOwner { cluster_id: String, generation: u64 },
 }
 
-/// The last check of the marker, and when it began.
-pub(super) type Lease = Option<(MonoTime, Result<(), NotOwner>)>;
+/// The last check of the marker.
+#[derive(Clone)]
+pub(super) struct Lease {
+    began: MonoTime,
+    /// The cluster's identifying topics at that time. A new one must reach the marker before an old one is deleted.
+    topics: BTreeSet<Uuid>,
+    verdict: Result<(), NotOwner>,
+}
 
 /// Returns the ids by which a marker recognizes this cluster.
 pub(super) fn identity(image: &Image) -> Owner {
@@ -107,9 +114,10 @@ impl Context {
     pub(super) async fn check_owner(&self) -> Result<(), Failure> {
         let asked = self.now().mono;
         let _permit = self.limits.owner_checks.acquire(1).await;
-        let lease = lock(&self.limits.lease).clone().filter(|(began, _)| asked < began.plus_ms(LEASE_MS));
-        if let Some((_, verdict)) = lease {
-            return Ok(verdict?);
+        let topics = identity(&self.broker.image()).topics;
+        let is_valid = |lease: &Lease| asked < lease.began.plus_ms(LEASE_MS) && lease.topics == topics;
+        if let Some(lease) = lock(&self.limits.lease).clone().filter(is_valid) {
+            return Ok(lease.verdict?);
         }
         let began = self.now().mono;
         let verdict = match self.establish_ownership().await {
@@ -119,8 +127,13 @@ impl Context {
             Err(Failure::NotOwner(reason)) => Err(reason),
             Err(failure) => return Err(failure),
         };
-        *lock(&self.limits.lease) = Some((began, verdict.clone()));
+        *lock(&self.limits.lease) = Some(Lease { began, topics, verdict: verdict.clone() });
         Ok(verdict?)
+    }
+
+    /// Makes the next check read the marker, if the last one has failed.
+    pub(super) fn forget_failed_owner_check(&self) {
+        lock(&self.limits.lease).take_if(|lease| lease.verdict.is_err());
     }
 
     async fn establish_ownership(&self) -> Result<(), Failure> {
