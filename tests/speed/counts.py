@@ -74,7 +74,7 @@ def measure(ottla: str, home: Path) -> dict[str, list[float]]:
     producers = {}
     for topic, replicas in (("t", "1"), ("r", "1:2")):
         subprocess.run([ottla, "kafka-topics", "--bootstrap-server", f"127.0.0.1:{ports[1]}", "--create", "--topic", topic,
-                        "--replica-assignment", replicas, "--config", f"min.insync.replicas={len(replicas.split(':'))}"], check=True, capture_output=True)
+                        "--replica-assignment", replicas, "--config", f"min.insync.replicas={len(replicas.split(':'))}"], check=True)
         producers[topic] = RawProducer(ports[1], topic)
         producers[topic].first_ack()
 

@@ -32,7 +32,7 @@ pub fn memory_of(process: impl std::fmt::Display) -> Option<u64> {
     let text = crate::procfs::read(format!("/proc/{process}/statm"))?;
     let mut pages = text.split(' ').skip(1).map(|field| field.parse::<u64>().ok());
     let (resident, shared) = (pages.next()??, pages.next()??);
-    Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
+    Some(resident.saturating_sub(shared) * crate::procfs::page_size())
 }
 
 #[inline]

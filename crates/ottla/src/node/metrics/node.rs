@@ -181,7 +181,7 @@ fn add_process(page: &mut Page) {
         .collect();
     let (Some([user, system]), Some(pages)) = (fields.get(11..13), fields.get(21)) else { return };
     page.counter("process_cpu_seconds", "User and system CPU time", &[])
-        .add([], (user + system) / rustix::param::clock_ticks_per_second() as f64);
+        .add([], (user + system) / crate::procfs::clock_ticks_per_second() as f64);
     page.gauge("process_resident_memory_bytes", "Resident memory", &[])
-        .add([], pages * rustix::param::page_size() as f64);
+        .add([], pages * crate::procfs::page_size() as f64);
 }

@@ -86,7 +86,7 @@ impl Evidence {
         let bytes = |thread, baseline| {
             let faults = page_faults(self.process, thread).unwrap_or(0).saturating_sub(baseline);
             let refused = self.refused.filter(|(by, _)| thread.is_none_or(|thread| thread == *by));
-            (faults * rustix::param::page_size() as u64).saturating_add(refused.map_or(0, |(_, bytes)| bytes))
+            (faults * crate::procfs::page_size()).saturating_add(refused.map_or(0, |(_, bytes)| bytes))
         };
         let mut by_work = BTreeMap::<&str, u64>::new();
         for (thread, (work, baseline)) in self.threads.iter().filter(|(_, (work, _))| !work.is_empty()) {
