@@ -59,6 +59,43 @@ fn after_a_restore_the_marker_does_not_depend_on_the_journal() {
 }
 
 #[test]
+fn a_restore_leaves_the_topics_under_an_overlapping_prefix_alone() {
+    let store = tempfile::tempdir().unwrap();
+    let start = |prefix: &str, backup_ms: i32| {
+        let own = format!("rsm.config.key.prefix={prefix} ottla.backup.interval.ms={backup_ms}");
+        let root = store.path().display();
+        Rig::new(1, 1, &format!("{SETTINGS} {ONE_REPLICA} log.initial.task.delay.ms=100 log.retention.check.interval.ms=200 {own} rsm.config.storage.root={root}")).started()
+    };
+    let await_saved = |prefix: &str, topic: &str| {
+        let backups = || files(&store.path().join(format!("{prefix}ottla-backup")), "cluster.json");
+        let has_topic = |file: &PathBuf| {
+            fs::read_to_string(file).is_ok_and(|text| text.contains(&format!("\"{topic}\"")))
+        };
+        eventually("the topic is in a backup", TIMEOUT, backups, |files| files.iter().any(has_topic));
+    };
+    let (old, mut neighbor) = (start("prod", 100), start("prod2", 0));
+    fill(&old, "t", 50);
+    fill(&neighbor, "theirs", 50);
+    fill(&old, "2ours", 50);
+    await_saved("prod", "2ours");
+    drop(old);
+
+    let new = start("prod", 100);
+    let (is_done, output) = restore(&new, "--yes");
+    assert!(!is_done && output.contains("may belong to a cluster with an overlapping"), "{output}");
+    neighbor.end(1, "-TERM");
+    neighbor.set(1, "ottla.backup.interval.ms=100");
+    neighbor.start(&[1]);
+    await_saved("prod2", "theirs");
+    let (is_done, output) = restore(&new, "--yes");
+    assert!(is_done && output.contains("they belong to a cluster with an overlapping"), "{output}");
+    assert!(new.partitions("2theirs").is_empty());
+    assert!(!all(&new.address(1), "2ours", 0).is_empty());
+    let status = new.try_tool("status").1;
+    assert!(!status.contains("2theirs"), "{status}");
+}
+
+#[test]
 fn a_broker_that_starts_without_the_share_uploads_nothing() {
     let home = tempfile::tempdir().unwrap();
     let (store, away) = (home.path().join("store"), home.path().join("away"));

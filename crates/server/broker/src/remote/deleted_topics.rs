@@ -95,6 +95,13 @@ impl Context {
                 unknown.insert(topic.clone());
             }
         }
+        if !unknown.is_empty() {
+            // The advice to delete a folder must not name another cluster's.
+            let others = Owner::overlapping_prefixes(store, prefix).await?;
+            for longer in others.iter().filter(|other| other.len() > prefix.len()) {
+                unknown.retain(|topic| !topic.path(prefix).starts_with(longer));
+            }
+        }
         if !unknown.is_subset(&lock(&self.tiers.unknown_topics)) {
             // The topic may be newer than this broker's metadata, or its deletion may be recorded by now.
             if !self.has_current_metadata().await {

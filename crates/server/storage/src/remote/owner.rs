@@ -77,6 +77,25 @@ impl Owner {
         Ok(generations.into_iter().collect())
     }
 
+    /// Returns the key prefixes of other clusters whose topics' folders cannot be told from those under `prefix`: with
+    /// `prod` and `prod2`, `prod2orders-ID/` may be the topic `2orders` or `orders`.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn overlapping_prefixes(
+        store: &dyn RemoteStore,
+        prefix: &str,
+    ) -> Result<BTreeSet<String>, StoreError> {
+        let folders = store.list_folders(prefix.rfind('/').map_or("", |slash| &prefix[..=slash])).await?;
+        // Earlier releases wrote a backup, but no marker.
+        let prefixes = folders
+            .iter()
+            .filter_map(|folder| folder.strip_suffix(FOLDER).or(folder.strip_suffix("ottla-backup/")));
+        let overlaps =
+            |other: &&str| *other != prefix && (other.starts_with(prefix) || prefix.starts_with(other));
+        Ok(prefixes.filter(overlaps).map(str::to_owned).collect())
+    }
+
     /// Returns the highest generation and its owner; `None` for a store without a marker.
     ///
     /// # Errors

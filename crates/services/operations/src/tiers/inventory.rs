@@ -9,11 +9,11 @@ use base::ids::{Offset, TopicId};
 use base::uuid::Uuid;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use storage::remote::{
-    Manifest, ObjectKind, ObjectName, Rebuilt, RemoteLog, RemotePartition, RemoteSegment, RemoteStart,
-    RemoteStore, SegmentIndexes, StoreError, TopicFolder,
+    Manifest, ObjectKind, ObjectName, Owner, Rebuilt, RemoteLog, RemotePartition, RemoteSegment, RemoteStart,
+    RemoteStore, SegmentIndexes, StoreError, StoredObject, TopicFolder,
 };
 
-use super::backup_format::Folder;
+use super::backup_format::{Folder, Topic};
 
 /// Requests in flight.
 const CONCURRENCY: usize = 32;
@@ -25,6 +25,8 @@ pub(super) struct Inventory {
     pub(super) topics: BTreeMap<TopicFolder, StoredTopic>,
     /// The topics whose deletion is recorded.
     pub(super) deleted: BTreeSet<TopicFolder>,
+    /// The key prefixes that overlap this one, each with the paths of the topics in its backups.
+    pub(super) neighbors: BTreeMap<String, BTreeSet<String>>,
 }
 
 #[derive(Default)]
@@ -68,7 +70,12 @@ impl Inventory {
             backups: objects.iter().filter_map(|object| Folder::incarnation(prefix, &object.key)).collect(),
             topics: BTreeMap::new(),
             deleted: TopicFolder::list_deleted(store, prefix).await?,
+            neighbors: BTreeMap::new(),
         };
+        for other in Owner::overlapping_prefixes(store, prefix).await? {
+            let paths = saved_paths(store, &other, &objects).await?;
+            inventory.neighbors.insert(other, paths);
+        }
         for object in objects {
             let Some(name) = ObjectName::parse(prefix, &object.key) else { continue };
             let folder = TopicFolder::new(name.partition.topic.clone(), name.partition.topic_id);
@@ -79,6 +86,28 @@ impl Inventory {
         }
         Ok(inventory)
     }
+}
+
+/// Returns the paths of the topics that the readable backups under a prefix list, or whose deletion is recorded there.
+async fn saved_paths(
+    store: &dyn RemoteStore,
+    prefix: &str,
+    objects: &[StoredObject],
+) -> Result<BTreeSet<String>, StoreError> {
+    let mut topics = TopicFolder::list_deleted(store, prefix).await?;
+    for id in
+        BTreeSet::from_iter(objects.iter().filter_map(|object| Folder::incarnation(prefix, &object.key)))
+    {
+        let saved = match Folder::of(prefix, id).read(store).await {
+            Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => continue,
+            read => read?.0,
+        };
+        let folder = |(name, topic): (String, Topic)| {
+            Some(TopicFolder::new(name.into(), TopicId(topic.id.parse().ok()?)))
+        };
+        topics.extend(saved.topics.into_iter().filter_map(folder));
+    }
+    Ok(topics.iter().map(|topic| topic.path(prefix)).collect())
 }
 
 /// Reads a store's segments.

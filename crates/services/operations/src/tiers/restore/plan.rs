@@ -137,7 +137,7 @@ impl Restore {
         stored.sort_by_key(|(_, topic)| std::cmp::Reverse(topic.modified));
         for (folder, topic) in stored {
             let own = present.iter().find(|topic| topic.id == folder.id);
-            if plan.choose(folder, topic, own, &inventory.deleted) {
+            if plan.choose(folder, topic, own, &inventory) {
                 let read = plan.read_segments(&folder.name, topic, own.is_some()).await;
                 read.map_err(|error| Error::from(error).at("Nothing was changed"))?;
             }
@@ -212,21 +212,33 @@ impl Restore {
         folder: &TopicFolder,
         stored: &StoredTopic,
         own: Option<&TopicDescription>,
-        deleted: &BTreeSet<TopicFolder>,
+        inventory: &Inventory,
     ) -> bool {
         let (name, id) = (folder.name.to_string(), folder.id.0.to_string());
         let is_older = stored.modified < self.saved.time;
+        let path = folder.path(&self.settings.key_prefix);
+        let neighbors =
+            || inventory.neighbors.iter().filter(|(prefix, _)| own.is_none() && path.starts_with(*prefix));
         let ignored = match self.saved_topic(folder) {
             Some(topic) if topic.is_compacted || (!topic.is_tiered && is_older) => {
                 "it was not tiered at the time of the backup"
             }
             Some(_) => return true,
-            None if deleted.contains(folder) => "it was deleted",
+            None if inventory.deleted.contains(folder) => "it was deleted",
+            None if neighbors().any(|(_, paths)| paths.contains(&path)) => {
+                "they belong to a cluster with an overlapping key prefix"
+            }
+            None if neighbors().next().is_some() => {
+                self.problems.push(format!(
+                    "topic {name}: {path} is in no backup, and may belong to a cluster with an overlapping key prefix. Try again \
+                     after that cluster's next backup. If the topic is this cluster's, copy its objects to a prefix that ends in /"
+                ));
+                return false;
+            }
             None if own.is_some() && self.saved.topics.contains_key(&name) => return false,
             None if self.extents.contains_key(&name)
                 || (is_older && self.saved.topics.contains_key(&name)) =>
             {
-                let path = folder.path(&self.settings.key_prefix);
                 self.problems.push(format!(
                     "topic {name}: {path} has the segments of an earlier topic of this name, whose deletion is not recorded. They \
                      are not restored; delete that folder if they are not needed"
