@@ -71,5 +71,20 @@ fn by_connection(config: &Config) -> Result<Store> {
 fn open(mut azure: Azure, container: &str) -> Result<Store> {
     container.clone_into(&mut azure.container);
     let builder = service::object_stores::azure(&azure).map_err(unusable)?;
-    Ok(Store::Objects(Box::new(builder.with_retry(retries()).build().map_err(unusable)?)))
+    Ok(Store::Azure(Box::new(builder.with_retry(retries()).build().map_err(unusable)?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_name_with_a_backslash_is_refused() {
+        let mut azure = Azure::default();
+        azure.account = Some("account".to_owned());
+        azure.key = Some(Password::new("a2V5"));
+        azure.endpoint = Some("http://127.0.0.1:1".to_owned());
+        let error = open(azure, "container").unwrap().put(r"corp\bob", Vec::new()).await.unwrap_err();
+        assert!(error.to_string().contains("backslash"), "{error}");
+    }
 }

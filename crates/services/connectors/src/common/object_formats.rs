@@ -53,7 +53,13 @@ impl Format {
 
     pub(crate) fn of(config: &Config) -> Result<Self> {
         let gzip = config.string("s3.compression.type").eq_ignore_ascii_case("gzip");
-        Ok(match Self::parse(config.string("format.class")).map_err(Error::config)? {
+        let format = Self::parse(config.string("format.class")).map_err(Error::config)?;
+        if gzip && matches!(format, Self::Avro(_) | Self::Parquet(_)) {
+            tracing::warn!(
+                "the compression type gzip has no effect on this format; set avro.codec or parquet.codec"
+            );
+        }
+        Ok(match format {
             Self::Json if gzip => Self::JsonGzip,
             Self::Raw if gzip => Self::RawGzip,
             Self::Avro(_) => Self::Avro(Codec::named(config.string("avro.codec"))),

@@ -83,6 +83,7 @@ pub(crate) struct Listed {
 pub(crate) enum Store {
     Folder(PathBuf),
     Objects(Box<dyn ObjectStore>),
+    Azure(Box<dyn ObjectStore>),
     WriteOnly(Box<dyn WriteOnlyStore>),
 }
 
@@ -116,7 +117,7 @@ impl Store {
             Self::Folder(folder) => std::fs::read(allowed(folder, name)?)
                 .map_err(|error| Error::fatal(format!("cannot read {name}: {error}"))),
             Self::WriteOnly(_) => Err(Error::fatal("files in this store cannot be read")),
-            Self::Objects(store) => {
+            Self::Objects(store) | Self::Azure(store) => {
                 let key = Key::parse(name).map_err(|error| Error::fatal(format!("{name}: {error}")))?;
                 let read = async { store.get_opts(&key, GetOptions::default()).await?.bytes().await };
                 read.await.map(Vec::from).map_err(|error| failed(&format!("read {name}"), &error))
@@ -140,7 +141,7 @@ impl Store {
                 };
                 all.extend(store.list(directory).await?.into_iter().map(listed));
             }
-            Self::Objects(store) => {
+            Self::Objects(store) | Self::Azure(store) => {
                 let prefix =
                     Key::parse(directory).map_err(|error| Error::config(format!("{directory}: {error}")))?;
                 let mut objects = store.list(Some(&prefix));
@@ -168,7 +169,7 @@ impl Store {
                 }
             },
             Self::WriteOnly(_) => Err(Error::fatal("files in this store cannot be read")),
-            Self::Objects(store) => {
+            Self::Objects(store) | Self::Azure(store) => {
                 let remote = |error| failed(&format!("read {name}"), &error);
                 let key = Key::parse(name).map_err(|error| Error::fatal(format!("{name}: {error}")))?;
                 let mut chunks = match store.get_opts(&key, GetOptions::default()).await {
@@ -209,7 +210,7 @@ impl Store {
                 }
             }
             Self::WriteOnly(store) => store.delete(name).await,
-            Self::Objects(_) => Err(Error::fatal("connectors do not delete objects")),
+            Self::Objects(_) | Self::Azure(_) => Err(Error::fatal("connectors do not delete objects")),
         }
     }
 
@@ -237,7 +238,10 @@ impl Store {
             Self::WriteOnly(store) => {
                 store.put(name, bytes).await.map_err(|error| error.within(format!("cannot store {name}")))
             }
-            Self::Objects(store) => {
+            Self::Azure(_) if name.contains('\\') => Err(Error::fatal(format!(
+                "cannot store {name}: Azure reads a backslash as a slash, so this could replace another blob"
+            ))),
+            Self::Objects(store) | Self::Azure(store) => {
                 let key = Key::parse(name).map_err(|error| Error::fatal(format!("{name}: {error}")))?;
                 let stored = store.put_opts(&key, bytes.into(), PutOptions::from(tags)).await;
                 stored.map(drop).map_err(|error| failed(&format!("store {name}"), &error))

@@ -78,6 +78,10 @@ impl Routes {
         if origin.contains('+') {
             return None;
         }
+        // The sink's `topics.dir` was deeper, so the first directory is not a topic.
+        if topic != origin && rest.split('/').any(|directory| directory == origin) {
+            return None;
+        }
         Some(BackupName {
             topic,
             origin,
@@ -125,7 +129,7 @@ impl Routes {
         }
         if let Some(name) = unrouted.first().filter(|_| warns && self.share.0 == 0) {
             let why = if self.patterns.is_empty() {
-                "are not named like those of the S3 sink; see mode"
+                "are not named like those of the S3 sink; see mode and topics.dir"
             } else {
                 "do not match topic.regex.list"
             };

@@ -43,6 +43,8 @@ enum Values {
     /// With the separator.
     Bytes(Box<dyn BufRead + Send>, Vec<u8>, SchemaRef),
     Text(Text, SchemaRef),
+    /// Like `Bytes`, in UTF-8.
+    SeparatedText(Box<dyn BufRead + Send>, Vec<u8>, SchemaRef),
 }
 
 /// An object that has been downloaded.
@@ -50,7 +52,8 @@ struct Downloaded<'a> {
     file: File,
     name: &'a str,
     format: Format,
-    splits_array: bool,
+    /// Whether a sink wrote it, so that each separator ends one record.
+    is_backup: bool,
     separator: &'a [u8],
 }
 
@@ -61,9 +64,12 @@ impl Downloaded<'_> {
             self.file.try_clone().and_then(|mut file| file.rewind().map(|()| file)).map_err(read_failed)?;
         let input = Input::of(file, Path::new(self.name))?;
         Ok(match self.format {
-            Format::Json => Values::Json(JsonValues::new(input.text(None, None)?, self.splits_array)?),
+            Format::Json => Values::Json(JsonValues::new(input.text(None, None)?, !self.is_backup)?),
             Format::Avro => Values::Avro(Box::new(AvroReader::new(input.bytes())?)),
             Format::Bytes => Values::Bytes(input.bytes(), self.separator.to_vec(), Schema::bytes().into()),
+            Format::Text if self.is_backup || self.separator != b"\n" => {
+                Values::SeparatedText(input.bytes(), self.separator.to_vec(), Schema::string().into())
+            }
             Format::Text => Values::Text(input.text(None, None)?, Schema::string().into()),
         })
     }
@@ -113,6 +119,11 @@ impl Values {
             Self::Text(text, schema) => {
                 Ok(text.line()?.map(|line| SchemaAndValue::new(schema.clone(), line)))
             }
+            Self::SeparatedText(input, separator, schema) => {
+                let text = separated(input, separator)?.map(String::from_utf8).transpose();
+                let text = text.map_err(|_| Error::data("it is not UTF-8; use ByteArrayFormat"))?;
+                Ok(text.map(|text| SchemaAndValue::new(schema.clone(), text)))
+            }
             Self::Bytes(input, separator, schema) => {
                 Ok(separated(input, separator)?.map(|value| SchemaAndValue::new(schema.clone(), value)))
             }
@@ -140,7 +151,7 @@ impl Reader {
         let is_backup = object.partition.is_some();
         let listed = Listed { name: object.name.clone(), version: object.version.clone() };
         let Some(file) = store.download(&listed).await? else { return Ok(None) };
-        let main = Downloaded { file, name: &object.name, format, splits_array: !is_backup, separator };
+        let main = Downloaded { file, name: &object.name, format, is_backup, separator };
         // With different counts, values would be sent with the keys of other records.
         let count = if object.keys.is_some() || object.headers.is_some() { main.count()? } else { 0 };
         let (mut companions, mut digest) = ([None, None], main.digest().map_err(read_failed)?);

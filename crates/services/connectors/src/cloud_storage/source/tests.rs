@@ -100,6 +100,30 @@ async fn a_backup_is_restored_in_order_through_restarts() {
     }
 }
 
+#[tokio::test]
+async fn the_text_of_a_backup_is_split_only_at_the_separator() {
+    for (separator, content) in [(";", "a\rb\n;c;"), ("\\n", "a\rb\nc\n")] {
+        let bucket = Bucket::new();
+        std::fs::create_dir(bucket.folder.path().join("topics/t")).unwrap();
+        bucket.put("t/t+0+0.bin", content);
+        let settings = [("format.class", "StringFormat"), ("format.bytearray.separator", separator)];
+        let first = if separator == ";" { r#""a\rb\n""# } else { r#""a\rb""# };
+        let expected = [first, r#""c""#].map(|value| format!("t Some(0) null {value}"));
+        assert_eq!(bucket.take(&mut *bucket.task(&settings).await, 2).await.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_backup_in_a_deeper_directory_is_not_taken_for_a_topic() {
+    let bucket = Bucket::new();
+    for (directory, value) in [("prod/t", "1"), ("t", "2")] {
+        let directory = format!("{directory}/partition=0");
+        std::fs::create_dir_all(bucket.folder.path().join("topics").join(&directory)).unwrap();
+        bucket.put(&format!("{directory}/t+0+0.json"), value);
+    }
+    assert_eq!(bucket.take(&mut *bucket.task(&[]).await, 1).await.unwrap(), ["t Some(0) null 2"]);
+}
+
 const GENERIC: [(&str, &str); 2] = [("mode", "GENERIC"), ("topic.regex.list", r"one:a.*\.json,two:.*\.json")];
 
 #[tokio::test]
