@@ -134,6 +134,13 @@ def test_removing_a_broker_or_the_logins_is_refused(install):
     install(SECURED | {"decommissioned": [3, 4], "config": {"super.users": "User:alice;User:admin; User:CN=ottla-node"}})
 
 
+def test_removing_a_log_directory_is_refused(install):
+    install({"config": {"log.dirs": "/var/lib/kafka/data/log, /var/lib/kafka/data/two"}})
+    with pytest.raises(AssertionError, match="removes the log directory /var/lib/kafka/data/two"):
+        install({})
+    install({"decommissioned": ["/var/lib/kafka/data/two"]})
+
+
 def test_three_nodes_survive_the_loss_of_one(install, engine):
     install({})
     kubelet = Kubelet(engine)
@@ -167,6 +174,9 @@ def test_values_reach_the_nodes(install, engine):
     ({"controllers": {"size": "9Gi"}}, "controllers.separate"), ({"services": ["sql"]}, "resources.limits.memory"),
     ({"config": {"rsm.config.storage.root": "/tmp/a"}}, "storage.root"), ({"extraEnv": [{"name": "KAFKA_LOG_DIRS", "value": "/tmp"}]}, "log.dirs"),
     (TLS | SERVICES, "console and proxy"), ({"config": {"log.dir": "/a"}}, "no effect"),
+    ({"decommissioned": [2]}, "in use"), ({"zones": {"racks": True}, "config": {"broker.rack": "a"}}, "zones.racks"),
+    ({"config": {"log.retention.ms": 2 ** 63 - 1}}, "quotes"), ({"extraEnv": [{"name": "KAFKA_LISTENERS", "value": "a"}]}, "KAFKA_LISTENERS"),
+    ({"external": {"firstNodePort": 32000}}, "firstNodePort"), ({"podLabels": {"app.kubernetes.io/name": "a"}}, "podLabels"),
     ({"replicas": 5}, "replicas"), ({"replicaCount": 1}, "controllerCount"), ({"sasl": {"secretName": "a"}}, "tls.secretName"),
     ({"external": {"host": "k{id}.test"}}, "sasl.secretName"), (SECURED | {"external": {"host": "k.test"}}, "own load balancer"),
 ])

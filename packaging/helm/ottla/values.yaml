@@ -8,7 +8,7 @@ imagePullSecrets: []
 
 # The brokers.
 replicaCount: 3
-# The ids of brokers whose partitions you have moved away. A lower replicaCount removes only these.
+# The broker ids and log directories whose replicas you have moved away. An upgrade removes only these.
 decommissioned: []
 # This, controllers.separate and whether TLS is on cannot change after the installation.
 controllerCount: 3

@@ -19,6 +19,8 @@
 {{- fail "the peers of networkPolicy need networkPolicy.enabled" }}
 {{- else if and (not $v.external.host) (or $v.external.annotations $v.external.sourceRanges (ne $v.external.type "LoadBalancer")) }}
 {{- fail "the other values of external need external.host" }}
+{{- else if and (ne $v.external.type "NodePort") (ne (int $v.external.firstNodePort) 31090) }}
+{{- fail "external.firstNodePort needs external.type=NodePort" }}
 {{- else if and (not $v.tls.secretName) (ne $v.tls.subject "CN=ottla-node") }}
 {{- fail "tls.subject needs tls.secretName" }}
 {{- else if and (not $v.controllers.separate) (or (ne $v.controllers.size "5Gi") (not (deepEqual $v.controllers.resources (dict "requests" (dict "cpu" "100m" "memory" "256Mi"))))) }}
@@ -30,6 +32,10 @@
 {{- fail (printf "config cannot set %s, which follows from the pod's name" $key) }}
 {{- else if eq $key "log.dir" }}
 {{- fail "log.dir has no effect, because the chart sets log.dirs" }}
+{{- else if and (eq $key "broker.rack") $v.zones.racks }}
+{{- fail "the config broker.rack would replace the racks of zones.racks" }}
+{{- else if and (kindIs "float64" $value) (ge (float64 $value) 9007199254740992.0) }}
+{{- fail (printf "Helm rounds numbers as large as that of %s: put it in quotes" $key) }}
 {{- else if and (eq $key "ottla.services") $v.services }}
 {{- fail "the config ottla.services would replace the value services" }}
 {{- else if and (eq $key "super.users") $v.sasl.secretName }}
@@ -41,10 +47,30 @@
 {{- end }}
 {{- end }}
 
+{{- $ownVariables := concat (list "NODE_ID" "BROKER_ID" "PROCESS_ROLES" "LISTENERS" "LOG_DIR") (ternary (list "BROKER_RACK") list $v.zones.racks) }}
+{{- range $v.extraEnv }}
+{{- if and (hasPrefix "KAFKA_" .name) (has (trimPrefix "KAFKA_" .name) $ownVariables) }}
+{{- fail (printf "%s has no effect in extraEnv, because the chart sets that config" .name) }}
+{{- end }}
+{{- end }}
+{{- range keys ($v.podLabels | default dict) }}
+{{- if hasKey (include "ottla.labels" $ | fromYaml) . }}
+{{- fail (printf "podLabels cannot set %s, which selects the pods" .) }}
+{{- end }}
+{{- end }}
+
 {{- $directories := include "ottla.directories" (dict "env" $v.extraEnv "config" $v.config) | fromJson }}
 {{- range $key, $value := $directories }}
 {{- if regexMatch "(^|,) */tmp(/|,|$)" $value }}
 {{- fail (printf "%s is in /tmp, which is deleted with the pod" $key) }}
+{{- end }}
+{{- end }}
+
+{{- /* An entry that stayed in the list would allow its next removal without a check. */}}
+{{- $logDirs := regexSplit " *, *" (get $directories "log.dirs" | trim) -1 }}
+{{- range toStrings $v.decommissioned }}
+{{- if or (has . $logDirs) (has . (until (int $v.replicaCount) | toStrings)) }}
+{{- fail (printf "decommissioned lists %s, which is in use: remove it there, or from the cluster" .) }}
 {{- end }}
 {{- end }}
 
@@ -70,9 +96,15 @@
 {{- $setting := splitn "=" 3 (replace "$$" "$" .) }}
 {{- $_ := set $config (default "" $setting._1) $setting._2 }}
 {{- end }}
-{{- $metadataDir := get (include "ottla.directories" (dict "env" $container.env "config" $config) | fromJson) "metadata.log.dir" }}
+{{- $installedDirectories := include "ottla.directories" (dict "env" $container.env "config" $config) | fromJson }}
+{{- $metadataDir := get $installedDirectories "metadata.log.dir" }}
 {{- if ne $metadataDir (get $directories "metadata.log.dir") }}
 {{- fail (printf "the metadata is in %s, and the nodes would start empty elsewhere: install another release and mirror into it" $metadataDir) }}
+{{- end }}
+{{- range regexSplit " *, *" (get $installedDirectories "log.dirs" | trim) -1 }}
+{{- if not (or (has . $logDirs) (has . (toStrings $v.decommissioned))) }}
+{{- fail (printf "this removes the log directory %s: move its replicas away, and list it in the value decommissioned" .) }}
+{{- end }}
 {{- end }}
 {{- range untilStep (int $v.replicaCount) (int .spec.replicas) 1 }}
 {{- if not (has (toString .) (toStrings $v.decommissioned)) }}
