@@ -1,6 +1,6 @@
 //! Which objects a task reads, in what order, and to which topics.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use connect::{Config, Error, Result};
@@ -16,6 +16,8 @@ pub(super) struct Routed {
     /// The objects with the keys and the headers of its records.
     pub(super) keys: Option<Listed>,
     pub(super) headers: Option<Listed>,
+    /// `keys` or `headers`, if it lacks that object although an earlier one of its partition has it.
+    pub(super) missing: Option<&'static str>,
 }
 
 pub(super) struct Routes {
@@ -98,6 +100,9 @@ impl Routes {
 
     /// Returns this task's objects in order. With `warns`, it logs those that have no topic.
     pub(super) fn route(&self, mut objects: Vec<Listed>, warns: bool) -> Vec<Routed> {
+        if objects.is_empty() && warns && self.share.0 == 0 {
+            tracing::warn!("there is no object below {}/ yet; see topics.dir", self.directory);
+        }
         objects.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         let (mut routed, mut companions, mut unrouted) = (Vec::new(), HashMap::new(), Vec::new());
         let route = |object: &Listed, topic: Arc<str>, partition| Routed {
@@ -107,6 +112,7 @@ impl Routes {
             partition,
             keys: None,
             headers: None,
+            missing: None,
         };
         let mut backups = Vec::new();
         for object in &objects {
@@ -136,10 +142,20 @@ impl Routes {
             tracing::warn!("{} objects, such as {name}, are not read because they {why}", unrouted.len());
         }
         backups.sort_by_key(|(name, _)| (name.topic, name.partition, name.origin, name.offset));
+        let mut stored_parts = HashSet::new();
         routed.extend(backups.iter().map(|(name, object)| {
-            let [keys, headers] =
-                ["keys", "headers"].map(|part| companions.get(&(name.stem, part)).copied().cloned());
-            Routed { keys, headers, ..route(object, name.topic.into(), Some(name.partition)) }
+            let mut missing = None;
+            let [keys, headers] = ["keys", "headers"].map(|part| {
+                let (companion, kind) =
+                    (companions.get(&(name.stem, part)), (name.topic, name.partition, name.origin, part));
+                if companion.is_some() {
+                    stored_parts.insert(kind);
+                } else if stored_parts.contains(&kind) {
+                    missing = Some(part);
+                }
+                companion.copied().cloned()
+            });
+            Routed { keys, headers, missing, ..route(object, name.topic.into(), Some(name.partition)) }
         }));
         routed
     }

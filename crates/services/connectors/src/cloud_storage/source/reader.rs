@@ -37,14 +37,19 @@ impl Format {
     }
 }
 
+struct Separator {
+    bytes: Vec<u8>,
+    /// A sink also writes it after the last value.
+    ends_last_value: bool,
+}
+
 enum Values {
     Json(JsonValues),
     Avro(Box<AvroReader>),
-    /// With the separator.
-    Bytes(Box<dyn BufRead + Send>, Vec<u8>, SchemaRef),
+    Bytes(Box<dyn BufRead + Send>, Separator, SchemaRef),
     Text(Text, SchemaRef),
     /// Like `Bytes`, in UTF-8.
-    SeparatedText(Box<dyn BufRead + Send>, Vec<u8>, SchemaRef),
+    SeparatedText(Box<dyn BufRead + Send>, Separator, SchemaRef),
 }
 
 /// An object that has been downloaded.
@@ -63,12 +68,21 @@ impl Downloaded<'_> {
         let file =
             self.file.try_clone().and_then(|mut file| file.rewind().map(|()| file)).map_err(read_failed)?;
         let input = Input::of(file, Path::new(self.name))?;
+        let is_container = [(".avro", b"Obj\x01"), (".parquet", b"PAR1")]
+            .iter()
+            .any(|(extension, magic)| self.name.ends_with(extension) && input.start.starts_with(*magic));
+        if is_container && self.format != Format::Avro && !self.separator.is_empty() {
+            return Err(Error::data(
+                "it is an Avro or Parquet file, which this format.class would split at random places",
+            ));
+        }
+        let separator = Separator { bytes: self.separator.to_vec(), ends_last_value: self.is_backup };
         Ok(match self.format {
             Format::Json => Values::Json(JsonValues::new(input.text(None, None)?, !self.is_backup)?),
             Format::Avro => Values::Avro(Box::new(AvroReader::new(input.bytes())?)),
-            Format::Bytes => Values::Bytes(input.bytes(), self.separator.to_vec(), Schema::bytes().into()),
+            Format::Bytes => Values::Bytes(input.bytes(), separator, Schema::bytes().into()),
             Format::Text if self.is_backup || self.separator != b"\n" => {
-                Values::SeparatedText(input.bytes(), self.separator.to_vec(), Schema::string().into())
+                Values::SeparatedText(input.bytes(), separator, Schema::string().into())
             }
             Format::Text => Values::Text(input.text(None, None)?, Schema::string().into()),
         })
@@ -95,7 +109,8 @@ impl Downloaded<'_> {
 }
 
 /// Returns the bytes up to the next separator, or all if it is empty.
-fn separated(input: &mut dyn BufRead, separator: &[u8]) -> Result<Option<Vec<u8>>> {
+fn separated(input: &mut dyn BufRead, separator: &Separator) -> Result<Option<Vec<u8>>> {
+    let (is_required, separator) = (separator.ends_last_value, &*separator.bytes);
     let (mut input, mut value) = (input.take((ROW_MAX + separator.len() + 1) as u64), Vec::new());
     while input.read_until(separator.last().copied().unwrap_or(0), &mut value).map_err(read_failed)? > 0 {
         if !separator.is_empty() && value.ends_with(separator) {
@@ -105,6 +120,9 @@ fn separated(input: &mut dyn BufRead, separator: &[u8]) -> Result<Option<Vec<u8>
     }
     if value.len() > ROW_MAX {
         return Err(Error::data(format!("a value is longer than {} MiB", ROW_MAX >> 20)));
+    }
+    if is_required && !separator.is_empty() && !value.is_empty() {
+        return Err(Error::data("it does not end with format.bytearray.separator, which must be the sink's"));
     }
     Ok(Some(value).filter(|value| !value.is_empty()))
 }
@@ -148,6 +166,12 @@ impl Reader {
         format: Format,
         separator: &[u8],
     ) -> Result<Option<Self>> {
+        if let Some(part) = object.missing {
+            return Err(Error::data(format!(
+                "the object with its {part} is missing. If the sink stopped storing {part}, restore the later objects from another \
+                 topics.dir"
+            )));
+        }
         let is_backup = object.partition.is_some();
         let listed = Listed { name: object.name.clone(), version: object.version.clone() };
         let Some(file) = store.download(&listed).await? else { return Ok(None) };

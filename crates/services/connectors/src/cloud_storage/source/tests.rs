@@ -124,6 +124,25 @@ async fn a_backup_in_a_deeper_directory_is_not_taken_for_a_topic() {
     assert_eq!(bucket.take(&mut *bucket.task(&[]).await, 1).await.unwrap(), ["t Some(0) null 2"]);
 }
 
+#[tokio::test]
+async fn a_backup_that_is_incomplete_or_in_another_format_stops_the_task() {
+    for (name, content, cause) in [
+        ("t+0+1.bin", "b\n", "the object with its keys is missing"),
+        ("t+1+0.bin", "b;c;", "does not end with format.bytearray.separator"),
+        ("t+1+0.avro", "Obj\u{1}\n", "is an Avro or Parquet file"),
+    ] {
+        let bucket = Bucket::new();
+        std::fs::create_dir(bucket.folder.path().join("topics/t")).unwrap();
+        for (name, content) in [("t+0+0.bin", "a\n"), ("t+0+0.keys.json", "1\n"), (name, content)] {
+            bucket.put(&format!("t/{name}"), content);
+        }
+        let mut task = bucket.task(&[("format.class", "StringFormat")]).await;
+        assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), [r#"t Some(0) 1 "a""#]);
+        let error = bucket.take(&mut *task, 1).await.unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
 const GENERIC: [(&str, &str); 2] = [("mode", "GENERIC"), ("topic.regex.list", r"one:a.*\.json,two:.*\.json")];
 
 #[tokio::test]

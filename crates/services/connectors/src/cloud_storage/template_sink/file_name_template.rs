@@ -53,6 +53,30 @@ fn default_template(config: &Config) -> String {
     [prefix, "{{topic}}-{{partition}}-", offset, format, extension].concat()
 }
 
+/// Refuses variables that run into each other: partition 11 of `t1` and partition 1 of `t11` must get different names.
+fn check_separated(pieces: &[Piece], config: &Config) -> Result<()> {
+    let given = |name: &str| config.originals().get(name).map_or("", |value| value.trim());
+    let has_one_topic =
+        !given("topics").is_empty() && !given("topics").contains(',') && given("transforms").is_empty();
+    let mut is_open = false;
+    for piece in pieces {
+        let has_any_length = match piece {
+            Piece::Text(text) => {
+                is_open &= text.bytes().all(|byte| byte.is_ascii_digit());
+                false
+            }
+            Piece::Topic => !has_one_topic,
+            piece => matches!(piece, Piece::Partition(0) | Piece::StartOffset(0)),
+        };
+        if has_any_length && std::mem::replace(&mut is_open, true) {
+            return Err(Error::config(
+                "file.name.template could give two objects one name: put a separator such as - between its variables",
+            ));
+        }
+    }
+    Ok(())
+}
+
 impl Template {
     pub(super) fn of(config: &Config) -> Result<Self> {
         let given = config.optional("file.name.template").filter(|template| !template.is_empty());
@@ -82,6 +106,7 @@ impl Template {
                 "file.name.template needs either {{topic}}, {{partition}} and {{start_offset}}, or {{key}} without {{start_offset}}",
             ));
         }
+        check_separated(&pieces, config)?;
         let zone = config.string("file.name.timestamp.timezone").parse();
         Ok(Self {
             uses_record_time: config.string("file.name.timestamp.source").eq_ignore_ascii_case("event"),

@@ -100,6 +100,8 @@ async fn what_would_lose_or_misplace_records_is_an_error() {
     let routed = SinkRecord::new(record(0, "k", "v").record, TopicPartition::new("other", 1), 0);
     for (template, second, cause) in [
         ("{{topic}}-{{start_offset}}", record(1, "k", "v"), "needs either"),
+        ("{{topic}}{{partition}}-{{start_offset}}", record(1, "k", "v"), "put a separator"),
+        ("{{topic}}-{{partition}}0{{start_offset}}", record(1, "k", "v"), "put a separator"),
         ("{{date}}", record(1, "k", "v"), "unknown variable {{date}}"),
         ("{{key}}", record(1, "../outside", "v"), "t-1@1: \"../outside\" is not a valid object name"),
         ("", record(1, "k", 5), "CSV needs"),
