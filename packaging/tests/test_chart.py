@@ -137,7 +137,7 @@ def test_removing_a_broker_or_the_logins_is_refused(install):
 def test_removing_a_log_directory_is_refused(install):
     install({"config": {"log.dirs": "/var/lib/kafka/data/log, /var/lib/kafka/data/two"}})
     with pytest.raises(AssertionError, match="removes the log directory /var/lib/kafka/data/two"):
-        install({})
+        install({"replicaCount": 3})
     install({"decommissioned": ["/var/lib/kafka/data/two"]})
 
 
@@ -177,6 +177,11 @@ def test_values_reach_the_nodes(install, engine):
     ({"decommissioned": [2]}, "in use"), ({"zones": {"racks": True}, "config": {"broker.rack": "a"}}, "zones.racks"),
     ({"config": {"log.retention.ms": 2 ** 63 - 1}}, "quotes"), ({"extraEnv": [{"name": "KAFKA_LISTENERS", "value": "a"}]}, "KAFKA_LISTENERS"),
     ({"external": {"firstNodePort": 32000}}, "firstNodePort"), ({"podLabels": {"app.kubernetes.io/name": "a"}}, "podLabels"),
+    ({"config": {"log.dirs": "/mnt/x/log"}, "extraVolumes": [{"name": "x", "emptyDir": {}}],
+      "extraVolumeMounts": [{"name": "x", "mountPath": "/mnt/x"}]}, "deleted with the pod"),
+    (SECURED | {"extraEnv": [{"name": "KAFKA_CFG_SUPER_USERS", "value": "User:bob"}]}, "under config"),
+    (SERVICES | {"config": {"ottla.connect.listeners": "http://:9999"}}, "fixed port"),
+    ({"config": {"rsm.config.storage.root": "/var/lib/kafka/data/bucket"}}, "must share"),
     ({"replicas": 5}, "replicas"), ({"replicaCount": 1}, "controllerCount"), ({"sasl": {"secretName": "a"}}, "tls.secretName"),
     ({"external": {"host": "k{id}.test"}}, "sasl.secretName"), (SECURED | {"external": {"host": "k.test"}}, "own load balancer"),
 ])

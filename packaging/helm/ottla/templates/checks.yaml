@@ -38,6 +38,8 @@
 {{- fail (printf "Helm rounds numbers as large as that of %s: put it in quotes" $key) }}
 {{- else if and (eq $key "ottla.services") $v.services }}
 {{- fail "the config ottla.services would replace the value services" }}
+{{- else if and (hasSuffix ".listeners" $key) (has (trimPrefix "ottla." $key | trimSuffix ".listeners") $v.services) }}
+{{- fail (printf "config cannot set %s, because the Service has a fixed port for it" $key) }}
 {{- else if and (eq $key "super.users") $v.sasl.secretName }}
 {{- range list "admin" $v.tls.subject }}
 {{- if not (has (printf "User:%s" .) (regexSplit " *; *" (trim $value) -1)) }}
@@ -49,8 +51,11 @@
 
 {{- $ownVariables := concat (list "NODE_ID" "BROKER_ID" "PROCESS_ROLES" "LISTENERS" "LOG_DIR") (ternary (list "BROKER_RACK") list $v.zones.racks) }}
 {{- range $v.extraEnv }}
-{{- if and (hasPrefix "KAFKA_" .name) (has (trimPrefix "KAFKA_" .name) $ownVariables) }}
-{{- fail (printf "%s has no effect in extraEnv, because the chart sets that config" .name) }}
+{{- $name := ternary (trimPrefix "KAFKA_" .name | trimPrefix "CFG_") "" (hasPrefix "KAFKA_" .name) }}
+{{- if or (has $name $ownVariables) (and $v.services (regexMatch "^OTTLA_(SERVICES|[A-Z]+_LISTENERS)$" $name)) }}
+{{- fail (printf "extraEnv cannot set %s, because the chart sets that config" .name) }}
+{{- else if or (eq $name "OTTLA_HTTP_ADDRESS") (and $v.sasl.secretName (eq $name "SUPER_USERS")) }}
+{{- fail (printf "the chart depends on %s, so set it under config" .name) }}
 {{- end }}
 {{- end }}
 {{- range keys ($v.podLabels | default dict) }}
@@ -60,10 +65,23 @@
 {{- end }}
 
 {{- $directories := include "ottla.directories" (dict "env" $v.extraEnv "config" $v.config) | fromJson }}
-{{- range $key, $value := $directories }}
-{{- if regexMatch "(^|,) */tmp(/|,|$)" $value }}
-{{- fail (printf "%s is in /tmp, which is deleted with the pod" $key) }}
+{{- $temporary := list "/tmp" }}
+{{- range $volume := $v.extraVolumes }}
+{{- range $v.extraVolumeMounts }}
+{{- if and (eq .name $volume.name) (or (hasKey $volume "emptyDir") (hasKey $volume "ephemeral")) }}
+{{- $temporary = append $temporary (clean .mountPath) }}
 {{- end }}
+{{- end }}
+{{- end }}
+{{- range $key, $value := $directories }}
+{{- range $temporary }}
+{{- if regexMatch (printf "(^|,) *%s(/|,|$)" (regexQuoteMeta .)) $value }}
+{{- fail (printf "%s is in %s, which is deleted with the pod" $key .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if and (gt (int $v.replicaCount) 1) (hasPrefix "/var/lib/kafka/data/" (printf "%s/" (get $directories "rsm.config.storage.root"))) }}
+{{- fail "rsm.config.storage.root is on each pod's own volume, but the brokers must share it" }}
 {{- end }}
 
 {{- /* An entry that stayed in the list would allow its next removal without a check. */}}
