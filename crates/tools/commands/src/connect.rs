@@ -174,10 +174,9 @@ pub fn presets(address: &str, folder: &Path) -> std::result::Result<Properties, 
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
     .into();
-    for (part, marker) in [("key", "connect.logical-text-keys"), ("value", "connect.logical-text")] {
-        if writes_logical_text(folder, marker).map_err(|error| format!("{}: {error}", folder.display()))? {
-            properties.insert(format!("{part}.converter.logical.format"), "text".to_owned());
-        }
+    mark_if_new(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    for (part, _) in TEXT_MARKERS.iter().filter(|(_, marker)| folder.join(marker).exists()) {
+        properties.insert(format!("{part}.converter.logical.format"), "text".to_owned());
     }
     Ok(properties)
 }
@@ -207,17 +206,20 @@ pub fn override_presets(presets: &mut Properties, settings: &Properties) {
     presets.extend(settings.clone());
 }
 
-/// Whether keys or values use `logical.format=text`. A directory whose sources have already written without it keeps that encoding,
-/// because their sinks' tables were created for it.
-fn writes_logical_text(folder: &Path, marker: &str) -> std::io::Result<bool> {
-    let marker = folder.join(marker);
-    let has_offsets =
-        folder.join("connect.offsets").exists() || folder.join("connect.offsets.imported").exists();
-    if !has_offsets && !marker.exists() {
-        std::fs::create_dir_all(folder)?;
-        std::fs::File::create(&marker)?;
+/// The files that give the preset converters `logical.format=text`. That of values is created last.
+const TEXT_MARKERS: [(&str, &str); 2] =
+    [("key", "connect.logical-text-keys"), ("value", "connect.logical-text")];
+
+/// Creates the markers in a directory that Connect has never used. Any other keeps its encodings, because its keys decide
+/// partitions and compaction, and its sinks' tables were created for its values.
+fn mark_if_new(folder: &Path) -> std::io::Result<()> {
+    // 0.2.0 left only its offsets, and 0.3.0 only the marker of values.
+    let traces = ["connect.offsets", "connect.offsets.imported", TEXT_MARKERS[1].1];
+    if traces.iter().any(|name| folder.join(name).exists()) {
+        return Ok(());
     }
-    Ok(marker.exists())
+    std::fs::create_dir_all(folder)?;
+    TEXT_MARKERS.iter().try_for_each(|(_, marker)| std::fs::File::create(folder.join(marker)).map(drop))
 }
 
 #[cfg(test)]
@@ -226,16 +228,20 @@ mod tests {
 
     #[test]
     fn keys_of_an_earlier_release_keep_their_encoding() {
-        let folder = tempfile::tempdir().unwrap();
-        let is_text =
-            || presets("127.0.0.1:9092", folder.path()).unwrap().contains_key("key.converter.logical.format");
-        assert!(is_text());
-        std::fs::rename(
-            folder.path().join("connect.logical-text-keys"),
-            folder.path().join("connect.offsets"),
-        )
-        .unwrap();
-        assert!(!is_text());
+        for (file, expected) in [
+            ("meta.properties", [true, true]),
+            ("connect.logical-text", [false, true]),
+            ("connect.offsets", [false, false]),
+            ("connect.offsets.imported", [false, false]),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            std::fs::write(folder.path().join(file), "").unwrap();
+            for _ in 0..2 {
+                let presets = presets("127.0.0.1:9092", folder.path()).unwrap();
+                let is_text = |part| presets.contains_key(&format!("{part}.converter.logical.format"));
+                assert_eq!(["key", "value"].map(is_text), expected, "{file}");
+            }
+        }
     }
 
     #[test]
