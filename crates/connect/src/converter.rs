@@ -77,7 +77,7 @@ pub struct ConverterPlugin {
 /// The property that tells a plugin's converter its class.
 pub(crate) const CLASS: &str = "ottla.converter.class";
 
-const TYPE: ConfigKey = ConfigKey::new(
+pub(crate) const TYPE: ConfigKey = ConfigKey::new(
     "converter.type",
     Type::String,
     Importance::Low,

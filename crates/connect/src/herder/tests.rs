@@ -78,3 +78,12 @@ async fn a_connector_without_its_tasks_says_why() {
     until("a", "none").await;
     running.stop().await;
 }
+
+#[test]
+fn naming_a_converter_causes_no_warning() {
+    for converter in ["SimpleHeaderConverter", "StringConverter", "JsonConverter"] {
+        let given =
+            properties(&[("name", "a"), ("connector.class", "OneTask"), ("header.converter", converter)]);
+        assert_eq!(validate::check_unused(&PLUGINS[0], &given).unwrap(), [""; 0], "{converter}");
+    }
+}

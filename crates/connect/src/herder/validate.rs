@@ -12,7 +12,7 @@ use crate::config::{
 };
 use crate::config_providers::Providers;
 use crate::connector_config;
-use crate::converter::ConverterPlugin;
+use crate::converter::{self, ConverterPlugin};
 use crate::plugin::{Plugin, find_plugin};
 use crate::preview::{PreviewOptions, preview_on};
 use crate::transform::check_chain;
@@ -262,8 +262,10 @@ fn check_converters(validation: &mut Validation, plugin: &Plugin, converters: im
             Some(converter) => {
                 info.value = Some(ConfigValue::String(converter.class.to_owned()));
                 if given.is_some() {
-                    validation.assume(format!("{name}.converter.type"), part);
                     for key in converter.keys {
+                        if key.name == converter::TYPE.name {
+                            validation.assume(format!("{name}.{}", key.name), part);
+                        }
                         validation.check_as(
                             format!("{name}.{}", key.name),
                             key,
