@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::connect_cluster::{PATIENCE, Stage, cannot};
 use super::{QUIET, SEED, count, directory};
-use table::Table;
+use table::{Arrived, Table};
 use terminal::console::Console;
 use terminal::failure::Result;
 use terminal::flags::{Arguments, Flags, value};
@@ -87,21 +87,28 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         tokio::time::sleep_until(due.into()).await;
     }
     let written_in = begin.elapsed().as_secs_f64();
-    let (mut last, mut news) = (0, Instant::now());
+    let (mut last, mut news) = (Arrived::default(), Instant::now());
     let difference = loop {
         let (difference, arrived) = table.compare(&copy)?;
-        if difference.is_none() || news.elapsed() > PATIENCE {
-            break difference;
-        }
         if arrived != last {
             (last, news) = (arrived, Instant::now());
         }
+        if difference.is_none() || news.elapsed() > PATIENCE {
+            break difference;
+        }
         tokio::time::sleep(Duration::from_millis(200)).await;
     };
-    let arrived_in = begin.elapsed().as_secs_f64();
+    let outcome = match difference {
+        None => format!("all had arrived after {:.1} s", begin.elapsed().as_secs_f64()),
+        Some(_) => {
+            format!("the copy has {} of them, and has not changed for {} s", last.rows, PATIENCE.as_secs())
+        }
+    };
     stage.bar.finish_and_clear();
     let changes = table.changes();
-    stage.console.line(format_args!("{rows} rows in {written_in:.1} s, {changes} of them updated; all had arrived after {arrived_in:.1} s."));
+    stage
+        .console
+        .line(format_args!("{rows} rows in {written_in:.1} s, {changes} of them updated; {outcome}."));
     let is_right = stage.conclude(difference.map_or(
         Ok(format!("Both tables are equal: {rows} rows of {} columns, each once.", table::COLUMNS)),
         Err,

@@ -26,6 +26,13 @@ pub(super) struct Table {
     changes: u32,
 }
 
+/// A summary of the copy, which changes while inserts and updates arrive.
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct Arrived {
+    pub(super) rows: i64,
+    cents: i64,
+}
+
 fn refused(error: rusqlite::Error) -> Failure {
     Failure::Error(format!("demo database: {error}"))
 }
@@ -104,19 +111,19 @@ impl Table {
         self.changes
     }
 
-    /// Returns the first difference from the copy, and a checksum that changes while rows still arrive.
-    pub(super) fn compare(&self, copy: &Path) -> Result<(Option<String>, i64)> {
+    /// Returns the first difference from the copy, and what has arrived there.
+    pub(super) fn compare(&self, copy: &Path) -> Result<(Option<String>, Arrived)> {
         let copy = open(copy)?;
         let there = copy.query_row("SELECT count(*) FROM sqlite_schema WHERE name = 'orders'", [], |row| {
             row.get::<_, i64>(0)
         });
         if there.map_err(refused)? == 0 {
-            return Ok((Some("nothing has arrived".to_owned()), 0));
+            return Ok((Some("nothing has arrived".to_owned()), Arrived::default()));
         }
-        let sum =
-            copy.query_row("SELECT coalesce(sum(cents), 0) + count(*) FROM orders", [], |row| row.get(0));
-        let sum = sum.map_err(refused)?;
-        Ok((self.difference(&copy).map_err(refused)?, sum))
+        let arrived = copy.query_row("SELECT count(*), coalesce(sum(cents), 0) FROM orders", [], |row| {
+            Ok(Arrived { rows: row.get(0)?, cents: row.get(1)? })
+        });
+        Ok((self.difference(&copy).map_err(refused)?, arrived.map_err(refused)?))
     }
 
     fn difference(&self, copy: &Connection) -> rusqlite::Result<Option<String>> {
