@@ -18,6 +18,8 @@ use crate::meta_properties::{self, MetaProperties};
 
 /// The bootstrap metadata records, written when the directory is formatted.
 const BOOTSTRAP: &str = "bootstrap.checkpoint";
+/// The files of a Connect worker that shares the directory begin with this.
+const CONNECT_PREFIX: &str = "connect.";
 const FILES: [&str; 7] = [
     crate::ballast::FILE_NAME,
     crate::inventory::FILE_NAME,
@@ -125,7 +127,7 @@ fn file(
     if name == BOOTSTRAP {
         return segment::snapshot(disk, path, decompressors, report);
     }
-    if !FILES.contains(&name) && !checkpoint::ALL.contains(&name) {
+    if !FILES.contains(&name) && !checkpoint::ALL.contains(&name) && !name.starts_with(CONNECT_PREFIX) {
         report.add(Fault::ForeignFile, Severity::Left, path, None, "is an unknown file");
     }
     Ok(())
