@@ -91,7 +91,12 @@ fn a_restore_leaves_the_topics_under_an_overlapping_prefix_alone() {
     assert!(is_done && output.contains("they belong to a cluster with an overlapping"), "{output}");
     assert!(new.partitions("2theirs").is_empty());
     assert!(!all(&new.address(1), "2ours", 0).is_empty());
-    let status = new.try_tool("status").1;
+    // The review that finds a stray folder has also seen the neighbor's.
+    let mut folders = fs::read_dir(store.path()).unwrap().map(|entry| entry.unwrap().file_name());
+    let id = folders.find_map(|name| Some(name.to_str()?.strip_prefix("prod2theirs-")?.to_owned())).unwrap();
+    copy(&store.path().join(format!("prod2theirs-{id}")), &store.path().join(format!("prodstray-{id}")));
+    let is_reviewed = |status: &String| status.contains("segments of topic stray");
+    let status = eventually("the store is reviewed", TIMEOUT, || new.try_tool("status").1, is_reviewed);
     assert!(!status.contains("2theirs"), "{status}");
 }
 

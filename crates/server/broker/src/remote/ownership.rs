@@ -23,7 +23,7 @@ use base::ids::{Offset, PartitionIndex};
 use base::time::MonoTime;
 use base::uuid::Uuid;
 use metadata::image::Image;
-use storage::remote::{Heartbeat, Owner, RemotePartition, RemoteSegment, TopicFolder};
+use storage::remote::{BACKUP_FOLDER, Heartbeat, Owner, RemotePartition, RemoteSegment, TopicFolder};
 
 use super::metadata_cache::{SegmentState, metadata_partition};
 use super::{Context, Failure, lock};
@@ -96,7 +96,7 @@ pub(super) async fn run_heartbeats(context: Context) {
 
 /// Returns the folder with the backup of the cluster whose `__remote_log_metadata` has this id.
 pub(super) fn backup_folder(prefix: &str, incarnation: base::ids::TopicId) -> String {
-    format!("{prefix}ottla-backup/{}/", incarnation.0)
+    format!("{prefix}{BACKUP_FOLDER}{}/", incarnation.0)
 }
 
 impl Context {

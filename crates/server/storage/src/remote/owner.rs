@@ -17,10 +17,12 @@ use base::uuid::Uuid;
 use serde_json::{Value, json};
 
 use super::small_object;
-use super::store::{RemoteStore, StoreError};
+use super::store::{RemoteStore, StoreError, folders_at};
 
 /// The folder of the markers, after the key prefix.
 const FOLDER: &str = "ottla-owner/";
+/// The folder of the backups, after the key prefix.
+pub const BACKUP_FOLDER: &str = "ottla-backup/";
 
 /// The ids by which a cluster is recognized.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,11 +88,11 @@ impl Owner {
         store: &dyn RemoteStore,
         prefix: &str,
     ) -> Result<BTreeSet<String>, StoreError> {
-        let folders = store.list_folders(prefix.rfind('/').map_or("", |slash| &prefix[..=slash])).await?;
+        let folders = folders_at(store, prefix).await?;
         // Earlier releases wrote a backup, but no marker.
         let prefixes = folders
             .iter()
-            .filter_map(|folder| folder.strip_suffix(FOLDER).or(folder.strip_suffix("ottla-backup/")));
+            .filter_map(|folder| folder.strip_suffix(FOLDER).or(folder.strip_suffix(BACKUP_FOLDER)));
         let overlaps =
             |other: &&str| *other != prefix && (other.starts_with(prefix) || prefix.starts_with(other));
         Ok(prefixes.filter(overlaps).map(str::to_owned).collect())

@@ -43,6 +43,11 @@ pub trait RemoteStore: Send + Sync {
     fn delete(&self, key: &str) -> Call<()>;
 }
 
+/// Lists the folders at the level of a key prefix, which may end inside a name. The caller filters them.
+pub(super) fn folders_at(store: &dyn RemoteStore, prefix: &str) -> Call<BTreeSet<String>> {
+    store.list_folders(prefix.rfind('/').map_or("", |slash| &prefix[..=slash]))
+}
+
 /// A multipart upload. Dropping it before [`Upload::finish`] aborts it.
 pub trait Upload: Send {
     /// Stores the next part.

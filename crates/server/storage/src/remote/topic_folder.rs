@@ -13,7 +13,7 @@ use base::time::WallTime;
 use serde_json::json;
 
 use super::small_object;
-use super::store::{RemoteStore, StoreError};
+use super::store::{RemoteStore, StoreError, folders_at};
 
 /// The characters of an id in base64.
 const ID_LENGTH: usize = 22;
@@ -52,7 +52,7 @@ impl TopicFolder {
     /// # Errors
     /// The store failed.
     pub async fn list(store: &dyn RemoteStore, prefix: &str) -> Result<BTreeSet<Self>, StoreError> {
-        let folders = store.list_folders(prefix.rfind('/').map_or("", |slash| &prefix[..=slash])).await?;
+        let folders = folders_at(store, prefix).await?;
         let parse = |folder: &String| Self::parse(folder.strip_prefix(prefix)?.strip_suffix('/')?);
         Ok(folders.iter().filter_map(parse).collect())
     }

@@ -20,7 +20,7 @@ use wire::crc::crc32c;
 use crate::{Error, Result};
 
 const FORMAT: u32 = 1;
-pub(super) const FOLDER: &str = "ottla-backup/";
+pub(super) const FOLDER: &str = storage::remote::BACKUP_FOLDER;
 const FILE: &str = "cluster.json";
 
 pub(super) type Configs = BTreeMap<String, String>;
