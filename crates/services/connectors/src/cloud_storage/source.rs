@@ -25,7 +25,7 @@ use crate::common::config_keys::{joined, key};
 use crate::common::object_formats;
 use crate::common::object_sink::Backend;
 use crate::common::object_storage::{self, Store};
-use object_selection::{Routed, Routes};
+use object_selection::{Missing, Routed, Routes};
 use reader::{Format, Reader};
 
 pub(super) const OWN_KEYS: &[ConfigKey] = &[
@@ -157,7 +157,9 @@ impl Running {
             .cloned()
             .or_else(|| self.context.offset(&source_partition(object)))?;
         let has = |name: &str, value: &str| offset.get(name).is_some_and(|own| own == value);
-        (has("version", &object.version) || digest.is_some_and(|digest| has(DIGEST, digest)))
+        // An object that was deleted after it was read has no version to compare.
+        let is_deleted = object.missing == Some(Missing::Values);
+        (is_deleted || has("version", &object.version) || digest.is_some_and(|digest| has(DIGEST, digest)))
             .then_some(offset)
     }
 
@@ -211,6 +213,12 @@ impl Running {
             let record = match open.reader.next(&open.object) {
                 Ok(Some(record)) => record,
                 Ok(None) => {
+                    if open.object.successor.is_some_and(|next| open.read > next.distance) {
+                        tracing::warn!(
+                            "the offsets of {} overlap those of the next object, so records are restored twice or out of order",
+                            open.object.name
+                        );
+                    }
                     self.finish(&open.object, Some(&open.reader.digest), open.read);
                     return Ok(records);
                 }

@@ -49,7 +49,7 @@ impl Connector for TemplateSink {
         (self.0.validate)(validation);
         let Ok(config) = config::parse(&self.0, validation.properties()) else { return };
         let problems = [
-            ("file.name.template", Template::of(&config).err()),
+            ("file.name.template", Template::of(&config, validation.properties()).err()),
             ("format.output.fields", Layout::of(&config).err()),
         ];
         for (name, error) in problems {
@@ -160,11 +160,12 @@ impl SinkTask for TemplateSinkTask {
     }
 
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
-        let config = &config::parse(&self.backend, config.originals())?;
+        let connector = config.originals();
+        let config = &config::parse(&self.backend, connector)?;
         self.running = Some(Running {
             context,
             store: (self.backend.open)(config)?,
-            template: Template::of(config)?,
+            template: Template::of(config, connector)?,
             layout: Layout::of(config)?,
             records_max: Some(config.size("file.max.records"))
                 .filter(|count| *count > 0)

@@ -26,6 +26,13 @@ pub(crate) fn separator(config: &Config) -> Vec<u8> {
     given.replace("\\n", "\n").replace("\\r", "\r").replace("\\t", "\t").into_bytes()
 }
 
+/// Returns whether a reader would find a separator before the one that follows the value.
+pub(crate) fn is_split_by(value: &[u8], separator: &[u8]) -> bool {
+    let overlaps =
+        |length| value.ends_with(&separator[..length]) && separator.starts_with(&separator[length..]);
+    memchr::memmem::find(value, separator).is_some() || (1..separator.len()).any(overlaps)
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Format {
     #[default]
@@ -210,4 +217,22 @@ pub(crate) fn nullable_avro(
         record.as_deref().map_or_else(|| vec![0], |bytes| [&[2], bytes].concat()).into()
     };
     avro_file::write(&[("avro.schema", &schema)], codec, &records.iter().map(with_branch).collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_can_run_into_its_separator() {
+        for (value, separator, expected) in [
+            ("a||b", "||", true),
+            ("a|", "||", true),
+            ("|a", "||", false),
+            ("a\r", "\r\n", false),
+            ("xab", "aba", true),
+        ] {
+            assert_eq!(is_split_by(value.as_bytes(), separator.as_bytes()), expected, "{value:?}");
+        }
+    }
 }

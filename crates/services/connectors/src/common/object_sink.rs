@@ -472,10 +472,10 @@ impl ObjectSinkTask {
         let object = &mut partition.objects[index];
         if self.checks_separator
             && let object_formats::Entry::Line(value) = &entry
-            && memchr::memmem::find(value, &self.separator).is_some()
+            && object_formats::is_split_by(value, &self.separator)
         {
             self.checks_separator = false;
-            tracing::warn!(partition = %record.origin, offset = record.offset, "a value contains format.bytearray.separator, so readers will split it; use another separator or AvroFormat");
+            tracing::warn!(partition = %record.origin, offset = record.offset, "a value contains format.bytearray.separator or runs into it, so readers will split it; use another separator or AvroFormat");
         }
         object.body.add(entry, &self.separator);
         object.last = record.offset;

@@ -77,6 +77,14 @@ pub(crate) struct Listed {
     pub(crate) name: String,
     /// Changes whenever the content does.
     pub(crate) version: String,
+    /// Whether it is an empty object in a bucket, as consoles create one for each directory.
+    pub(crate) may_be_directory: bool,
+}
+
+impl Listed {
+    pub(crate) fn new(name: String, version: String) -> Self {
+        Self { name, version, may_be_directory: false }
+    }
 }
 
 /// Where objects go.
@@ -135,9 +143,11 @@ impl Store {
                     .map_err(|error| Error::fatal(format!("cannot list {}: {error}", path.display())))?
             }
             Self::WriteOnly(store) => {
-                let listed = |file| Listed {
-                    name: Path::new(directory).join::<String>(file).to_string_lossy().into_owned(),
-                    version: String::new(),
+                let listed = |file| {
+                    Listed::new(
+                        Path::new(directory).join::<String>(file).to_string_lossy().into_owned(),
+                        String::new(),
+                    )
                 };
                 all.extend(store.list(directory).await?.into_iter().map(listed));
             }
@@ -147,10 +157,8 @@ impl Store {
                 let mut objects = store.list(Some(&prefix));
                 while let Some(object) = poll_fn(|context| objects.as_mut().poll_next(context)).await {
                     let object = object.map_err(|error| failed(&format!("list {directory}/"), &error))?;
-                    // Consoles create an empty object for each directory.
-                    if object.size > 0 {
-                        all.push(Listed { version: object_version(&object), name: object.location.into() });
-                    }
+                    let (version, may_be_directory) = (object_version(&object), object.size == 0);
+                    all.push(Listed { name: object.location.into(), version, may_be_directory });
                 }
             }
         }
@@ -158,7 +166,7 @@ impl Store {
     }
 
     /// Returns the content as a file, or `None` if the object no longer has this version.
-    pub(crate) async fn download(&self, Listed { name, version }: &Listed) -> Result<Option<File>> {
+    pub(crate) async fn download(&self, Listed { name, version, .. }: &Listed) -> Result<Option<File>> {
         let local = |error: std::io::Error| Error::fatal(format!("cannot read {name}: {error}"));
         match self {
             Self::Folder(root) => match File::open(allowed(root, name)?) {
@@ -293,7 +301,7 @@ fn list_files(root: &Path, directory: &str, all: &mut Vec<Listed>) -> std::io::R
             list_files(root, &name, all)?;
         } else if !name.ends_with(".part") {
             let metadata = std::fs::metadata(entry.path()).ok().filter(Metadata::is_file);
-            all.extend(metadata.map(|metadata| Listed { name, version: file_version(&metadata) }));
+            all.extend(metadata.map(|metadata| Listed::new(name, file_version(&metadata))));
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Which objects a task reads, in what order, and to which topics.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use connect::{Config, Error, Result};
@@ -16,8 +16,26 @@ pub(super) struct Routed {
     /// The objects with the keys and the headers of its records.
     pub(super) keys: Option<Listed>,
     pub(super) headers: Option<Listed>,
-    /// `keys` or `headers`, if it lacks that object although an earlier one of its partition has it.
-    pub(super) missing: Option<&'static str>,
+    pub(super) missing: Option<Missing>,
+    pub(super) successor: Option<Successor>,
+}
+
+/// An object of a backup that others prove to have existed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Missing {
+    /// That of `keys` or `headers`, which an earlier object of the partition has.
+    Companion(&'static str),
+    /// That of the values, of which only a companion is left.
+    Values,
+}
+
+/// The next object of the same partition.
+#[derive(Clone, Copy)]
+pub(super) struct Successor {
+    /// The difference of their first offsets.
+    pub(super) distance: u64,
+    /// Objects in one directory never interleave, so there the distance bounds the number of records.
+    pub(super) shares_directory: bool,
 }
 
 pub(super) struct Routes {
@@ -38,6 +56,27 @@ struct BackupName<'a> {
     /// The whole name without the extension.
     stem: &'a str,
     extension: &'a str,
+}
+
+impl BackupName<'_> {
+    fn log(&self) -> (&str, i32, &str) {
+        (self.topic, self.partition, self.origin)
+    }
+
+    fn directory(&self) -> &str {
+        self.stem.rsplit_once('/').map_or("", |(directory, _)| directory)
+    }
+
+    fn part(&self) -> &str {
+        self.extension.split('.').next().unwrap_or_default()
+    }
+}
+
+impl Routed {
+    fn new(object: &Listed, topic: Arc<str>, partition: Option<i32>) -> Self {
+        let Listed { name, version, .. } = object.clone();
+        Self { name, version, topic, partition, keys: None, headers: None, missing: None, successor: None }
+    }
 }
 
 impl Routes {
@@ -80,8 +119,9 @@ impl Routes {
         if origin.contains('+') {
             return None;
         }
-        // The sink's `topics.dir` was deeper, so the first directory is not a topic.
-        if topic != origin && rest.split('/').any(|directory| directory == origin) {
+        // The sink had another `topics.dir`, so the first directory is not a topic.
+        let mut others = rest.split('/').chain(self.directory.rsplit('/').next());
+        if topic != origin && others.any(|directory| directory == origin) {
             return None;
         }
         Some(BackupName {
@@ -100,35 +140,24 @@ impl Routes {
 
     /// Returns this task's objects in order. With `warns`, it logs those that have no topic.
     pub(super) fn route(&self, mut objects: Vec<Listed>, warns: bool) -> Vec<Routed> {
+        objects.retain(|object| {
+            !object.may_be_directory || (self.patterns.is_empty() && self.parse(&object.name).is_some())
+        });
         if objects.is_empty() && warns && self.share.0 == 0 {
             tracing::warn!("there is no object below {}/ yet; see topics.dir", self.directory);
         }
         objects.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        let (mut routed, mut companions, mut unrouted) = (Vec::new(), HashMap::new(), Vec::new());
-        let route = |object: &Listed, topic: Arc<str>, partition| Routed {
-            name: object.name.clone(),
-            version: object.version.clone(),
-            topic,
-            partition,
-            keys: None,
-            headers: None,
-            missing: None,
-        };
-        let mut backups = Vec::new();
+        let (mut routed, mut backups, mut unrouted) = (Vec::new(), Vec::new(), Vec::new());
         for object in &objects {
             let matches = |pattern: &Regex| {
                 pattern.is_match(&object.name) || pattern.is_match(self.relative(&object.name))
             };
             if let Some((topic, _)) = self.patterns.iter().find(|(_, pattern)| matches(pattern)) {
-                routed.extend(self.is_own(&object.name).then(|| route(object, topic.clone(), None)));
+                routed.extend(self.is_own(&object.name).then(|| Routed::new(object, topic.clone(), None)));
             } else if let Some(name) = self.parse(&object.name).filter(|_| self.patterns.is_empty()) {
-                match name.extension.split('.').next().unwrap_or_default() {
-                    part @ ("keys" | "headers") => drop(companions.insert((name.stem, part), object)),
-                    _ if self.is_own(&format!("{}/{}", name.topic, name.partition)) => {
-                        backups.push((name, object))
-                    }
-                    _ => {}
-                }
+                backups.extend(
+                    self.is_own(&format!("{}/{}", name.topic, name.partition)).then_some((name, object)),
+                );
             } else {
                 unrouted.push(&object.name);
             }
@@ -142,21 +171,50 @@ impl Routes {
             tracing::warn!("{} objects, such as {name}, are not read because they {why}", unrouted.len());
         }
         backups.sort_by_key(|(name, _)| (name.topic, name.partition, name.origin, name.offset));
-        let mut stored_parts = HashSet::new();
-        routed.extend(backups.iter().map(|(name, object)| {
-            let mut missing = None;
-            let [keys, headers] = ["keys", "headers"].map(|part| {
-                let (companion, kind) =
-                    (companions.get(&(name.stem, part)), (name.topic, name.partition, name.origin, part));
-                if companion.is_some() {
-                    stored_parts.insert(kind);
-                } else if stored_parts.contains(&kind) {
-                    missing = Some(part);
-                }
-                companion.copied().cloned()
-            });
-            Routed { keys, headers, missing, ..route(object, name.topic.into(), Some(name.partition)) }
-        }));
+        let logs = backups.chunk_by(|(one, _), (other, _)| one.log() == other.log());
+        routed.extend(logs.flat_map(|objects| route_partition(objects, warns)));
         routed
     }
+}
+
+/// Gives the objects of one partition, sorted by offset, their companions.
+fn route_partition(objects: &[(BackupName<'_>, &Listed)], warns: bool) -> Vec<Routed> {
+    const PARTS: [&str; 2] = ["keys", "headers"];
+    let (companions, values): (Vec<_>, Vec<_>) =
+        objects.iter().partition(|(name, _)| PARTS.contains(&name.part()));
+    let by_stem: HashMap<_, _> =
+        companions.iter().map(|(name, object)| ((name.stem, name.part()), *object)).collect();
+    let (mut routed, mut stored_parts) = (BTreeMap::new(), HashSet::new());
+    for (index, (name, object)) in values.iter().enumerate() {
+        let mut missing = None;
+        let [keys, headers] = PARTS.map(|part| {
+            let companion = by_stem.get(&(name.stem, part));
+            if companion.is_none() {
+                missing = missing.or(stored_parts.contains(part).then_some(Missing::Companion(part)));
+            } else if stored_parts.insert(part) && index > 0 && warns {
+                tracing::warn!(
+                    "the objects before {} are restored without {part}, because they have none",
+                    object.name
+                );
+            }
+            companion.copied().cloned()
+        });
+        let successor = values.get(index + 1).map(|(next, _)| Successor {
+            distance: next.offset - name.offset,
+            shares_directory: next.directory() == name.directory(),
+        });
+        let object = Routed::new(object, name.topic.into(), Some(name.partition));
+        routed.insert((name.offset, index), Routed { keys, headers, missing, successor, ..object });
+    }
+    // A sink writes the values after their companions, so those after the last values may be an upload in progress.
+    for (name, _) in companions {
+        if let Err(index) = values.binary_search_by_key(&name.offset, |(name, _)| name.offset)
+            && let Some((next, _)) = values.get(index)
+        {
+            let lost = Listed::new(format!("{}{}", name.stem, next.extension), String::new());
+            let object = Routed::new(&lost, name.topic.into(), Some(name.partition));
+            routed.insert((name.offset, 0), Routed { missing: Some(Missing::Values), ..object });
+        }
+    }
+    routed.into_values().collect()
 }

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use connect::{ConnectRecord, Error, Result, Schema, SchemaAndValue, SchemaRef, Value};
 use ring::digest::{Context, SHA256};
 
-use super::object_selection::Routed;
+use super::object_selection::{Missing, Routed};
 use crate::common::avro_reader::AvroReader;
 use crate::common::file_decoding::{Input, ROW_MAX, Text, read_failed};
 use crate::common::json::JsonValues;
@@ -41,6 +41,8 @@ struct Separator {
     bytes: Vec<u8>,
     /// A sink also writes it after the last value.
     ends_last_value: bool,
+    /// Whether a value follows even if no byte does.
+    expects_value: bool,
 }
 
 enum Values {
@@ -76,7 +78,14 @@ impl Downloaded<'_> {
                 "it is an Avro or Parquet file, which this format.class would split at random places",
             ));
         }
-        let separator = Separator { bytes: self.separator.to_vec(), ends_last_value: self.is_backup };
+        if self.is_backup && input.start.is_empty() && !self.separator.is_empty() {
+            return Err(Error::data("it is empty, but a sink writes no object without a record"));
+        }
+        let separator = Separator {
+            bytes: self.separator.to_vec(),
+            ends_last_value: self.is_backup,
+            expects_value: self.is_backup,
+        };
         Ok(match self.format {
             Format::Json => Values::Json(JsonValues::new(input.text(None, None)?, !self.is_backup)?),
             Format::Avro => Values::Avro(Box::new(AvroReader::new(input.bytes())?)),
@@ -109,7 +118,8 @@ impl Downloaded<'_> {
 }
 
 /// Returns the bytes up to the next separator, or all if it is empty.
-fn separated(input: &mut dyn BufRead, separator: &Separator) -> Result<Option<Vec<u8>>> {
+fn separated(input: &mut dyn BufRead, separator: &mut Separator) -> Result<Option<Vec<u8>>> {
+    let is_expected = std::mem::take(&mut separator.expects_value);
     let (is_required, separator) = (separator.ends_last_value, &*separator.bytes);
     let (mut input, mut value) = (input.take((ROW_MAX + separator.len() + 1) as u64), Vec::new());
     while input.read_until(separator.last().copied().unwrap_or(0), &mut value).map_err(read_failed)? > 0 {
@@ -121,10 +131,11 @@ fn separated(input: &mut dyn BufRead, separator: &Separator) -> Result<Option<Ve
     if value.len() > ROW_MAX {
         return Err(Error::data(format!("a value is longer than {} MiB", ROW_MAX >> 20)));
     }
-    if is_required && !separator.is_empty() && !value.is_empty() {
+    let is_value = is_expected || !value.is_empty();
+    if is_required && !separator.is_empty() && is_value {
         return Err(Error::data("it does not end with format.bytearray.separator, which must be the sink's"));
     }
-    Ok(Some(value).filter(|value| !value.is_empty()))
+    Ok(is_value.then_some(value))
 }
 
 impl Values {
@@ -166,18 +177,31 @@ impl Reader {
         format: Format,
         separator: &[u8],
     ) -> Result<Option<Self>> {
-        if let Some(part) = object.missing {
-            return Err(Error::data(format!(
-                "the object with its {part} is missing. If the sink stopped storing {part}, restore the later objects from another \
-                 topics.dir"
-            )));
+        if let Some(missing) = object.missing {
+            return Err(Error::data(match missing {
+                Missing::Companion(part) => format!(
+                    "the object with its {part} is missing. If the sink stopped storing {part}, restore the later objects from another \
+                     topics.dir"
+                ),
+                Missing::Values => "it is missing, although its keys or headers are there. To continue without it, delete those".to_owned(),
+            }));
         }
         let is_backup = object.partition.is_some();
-        let listed = Listed { name: object.name.clone(), version: object.version.clone() };
+        let listed = Listed::new(object.name.clone(), object.version.clone());
         let Some(file) = store.download(&listed).await? else { return Ok(None) };
         let main = Downloaded { file, name: &object.name, format, is_backup, separator };
+        let is_separated = matches!(format, Format::Bytes | Format::Text);
+        let limit =
+            object.successor.filter(|next| is_separated && next.shares_directory).map(|next| next.distance);
         // With different counts, values would be sent with the keys of other records.
-        let count = if object.keys.is_some() || object.headers.is_some() { main.count()? } else { 0 };
+        let has_companion = object.keys.is_some() || object.headers.is_some();
+        let count = if has_companion || limit.is_some() { main.count()? } else { 0 };
+        if let Some(limit) = limit.filter(|limit| count > *limit) {
+            return Err(Error::data(format!(
+                "it has {count} records for {limit} offsets: a value contains format.bytearray.separator, or the next object repeats \
+                 records. mode=GENERIC reads it regardless"
+            )));
+        }
         let (mut companions, mut digest) = ([None, None], main.digest().map_err(read_failed)?);
         for (reader, companion) in companions.iter_mut().zip([&object.keys, &object.headers]) {
             let Some(companion) = companion else { continue };

@@ -130,10 +130,15 @@ async fn a_backup_that_is_incomplete_or_in_another_format_stops_the_task() {
         ("t+0+1.bin", "b\n", "the object with its keys is missing"),
         ("t+1+0.bin", "b;c;", "does not end with format.bytearray.separator"),
         ("t+1+0.avro", "Obj\u{1}\n", "is an Avro or Parquet file"),
+        ("t+1+0.bin", "", "it is empty"),
+        ("t+1+0.keys.json", "1\n", "t+1+0.bin: it is missing, although its keys"),
+        ("t+1+0.bin", "b\nc\nd\n", "it has 3 records for 2 offsets"),
     ] {
         let bucket = Bucket::new();
         std::fs::create_dir(bucket.folder.path().join("topics/t")).unwrap();
-        for (name, content) in [("t+0+0.bin", "a\n"), ("t+0+0.keys.json", "1\n"), (name, content)] {
+        for (name, content) in
+            [("t+0+0.bin", "a\n"), ("t+0+0.keys.json", "1\n"), (name, content), ("t+1+2.bin", "z\n")]
+        {
             bucket.put(&format!("t/{name}"), content);
         }
         let mut task = bucket.task(&[("format.class", "StringFormat")]).await;
@@ -141,6 +146,45 @@ async fn a_backup_that_is_incomplete_or_in_another_format_stops_the_task() {
         let error = bucket.take(&mut *task, 1).await.unwrap_err().to_string();
         assert!(error.contains(cause), "{error}");
     }
+}
+
+#[tokio::test]
+async fn keys_without_values_are_no_fault_during_an_upload_or_after_the_restore() {
+    let bucket = Bucket::new();
+    std::fs::create_dir(bucket.folder.path().join("topics/t")).unwrap();
+    for offset in 0..3 {
+        bucket.put(&format!("t/t+0+{offset}.keys.json"), &offset.to_string());
+    }
+    (0..2).for_each(|offset| bucket.put(&format!("t/t+0+{offset}.json"), "7"));
+    let mut task = bucket.task(&[]).await;
+    assert_eq!(bucket.take(&mut *task, 2).await.unwrap(), ["t Some(0) 0 7", "t Some(0) 1 7"]);
+    for _ in 0..4 {
+        assert!(task.poll().await.unwrap().is_empty());
+    }
+    std::fs::remove_file(bucket.folder.path().join("topics/t/t+0+0.json")).unwrap();
+    bucket.put("t/t+0+2.json", "8");
+    assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), ["t Some(0) 2 8"]);
+}
+
+#[tokio::test]
+async fn an_empty_object_is_an_empty_value_if_there_is_no_separator() {
+    let bucket = Bucket::new();
+    std::fs::create_dir(bucket.folder.path().join("topics/t")).unwrap();
+    bucket.put("t/t+0+0.bin", "");
+    bucket.put("t/t+0+1.bin", "b");
+    let mut task = bucket.task(&[("format.class", "StringFormat"), ("format.bytearray.separator", "")]).await;
+    assert_eq!(bucket.take(&mut *task, 2).await.unwrap(), [r#"t Some(0) null """#, r#"t Some(0) null "b""#]);
+}
+
+#[tokio::test]
+async fn a_directory_inside_a_topic_is_not_taken_for_a_topic() {
+    let bucket = Bucket::new();
+    for (directory, origin) in [("2026", "t"), ("u", "u")] {
+        std::fs::create_dir_all(bucket.folder.path().join("topics/t").join(directory)).unwrap();
+        bucket.put(&format!("t/{directory}/{origin}+0+0.json"), "1");
+    }
+    let mut task = bucket.task(&[("topics.dir", "topics/t")]).await;
+    assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), ["u Some(0) null 1"]);
 }
 
 const GENERIC: [(&str, &str); 2] = [("mode", "GENERIC"), ("topic.regex.list", r"one:a.*\.json,two:.*\.json")];

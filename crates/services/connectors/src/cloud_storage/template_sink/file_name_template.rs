@@ -1,7 +1,7 @@
 //! `file.name.template`.
 
 use connect::transform::DateFormat;
-use connect::{Config, Error, Result, SinkRecord};
+use connect::{Config, Error, Properties, Result, SinkRecord};
 
 use crate::common::object_storage::NAME_MAX;
 use crate::common::sql_datetime::{self, Zone};
@@ -54,8 +54,8 @@ fn default_template(config: &Config) -> String {
 }
 
 /// Refuses variables that run into each other: partition 11 of `t1` and partition 1 of `t11` must get different names.
-fn check_separated(pieces: &[Piece], config: &Config) -> Result<()> {
-    let given = |name: &str| config.originals().get(name).map_or("", |value| value.trim());
+fn check_separated(pieces: &[Piece], connector: &Properties) -> Result<()> {
+    let given = |name: &str| connector.get(name).map_or("", |value| value.trim());
     let has_one_topic =
         !given("topics").is_empty() && !given("topics").contains(',') && given("transforms").is_empty();
     let mut is_open = false;
@@ -66,7 +66,7 @@ fn check_separated(pieces: &[Piece], config: &Config) -> Result<()> {
                 false
             }
             Piece::Topic => !has_one_topic,
-            piece => matches!(piece, Piece::Partition(0) | Piece::StartOffset(0)),
+            piece => matches!(piece, Piece::Key | Piece::Partition(0) | Piece::StartOffset(0)),
         };
         if has_any_length && std::mem::replace(&mut is_open, true) {
             return Err(Error::config(
@@ -78,7 +78,8 @@ fn check_separated(pieces: &[Piece], config: &Config) -> Result<()> {
 }
 
 impl Template {
-    pub(super) fn of(config: &Config) -> Result<Self> {
+    /// `config` has the sink's own settings, and `connector` also the worker's, such as `topics`.
+    pub(super) fn of(config: &Config, connector: &Properties) -> Result<Self> {
         let given = config.optional("file.name.template").filter(|template| !template.is_empty());
         if given.is_some() && !config.string("aws.s3.prefix").is_empty() {
             return Err(Error::config(
@@ -106,7 +107,7 @@ impl Template {
                 "file.name.template needs either {{topic}}, {{partition}} and {{start_offset}}, or {{key}} without {{start_offset}}",
             ));
         }
-        check_separated(&pieces, config)?;
+        check_separated(&pieces, connector)?;
         let zone = config.string("file.name.timestamp.timezone").parse();
         Ok(Self {
             uses_record_time: config.string("file.name.timestamp.source").eq_ignore_ascii_case("event"),

@@ -102,6 +102,7 @@ async fn what_would_lose_or_misplace_records_is_an_error() {
         ("{{topic}}-{{start_offset}}", record(1, "k", "v"), "needs either"),
         ("{{topic}}{{partition}}-{{start_offset}}", record(1, "k", "v"), "put a separator"),
         ("{{topic}}-{{partition}}0{{start_offset}}", record(1, "k", "v"), "put a separator"),
+        ("{{key}}{{partition}}", record(1, "k", "v"), "put a separator"),
         ("{{date}}", record(1, "k", "v"), "unknown variable {{date}}"),
         ("{{key}}", record(1, "../outside", "v"), "t-1@1: \"../outside\" is not a valid object name"),
         ("", record(1, "k", 5), "CSV needs"),
@@ -110,6 +111,18 @@ async fn what_would_lose_or_misplace_records_is_an_error() {
         let error =
             texts(&[("file.name.template", template)], &[record(0, "k", "v"), second]).await.unwrap_err();
         assert!(error.to_string().contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_single_topic_needs_no_separator_after_its_name() {
+    let template = ("file.name.template", "{{topic}}{{partition}}-{{start_offset}}");
+    let records = [record(0, "k", "v")];
+    let files = written(&[template, ("topics", "t")], &records).await.unwrap();
+    assert_eq!(Vec::from_iter(files.iter().map(|(name, _)| name)), ["t1-0"]);
+    for several in [&[("topics", "t,t1")][..], &[("topics", "t"), ("transforms", "route")]] {
+        let error = written(&[&[template], several].concat(), &records).await.unwrap_err();
+        assert!(error.to_string().contains("put a separator"), "{error}");
     }
 }
 

@@ -17,6 +17,7 @@ pub(super) struct Formats {
     headers: Option<Format>,
     /// Caches the encoder of the last key.
     encoder: Option<Arc<AvroEncoder>>,
+    has_warned_of_base64: bool,
 }
 
 pub(super) fn check_format(class: &str) -> std::result::Result<(), String> {
@@ -33,12 +34,19 @@ impl Formats {
                 .ok()
                 .filter(|_| config.boolean(&format!("store.kafka.{part}")))
         });
-        Self { keys, headers, encoder: None }
+        Self { keys, headers, ..Self::default() }
     }
 
     /// Encodes a key, unless it is null or is not stored.
     pub(super) fn key(&mut self, record: &ConnectRecord) -> Result<Option<Entry>> {
         let format = self.keys.filter(|_| !record.key.value.is_null());
+        if matches!((format, &record.key.value), (Some(Format::Json), Value::Bytes(_)))
+            && !std::mem::replace(&mut self.has_warned_of_base64, true)
+        {
+            tracing::warn!(
+                "binary keys are stored as Base64 text, and restored as that; set keys.format.class=AvroFormat"
+            );
+        }
         format
             .map(|format| {
                 format.prepare(&record.key, &mut self.encoder).map_err(|error| error.within("the key"))
