@@ -168,6 +168,13 @@ def test_values_reach_the_nodes(install, engine):
         assert f" {line} " in configs
 
 
+def test_the_innermost_mount_decides_where_a_directory_is(install):
+    store = "/var/lib/kafka/data/tier"
+    install({"config": {"rsm.config.storage.root": store},
+             "extraVolumes": [{"name": "shared", "persistentVolumeClaim": {"claimName": "shared"}}, {"name": "outer", "emptyDir": {}}],
+             "extraVolumeMounts": [{"name": "shared", "mountPath": store}, {"name": "outer", "mountPath": "/var/lib/kafka"}]})
+
+
 @pytest.mark.parametrize(("values", "named"), [
     (SECURED | {"config": {"super.users": "User:admin"}}, "CN=ottla-node"), ({"config": {"log.dirs": "/tmp/kafka-logs"}}, "log.dirs"),
     ({"config": {"node.id": 1}}, "node.id"), ({"external": {"type": "NodePort"}}, "external.host"), ({"tls": {"subject": "CN=a"}}, "tls.subject"),
@@ -179,6 +186,7 @@ def test_values_reach_the_nodes(install, engine):
     ({"external": {"firstNodePort": 32000}}, "firstNodePort"), ({"podLabels": {"app.kubernetes.io/name": "a"}}, "podLabels"),
     ({"config": {"log.dirs": "/mnt/x/log"}, "extraVolumes": [{"name": "x", "emptyDir": {}}],
       "extraVolumeMounts": [{"name": "x", "mountPath": "/mnt/x"}]}, "deleted with the pod"),
+    ({"config": {"log.dirs": "/x/log"}, "extraVolumes": [{"name": "x"}], "extraVolumeMounts": [{"name": "x", "mountPath": "/x"}]}, "deleted with the pod"),
     (SECURED | {"extraEnv": [{"name": "KAFKA_CFG_SUPER_USERS", "value": "User:bob"}]}, "under config"),
     (SERVICES | {"config": {"ottla.connect.listeners": "http://:9999"}}, "fixed port"),
     ({"config": {"rsm.config.storage.root": "/var/lib/kafka/data/bucket"}}, "must share"),

@@ -65,23 +65,27 @@
 {{- end }}
 
 {{- $directories := include "ottla.directories" (dict "env" $v.extraEnv "config" $v.config) | fromJson }}
-{{- $temporary := list "/tmp" }}
+{{- $mounts := dict "/tmp" "temporary" "/var/lib/kafka/data" "own" }}
 {{- range $volume := $v.extraVolumes }}
+{{- /* A volume without a source is an emptyDir. */}}
+{{- $isTemporary := or (hasKey $volume "emptyDir") (hasKey $volume "ephemeral") (eq (len $volume) 1) }}
 {{- range $v.extraVolumeMounts }}
-{{- if and (eq .name $volume.name) (or (hasKey $volume "emptyDir") (hasKey $volume "ephemeral")) }}
-{{- $temporary = append $temporary (clean .mountPath) }}
-{{- end }}
+{{- if eq .name $volume.name }}{{ $_ := set $mounts (clean .mountPath) (ternary "temporary" "other" $isTemporary) }}{{ end }}
 {{- end }}
 {{- end }}
 {{- range $key, $value := $directories }}
-{{- range $temporary }}
-{{- if regexMatch (printf "(^|,) *%s(/|,|$)" (regexQuoteMeta .)) $value }}
-{{- fail (printf "%s is in %s, which is deleted with the pod" $key .) }}
+{{- range $directory := regexSplit " *, *" (trim $value) -1 }}
+{{- /* The keys are sorted, so the last match is the innermost mount. */}}
+{{- $mount := "" }}
+{{- range $path, $_ := $mounts }}
+{{- if hasPrefix (printf "%s/" $path) (printf "%s/" (clean $directory)) }}{{ $mount = $path }}{{ end }}
 {{- end }}
-{{- end }}
-{{- end }}
-{{- if and (gt (int $v.replicaCount) 1) (hasPrefix "/var/lib/kafka/data/" (printf "%s/" (get $directories "rsm.config.storage.root"))) }}
+{{- if eq (get $mounts $mount) "temporary" }}
+{{- fail (printf "%s is in %s, which is deleted with the pod" $key $mount) }}
+{{- else if and (eq $key "rsm.config.storage.root") (eq (get $mounts $mount) "own") (gt (int $v.replicaCount) 1) }}
 {{- fail "rsm.config.storage.root is on each pod's own volume, but the brokers must share it" }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- /* An entry that stayed in the list would allow its next removal without a check. */}}
