@@ -174,9 +174,9 @@ pub fn presets(address: &str, folder: &Path) -> std::result::Result<Properties, 
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
     .into();
-    mark_if_new(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    for (part, _) in TEXT_MARKERS.iter().filter(|(_, marker)| folder.join(marker).exists()) {
-        properties.insert(format!("{part}.converter.logical.format"), "text".to_owned());
+    // Not for keys. They decide partitions and compaction, so all workers must agree, whatever the age of their directories.
+    if writes_logical_text(folder).map_err(|error| format!("{}: {error}", folder.display()))? {
+        properties.insert("value.converter.logical.format".to_owned(), "text".to_owned());
     }
     Ok(properties)
 }
@@ -192,34 +192,23 @@ pub fn override_presets(presets: &mut Properties, settings: &Properties) {
             presets.remove(&format!("{converter}.schemas.enable"));
         }
     }
-    let is_configured = |part: &str| {
-        ["converter", "converter.schemas.enable"]
-            .iter()
-            .any(|name| settings.contains_key(&format!("{part}.{name}")))
-    };
-    if is_configured("value") {
+    if ["value.converter", "value.converter.schemas.enable"].iter().any(|name| settings.contains_key(*name)) {
         presets.remove("value.converter.logical.format");
-    }
-    if is_configured("key") || is_configured("value") {
-        presets.remove("key.converter.logical.format");
     }
     presets.extend(settings.clone());
 }
 
-/// The files that give the preset converters `logical.format=text`. That of values is created last.
-const TEXT_MARKERS: [(&str, &str); 2] =
-    [("key", "connect.logical-text-keys"), ("value", "connect.logical-text")];
-
-/// Creates the markers in a directory that Connect has never used. Any other keeps its encodings, because its keys decide
-/// partitions and compaction, and its sinks' tables were created for its values.
-fn mark_if_new(folder: &Path) -> std::io::Result<()> {
-    // 0.2.0 left only its offsets, and 0.3.0 only the marker of values.
-    let traces = ["connect.offsets", "connect.offsets.imported", TEXT_MARKERS[1].1];
-    if traces.iter().any(|name| folder.join(name).exists()) {
-        return Ok(());
+/// Whether values use `logical.format=text`. A directory whose sources have already written without it keeps that encoding,
+/// because their sinks' tables were created for it.
+fn writes_logical_text(folder: &Path) -> std::io::Result<bool> {
+    let marker = folder.join("connect.logical-text");
+    let has_offsets =
+        folder.join("connect.offsets").exists() || folder.join("connect.offsets.imported").exists();
+    if !has_offsets && !marker.exists() {
+        std::fs::create_dir_all(folder)?;
+        std::fs::File::create(&marker)?;
     }
-    std::fs::create_dir_all(folder)?;
-    TEXT_MARKERS.iter().try_for_each(|(_, marker)| std::fs::File::create(folder.join(marker)).map(drop))
+    Ok(marker.exists())
 }
 
 #[cfg(test)]
@@ -227,9 +216,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_an_earlier_release_keep_their_encoding() {
+    fn keys_have_one_encoding_in_directories_of_any_age() {
         for (file, expected) in [
-            ("meta.properties", [true, true]),
+            ("meta.properties", [false, true]),
             ("connect.logical-text", [false, true]),
             ("connect.offsets", [false, false]),
             ("connect.offsets.imported", [false, false]),
