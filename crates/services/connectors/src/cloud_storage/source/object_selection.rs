@@ -119,9 +119,11 @@ impl Routes {
         if origin.contains('+') {
             return None;
         }
-        // The sink had another `topics.dir`, so the first directory is not a topic.
-        let mut others = rest.split('/').chain(self.directory.rsplit('/').next());
-        if topic != origin && others.any(|directory| directory == origin) {
+        // The sink's `topics.dir` was deeper, or shallower, so that the first directory is a partitioner's.
+        let is_too_shallow = rest.split('/').any(|directory| directory == origin);
+        let is_too_deep = self.directory.rsplit('/').next() == Some(origin)
+            && (topic.contains('=') || topic.starts_with(|letter: char| letter.is_ascii_digit()));
+        if topic != origin && (is_too_shallow || is_too_deep) {
             return None;
         }
         Some(BackupName {

@@ -179,9 +179,10 @@ async fn an_empty_object_is_an_empty_value_if_there_is_no_separator() {
 #[tokio::test]
 async fn a_directory_inside_a_topic_is_not_taken_for_a_topic() {
     let bucket = Bucket::new();
-    for (directory, origin) in [("2026", "t"), ("u", "u")] {
+    // A transform has routed the records of the last one to `u`.
+    for directory in ["2026", "partition=0", "u"] {
         std::fs::create_dir_all(bucket.folder.path().join("topics/t").join(directory)).unwrap();
-        bucket.put(&format!("t/{directory}/{origin}+0+0.json"), "1");
+        bucket.put(&format!("t/{directory}/t+0+0.json"), "1");
     }
     let mut task = bucket.task(&[("topics.dir", "topics/t")]).await;
     assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), ["u Some(0) null 1"]);
