@@ -124,7 +124,8 @@ def upgrade(site, *_):
         node.program = OTTLA
         node.start()
         site.await_health()
-    site.tool("kafka-features upgrade --release-version 4.4")
+    # After an election, it is refused until each voter has reported its versions to the new leader.
+    until("the feature upgrade", lambda: site.tool("kafka-features upgrade --release-version 4.4"))
 
 
 ALL = {fault.__name__: fault for fault in (kill, kill_service, pause, store_outage, cut_node, cut_peers, full_disk, wipe, renew_certificates, skew)}
