@@ -6,6 +6,9 @@ use connect::{Error, Result, Schema};
 use super::database::{Changes, InsertMode, TableId, Target};
 use crate::common::sql_datetime::{self, Zone};
 
+/// The function of each SQLite connection that reads a timestamp as the source's offsets have it.
+pub(super) const SQLITE_MICROS: &str = "ottla_epoch_micros";
+
 /// The schema parameter of a timestamp that is an instant.
 pub(crate) const WITH_TIME_ZONE: &str = "ottla.with_time_zone";
 
@@ -60,7 +63,7 @@ impl Writing {
             // The offset is ignored in a comparison with a column that has no time zone.
             Dialect::PostgreSql => format!("'{}'", sql_datetime::write_timestamp(micros, self.zone, true)),
             Dialect::MySql => format!("'{}'", sql_datetime::write_timestamp(micros, self.zone, false)),
-            Dialect::Sqlite => sql_datetime::to_ms(micros).to_string(),
+            Dialect::Sqlite => micros.to_string(),
         }
     }
 
@@ -77,9 +80,7 @@ impl Writing {
     fn moment_column(&self, column: &str) -> String {
         let name = self.name(column);
         match self.dialect {
-            Dialect::Sqlite => format!(
-                "(CASE typeof({name}) WHEN 'text' THEN CAST(ROUND(unixepoch({name},'subsec')*1000) AS INTEGER) ELSE {name} END)"
-            ),
+            Dialect::Sqlite => format!("{SQLITE_MICROS}({name})"),
             _ => name,
         }
     }

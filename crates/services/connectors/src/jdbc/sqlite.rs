@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use connect::{Error, Result, Schema, Value, async_trait, path_policy};
+use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::limits::Limit;
 use rusqlite::types::{Value as Sql, ValueRef};
 use rusqlite::{Connection, ErrorCode, params_from_iter};
@@ -13,7 +14,7 @@ use rusqlite::{Connection, ErrorCode, params_from_iter};
 use super::database::{
     Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, places,
 };
-use super::dialect::{Dialect, Writing};
+use super::dialect::{Dialect, SQLITE_MICROS, Writing};
 use super::types::{ColumnType, Reading, moment_value};
 use crate::common::jdbc_url::Address;
 use crate::common::sql_datetime::{self, Zone};
@@ -52,6 +53,20 @@ pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
     for (name, value) in address.parameters.iter().filter(|(name, _)| PRAGMAS.contains(&name.as_str())) {
         connection.pragma_update(None, name, value).map_err(|error| failed(&what, &error))?;
     }
+    let micros = move |context: &mut Context<'_>| match context.get_raw(0) {
+        ValueRef::Null => Ok(None),
+        cell => required_moment(cell, zone)
+            .map(Some)
+            .map_err(|error| rusqlite::Error::UserFunctionError(error.into())),
+    };
+    connection
+        .create_scalar_function(
+            SQLITE_MICROS,
+            1,
+            FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC,
+            micros,
+        )
+        .map_err(|error| failed(&what, &error))?;
     Ok(Sqlite {
         path: connection.path().map(str::to_owned),
         connection: Arc::new(Mutex::new(connection)),
@@ -131,7 +146,8 @@ impl Database for Sqlite {
 
     async fn now(&mut self) -> Result<i64> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Ok(i64::try_from(now.as_micros()).unwrap_or(i64::MAX))
+        // Rows may still get the current millisecond.
+        Ok(i64::try_from(now.as_millis() * 1000).unwrap_or(i64::MAX))
     }
 
     async fn select(&mut self, query: Query) -> Result<Rows> {
@@ -217,10 +233,7 @@ fn read(connection: &Connection, query: &Query, mut sender: RowSender, describe:
                     .map_err(|error| error.within(format!("column {}", names[index])))
             };
             let values = kinds.iter().enumerate().map(value);
-            // The database compares in milliseconds.
             let moment = moments.iter().find_map(|index| read_moment(cell(*index), query.reading.zone));
-            let moment =
-                moment.map(|micros| micros.saturating_add(500).div_euclid(1000).saturating_mul(1000));
             if let Some(full) = sender.add(Row::new(values, moment))
                 && !sender.send_blocking(full)
             {
@@ -245,6 +258,10 @@ fn read_moment(cell: ValueRef<'_>, zone: Zone) -> Option<i64> {
     }
 }
 
+fn required_moment(cell: ValueRef<'_>, zone: Zone) -> Result<i64> {
+    read_moment(cell, zone).ok_or_else(|| Error::data(format!("{} is not a timestamp", shown(cell))))
+}
+
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
 /// Converts a value to its column's declared type, whatever its storage class.
@@ -257,9 +274,7 @@ fn read_cell(cell: ValueRef<'_>, kind: &ColumnType, reading: &Reading) -> Result
         (ColumnType::Float64, ValueRef::Real(value)) => Value::Float64(value),
         (ColumnType::Bytes, ValueRef::Text(bytes) | ValueRef::Blob(bytes)) => Value::from(bytes.to_vec()),
         (ColumnType::Timestamp, cell @ (ValueRef::Integer(_) | ValueRef::Real(_) | ValueRef::Text(_))) => {
-            let micros = read_moment(cell, reading.zone);
-            let micros = micros.ok_or_else(|| Error::data(format!("{} is not a timestamp", shown(cell))))?;
-            moment_value(micros, reading.granularity)
+            moment_value(required_moment(cell, reading.zone)?, reading.granularity)
         }
         (ColumnType::Date, ValueRef::Integer(ms)) => {
             Value::Date(i32::try_from(ms.div_euclid(DAY_MS)).unwrap_or(i32::MAX))

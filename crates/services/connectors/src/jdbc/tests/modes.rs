@@ -46,8 +46,6 @@ async fn each_mode_reads_what_is_new() {
         place.run("INSERT INTO orders VALUES (3, 'c', '2024-01-01 00:00:00.000002');\nUPDATE orders SET name = 'A', changed = '2024-01-02 00:00:00' WHERE id = 1").await;
         // A restarted task resumes at the stored offset.
         for ((mode, offsets), expect) in modes.iter().zip(&offsets).zip(["c", "cA", "cA", "cA"]) {
-            // SQLite compares in milliseconds.
-            let expect = if place.url.contains("sqlite") && mode[0].1 == "timestamp" { "A" } else { expect };
             assert_eq!(names(start(offsets, mode).await.texts().await), expect, "{} {mode:?}", place.url);
         }
     }
@@ -68,6 +66,37 @@ async fn an_offset_stands_behind_all_rows_of_its_moment() {
         let offsets: Vec<_> = records.iter().map(|record| record.source_offset.is_some()).collect();
         assert_eq!(offsets, [false, true, true], "{}", place.url);
     }
+}
+
+#[tokio::test]
+async fn timestamps_are_compared_in_the_zone_in_which_they_are_read() {
+    for zone in ["UTC", "America/New_York", "Europe/Berlin"] {
+        for place in Place::all().await {
+            place.run("CREATE TABLE orders (changed TIMESTAMP(6) NOT NULL)").await;
+            let settings = [
+                ("mode", "timestamp"),
+                ("timestamp.column.name", "changed"),
+                ("poll.interval.ms", "0"),
+                ("db.timezone", zone),
+            ];
+            let mut source = place.source(&StoredOffsets::default(), &settings).await.unwrap();
+            for time in ["09:00:00.0006", "10:00:00"] {
+                place.run(&format!("INSERT INTO orders VALUES ('2024-05-04 {time}')")).await;
+                assert_eq!(source.texts().await.len(), 1, "{} {zone} {time}", place.url);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn text_that_is_no_timestamp_is_not_skipped() {
+    let place = Place::sqlite();
+    place
+        .run("CREATE TABLE orders (changed TIMESTAMP NOT NULL);\nINSERT INTO orders VALUES ('05/04/2024')")
+        .await;
+    let settings = [("mode", "timestamp"), ("timestamp.column.name", "changed")];
+    let error = place.source(&StoredOffsets::default(), &settings).await.unwrap().read().await.unwrap_err();
+    assert!(error.to_string().contains("05/04/2024 is not a timestamp"), "{error}");
 }
 
 #[tokio::test]
