@@ -43,7 +43,7 @@ impl Process {
     }
 
     /// Returns the CPU time of the live threads with nanosecond resolution, for a process that is nearly
-    /// idle.
+    /// idle. It falls when a thread exits, so measure a load with [`Self::cpu`].
     pub fn cpu_of_living_threads(self) -> Result<Duration> {
         let folder = format!("/proc/{}/task", self.0);
         let mut nanos = 0;

@@ -180,10 +180,13 @@ async fn drain(
     arguments: &QueuesArguments,
 ) -> Result<f64> {
     let results: Vec<_> = consumers.iter_mut().map(ShareConsumer::acknowledgement_results).collect();
-    let before = broker.cpu_of_living_threads()?;
+    let before = broker.cpu()?;
     let consumers =
         consume(consumers, (arguments.records, Instant::now() + arguments.seconds), |_| ()).await?;
-    let used = broker.cpu_of_living_threads()?.saturating_sub(before);
+    let used = broker.cpu()?.saturating_sub(before);
+    if used.is_zero() {
+        return Err(Error::Usage("the CPU time is too short to measure; raise --records".to_owned()));
+    }
     let mut confirmed = 0;
     for mut results in results {
         while let Ok(acknowledged) = results.try_recv() {
