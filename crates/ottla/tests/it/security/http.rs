@@ -73,7 +73,7 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
     // With the number of routes, and those that succeed for a user without rights.
     let routers = [
         (
-            include_str!("../../../../services/registry/src/rest.rs"),
+            include_str!("../../../../registry/src/rest.rs"),
             &registry,
             20,
             "/ /contexts /schemas /schemas/types /subjects /config /mode",
