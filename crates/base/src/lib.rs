@@ -8,6 +8,7 @@ pub mod error_code;
 pub mod ids;
 pub mod platform;
 pub mod refusal;
+pub mod sync;
 pub mod text;
 pub mod time;
 pub mod uuid;
