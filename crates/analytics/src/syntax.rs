@@ -11,13 +11,12 @@ mod parameters;
 mod relations;
 mod row_comparisons;
 mod scopes;
+mod visitor;
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     self, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Query, Value,
-    VisitMut, VisitorMut, visit_expressions_mut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::keywords::Keyword;
@@ -29,6 +28,7 @@ use crate::error::{Error, Result};
 use crate::session::Environment;
 pub(crate) use column_names::shown_name;
 pub use parameters::Parameter;
+use visitor::{Flow, check_expressions, flow, visit_all, visit_own, walk};
 
 const TOKENS_MAX: usize = 100_000;
 const NESTING_MAX: usize = 100;
@@ -159,47 +159,6 @@ fn split_sign(whole: &TokenWithSpan) -> Vec<TokenWithSpan> {
     vec![whole.clone()]
 }
 
-type Flow = ControlFlow<Error>;
-
-fn flow(outcome: Result<()>) -> Flow {
-    outcome.map_or_else(Flow::Break, Flow::Continue)
-}
-
-fn walk<V: VisitorMut<Break = Error>>(query: &mut Query, mut visitor: V) -> Result<V> {
-    query.visit(&mut visitor).break_value().map_or(Ok(visitor), Err)
-}
-
-/// Visits the expressions of a tree from the inside out, except those of its subqueries.
-fn visit_own(tree: &mut impl VisitMut, visit: impl FnMut(&mut Expr)) {
-    struct Own<F> {
-        depth: usize,
-        visit: F,
-    }
-
-    impl<F: FnMut(&mut Expr)> VisitorMut for Own<F> {
-        type Break = Error;
-
-        fn pre_visit_query(&mut self, _: &mut Query) -> Flow {
-            self.depth += 1;
-            Flow::Continue(())
-        }
-
-        fn post_visit_query(&mut self, _: &mut Query) -> Flow {
-            self.depth -= 1;
-            Flow::Continue(())
-        }
-
-        fn post_visit_expr(&mut self, part: &mut Expr) -> Flow {
-            if self.depth == 0 {
-                (self.visit)(part);
-            }
-            Flow::Continue(())
-        }
-    }
-
-    let _ = tree.visit(&mut Own { depth: 0, visit });
-}
-
 fn normalized(name: &Ident) -> String {
     if name.quote_style.is_some() { name.value.clone() } else { name.value.to_ascii_lowercase() }
 }
@@ -257,11 +216,10 @@ fn template<const N: usize>(text: &str, parts: [Expr; N]) -> Expr {
     let mut whole =
         parser().try_with_sql(text).and_then(|mut own| own.parse_expr()).expect("templates are valid");
     let mut parts = parts.into_iter();
-    let _ = visit_expressions_mut(&mut whole, |part| {
+    visit_all(&mut whole, |part| {
         if matches!(part, Expr::Identifier(name) if name.value == "_") {
             *part = parts.next().expect("there is a part for each place");
         }
-        ControlFlow::<()>::Continue(())
     });
     whole
 }

@@ -8,15 +8,15 @@ use std::collections::{BTreeSet, VecDeque};
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, Function, FunctionArg, FunctionArguments, JoinConstraint, JoinOperator, OrderByKind,
     Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableAliasColumnDef,
-    TableFactor, TableWithJoins, Value, VisitMut, VisitorMut, visit_expressions,
+    TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
 use super::column_names::{hidden_name, item_name, name_columns};
 use super::relations::table_name;
 use super::{
-    Flow, column_name, flow, item_expression, last_name, normalized, query_template, quoted, take, template,
-    visit_own,
+    Flow, check_expressions, column_name, flow, item_expression, last_name, normalized, query_template,
+    quoted, take, template, visit_own,
 };
 use crate::error::{Error, Result};
 use crate::session::Environment;
@@ -206,7 +206,7 @@ impl<'a> Expander<'a> {
     /// In a subquery, DataFusion prefers a column to an outer table of the same name. PostgreSQL prefers the table.
     fn check_hidden_tables(&mut self, select: &mut Select, input: &Input) -> Result<()> {
         let is_table = |name: &str| input.tables.iter().any(|table| table.0 == name);
-        let hidden = visit_expressions(select, |part| match part {
+        let hidden = check_expressions(select, |part| match part {
             Expr::CompoundIdentifier(parts)
                 if self.field_accesses.contains(&parts[0].span) && is_table(&normalized(&parts[0])) =>
             {
